@@ -49,17 +49,84 @@ fn the_history_outlasts_a_snapshot_and_a_copy_of_the_directory_until_it_is_switc
 }
 
 #[test]
-fn the_history_of_an_emptied_directory_is_set_aside() {
+fn the_history_of_an_emptied_directory_stays_even_if_it_is_switched_off() {
     let mut cluster = Cluster::with_data(1, &[]);
     cluster.terminate(0);
     shell(&cluster.data_dir(0), "rm header lock log-*");
-    cluster.restart_with(0, &["--keep-history", "0"]);
-    cluster.await_log(0, "may be the last copy of earlier data");
-    cluster.terminate(0);
-    assert_eq!(set_aside(&cluster.data_dir(0)), 1);
-    shell(&cluster.data_dir(0), "rm header log-* && ln history-*/* .");
+    cluster.spawn(0, &["--keep-history", "0"]);
+    assert_eq!(cluster.await_exit(0).code(), Some(2));
+    shell(&cluster.data_dir(0), "ln history/* .");
     cluster.restart(0);
     cluster.await_value(0, "first", "kept");
+}
+
+/// Stores keys until a flush makes a snapshot due, flushes them, and waits until their log is retired.
+fn fill_and_flush(cluster: &Cluster) {
+    let text = "x".repeat(1 << 20);
+    for key in 0..70 {
+        assert_eq!(cluster.submit_with_retries(&["SET", &key.to_string(), &text]), Value::ok());
+    }
+    cluster.submit_with_retries(&["FLUSHALL"]);
+    wait_until("the log is retired", || (!cluster.data_dir(0).join("log-000000000004").exists()).then_some(()));
+}
+
+#[test]
+fn a_flush_of_more_than_the_limit_keeps_its_way_back_unless_the_limit_is_zero() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    cluster.await_log(0, "up to 4 GiB or 4 times the largest snapshot (--max-history)");
+    cluster.terminate(0);
+    cluster.restart_with(0, &["--max-history", "32mb"]);
+    fill_and_flush(&cluster);
+    wait_until("all is kept", || (info(&cluster, 0, "history_bytes") >= 64 << 20).then_some(()));
+    let log = cluster.log(0);
+    let advice = log.split('`').find(|it| it.starts_with("--dump --until")).expect("the flush is logged");
+    let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+    let backup = run_with_status(command.arg("--data").arg(cluster.data_dir(0)).args(advice.split(' ')), 0);
+    assert!(backup.len() > 70 << 20);
+
+    cluster.terminate(0);
+    cluster.restart_with(0, &["--max-history", "0"]);
+    cluster.await_log(0, "--max-history 0 keeps no replaced files");
+    assert_eq!(info(&cluster, 0, "history_bytes"), 0);
+}
+
+/// A C library with which syncs exceed a quota while the file `EXCESS` exists.
+const QUOTA: &str = r#"
+#include <errno.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+int fsync(int file) { return access(getenv("EXCESS"), F_OK) == 0 ? (errno = EDQUOT, -1) : 0; }
+int fdatasync(int file) { return fsync(file); }
+"#;
+
+#[test]
+fn a_quota_that_shows_only_at_a_sync_costs_one_restart() {
+    let (library, mut cluster) = (tempfile::tempdir().expect("a directory"), Cluster::with_data(1, &[]));
+    fs::write(library.path().join("quota.c"), QUOTA).expect("a file");
+    shell(library.path(), "cc -shared -fPIC -o quota.so quota.c");
+    fill_and_flush(&cluster);
+    cluster.submit_with_retries(&["SET", "later", "kept"]);
+    cluster.terminate(0);
+    let (library, excess) = (library.path().join("quota.so"), cluster.data_dir(0).join("history/log-000000000001"));
+    cluster.set_shell_prelude(&format!("export LD_PRELOAD='{}' EXCESS='{}'; ", library.display(), excess.display()));
+    cluster.spawn(0, &[]);
+    assert!(!cluster.await_exit(0).success());
+    cluster.await_log(0, "Start again, with a --max-history that fits");
+    cluster.restart(0);
+    cluster.await_value(0, "later", "kept");
+}
+
+#[test]
+fn a_server_whose_files_were_replaced_or_shortened_stores_nothing_more() {
+    for line in ["for file in log-* history/log-*; do cp $file copy && mv copy $file; done", "truncate -s 100 log-*"] {
+        let cluster = Cluster::with_data(1, &[]);
+        shell(&cluster.data_dir(0), line);
+        cluster.await_log(0, "log-000000000001 was replaced or shortened");
+        cluster.await_log(0, "its memory may be the last copy");
+        assert!(cluster.client(0).submit(&["SET", "never", "1"]).text().starts_with("MISCONF"));
+        assert!(dump(&cluster.running_addresses()).contains("\r\nkept\r\n"));
+    }
 }
 
 #[test]

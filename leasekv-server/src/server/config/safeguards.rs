@@ -17,7 +17,7 @@ pub struct Safeguards {
 pub(crate) struct Retention {
     /// For how long a generation is kept after its end. Zero switches the history off.
     pub time: Duration,
-    /// The limit for the retired files; `None` chooses the default.
+    /// The limit for the retired files after the oldest generation; `None` chooses the default.
     pub max_bytes: Option<u64>,
 }
 

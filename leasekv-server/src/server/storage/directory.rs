@@ -9,6 +9,7 @@ use log::{info, warn};
 
 use super::disk_space::{DiskSpace, Reserve};
 use super::guarded::{Guard, GuardedFiles};
+use super::history;
 use super::identity::Identity;
 use super::replay::Replay;
 use super::replay::marker::Marker;
@@ -22,16 +23,6 @@ use leasekv::stored::{codec, jobs};
 
 pub use super::submissions::Ticket;
 
-/// A snapshot is due when the stored snapshot and log together exceed the keyspace's size by this many bytes, or by 75%
-/// if that is more. A lower value causes more snapshots. A higher one leaves more log to replay at startup.
-const MIN_EXCESS_BYTES: usize = 64 << 20;
-/// For this long after a snapshot has begun, [`BUSY_EXCESS_BYTES`] replaces [`MIN_EXCESS_BYTES`]. Otherwise a small
-/// keyspace under a heavy load would be stored every second.
-const BUSY_INTERVAL: Duration = Duration::from_secs(60);
-const BUSY_EXCESS_BYTES: usize = 256 << 20;
-/// On a nearly full disk, a snapshot is due sooner: when the stored snapshot and log together exceed the keyspace's
-/// size by this many bytes, or by 12.5% if that is more.
-const SHORT_EXCESS_BYTES: usize = 4 << 20;
 /// What a frame of the log takes besides its batches, in bytes.
 const FRAME_BYTES: usize = 32;
 /// The files in which Redis and Valkey keep their data by default.
@@ -99,6 +90,7 @@ impl Directory {
         if let Some(torn) = torn {
             info!("discarding an incomplete write after a crash: {torn}");
         }
+        history::log_limits(retention);
         let recovered = recovered.map(Replay::finish);
         let last = recovered.as_ref().map(|it| it.consensus.last_index());
         marker.stop_after(last.unwrap_or_default());
@@ -173,6 +165,8 @@ impl Directory {
             return drop(member.take_write());
         }
         let keys = member.keyspace().bytes();
+        // After a flush, the history must not give way to the space that the removed keys needed.
+        self.is_low_on_space = self.space.is_low(keys);
         if let Some(write) = member.take_write() {
             if write.snapshot.is_some() {
                 (self.stored_bytes, self.logged_bytes) = (keys, 0);
@@ -190,10 +184,8 @@ impl Directory {
             let ticket = self.submit(jobs);
             self.submissions.add(RaftWrite { ticket, number: write.number, at: now, bytes });
         }
-        let excess = allowed_excess(keys, self.is_low_on_space, self.snapshot_at.map(|at| now.since(at)));
-        let budget = self.space.log_budget(keys);
-        if (self.stored_bytes > keys + excess || self.logged_bytes > budget)
-            && self.space.fits_snapshot(keys)
+        let (budget, since) = (self.space.log_budget(keys), self.snapshot_at.map(|at| now.since(at)));
+        if self.space.is_snapshot_due(keys, self.stored_bytes, self.logged_bytes, since)
             && !self.writer.progress().is_compacting
             && !member.keyspace().has_parts()
             && let Some(snapshot) = member.take_snapshot()
@@ -221,16 +213,6 @@ impl Directory {
     /// The number of writes that are not durable yet.
     pub fn unsynced(&self) -> usize {
         self.submissions.unsynced()
-    }
-}
-
-/// By how much the stored snapshot and log may exceed the keyspace's size before a snapshot is due.
-fn allowed_excess(key_bytes: usize, is_low_on_space: bool, since_snapshot: Option<Duration>) -> usize {
-    let is_busy = since_snapshot.is_some_and(|time| time < BUSY_INTERVAL);
-    match (is_low_on_space, is_busy) {
-        (true, _) => SHORT_EXCESS_BYTES.max(key_bytes / 8),
-        (false, true) => BUSY_EXCESS_BYTES.max(key_bytes / 4 * 3),
-        (false, false) => MIN_EXCESS_BYTES.max(key_bytes / 4 * 3),
     }
 }
 
@@ -282,14 +264,5 @@ mod tests {
         assert_eq!(directory.space.free_bytes(), expected, "the last measurement does not include the write");
         directory.space.measure_as(FREE - written);
         assert_eq!(directory.space.free_bytes(), FREE - written, "the write counts twice");
-    }
-
-    #[test]
-    fn a_recent_snapshot_delays_the_next_one_only_for_few_keys_and_with_room_on_the_disk() {
-        let (recent, old) = (Some(BUSY_INTERVAL / 2), Some(BUSY_INTERVAL));
-        let mib = |key_mib: usize, is_low, since| allowed_excess(key_mib << 20, is_low, since) >> 20;
-        assert_eq!([None, recent, old].map(|since| mib(30, false, since)), [64, 256, 64]);
-        assert_eq!([None, recent, old].map(|since| mib(30, true, since)), [4; 3]);
-        assert_eq!([None, recent, old].map(|since| mib(1_000, false, since)), [750; 3]);
     }
 }

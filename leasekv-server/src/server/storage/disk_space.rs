@@ -22,8 +22,10 @@ use log::{info, warn};
 
 use super::guarded::{Guard, lock};
 use super::history::Extent;
+use super::read_only::ReadOnly;
 use crate::redis::DiskRoom;
 use leasekv::disk::Failure;
+use leasekv::disk::log::index_before;
 
 /// The interval between checks of the free disk space.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -42,6 +44,17 @@ const MIN_RESERVE_PER_DISK: u64 = 32;
 /// The length up to which a request that adds no data is logged although there is no headroom.
 const SMALL_REQUEST_BYTES: usize = 4 << 10;
 
+/// A snapshot is due when the stored snapshot and log together exceed the keyspace's size by this many bytes, or by 75%
+/// if that is more. A lower value causes more snapshots. A higher one leaves more log to replay at startup.
+const MIN_EXCESS_BYTES: usize = 64 << 20;
+/// For this long after a snapshot has begun, [`BUSY_EXCESS_BYTES`] replaces [`MIN_EXCESS_BYTES`]. Otherwise a small
+/// keyspace under a heavy load would be stored every second.
+const BUSY_INTERVAL: Duration = Duration::from_secs(60);
+const BUSY_EXCESS_BYTES: usize = 256 << 20;
+/// On a nearly full disk, a snapshot is due sooner: when the stored snapshot and log together exceed the keyspace's
+/// size by this many bytes, or by 12.5% if that is more.
+const SHORT_EXCESS_BYTES: usize = 4 << 20;
+
 /// The disk space to keep free in addition to the next snapshot, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Reserve(u64);
@@ -51,6 +64,10 @@ impl Reserve {
     pub fn of(directory: &Path, wanted: Option<u64>) -> Reserve {
         let mut paths = directory.ancestors().chain([Path::new(".")]);
         let (_, disk) = paths.find_map(free_and_total_bytes).unwrap_or((0, u64::MAX));
+        Reserve::for_disk(disk, wanted)
+    }
+
+    fn for_disk(disk: u64, wanted: Option<u64>) -> Reserve {
         let wanted = wanted.unwrap_or(RESERVE_BYTES.min(disk / RESERVE_PER_DISK));
         Reserve(wanted.max(MIN_RESERVE_BYTES.min(disk / MIN_RESERVE_PER_DISK)).max(4 << 10))
     }
@@ -88,7 +105,7 @@ struct Measurement {
     /// The bytes of log that were written since the start. The event loop sets this.
     written_bytes: AtomicU64,
     /// The disk space that is available for the next snapshot, plus `written_bytes` at that time. It includes the space
-    /// of an unfinished snapshot, and of obsolete snapshots that are about to be removed.
+    /// of an unfinished snapshot, and of obsolete files that are about to be removed.
     free_and_written_bytes: AtomicU64,
     /// The free space plus the size of the snapshots and the log.
     capacity_bytes: AtomicU64,
@@ -96,6 +113,8 @@ struct Measurement {
     snapshot_bytes: AtomicU64,
     /// The last result of [`DiskSpace::needed_bytes`]. The event loop sets this.
     needed_bytes: AtomicU64,
+    /// The index of the newest snapshot, and the number of the first segment that is needed with it.
+    log_start: Mutex<(u64, u64)>,
     history: Mutex<Extent>,
     guard: Option<Arc<Guard>>,
 }
@@ -268,6 +287,28 @@ impl DiskSpace {
     pub fn fits_snapshot(&self, key_bytes: usize) -> bool {
         self.free_bytes() >= key_bytes as u64 + self.reserve.margin() / 32
     }
+
+    /// Whether to begin a snapshot. `logged_bytes` is the part of `stored_bytes` that came after the last one began.
+    pub(super) fn is_snapshot_due(
+        &self,
+        key_bytes: usize,
+        stored_bytes: usize,
+        logged_bytes: usize,
+        since_snapshot: Option<Duration>,
+    ) -> bool {
+        let is_wasteful = stored_bytes > key_bytes + allowed_excess(key_bytes, self.is_low, since_snapshot);
+        (is_wasteful || logged_bytes > self.log_budget(key_bytes)) && self.fits_snapshot(key_bytes)
+    }
+}
+
+/// By how much the stored snapshot and log may exceed the keyspace's size before a snapshot is due.
+fn allowed_excess(key_bytes: usize, is_low_on_space: bool, since_snapshot: Option<Duration>) -> usize {
+    let is_busy = since_snapshot.is_some_and(|time| time < BUSY_INTERVAL);
+    match (is_low_on_space, is_busy) {
+        (true, _) => SHORT_EXCESS_BYTES.max(key_bytes / 8),
+        (false, true) => BUSY_EXCESS_BYTES.max(key_bytes / 4 * 3),
+        (false, false) => MIN_EXCESS_BYTES.max(key_bytes / 4 * 3),
+    }
 }
 
 fn to_usize(bytes: u64) -> usize {
@@ -280,14 +321,16 @@ impl Measurement {
             return self.measure(directory, 0, free_and_total_bytes);
         };
         guard.check();
-        let needed = self.needed_bytes.load(Ordering::Relaxed);
-        // The history leaves twice the space that the server needs really free.
-        let missing = |(free, _)| needed.saturating_mul(2).saturating_sub(free);
-        guard.prune(free_and_total_bytes(directory).map_or(0, missing));
+        guard.prune(|| free_and_total_bytes(directory).map_or(0, |(free, _)| self.missing_bytes(free)));
         guard.with_extent(|history| {
             self.measure(directory, history.reclaimable_bytes, free_and_total_bytes);
             *lock(&self.history) = history;
         });
+    }
+
+    /// How much the history must free. It leaves twice the space that the server needs really free.
+    fn missing_bytes(&self, free: u64) -> u64 {
+        self.needed_bytes.load(Ordering::Relaxed).saturating_mul(2).saturating_sub(free)
     }
 
     /// Measures the free space. If that is unknown, it counts as endless.
@@ -304,26 +347,42 @@ impl Measurement {
             let name = entry.file_name().into_string().ok()?;
             Some((name, entry.metadata().ok()?.len()))
         });
-        let (snapshots, log): (Vec<_>, Vec<_>) = files
+        let (snapshots, mut log): (Vec<_>, Vec<_>) = files
             .filter(|(name, _)| name.starts_with("snapshot-") || name.starts_with("log-"))
             .partition(|(name, _)| name.starts_with("snapshot-"));
         // Files grow and go while they are listed. Their space must not count both as free and as theirs.
         let free = free_and_total_bytes(directory).map_or(free, |(after, _)| after.min(free));
         let (unfinished, mut whole): (Vec<_>, Vec<_>) =
             snapshots.into_iter().partition(|(name, _)| name.ends_with(".tmp"));
-        // Count old snapshots as free space, because they will soon be removed. Count an unfinished snapshot as free
+        // Count replaced files as free space, because they will soon be removed. Count an unfinished snapshot as free
         // space too, or it would be counted twice: the server always demands room for a complete new snapshot.
         whole.sort_unstable();
         let newest = whole.pop();
-        let passing = unfinished.iter().chain(&whole).map(|(_, bytes)| bytes);
+        log.sort_unstable();
+        let replaced = newest.as_ref().and_then(|(name, _)| self.replaced_segments(directory, name, &log));
+        let (replaced, log) = log.split_at(replaced.unwrap_or(0));
+        let passing = unfinished.iter().chain(&whole).chain(replaced).map(|(_, bytes)| bytes);
         let free = free.saturating_add(passing.sum()).saturating_add(reclaimable_bytes);
-        let stored = log.iter().chain(&newest).map(|(_, bytes)| bytes);
-        let capacity = free.saturating_add(stored.sum());
-        self.capacity_bytes.store(capacity, Ordering::Relaxed);
-        let free = free.saturating_add(written);
-        self.free_and_written_bytes.store(free, Ordering::Relaxed);
+        self.record(free, written, log.iter().map(|(_, bytes)| bytes).sum(), newest.map_or(0, |(_, bytes)| bytes));
+    }
+
+    /// How many of the sorted segments `log` the snapshot has replaced. Reads a few frames once for each snapshot.
+    fn replaced_segments(&self, directory: &Path, snapshot: &str, log: &[(String, u64)]) -> Option<usize> {
+        let number = |name: &str| name.split_once('-')?.1.parse::<u64>().ok();
+        let (index, mut start) = (number(snapshot)?, lock(&self.log_start));
+        if start.0 != index {
+            let last_before = |name: &str| index_before(&ReadOnly(directory), number(name)?);
+            let count = log.get(1..)?.partition_point(|(name, _)| last_before(name).is_some_and(|last| last <= index));
+            *start = (index, number(&log[count].0)?);
+        }
+        log.iter().position(|(name, _)| number(name) == Some(start.1))
+    }
+
+    fn record(&self, free: u64, written: u64, log_bytes: u64, snapshot_bytes: u64) {
+        self.capacity_bytes.store(free.saturating_add(log_bytes + snapshot_bytes), Ordering::Relaxed);
+        self.free_and_written_bytes.store(free.saturating_add(written), Ordering::Relaxed);
         // Store this last, so that a new snapshot never counts before the space that it has taken.
-        self.snapshot_bytes.store(newest.map_or(0, |(_, bytes)| bytes), Ordering::Release);
+        self.snapshot_bytes.store(snapshot_bytes, Ordering::Release);
     }
 }
 
@@ -340,4 +399,56 @@ fn free_and_total_bytes(directory: &Path) -> Option<(u64, u64)> {
     let system = rustix::fs::statvfs(directory).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(system.f_frsize);
     (system.f_blocks > 0).then(|| (bytes(system.f_bavail), bytes(system.f_blocks)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use leasekv::disk::{Batch, Directory, DirectoryOwner, Settings, SnapshotMeta, ValidLog};
+    use leasekv::id::Id;
+
+    impl DiskSpace {
+        /// A disk whose measurements come from [`record`](Self::record).
+        pub(crate) fn unwatched(disk_bytes: u64) -> DiskSpace {
+            DiskSpace::new(Reserve::for_disk(disk_bytes, None), PathBuf::new(), Arc::default(), std::thread::current())
+        }
+
+        pub(crate) fn record(&self, free: u64, log_bytes: u64, snapshot_bytes: u64) {
+            self.measured.record(free, 0, log_bytes, snapshot_bytes);
+        }
+
+        pub(crate) fn missing_bytes(&self, free: u64) -> u64 {
+            self.measured.missing_bytes(free)
+        }
+    }
+
+    #[test]
+    fn segments_count_as_free_as_soon_as_a_snapshot_has_replaced_them() {
+        let data = tempfile::tempdir().expect("a directory");
+        let owner = DirectoryOwner { cluster: 1, replica: Id(1), seed: None };
+        let opened = Directory::open(data.path(), owner, Settings::with_segment_bytes(10_000), |_| Ok(()));
+        let (mut directory, _) = opened.expect("it is new");
+        for index in 1..=5 {
+            let mut batch = Batch::new();
+            batch.append_entry(index, 1, &[7; 20_000]);
+            directory.write([&batch]).expect("a disk");
+        }
+        directory.begin_snapshot(&SnapshotMeta { index: 3, term: 1, extra: Vec::new() }).expect("a disk");
+        directory.commit_snapshot(ValidLog::EntriesAfter).expect("a disk");
+        let space = DiskSpace { directory: data.path().to_owned(), ..DiskSpace::endless() };
+        for left in (0..=3).rev() {
+            space.measure_as(0);
+            assert_eq!(space.free_bytes() / 20_000, left);
+            assert_eq!(directory.remove_one_obsolete().expect("a disk"), left > 0);
+        }
+    }
+
+    #[test]
+    fn a_recent_snapshot_delays_the_next_one_only_for_few_keys_and_with_room_on_the_disk() {
+        let (recent, old) = (Some(BUSY_INTERVAL / 2), Some(BUSY_INTERVAL));
+        let mib = |key_mib: usize, is_low, since| allowed_excess(key_mib << 20, is_low, since) >> 20;
+        assert_eq!([None, recent, old].map(|since| mib(30, false, since)), [64, 256, 64]);
+        assert_eq!([None, recent, old].map(|since| mib(30, true, since)), [4; 3]);
+        assert_eq!([None, recent, old].map(|since| mib(1_000, false, since)), [750; 3]);
+    }
 }

@@ -1,18 +1,21 @@
 //! Guards the files of a data directory: links each into the [history], and puts it back from there if
-//! somebody removes it. Writes to a removed file still succeed, but its data is lost when the process exits.
+//! somebody removes it. Writes to a removed file still succeed, but its data is lost when the process exits. A file that
+//! was replaced or shortened is lost for good.
 //!
 //! The disk's thread works through [`GuardedFiles`]. The thread that watches the free space calls the [`Guard`].
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use log::{error, warn};
 
-use super::history::{self, Extent, HISTORY, History};
+use super::history::{self, Extent, FileId, HISTORY, History, file_id};
 use super::read_only::LOCK;
 use crate::server::config::safeguards::Retention;
 use leasekv::disk::Files;
@@ -35,12 +38,37 @@ pub(crate) struct Guard {
 #[derive(Debug, Default)]
 struct Live {
     /// The files that the directory must have.
-    names: BTreeSet<String>,
-    /// When the history was last listed; `None` if `names` has changed since.
+    files: BTreeMap<String, Arc<Expected>>,
+    /// When the history was last listed; `None` if `files` has changed since.
     listed_at: Option<Instant>,
     has_warned_of_links: bool,
-    /// Replaces the lock whose file was removed.
+    /// Replaces the lock whose file was removed or replaced.
     new_lock: Option<RealFiles>,
+    lock_id: Option<FileId>,
+}
+
+/// The file to which a name must lead.
+#[derive(Debug)]
+struct Expected {
+    id: FileId,
+    /// The length that the server has given it.
+    bytes: AtomicU64,
+}
+
+impl Expected {
+    /// Whether `path` leads to another file, or to a shorter one.
+    fn differs_from(&self, path: &Path) -> bool {
+        // Read this first, because the file may be growing.
+        let bytes = self.bytes.load(Ordering::Acquire);
+        fs::metadata(path).is_ok_and(|it| (it.dev(), it.ino()) != self.id || it.len() < bytes)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct GuardedFile {
+    file: File,
+    name: String,
+    expected: Arc<Expected>,
 }
 
 pub(super) fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -55,10 +83,25 @@ fn is_temporary(name: &str) -> bool {
     name.ends_with(".tmp")
 }
 
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
 impl Guard {
     /// Whether a file is gone that the next start would need, and cannot be put back. That is final.
     pub(crate) fn has_lost_files(&self) -> bool {
         self.lost.get().is_some()
+    }
+
+    fn lose(&self, name: &str, how: &str) {
+        if self.lost.set(name.to_owned()).is_ok() {
+            error!("{} was {how}, and cannot be put back", self.data.join(name).display());
+        }
+    }
+
+    /// Fails after a loss, because the names may then lead to the operator's files.
+    fn ensure_intact(&self) -> io::Result<()> {
+        self.lost.get().map_or(Ok(()), |name| Err(io::Error::other(format!("{name} was removed or changed"))))
     }
 
     /// Puts back what was removed from the directory or from its history, as far as that is possible.
@@ -71,11 +114,16 @@ impl Guard {
             return;
         }
         let (history, mut restored) = (self.data.join(HISTORY), Vec::new());
-        for name in live.names.iter().filter(|name| is_missing(&self.data.join(name))) {
-            if self.history.is_some() && fs::hard_link(history.join(name), self.data.join(name)).is_ok() {
+        if let Some((name, _)) = live.files.iter().find(|(name, file)| file.differs_from(&self.data.join(name))) {
+            return self.lose(name, "replaced or shortened");
+        }
+        for (name, file) in live.files.iter().filter(|(name, _)| is_missing(&self.data.join(name))) {
+            let link = history.join(name);
+            if self.history.is_some() && !file.differs_from(&link) && fs::hard_link(link, self.data.join(name)).is_ok()
+            {
                 restored.push(name.as_str());
-            } else if !is_temporary(name) && self.lost.set(name.clone()).is_ok() {
-                error!("{} was removed, and cannot be put back", self.data.join(name).display());
+            } else if !is_temporary(name) {
+                self.lose(name, "removed");
             }
         }
         if !restored.is_empty() {
@@ -88,26 +136,47 @@ impl Guard {
         if self.has_lost_files() {
             return;
         }
-        if !live.names.is_empty() && is_missing(&self.data.join(LOCK)) && self.data.exists() {
-            live.new_lock = RealFiles::lock(&self.data).ok();
+        if !live.files.is_empty()
+            && file_id(&self.data.join(LOCK)) != live.lock_id
+            && self.data.exists()
+            && let Ok(new_lock) = RealFiles::lock(&self.data)
+        {
+            (live.new_lock, live.lock_id) = (Some(new_lock), file_id(&self.data.join(LOCK)));
         }
-        let unlinked = live.names.iter().filter(|name| self.history.is_some() && is_missing(&history.join(name)));
-        for name in unlinked.cloned().collect::<Vec<_>>() {
-            self.add(name, live);
+        let mut unlinked = live.files.clone();
+        unlinked.retain(|name, file| self.history.is_some() && file_id(&history.join(name)) != Some(file.id));
+        for name in unlinked.keys() {
+            if let Some((_, inode)) = file_id(&history.join(name)) {
+                let aside = history.join(format!("foreign-{inode}-{name}"));
+                if fs::rename(history.join(name), &aside).is_ok() {
+                    warn!("another file has replaced {name} in the history, and is now {}", aside.display());
+                }
+            }
+            self.link(name, live);
         }
     }
 
-    fn add(&self, name: String, live: &mut Live) {
-        match self.history.as_ref().map(|_| history::link(&self.data, &name)) {
+    /// Guards the file that has this name now.
+    fn add(&self, name: &str) -> io::Result<Arc<Expected>> {
+        let mut live = lock(&self.live);
+        // On an overlay file system, the first link can change the inode.
+        self.link(name, &mut live);
+        let found = fs::metadata(self.data.join(name))?;
+        let expected = Arc::new(Expected { id: (found.dev(), found.ino()), bytes: found.len().into() });
+        live.files.insert(name.to_owned(), Arc::clone(&expected));
+        Ok(expected)
+    }
+
+    fn link(&self, name: &str, live: &mut Live) {
+        match self.history.as_ref().map(|_| history::link(&self.data, name)) {
             // A file that has just been removed is noticed by the next check.
             Some(Err(error)) if error.kind() != ErrorKind::NotFound && !live.has_warned_of_links => {
-                warn!("the history is incomplete: cannot link {}: {error}", self.data.join(&name).display());
+                warn!("the history is incomplete: cannot link {}: {error}", self.data.join(name).display());
                 live.has_warned_of_links = true;
             }
             Some(Ok(())) => live.listed_at = None,
             _ => {}
         }
-        live.names.insert(name);
     }
 
     /// Forgets a file that the directory no longer has. The history keeps it, unless it was unfinished.
@@ -116,7 +185,7 @@ impl Guard {
             // It has no link if the history is switched off.
             let _ = fs::remove_file(self.data.join(HISTORY).join(name));
         }
-        live.names.remove(name);
+        live.files.remove(name);
         live.listed_at = None;
     }
 
@@ -126,17 +195,23 @@ impl Guard {
         if let Some(history) = &mut history
             && live.listed_at.is_none_or(|at| at.elapsed() >= LISTING_INTERVAL)
         {
-            history.list(&live.names);
+            history.list(&live.files.keys().cloned().collect());
             live.listed_at = Some(Instant::now());
         }
         (history, live)
     }
 
     /// See [`History::prune`]. After a loss of files, the history is left for the operator.
-    pub(super) fn prune(&self, missing_bytes: u64) -> bool {
+    ///
+    /// `missing_bytes` is called after the listing, so that it reflects any flush that has retired a listed file.
+    pub(super) fn prune(&self, missing_bytes: impl Fn() -> u64) -> bool {
+        if missing_bytes() > 0 {
+            // A copy may just have been saved or removed.
+            lock(&self.live).listed_at = None;
+        }
         let (history, live) = self.listed();
         drop(live);
-        !self.has_lost_files() && history.is_some_and(|mut it| it.prune(SystemTime::now(), missing_bytes))
+        !self.has_lost_files() && history.is_some_and(|mut it| it.prune(missing_bytes()))
     }
 
     /// Calls `measure` while no file passes from the directory to the history, or leaves that.
@@ -164,7 +239,8 @@ impl GuardedFiles {
     pub(crate) fn lock(data: &Path, retention: Retention) -> Result<GuardedFiles, String> {
         let files = RealFiles::lock(data).map_err(|error| error.to_string())?;
         let history = (!retention.time.is_zero()).then(|| Mutex::new(History::new(data, retention)));
-        let guard = Arc::new(Guard { data: data.to_owned(), history, live: Mutex::default(), lost: OnceLock::new() });
+        let live = Mutex::new(Live { lock_id: file_id(&data.join(LOCK)), ..Live::default() });
+        let guard = Arc::new(Guard { data: data.to_owned(), history, live, lost: OnceLock::new() });
         Ok(GuardedFiles { files, guard, retention: Some(retention) })
     }
 
@@ -181,10 +257,28 @@ impl GuardedFiles {
             if let Err(error) = history::prepare(data, retention, now) {
                 return Err(io::Error::new(error.kind(), format!("{}: {error}", data.join(HISTORY).display())));
             }
-            let mut live = lock(&self.guard.live);
-            history::data_files(data).into_iter().for_each(|name| self.guard.add(name, &mut live));
+            history::data_files(data).iter().try_for_each(|name| self.guard.add(name).map(drop))?;
         }
-        Ok(())
+        self.guard.ensure_intact()
+    }
+
+    /// Returns the length of an open file. Fails if somebody has shortened it, which the next write would hide.
+    fn checked_length(&self, open: &mut GuardedFile) -> io::Result<u64> {
+        let bytes = open.expected.bytes.load(Ordering::Acquire);
+        if open.file.seek(SeekFrom::End(0))? < bytes {
+            self.guard.lose(&open.name, "replaced or shortened");
+            self.guard.ensure_intact()?;
+        }
+        Ok(bytes)
+    }
+
+    /// Makes room for the next start if `error`, which ends the process, is for lack of space.
+    fn give_way(&self, error: io::Error) -> io::Error {
+        if !is_full(&error) || !self.guard.prune(|| 1) {
+            return error;
+        }
+        let advice = "The oldest part of the history was removed to make room. Start again, with a --max-history that fits the disk or quota";
+        io::Error::new(error.kind(), format!("{error}. {advice}"))
     }
 
     /// Repeats `change` for as long as it lacks space that the history can free. A quota does not show in the free
@@ -192,12 +286,11 @@ impl GuardedFiles {
     fn with_room<T>(&mut self, mut change: impl FnMut(&mut RealFiles) -> io::Result<T>) -> io::Result<T> {
         loop {
             let result = change(&mut self.files);
-            let is_full = |error: &io::Error| matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
             if !result.as_ref().is_err_and(is_full) {
                 return result;
             }
             // The watcher may just have removed the last generation.
-            if !self.guard.prune(1) {
+            if !self.guard.prune(|| 1) {
                 return change(&mut self.files);
             }
         }
@@ -205,7 +298,7 @@ impl GuardedFiles {
 }
 
 impl Files for GuardedFiles {
-    type File = File;
+    type File = GuardedFile;
 
     fn display_path(&self, name: &str) -> String {
         self.files.display_path(name)
@@ -219,35 +312,51 @@ impl Files for GuardedFiles {
         self.files.read_part(name, offset, length)
     }
 
-    fn create(&mut self, name: &str) -> io::Result<File> {
+    fn create(&mut self, name: &str) -> io::Result<GuardedFile> {
         self.begin_changes()?;
         let file = self.with_room(|files| files.create(name))?;
-        self.guard.add(name.to_owned(), &mut lock(&self.guard.live));
-        Ok(file)
+        Ok(GuardedFile { file, name: name.to_owned(), expected: self.guard.add(name)? })
     }
 
-    fn open(&mut self, name: &str) -> io::Result<File> {
+    fn open(&mut self, name: &str) -> io::Result<GuardedFile> {
         self.begin_changes()?;
-        self.files.open(name)
+        Ok(GuardedFile { file: self.files.open(name)?, name: name.to_owned(), expected: self.guard.add(name)? })
     }
 
-    fn write(&mut self, file: &mut File, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.with_room(|files| files.write(file, offset, bytes))
+    fn write(&mut self, open: &mut GuardedFile, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let before = self.checked_length(open)?;
+        self.with_room(|files| files.write(&mut open.file, offset, bytes))?;
+        open.expected.bytes.store(before.max(offset + bytes.len() as u64), Ordering::Release);
+        Ok(())
     }
 
-    fn set_length(&mut self, file: &mut File, length: u64) -> io::Result<()> {
-        self.with_room(|files| files.set_length(file, length))
+    fn set_length(&mut self, open: &mut GuardedFile, length: u64) -> io::Result<()> {
+        let before = self.checked_length(open)?;
+        // The server's own cut must not look like a loss, so no check may overlap it.
+        if length < before {
+            let _live = lock(&self.guard.live);
+            open.expected.bytes.store(length, Ordering::Release);
+        }
+        self.with_room(|files| files.set_length(&mut open.file, length))?;
+        open.expected.bytes.store(length, Ordering::Release);
+        Ok(())
     }
 
-    fn sync(&mut self, file: &mut File) -> io::Result<()> {
-        self.files.sync(file)
+    fn sync(&mut self, open: &mut GuardedFile) -> io::Result<()> {
+        self.files.sync(&mut open.file).map_err(|error| self.give_way(error))
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         let mut live = lock(&self.guard.live);
         self.guard.repair(&mut live);
-        self.files.rename(from, to)?;
-        self.guard.add(to.to_owned(), &mut live);
+        self.guard.ensure_intact()?;
+        if let Err(error) = self.files.rename(from, to) {
+            drop(live);
+            return Err(self.give_way(error));
+        }
+        self.guard.link(to, &mut live);
+        let renamed = live.files.remove(from);
+        live.files.extend(renamed.map(|file| (to.to_owned(), file)));
         self.guard.retire(from, &mut live);
         Ok(())
     }
@@ -263,7 +372,7 @@ impl Files for GuardedFiles {
     }
 
     fn sync_directory(&mut self) -> io::Result<()> {
-        self.files.sync_directory()
+        self.files.sync_directory().map_err(|error| self.give_way(error))
     }
 }
 
@@ -328,29 +437,34 @@ mod tests {
         let (history, mut store) = (data.path().join(HISTORY), Store::open(data.path(), DAY, None, 0));
         store.write(8);
         assert_eq!(files(data.path()), "header log-6 log-7 log-8 snapshot-6");
-        assert!(!store.guard.prune(0));
+        assert!(!store.guard.prune(|| 0));
         assert_eq!(files(&history), "header log-1 log-2 log-3 log-4 log-5 log-6 log-7 log-8 snapshot-3 snapshot-6");
-        assert!(store.guard.prune(1));
+        assert!(store.guard.prune(|| 1));
         assert_eq!(files(&history), "header log-4 log-5 log-6 log-7 log-8 snapshot-3 snapshot-6");
-        assert!(store.guard.prune(u64::MAX) && !store.guard.prune(u64::MAX));
+        assert!(store.guard.prune(|| u64::MAX) && !store.guard.prune(|| u64::MAX));
         assert_eq!((files(&history), store.extent().bytes), (files(data.path()), 0));
     }
 
     #[test]
-    fn a_generation_goes_when_it_has_ended_long_ago_or_is_too_large() {
+    fn a_generation_goes_when_later_ones_fill_the_limit_or_it_is_really_old() {
         let data = tempfile::tempdir().expect("a directory");
-        let (history, mut store) = (data.path().join(HISTORY), Store::open(data.path(), DAY, None, 0));
-        store.write(9);
-        let first = File::options().write(true).open(history.join("snapshot-000000000003")).expect("it is kept");
-        first.set_modified(SystemTime::now() - 2 * DAY).expect("a file");
-        store.guard.prune(0);
-        assert!(files(&history).starts_with("header log-4 "));
+        let history = data.path().join(HISTORY);
+        Store::open(data.path(), DAY, None, 0).write(9);
+        let second = File::options().write(true).open(history.join("snapshot-000000000006")).expect("it is kept");
+        second.set_modified(SystemTime::now() - 2 * DAY).expect("a file");
+        Store::open(data.path(), DAY, Some(100_000), 9).guard.prune(|| 0);
+        assert!(files(&history).starts_with("header log-4 "), "the time of day may be wrong");
+        let store = Store::open(data.path(), DAY, Some(1), 9);
+        store.guard.prune(|| 0);
+        assert_eq!(files(&history), "header log-7 log-8 log-9 snapshot-6 snapshot-9");
         let now = SystemTime::UNIX_EPOCH.elapsed().expect("a clock");
         assert_eq!(store.extent().reach(now).as_secs() / DAY.as_secs(), 2);
-        let bytes = store.extent().bytes;
         drop(store);
-        Store::open(data.path(), DAY, Some(bytes - 1), 9).guard.prune(0);
-        assert_eq!(files(&history), "header log-7 log-8 log-9 snapshot-6 snapshot-9");
+        let store = Store::open(data.path(), Duration::from_millis(1), None, 9);
+        assert!(!store.guard.prune(|| 0));
+        std::thread::sleep(Duration::from_millis(2));
+        assert!(store.guard.prune(|| 0));
+        drop(store);
         Store::open(data.path(), Duration::ZERO, None, 9);
         assert!(!history.exists());
     }
@@ -364,6 +478,64 @@ mod tests {
         assert!(before.bytes >= 40_000 && before.reclaimable_bytes == before.bytes);
         fs::hard_link(data.path().join("history/log-000000000001"), data.path().join("saved")).expect("a link");
         assert_eq!(store.extent().reclaimable_bytes, before.bytes / 2);
+    }
+
+    #[test]
+    fn saved_generations_give_way_only_with_later_ones_that_free_space() {
+        let data = tempfile::tempdir().expect("a directory");
+        let (history, mut store) = (data.path().join(HISTORY), Store::open(data.path(), DAY, None, 0));
+        store.write(6);
+        assert!(!store.guard.prune(|| 0));
+        for name in history::data_files(&history) {
+            fs::hard_link(history.join(&name), data.path().join(format!("saved-{name}"))).expect("a link");
+        }
+        assert!(!store.guard.prune(|| u64::MAX));
+        store.write(6);
+        assert!(store.guard.prune(|| 1));
+        assert_eq!(["snapshot-6", "snapshot-9"].map(|name| files(&history).contains(name)), [false, true]);
+    }
+
+    fn replace_by_copy(path: &Path) {
+        fs::copy(path, path.with_extension("copy")).expect("a copy");
+        fs::rename(path.with_extension("copy"), path).expect("a file");
+    }
+
+    #[test]
+    fn a_write_does_not_hide_that_its_file_was_shortened() {
+        let data = tempfile::tempdir().expect("a directory");
+        let mut store = Store::open(data.path(), DAY, None, 0);
+        fs::write(data.path().join("log-000000000001"), "").expect("a file");
+        assert!(store.directory.write([&Batch::new()]).is_err() && store.guard.has_lost_files());
+    }
+
+    #[test]
+    fn a_snapshot_does_not_remove_the_operators_files() {
+        for name in ["header", "log-000000000003", "snapshot-000000000003", "snapshot-000000000004.tmp"] {
+            let data = tempfile::tempdir().expect("a directory");
+            let mut store = Store::open(data.path(), DAY, None, 0);
+            store.write(4);
+            store.begin_snapshot();
+            replace_by_copy(&data.path().join(name));
+            assert!(store.directory.finish_snapshot(ValidLog::EntriesAfter).is_err() && store.guard.has_lost_files());
+            assert_eq!(files(data.path()), "header log-3 log-4 snapshot-3");
+        }
+    }
+
+    #[test]
+    fn a_replaced_link_or_lock_is_renewed_but_a_copy_is_never_put_back() {
+        let data = tempfile::tempdir().expect("a directory");
+        let store = Store::open(data.path(), DAY, None, 0);
+        let [file, link] = ["log-000000000001", "history/log-000000000001"].map(|name| data.path().join(name));
+        replace_by_copy(&link);
+        replace_by_copy(&data.path().join(LOCK));
+        let copy = File::open(&link).expect("a file");
+        store.guard.check();
+        assert!(!store.guard.has_lost_files() && file_id(&file) == file_id(&link));
+        assert!(RealFiles::lock(data.path()).is_err() && copy.metadata().expect("a file").nlink() == 1);
+        replace_by_copy(&link);
+        fs::remove_file(&file).expect("a file");
+        store.guard.check();
+        assert!(store.guard.has_lost_files() && !file.exists());
     }
 
     #[test]

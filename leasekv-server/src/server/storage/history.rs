@@ -9,10 +9,11 @@ use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
-use log::{info, warn};
+use log::{Level, info, log, warn};
 
+use super::pruning::{Candidate, DEFAULT_BYTES, DEFAULT_SNAPSHOTS, Reason, Rules, Snapshot};
 use super::read_only::ReadOnly;
 use crate::server::config::safeguards::Retention;
 use leasekv::disk::log::index_before;
@@ -22,11 +23,6 @@ pub(crate) const HISTORY: &str = "history";
 const HEADER: &str = "header";
 const SEGMENT: &str = "log-";
 const SNAPSHOT: &str = "snapshot-";
-
-/// The default of `--max-history` is this, or [`DEFAULT_SNAPSHOTS`] times the largest kept snapshot if that is more. The
-/// size of the present keys would not do, because a flush empties them.
-const DEFAULT_BYTES: u64 = 4 << 30;
-const DEFAULT_SNAPSHOTS: u64 = 4;
 
 /// What a history holds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -77,7 +73,7 @@ struct Generation {
 #[derive(Debug)]
 pub(super) struct History {
     path: PathBuf,
-    retention: Retention,
+    rules: Rules,
     /// By their last index.
     snapshots: BTreeMap<u64, Kept>,
     /// By their number.
@@ -91,7 +87,8 @@ pub(super) struct History {
 impl History {
     pub(super) fn new(data: &Path, retention: Retention) -> History {
         let (snapshots, segments, indexes_before) = Default::default();
-        History { path: data.join(HISTORY), retention, snapshots, segments, indexes_before, is_cramped: false }
+        let rules = Rules::new(retention);
+        History { path: data.join(HISTORY), rules, snapshots, segments, indexes_before, is_cramped: false }
     }
 
     /// Reads which files there are. `live` names those that the data directory still has.
@@ -121,30 +118,36 @@ impl History {
         }
     }
 
-    /// Removes generations until the history is within its limits, and `missing_bytes` were freed or none is left.
-    /// Returns whether it has removed any.
-    pub(super) fn prune(&mut self, now: SystemTime, mut missing_bytes: u64) -> bool {
+    /// Removes the generations that the [`Rules`] give up if the disk lacks `missing_bytes`. Returns whether there were any.
+    pub(super) fn prune(&mut self, mut missing_bytes: u64) -> bool {
         let mut has_removed = false;
-        while let Some(oldest) = self.oldest() {
-            let ended_at = self.snapshots[&oldest.next].metadata.modified().unwrap_or(now);
-            let is_old = now.duration_since(ended_at).is_ok_and(|age| age > self.retention.time);
-            let is_usable = oldest.snapshot.is_some() || oldest.segments.contains(&1);
-            let is_due = !is_usable || is_old || self.extent().bytes > self.max_bytes();
-            if !is_due && missing_bytes == 0 {
-                break;
-            }
-            if is_usable {
-                self.log_removal(oldest.next, !is_due);
-            }
+        while let Some((oldest, reason)) = self.next_removal(missing_bytes > 0) {
+            self.log_removal(oldest.next, reason);
             missing_bytes = missing_bytes.saturating_sub(self.remove(&oldest));
             has_removed = true;
         }
         has_removed
     }
 
-    fn max_bytes(&self) -> u64 {
-        let largest = self.snapshots.values().map(|it| it.metadata.len()).max().unwrap_or(0);
-        self.retention.max_bytes.unwrap_or(DEFAULT_BYTES.max(DEFAULT_SNAPSHOTS * largest))
+    fn next_removal(&mut self, lacks_space: bool) -> Option<(Generation, Reason)> {
+        let (oldest, extent, time_of_day) = (self.oldest(), self.extent(), SystemTime::now());
+        let candidate = oldest.as_ref().map(|oldest| {
+            let segments = oldest.segments.iter().map(|number| &self.segments[number]);
+            let files = segments.chain(oldest.snapshot.map(|index| &self.snapshots[&index]));
+            Candidate {
+                end: oldest.next,
+                is_usable: oldest.snapshot.is_some() || oldest.segments.contains(&1),
+                later_bytes: extent.bytes - files.map(Kept::bytes).sum::<u64>(),
+                reclaimable_bytes: extent.reclaimable_bytes,
+                lacks_space,
+            }
+        });
+        let snapshots = self.snapshots.iter().map(|(&index, Kept { metadata, .. })| Snapshot {
+            index,
+            bytes: metadata.len(),
+            written_at: metadata.modified().unwrap_or(time_of_day),
+        });
+        oldest.zip(self.rules.decide(candidate, &snapshots.collect::<Vec<_>>(), Instant::now(), time_of_day))
     }
 
     /// `None` if no file can be removed.
@@ -186,13 +189,32 @@ impl History {
         snapshot.into_iter().chain(segments).map(remove).sum()
     }
 
-    fn log_removal(&mut self, index: u64, is_cramped: bool) {
-        let was_cramped = std::mem::replace(&mut self.is_cramped, is_cramped);
-        match is_cramped && !was_cramped {
-            true => warn!("removing the history before entry {index} early, because the disk has little free space"),
-            false => info!("removing the history before entry {index}"),
-        }
+    fn log_removal(&mut self, index: u64, reason: Reason) {
+        let (level, why) = match reason {
+            Reason::Unusable => return,
+            Reason::Age => (Level::Info, ", because it is older than --keep-history"),
+            Reason::Size => (Level::Info, ", because later files fill --max-history"),
+            Reason::Space if self.is_cramped => (Level::Info, " early"),
+            Reason::Space => (Level::Warn, " early, because the disk has little free space"),
+        };
+        log!(level, "removing the history before entry {index}{why}");
+        self.is_cramped = reason == Reason::Space;
     }
+}
+
+/// Tells the operator how much space the history may take.
+pub(super) fn log_limits(Retention { time, max_bytes }: Retention) {
+    let size = match max_bytes {
+        _ if time.is_zero() => return,
+        Some(0) => {
+            return warn!("--max-history 0 keeps no replaced files, so a flush may be final. 0 does not mean unlimited");
+        }
+        Some(bytes) => format!("{bytes} bytes"),
+        None => format!("{} GiB or {DEFAULT_SNAPSHOTS} times the largest snapshot", DEFAULT_BYTES >> 30),
+    };
+    info!(
+        "the history keeps replaced files for {time:?} (--keep-history), up to {size} (--max-history), plus one generation"
+    );
 }
 
 /// The files of a directory whose name is `prefix` and a number.
@@ -221,9 +243,15 @@ pub(super) fn link(data: &Path, name: &str) -> io::Result<()> {
     fs::hard_link(file, link)
 }
 
+/// The device and the inode of a file.
+pub(super) type FileId = (u64, u64);
+
+pub(super) fn file_id(path: &Path) -> Option<FileId> {
+    fs::metadata(path).ok().map(|it| (it.dev(), it.ino()))
+}
+
 fn is_same_file(one: &Path, other: &Path) -> bool {
-    let id = |path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
-    id(one).is_some_and(|it| Some(it) == id(other))
+    file_id(one).is_some_and(|it| Some(it) == file_id(other))
 }
 
 /// Deals with the history that a start finds. One that the directory's log does not continue may be the last copy of its

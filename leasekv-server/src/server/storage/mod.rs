@@ -3,6 +3,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`identity`] | the IDs of the member and its cluster |
+//! | `pruning` | decides what the history removes |
 //! | `history` | keeps the files that snapshots have replaced |
 //! | `guarded` | links the files into the history, and puts back those that are removed |
 //! | `submissions` | tells which writes a finished sync covers |
@@ -16,6 +17,7 @@ pub mod disk_space;
 pub(crate) mod guarded;
 pub(crate) mod history;
 pub mod identity;
+mod pruning;
 pub(super) mod read_only;
 pub mod replay;
 pub(crate) mod submissions;

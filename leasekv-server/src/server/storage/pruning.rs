@@ -1,0 +1,114 @@
+//! Decides when the oldest generation of the [history](super::history) is removed. No I/O.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant, SystemTime};
+
+use crate::server::config::safeguards::Retention;
+
+#[cfg(test)]
+mod tests;
+
+/// The default of `--max-history` is this, or [`DEFAULT_SNAPSHOTS`] times the largest kept snapshot if that is more. The
+/// size of the present keys would not do, because a flush empties them.
+pub(super) const DEFAULT_BYTES: u64 = 4 << 30;
+pub(super) const DEFAULT_SNAPSHOTS: u64 = 4;
+/// For how long the time of day must say that a snapshot is old before that is believed.
+const CONFIRMATION: Duration = Duration::from_secs(3_600);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Snapshot {
+    pub index: u64,
+    pub bytes: u64,
+    pub written_at: SystemTime,
+}
+
+/// The oldest generation, and what else its removal depends on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Candidate {
+    /// The index of the snapshot with which it ends.
+    pub end: u64,
+    /// Whether it still has its beginning.
+    pub is_usable: bool,
+    /// The size of the retired files of all later generations.
+    pub later_bytes: u64,
+    /// What removing the whole history would free.
+    pub reclaimable_bytes: u64,
+    pub lacks_space: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reason {
+    Unusable,
+    Age,
+    Size,
+    Space,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Age {
+    first_seen_at: Instant,
+    /// Whether the snapshot is from before the start. Only then is the time of day consulted.
+    is_inherited: bool,
+    looks_old_since: Option<Instant>,
+}
+
+#[derive(Debug)]
+pub(super) struct Rules {
+    retention: Retention,
+    /// By the snapshot's index; `None` before the first decision.
+    ages: Option<BTreeMap<u64, Age>>,
+}
+
+impl Rules {
+    pub(super) fn new(retention: Retention) -> Rules {
+        Rules { retention, ages: None }
+    }
+
+    /// Why `oldest` must go; `None` if it stays. `snapshots` are all in the history, in ascending order. Call this
+    /// regularly from the start on, even without a candidate, because it also tracks their ages.
+    pub(super) fn decide(
+        &mut self,
+        oldest: Option<Candidate>,
+        snapshots: &[Snapshot],
+        now: Instant,
+        time_of_day: SystemTime,
+    ) -> Option<Reason> {
+        self.track_ages(snapshots, now, time_of_day);
+        let oldest = oldest?;
+        let age = self.ages.as_ref()?.get(&oldest.end)?;
+        let is_old = now - age.first_seen_at > self.retention.time
+            || age.looks_old_since.is_some_and(|since| now - since >= CONFIRMATION);
+        let max_bytes = self.retention.max_bytes.unwrap_or_else(|| default_max_bytes(snapshots, oldest.end));
+        let rules = [
+            (!oldest.is_usable, Reason::Unusable),
+            (is_old, Reason::Age),
+            // Its own size does not count: a flush retires all data as one generation.
+            (oldest.later_bytes >= max_bytes, Reason::Size),
+            (oldest.lacks_space && oldest.reclaimable_bytes > 0, Reason::Space),
+        ];
+        rules.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+    }
+
+    fn track_ages(&mut self, snapshots: &[Snapshot], now: Instant, time_of_day: SystemTime) {
+        let new = Age { first_seen_at: now, is_inherited: self.ages.is_none(), looks_old_since: None };
+        let known = self.ages.take().unwrap_or_default();
+        let ages = snapshots.iter().map(|snapshot| {
+            let age = *known.get(&snapshot.index).unwrap_or(&new);
+            let looks_old = time_of_day.duration_since(snapshot.written_at).is_ok_and(|it| it > self.retention.time);
+            let looks_old_since = (age.is_inherited && looks_old).then(|| age.looks_old_since.unwrap_or(now));
+            (snapshot.index, Age { looks_old_since, ..age })
+        });
+        self.ages = Some(ages.collect());
+    }
+}
+
+/// The default limit for the generations from the snapshot `first` on.
+///
+/// A loop that deletes small keys causes many snapshots, which alone could fill the limit. So snapshots do not count for
+/// as long as each is followed by one that is a tenth smaller. Together, they are at most ten times the first.
+fn default_max_bytes(snapshots: &[Snapshot], first: u64) -> u64 {
+    let largest = snapshots.iter().map(|it| it.bytes).max().unwrap_or(0);
+    let later = snapshots.windows(2).skip_while(|pair| pair[0].index < first);
+    let shrinking = later.take_while(|pair| pair[1].bytes <= pair[0].bytes / 10 * 9);
+    DEFAULT_BYTES.max(DEFAULT_SNAPSHOTS * largest) + shrinking.map(|pair| pair[0].bytes).sum::<u64>()
+}
