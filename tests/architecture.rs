@@ -117,7 +117,7 @@ fn modules_use_what_the_tables_allow() {
 }
 
 /// The folders of the server whose files have an order. It holds in their subfolders with a table, too.
-const ORDERED: [&str; 3] = ["member", "server/session", "server/event_loop"];
+const ORDERED: [&str; 4] = ["member", "server/session", "server/event_loop", "server/tools/import"];
 
 /// The names in the table of a folder's `mod.rs`, lowest first. Empty if it has none.
 fn order_of(folder: &Path) -> Vec<String> {

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Write};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
+
+use signal_hook::consts::{SIGINT, SIGTERM};
 
 use leasekv::text::printable;
 use leasekv_server::launcher;
@@ -44,7 +47,11 @@ fn main() -> ExitCode {
 
 /// Runs a server, `--dump`, `--list-writes` or `--check-backup`.
 fn server(arguments: Arguments) -> ExitCode {
-    let (settings, safeguards) = match read(arguments) {
+    let task = read(arguments);
+    if !matches!(task, Ok(Task::Serve(..))) {
+        end_on_signals();
+    }
+    let (settings, safeguards) = match task {
         Ok(Task::CheckBackup(file)) => return check_backup(&file),
         Ok(Task::Dump { settings, at, timeout }) => return dump(&settings, at, timeout),
         Ok(Task::DumpUntil { settings, until }) => {
@@ -69,6 +76,14 @@ fn server(arguments: Arguments) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(event_loop::Problem::Unusable(problem)) => complain(&problem, 2),
         Err(event_loop::Problem::Failed(problem)) => complain(&problem, 1),
+    }
+}
+
+/// Lets SIGINT and SIGTERM end a tool that is the first process of a container. Linux gives that no default actions.
+fn end_on_signals() {
+    for signal in [SIGINT, SIGTERM].into_iter().filter(|_| std::process::id() == 1) {
+        // The tool works without this, too.
+        let _ = signal_hook::flag::register_conditional_shutdown(signal, 128 + signal, Arc::new(true.into()));
     }
 }
 
@@ -212,6 +227,7 @@ fn read_config_file(arguments: &mut Arguments) -> Result<(), String> {
 
 /// Runs `leasekv-server member`. An error means that the arguments cannot be used.
 fn member(mut arguments: Arguments) -> Result<ExitCode, String> {
+    end_on_signals();
     read_config_file(&mut arguments)?;
     let Arguments { given, own: found, operands } = arguments;
     let command: Vec<&str> = operands.iter().map(String::as_str).collect();
@@ -249,6 +265,7 @@ fn member(mut arguments: Arguments) -> Result<ExitCode, String> {
 
 /// Runs `leasekv-server import`. An error means that the arguments cannot be used.
 fn import(mut arguments: Arguments) -> Result<ExitCode, String> {
+    end_on_signals();
     read_config_file(&mut arguments)?;
     let Arguments { given, own: found, operands } = arguments;
     let settings = read_settings(given, &found, Purpose::Client)?;

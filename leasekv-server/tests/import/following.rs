@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, wait_until};
 use crate::proxy::Proxy;
 
 /// Starts a source with the keys that `requests` make, and an empty target.
-fn sides(requests: &str) -> (Redis, Cluster) {
+pub(super) fn sides(requests: &str) -> (Redis, Cluster) {
     let source = Redis::start(&[]);
     send(&mut source.client(), requests);
     (source, Cluster::start(1, &[]))
@@ -255,7 +255,10 @@ pub(crate) fn everything_is_compared_again_when_changes_may_be_missed() {
         follower.await_line("comparing everything again: ");
         follower.await_line("ready:");
     };
-    send(&mut client, "MULTI; CLIENT KILL TYPE normal; SET changed 2; DEL deleted; SET added 1; EXEC");
+    send(
+        &mut client,
+        "MULTI; CLIENT KILL TYPE normal; CLIENT KILL TYPE pubsub; SET changed 2; DEL deleted; SET added 1; EXEC",
+    );
     is_repaired();
     assert_eq!(
         target.client(0).submit(&["MGET", "changed", "deleted"]),

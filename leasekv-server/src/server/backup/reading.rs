@@ -254,6 +254,9 @@ fn describe(start: &[u8]) -> &'static str {
         _ if start.starts_with(b"REDIS") || start.starts_with(b"VALKEY") => {
             "it is an RDB file. Let a Redis load it, and import from that server: see migrating.md in the manual"
         }
+        _ if start.starts_with(b"file ") || start.starts_with(b"#TS:") => {
+            "it belongs to an append-only file. Let a Redis load it, and import from that server: see migrating.md in the manual"
+        }
         _ => "it does not begin with a request",
     }
 }

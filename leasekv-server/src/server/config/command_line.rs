@@ -166,6 +166,7 @@ const IMPORT_OPTIONS: &[OptionSpec] = &[
     option("database", "N", "Copy only this database; the cluster's other databases may have keys"),
     option("into", "N", "With --database: put its keys into this database; the cluster may be in use"),
     option("match", "PATTERN", "Copy only the keys that match this pattern, as in SCAN"),
+    option(EXCLUDE, "PATTERN", "Leave out the keys of a running server that match this pattern; may be repeated"),
     option("existing", "keep|replace", "Restore a backup into databases that have keys, and keep or replace those that both sides have"),
     option("source-password-file", "FILE", "Read the source's password from this file"),
     option("source-ca", "FILE", "The authorities of the source's certificate, or that certificate [default: the system's authorities]"),
@@ -178,6 +179,7 @@ const SHARED_WITH_IMPORT: [&str; 2] = ["password-file", "tls-ca"];
 
 /// The ID of the operand of `import`.
 const SOURCE: &str = "URL|FILE";
+const EXCLUDE: &str = "exclude";
 
 /// The options of `cluster`. It also accepts those of a server, and ignores them.
 #[rustfmt::skip]
@@ -333,9 +335,11 @@ impl Arguments {
     pub(super) fn with(mut self, matches: &ArgMatches, own: &[OptionSpec]) -> Result<Arguments, String> {
         for option in all_options(own) {
             let name = option.name;
+            // A pattern may contain a comma, but no argument contains a null byte.
+            let separator = if name == EXCLUDE { "\0" } else { "," };
             let value = match option.value {
                 "" => matches.get_flag(name).then(|| "yes".to_owned()),
-                _ => matches.get_many::<String>(name).map(|values| values.cloned().collect::<Vec<_>>().join(",")),
+                _ => matches.get_many::<String>(name).map(|values| values.cloned().collect::<Vec<_>>().join(separator)),
             };
             let Some(value) = value else { continue };
             if !own.iter().any(|other| other.name == name) {
@@ -427,7 +431,7 @@ fn all_options(own: &[OptionSpec]) -> impl Iterator<Item = &OptionSpec> {
 pub(super) fn arguments(own: &[OptionSpec]) -> impl Iterator<Item = Arg> {
     all_options(own).enumerate().map(|(position, option)| match option.name {
         name if position >= own.len() || name == "check-backup" => argument(option),
-        name if name == SKIP_ENTRY.name => argument(option).action(ArgAction::Append),
+        name if name == SKIP_ENTRY.name || name == EXCLUDE => argument(option).action(ArgAction::Append),
         name => argument(option).overrides_with(name),
     })
 }

@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 
 use super::connection::Value;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Activity {
-    /// The number of writes since the last save. Expiry is no write.
+    /// The number of writes since the last save. Whether an expiry is one depends on the server.
     pub writes: i64,
     /// Changes with each save, which lowers `writes`.
     pub saves: [Option<i64>; 2],
@@ -16,6 +16,7 @@ pub(super) struct Activity {
     pub stream_calls: u64,
     /// The calls of `INFO`. They only fall if the statistics were reset.
     pub surveys: u64,
+    pub expired_keys: i64,
     /// The number of hash fields that have expired. Each has sent the name of a key that may still exist.
     pub expired_fields: Option<i64>,
     /// A replica may lag, and counts its master's expiries as writes.
@@ -43,9 +44,15 @@ impl Activity {
             swaps: calls(&["swapdb"]),
             stream_calls: calls(&["xgroup", "xsetid"]),
             surveys: calls(&["info"]),
+            expired_keys: number("expired_keys").unwrap_or(0),
             expired_fields: number("expired_subkeys").or(number("expired_fields")),
             is_replica: info.info("role") == Some("slave"),
         })
+    }
+
+    /// The number of keys and fields that have expired.
+    pub(super) fn expiries(&self) -> i64 {
+        self.expired_keys.saturating_add(self.expired_fields.unwrap_or(0))
     }
 }
 

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::connection::{Requests, Value};
+use super::error::Error;
 use super::fields::{self, Field, TOLERANCE_MS, Tally, are_near};
 use super::link::{Arrival, Scan};
 use super::reading::{Depth, Key, Kind, Part, Query, Step};
@@ -47,9 +48,9 @@ pub(super) fn compare_all(
     writer: &mut Writer,
     scope: Range<usize>,
     report: &Report,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let databases = source.databases()?;
-    report.begin("compared", total_keys(&databases).filter(|_| source.selection().pattern.is_none()));
+    report.begin("compared", total_keys(&databases).filter(|_| !source.selection().has_patterns()));
     for database in databases {
         let mut scan = Scan::new(database.number);
         while let Some(mut names) = source.link.next_keys(&mut scan)? {
@@ -62,7 +63,7 @@ pub(super) fn compare_all(
             }
             report.advance(count, 0);
         }
-        source.check_scan(database, &scan)?;
+        source.check_scan(database, &scan, 0)?;
     }
     report.end();
     report.begin("looked up", Some(writer.settled_target()?.count(scope.clone())?));
@@ -85,8 +86,8 @@ pub(super) fn find_surplus(
     writer: &mut Writer,
     scope: Range<usize>,
     report: &Report,
-    mut found: impl FnMut(&mut Writer, usize, &[u8], bool) -> Result<(), String>,
-) -> Result<(), String> {
+    mut found: impl FnMut(&mut Writer, usize, &[u8], bool) -> Result<(), Error>,
+) -> Result<(), Error> {
     let at_source = source.databases()?;
     for database in scope {
         let (mut scan, origin) = (Scan::new(database), at_source.iter().find(|it| it.into == database));
@@ -108,7 +109,7 @@ pub(super) fn only_at_target(
     writer: &mut Writer,
     (origin, database): (Option<usize>, usize),
     mut names: Vec<Vec<u8>>,
-) -> Result<Vec<(Vec<u8>, bool)>, String> {
+) -> Result<Vec<(Vec<u8>, bool)>, Error> {
     names.retain(|name| database < DATABASES && !writer.is_marker(database, name) && writer.fits(&[b"PTTL", name]));
     let (mut is_missing, selection) = (vec![true; names.len()], source.selection());
     if let Some(origin) = origin {
@@ -139,7 +140,7 @@ pub(super) fn split_by_target(
     writer: &mut Writer,
     database: usize,
     names: Vec<Vec<u8>>,
-) -> Result<[Vec<Vec<u8>>; 2], String> {
+) -> Result<[Vec<Vec<u8>>; 2], Error> {
     let (mut asked, mut absent): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| writer.may_have(database, name));
     let (requests, mut present) = (for_each(b"EXISTS", &asked), Vec::new());
     writer.settled_target()?.ask(database, &requests, |index, reply, _| {
@@ -163,7 +164,7 @@ pub(super) fn differences(
     names: Vec<Vec<u8>>,
     depth: Depth,
     mut observe: impl FnMut(&Event),
-) -> Result<Differences, String> {
+) -> Result<Differences, Error> {
     let mut checks = Checks { database: database.into, ..Checks::default() };
     source.read(database, names, depth, |event| {
         observe(&event);
@@ -283,7 +284,7 @@ impl Checks {
         self.expected.push((Rc::clone(key), expected));
     }
 
-    fn run(&mut self, writer: &mut Writer) -> Result<(), String> {
+    fn run(&mut self, writer: &mut Writer) -> Result<(), Error> {
         let (requests, expected) = (std::mem::take(&mut self.requests), std::mem::take(&mut self.expected));
         self.expected_bytes = 0;
         writer.settled_target()?.ask(self.database, &requests, |index, reply, arrival| {

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::sync::LazyLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use super::error::Error;
 use super::report::MAX_SHOWN_BYTES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::backup::requests::request;
@@ -82,7 +83,7 @@ pub(super) enum Trouble {
     /// The keys are at this address.
     Moved(String),
     /// The import must end with this message.
-    Lasting(String),
+    Lasting(Error),
 }
 
 impl Trouble {

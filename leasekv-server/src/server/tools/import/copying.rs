@@ -4,11 +4,13 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 
 use super::comparing;
+use super::error::{Error, NextStep};
 use super::fields::{self, Field};
 use super::link::Scan;
 use super::ownership::{self, Fingerprint};
 use super::reading::{Depth, Failure, Id, Key, Kind, Part, Pending, Query, Step};
 use super::report::Report;
+use super::selection::Selection;
 use super::source::{Database, Event, Source, total_keys};
 use super::writer::{End, Writer};
 
@@ -16,35 +18,39 @@ use super::writer::{End, Writer};
 pub(super) const MAX_SURPLUS_BYTES: usize = 8 << 20;
 
 /// Prepares to continue an import. Removes the copies of keys that the source no longer has, unless it may have evicted
-/// them.
+/// them, and those of keys that are now excluded.
 pub(super) fn resume(
     source: &mut Source,
     writer: &mut Writer,
     scope: Range<usize>,
     report: &Report,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let keys = check_earlier_runs(source, writer, scope.clone())?;
-    if source.eviction.doubt.is_some() {
+    let (selection, is_in_doubt) = (source.selection(), source.eviction.doubt.is_some());
+    if is_in_doubt && selection.excluded.is_empty() {
         return Ok(());
     }
     report.begin("looked up", Some(keys));
     let (mut surplus, mut bytes) = (Vec::new(), 0);
     comparing::find_surplus(source, writer, scope, report, |writer, database, key, _| {
+        if is_in_doubt && !selection.excludes(key) {
+            return Ok(());
+        }
         surplus.push((database, key.to_vec()));
         bytes += key.len() + size_of::<(usize, Vec<u8>)>();
         if bytes >= MAX_SURPLUS_BYTES {
             bytes = 0;
-            remove_own(&std::mem::take(&mut surplus), writer, report)?;
+            remove_own(&std::mem::take(&mut surplus), selection, writer, report)?;
         }
         Ok(())
     })?;
-    remove_own(&surplus, writer, report)?;
+    remove_own(&surplus, selection, writer, report)?;
     report.end();
     Ok(())
 }
 
 /// Finds out whether the source may have lost keys since the first run. Returns the number of keys in the target.
-pub(super) fn check_earlier_runs(source: &mut Source, writer: &mut Writer, scope: Range<usize>) -> Result<u64, String> {
+pub(super) fn check_earlier_runs(source: &mut Source, writer: &mut Writer, scope: Range<usize>) -> Result<u64, Error> {
     let keys = writer.settled_target()?.count(scope.clone())?;
     let (has_copies, note) = (keys > u64::from(scope.contains(&source.selection().marker_database())), writer.note()?);
     if has_copies || note.is_some() {
@@ -53,26 +59,31 @@ pub(super) fn check_earlier_runs(source: &mut Source, writer: &mut Writer, scope
     writer.set_note(source.eviction.note().filter(|new| Some(new) != note.as_ref()));
     // A Redis without persistence is empty after a restart. The target may then have the only copy.
     if has_copies && total_keys(&source.databases()?) == Some(0) {
-        return Err("the source has no keys any more. If that is right, delete the imported keys".to_owned());
+        return Err(NextStep::StartOver.after("the source has no keys any more, so the target may have the only copy"));
     }
     Ok(keys)
 }
 
 /// Removes those of the keys that the import has written. Another client may have added the others since it began.
-fn remove_own(keys: &[(usize, Vec<u8>)], writer: &mut Writer, report: &Report) -> Result<(), String> {
+fn remove_own(
+    keys: &[(usize, Vec<u8>)],
+    selection: &Selection,
+    writer: &mut Writer,
+    report: &Report,
+) -> Result<(), Error> {
     let all = keys.iter().map(|(database, key)| Fingerprint::of(*database, key));
     let foreign = ownership::foreign(writer.settled_target()?, all.collect(), None)?;
     for (database, key) in keys.iter().filter(|(database, key)| !foreign.contains(&Fingerprint::of(*database, key))) {
-        report.removed(*database, key);
+        report.removed(*database, key, selection.excludes(key));
         writer.write(*database, key, &[b"DEL", key])?;
     }
     writer.drain()
 }
 
 /// Copies all keys. An import that is continued leaves out those that are equal already.
-pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), String> {
+pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), Error> {
     let databases = source.databases()?;
-    report.begin("copied", total_keys(&databases).filter(|_| source.selection().pattern.is_none()));
+    report.begin("copied", total_keys(&databases).filter(|_| !source.selection().has_patterns()));
     let mut written = Written::new();
     for database in databases {
         let mut scan = Scan::new(database.number);
@@ -102,7 +113,7 @@ pub(super) fn copy_keys(
     database: Database,
     names: Vec<Vec<u8>>,
     mut may_exist: impl FnMut(&[u8]) -> bool,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let mut strings = Vec::new();
     let read = source.read(database, names, Depth::Copy, |event| match event {
         Event::Begin(key) => match may_exist(&key.name) && key.kind != Kind::String {
@@ -144,7 +155,7 @@ impl Written {
     }
 }
 
-fn copy(event: Event, database: usize, writer: &mut Writer) -> Result<(), String> {
+fn copy(event: Event, database: usize, writer: &mut Writer) -> Result<(), Error> {
     match event {
         Event::Begin(_) => Ok(()),
         Event::Part(key, query, part) => copy_part(key, &query.step, part, database, writer),
@@ -158,7 +169,7 @@ fn copy(event: Event, database: usize, writer: &mut Writer) -> Result<(), String
     }
 }
 
-fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut Writer) -> Result<(), String> {
+fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut Writer) -> Result<(), Error> {
     let name = &key.name[..];
     let mut write = |words: &[&[u8]]| writer.write(database, name, words);
     match (step, part) {
@@ -198,7 +209,7 @@ fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut W
 }
 
 /// Writes a part of a hash. If its fields expire before the next part, that creates the key again.
-fn copy_fields(name: &[u8], fields: &[Field], database: usize, writer: &mut Writer) -> Result<(), String> {
+fn copy_fields(name: &[u8], fields: &[Field], database: usize, writer: &mut Writer) -> Result<(), Error> {
     let words: Vec<&[u8]> = fields.iter().flat_map(|it| [&it.name[..], &it.value]).collect();
     writer.add(database, [b"HSET", name], &words, 2)?;
     let mut ends = fields::by_end(fields).into_iter();
@@ -209,13 +220,7 @@ fn copy_fields(name: &[u8], fields: &[Field], database: usize, writer: &mut Writ
 ///
 /// `XCLAIM` ignores an ID that is not in the stream, but the source may have deleted a pending entry. So each ID gets
 /// a placeholder for the moment of its claim.
-fn copy_pending(
-    name: &[u8],
-    group: &[u8],
-    all: &[Pending],
-    database: usize,
-    writer: &mut Writer,
-) -> Result<(), String> {
+fn copy_pending(name: &[u8], group: &[u8], all: &[Pending], database: usize, writer: &mut Writer) -> Result<(), Error> {
     for pending in all {
         let (id, count) = (pending.id.text(), pending.deliveries.to_string());
         writer.write(database, name, &[b"XADD", name, &id, b"", b""])?;
@@ -227,7 +232,7 @@ fn copy_pending(
 }
 
 /// Removes a stream's placeholders, so that it accepts any ID again. Its groups stay as they are.
-fn clear_stream(name: &[u8], database: usize, writer: &mut Writer) -> Result<(), String> {
+fn clear_stream(name: &[u8], database: usize, writer: &mut Writer) -> Result<(), Error> {
     writer.write(database, name, &[b"XTRIM", name, b"MAXLEN", b"0"])?;
     writer.write(database, name, &[b"XSETID", name, b"0-0"])
 }

@@ -4,11 +4,17 @@
 //! have the only copy of a key. An import that is continued must know this, so the marker keeps a *note*.
 
 use super::connection::Value;
+use super::error::{Error, NextStep};
 use super::report::counted;
 
 /// The least room below `maxmemory` with which an import begins.
 const MIN_ROOM_BYTES: usize = 1 << 20;
-const ADVICE: &str = "Raise its maxmemory, or set its maxmemory-policy to noeviction";
+const ADVICE: &str =
+    "Raise its maxmemory, or set its maxmemory-policy to noeviction, with which it refuses writes instead";
+/// Redis' default limit for the unread messages of a subscriber.
+pub(super) const SUBSCRIBER_BYTES: usize = 32 << 20;
+/// The room that following needs besides that limit: for replies, and for the overhead of the buffers.
+const SPARE_ROOM_BYTES: usize = 8 << 20;
 
 /// Why a key that only the target has may have been evicted, and must be kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,8 +40,10 @@ impl Doubt {
 pub(super) struct Eviction {
     /// `false` if the source is known not to evict.
     pub is_possible: bool,
-    /// The memory that the source can use before it evicts, if that is known.
+    /// The memory that the source can use before it evicts or refuses writes. `None` if it has no limit, or does not tell.
     pub room_bytes: Option<usize>,
+    /// The memory that it uses, which no value can exceed.
+    pub used_bytes: usize,
     /// The last value of `evicted_keys`.
     pub count: Option<u64>,
     pub doubt: Option<Doubt>,
@@ -60,11 +68,13 @@ impl Eviction {
         // A replica ignores its limit. Its master probably has the same one.
         let is_replica = info.info("role") == Some("slave");
         let used = number("used_memory").map(|it| it.saturating_sub(number("mem_not_counted_for_evict").unwrap_or(0)));
-        let room_bytes = number("maxmemory").zip(used).map(|(max, used)| max.saturating_sub(used));
+        let room_bytes =
+            number("maxmemory").filter(|max| *max > 0).zip(used).map(|(max, used)| max.saturating_sub(used));
         let count = count_in(stats);
         Eviction {
             is_possible,
-            room_bytes: room_bytes.filter(|_| is_possible && !is_replica),
+            room_bytes: room_bytes.filter(|_| !is_replica),
+            used_bytes: used.unwrap_or(usize::MAX),
             count,
             doubt: (count.is_none() || is_replica && is_limited).then_some(Doubt::Uncounted),
             has_happened: false,
@@ -73,22 +83,41 @@ impl Eviction {
     }
 
     /// Fails if the source would evict to send an element of this size, or anything at all.
-    pub(super) fn check_room(&self, element_bytes: usize) -> Result<(), String> {
+    pub(super) fn check_room(&self, element_bytes: usize) -> Result<(), Error> {
         let needed = element_bytes.max(MIN_ROOM_BYTES);
-        match self.room_bytes.filter(|room| *room < needed) {
+        match self.room_bytes.filter(|room| self.is_possible && *room < needed) {
             Some(room) => Err(format!(
                 "the source would evict keys: it is {} KiB below its maxmemory, and its replies need {} KiB. {ADVICE}",
                 room >> 10,
                 needed >> 10
-            )),
+            )
+            .into()),
             None => Ok(()),
         }
     }
 
+    /// What happens when the room is used up.
+    pub(super) fn harm(&self) -> &'static str {
+        if self.is_possible { "evict keys" } else { "refuse writes" }
+    }
+
+    /// A warning if the room is less than an import may take. `name_bytes` limits the unread names of a followed source.
+    pub(super) fn warning(&self, name_bytes: Option<usize>) -> Option<String> {
+        let needed = name_bytes.map_or(MIN_ROOM_BYTES, |bytes| bytes.saturating_add(SPARE_ROOM_BYTES));
+        let room = self.room_bytes.filter(|room| *room < needed)?;
+        Some(format!(
+            "warning: the source is {} MiB below its maxmemory, and an import that stalls can take {} MiB. The source may \
+             then {}. To rule that out, raise its maxmemory",
+            room >> 20,
+            needed >> 20,
+            self.harm()
+        ))
+    }
+
     /// Takes a later reply to `INFO stats`. Fails if the source has evicted since the last one.
-    pub(super) fn check(&mut self, stats: &Value) -> Result<(), String> {
+    pub(super) fn check(&mut self, stats: &Value) -> Result<(), Error> {
         let Some(now) = count_in(stats) else {
-            return Err(format!("the source no longer answers INFO: {}", stats.problem()));
+            return Err(format!("the source no longer answers INFO: {}", stats.problem()).into());
         };
         // `CONFIG RESETSTAT` lets the count begin again.
         let evicted = now.checked_sub(self.count.replace(now).unwrap_or(0)).unwrap_or(now);
@@ -96,11 +125,11 @@ impl Eviction {
             return Ok(());
         }
         (self.has_happened, self.doubt) = (true, Some(Doubt::Evicted));
-        Err(format!(
+        Err(NextStep::StartOver.after(format!(
             "the source has evicted {} during the import, which has stopped. The target keeps what was copied, and may \
              have the only copy of some keys. The source needs more room. {ADVICE}",
             counted(evicted, "key")
-        ))
+        )))
     }
 
     /// Takes the note of the earlier runs. Without one, any eviction since the source's start may have been in them.

@@ -1,6 +1,7 @@
 //! Restores what a backup has besides keys: loaded scripts, libraries, and the setting for notifications.
 
 use super::connection::Value;
+use super::error::Error;
 use super::report::MAX_SHOWN_BYTES;
 use super::writer::Writer;
 use crate::redis::keyspace::events::SETTING_NAME;
@@ -20,7 +21,7 @@ pub(super) fn describe_library(text: &[u8]) -> String {
 }
 
 /// Sends such a request, after all earlier writes. Repeating it does no harm.
-pub(super) fn restore(writer: &mut Writer, words: &[&[u8]]) -> Result<(), String> {
+pub(super) fn restore(writer: &mut Writer, words: &[&[u8]]) -> Result<(), Error> {
     writer.drain()?;
     let what = match *words {
         [b"SCRIPT", _, text] => format!("a script of {} bytes", text.len()),
@@ -28,7 +29,7 @@ pub(super) fn restore(writer: &mut Writer, words: &[&[u8]]) -> Result<(), String
         _ => format!("the setting {SETTING_NAME}"),
     };
     if !writer.fits(words) {
-        return Err(format!("{what} exceeds the target's --max-request"));
+        return Err(format!("{what} exceeds the target's --max-request").into());
     }
     let reply = writer.settled_target()?.retry(|connection| {
         let reply = connection.call(words)?;
@@ -36,7 +37,7 @@ pub(super) fn restore(writer: &mut Writer, words: &[&[u8]]) -> Result<(), String
         connection.call(&[b"DBSIZE"]).map(|_| reply)
     })?;
     match reply {
-        Value::Error(error) => Err(format!("the target refuses {what}: {error}")),
+        Value::Error(error) => Err(format!("the target refuses {what}: {error}").into()),
         _ => Ok(()),
     }
 }

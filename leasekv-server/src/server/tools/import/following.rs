@@ -3,7 +3,7 @@
 //! 1. [Tracking](super::tracking) begins, so that each later change leaves the name of its key.
 //! 2. A *pass* copies and compares all keys. It is repeated whenever names may be missing.
 //! 3. Each *round* copies and compares the keys whose names it takes, and checks the consumer groups.
-//! 4. The finish is one more round. It succeeds if the source is not written from before that round until after it.
+//! 4. The finish is one more round. It gathers the facts for a [verdict]: the source must not be written meanwhile.
 //!
 //! Each key has then been compared after its last change. Tracking does not cover libraries, so they are copied before
 //! the first pass and in each finish.
@@ -11,28 +11,25 @@
 use std::time::{Duration, Instant};
 
 use super::activity::{Activity, lasting_keys};
+use super::error::Error;
 use super::libraries::Libraries;
 use super::link::{Dialer, Scan};
 use super::mirror::{Mirror, lasting, pages};
 use super::operator::Operator;
 use super::ownership::{self, Fingerprint};
-use super::pace::{Effort, Pace, QUIET};
+use super::pace::{Effort, LARGE_BYTES, Pace, QUIET};
 use super::reading::Depth;
 use super::report::{counted, named};
 use super::source::{Source, total_keys};
 use super::tracking::{self, Names, Tracking};
+use super::verdict::{self, Facts, Place, Refusal, Retry, Verdict};
 use super::{comparing, copying};
 
-/// The pause between two rounds.
-const ROUND_INTERVAL: Duration = Duration::from_millis(100);
-/// How often a finish may find a difference at a source that counts no writes. Some changes of groups are not counted.
-const MAX_DOUBTS: usize = 3;
-
-/// A key with the number of its database at the source.
-type Place = (usize, Vec<u8>);
+/// How soon a rest ends when it is asked to.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Checks that the source can be followed, and waits until its changes are tracked. Returns the first survey.
-pub(super) fn prepare(source: &mut Source, tracking: &Tracking) -> Result<Activity, String> {
+pub(super) fn prepare(source: &mut Source, tracking: &Tracking) -> Result<Activity, Error> {
     tracking.sync()?;
     let name = source.link.dialer.name();
     let activity =
@@ -40,15 +37,16 @@ pub(super) fn prepare(source: &mut Source, tracking: &Tracking) -> Result<Activi
     if activity.is_replica {
         return Err(format!(
             "{name} cannot be followed: it is a replica, which may lack its master's last writes. Nothing was imported. Follow \
-             the master, or stop the writers and import without --follow"
-        ));
+             the master, or stop the writers and import without --follow. If the target has an unfinished import from this \
+             server, save what you need, and empty the target before you name the master"
+        ).into());
     }
     Ok(activity)
 }
 
 /// Follows the source until the operator asks to finish, and both sides are equal.
-pub(super) fn run(mirror: Mirror, operator: &Operator) -> Result<(), String> {
-    let mut follower = Follower { mirror, pace: Pace::default(), libraries: Libraries::default() };
+pub(super) fn run<'b>(mirror: Mirror<'_, 'b>, libraries: &'b mut Libraries, operator: &Operator) -> Result<(), Error> {
+    let mut follower = Follower { mirror, pace: Pace::default(), libraries };
     if follower.mirror.writer.is_continuing() {
         let Mirror { source, writer, .. } = &mut follower.mirror;
         copying::check_earlier_runs(source, writer, source.selection().scope())?;
@@ -58,18 +56,21 @@ pub(super) fn run(mirror: Mirror, operator: &Operator) -> Result<(), String> {
     loop {
         follower.close_gaps()?;
         // The first round has all changes during the pass, so it says nothing about the pause.
-        (0..2).try_for_each(|_| follower.round(false))?;
+        (0..2).try_for_each(|_| follower.round())?;
         let (report, tracking) = (follower.mirror.report, follower.mirror.tracking);
         report.say(&format!("ready: {}. {}", follower.status(), Operator::prompt()));
+        let mut rests_since = Instant::now();
         while !tracking.has_gap() {
-            if !operator.wants_to_finish() {
-                std::thread::sleep(ROUND_INTERVAL);
-                follower.round(false)?;
-                report.show_status(|| format!("following: {}", follower.status()));
-            } else if let Some(reason) = follower.finish()? {
-                report.say(&format!("not finished: {reason}. {}", Operator::prompt()));
+            if operator.wants_to_finish() {
+                let Some(refusal) = follower.finish()? else { return Ok(()) };
+                report.say(&format!("not finished: {refusal}. {}", Operator::prompt()));
+            } else if tracking.is_filling() || follower.pace.has_rested(rests_since.elapsed(), tracking.len()) {
+                follower.round()?;
+                rests_since = Instant::now();
             } else {
-                return report.verdict();
+                tracking.check()?;
+                report.show_status(|| format!("following: {}", follower.status()));
+                std::thread::sleep(POLL_INTERVAL);
             }
         }
     }
@@ -78,7 +79,7 @@ pub(super) fn run(mirror: Mirror, operator: &Operator) -> Result<(), String> {
 struct Follower<'a, 'b> {
     mirror: Mirror<'a, 'b>,
     pace: Pace,
-    libraries: Libraries,
+    libraries: &'b mut Libraries,
 }
 
 impl Follower<'_, '_> {
@@ -91,13 +92,13 @@ impl Follower<'_, '_> {
         format!("{behind} behind; expect a pause of {pause:.1} s{lost}")
     }
 
-    fn copy_libraries(&mut self) -> Result<(), String> {
+    fn copy_libraries(&mut self) -> Result<(), Error> {
         let Mirror { source, writer, report, .. } = &mut self.mirror;
         self.libraries.copy(source, writer, report)
     }
 
     /// Repeats the pass until no names are missing.
-    fn close_gaps(&mut self) -> Result<(), String> {
+    fn close_gaps(&mut self) -> Result<(), Error> {
         loop {
             self.mirror.tracking.sync()?;
             self.mirror.survey()?;
@@ -108,10 +109,11 @@ impl Follower<'_, '_> {
     }
 
     /// Makes all keys equal, except those that change meanwhile. Unless the target `is_empty`, only differing keys are copied.
-    fn pass(&mut self, is_empty: bool) -> Result<(), String> {
+    fn pass(&mut self, is_empty: bool) -> Result<(), Error> {
+        self.mirror.tracking.reset_churn();
         let (databases, selection, report) =
             (self.mirror.databases()?, self.mirror.source.selection(), self.mirror.report);
-        let total = total_keys(&databases).filter(|_| selection.pattern.is_none());
+        let total = total_keys(&databases).filter(|_| !selection.has_patterns());
         report.forgive_all();
         report.begin(if is_empty { "copied and compared" } else { "compared" }, total);
         for database in databases {
@@ -126,20 +128,27 @@ impl Follower<'_, '_> {
                 report.advance(count, 0);
                 self.make_room()?;
             }
+            self.mirror.tracking.sync()?;
+            self.mirror.survey()?;
+            // After a gap, another pass follows.
+            if !self.mirror.tracking.has_gap() {
+                self.mirror.source.check_scan(database, &scan, self.mirror.tracking.churn())?;
+            }
         }
         report.end();
+        report.check_target()?;
         if is_empty { Ok(()) } else { self.find_surplus() }
     }
 
-    fn make_room(&mut self) -> Result<(), String> {
+    fn make_room(&mut self) -> Result<(), Error> {
         match self.mirror.tracking.is_filling() {
-            true => self.round(false),
+            true => self.round(),
             false => self.mirror.tracking.check(),
         }
     }
 
     /// Removes the import's keys that the source lacks. Fails if the target has others.
-    fn find_surplus(&mut self) -> Result<(), String> {
+    fn find_surplus(&mut self) -> Result<(), Error> {
         let (selection, report) = (self.mirror.source.selection(), self.mirror.report);
         report.begin("looked up", Some(self.mirror.writer.settled_target()?.count(selection.scope())?));
         let (mut surplus, mut bytes) = (Vec::new(), 0);
@@ -168,7 +177,7 @@ impl Follower<'_, '_> {
     }
 
     /// Takes keys that only the target had, with the target's databases. Removes or reports those for which that still holds.
-    fn remove_own(&mut self, keys: Vec<(usize, Vec<u8>)>) -> Result<(), String> {
+    fn remove_own(&mut self, keys: Vec<(usize, Vec<u8>)>) -> Result<(), Error> {
         let all = keys.iter().map(|(database, name)| Fingerprint::of(*database, name));
         let foreign = ownership::foreign(self.mirror.writer.settled_target()?, all.collect(), None)?;
         let (selection, report) = (self.mirror.source.selection(), self.mirror.report);
@@ -186,9 +195,11 @@ impl Follower<'_, '_> {
                         _ if foreign.contains(&Fingerprint::of(into, &name)) && !is_expiring => {
                             report.differs(into, &name, "only the target has it");
                         }
-                        Some(doubt) if !is_expiring && !tracking.has(&name) => report.kept(into, &name, doubt.reason()),
+                        Some(doubt) if !is_expiring && !tracking.has(&name) && !selection.excludes(&name) => {
+                            report.kept(into, &name, doubt.reason())
+                        }
                         _ => {
-                            report.removed(into, &name);
+                            report.removed(into, &name, selection.excludes(&name));
                             writer.write(into, &name, &[b"DEL", &name])?;
                         }
                     }
@@ -199,41 +210,41 @@ impl Follower<'_, '_> {
         Ok(())
     }
 
-    /// Copies the keys that have changed. Large keys and the check of the streams are left out while they rest, unless
-    /// this `is_last`.
-    fn round(&mut self, is_last: bool) -> Result<(), String> {
+    /// Checks the streams, and copies the keys that have changed.
+    fn round(&mut self) -> Result<(), Error> {
         self.mirror.survey()?;
+        self.mirror.sizes = Default::default();
         let start = Instant::now();
-        if is_last || self.pace.are_streams_due(start) {
-            self.mirror.check_streams()?;
-            self.pace.note_streams(Effort::since(start, Instant::now()));
-        }
-        let (large, small): (Names, Names) =
-            self.mirror.tracking.take().into_iter().partition(|it| self.pace.is_large(it));
-        let (start, mut for_large) = (Instant::now(), Duration::ZERO);
-        for page in pages(small) {
+        self.mirror.check_streams()?;
+        let (for_streams, mut for_large) = (start.elapsed(), Duration::ZERO);
+        for page in pages(self.mirror.tracking.take()) {
             for_large += self.refresh(page)?;
         }
-        self.pace.note_small(Effort::since(start + for_large, Instant::now()));
-        for name in large {
-            match !is_last && self.pace.is_resting(&name, Instant::now()) {
-                true => self.mirror.tracking.add([name]),
-                false => _ = self.refresh(vec![name])?,
-            }
+        let bytes = self.mirror.sizes.total;
+        self.pace.note_small(Effort::since(start + for_streams + for_large, Instant::now()));
+        self.pace.note_round(start.elapsed(), for_streams, bytes);
+        if bytes > LARGE_BYTES && for_large.is_zero() {
+            self.mirror.report.say_once("load", || {
+                format!(
+                    "large round: the keys that have changed have {} MiB, and each is copied whole whenever it changes",
+                    bytes >> 20
+                )
+            });
         }
         Ok(())
     }
 
     /// Copies the keys with these names in all databases. Names the large ones, and returns their share of the time.
-    fn refresh(&mut self, names: Vec<Vec<u8>>) -> Result<Duration, String> {
+    fn refresh(&mut self, names: Vec<Vec<u8>>) -> Result<Duration, Error> {
         let (start, mut for_large) = (Instant::now(), Duration::ZERO);
-        self.mirror.sizes = Default::default();
+        let earlier_bytes = self.mirror.sizes.total;
+        self.mirror.sizes.large.clear();
         for database in self.mirror.databases()? {
             self.mirror.refresh(database, names.clone())?;
         }
-        let (sizes, ended) = (std::mem::take(&mut self.mirror.sizes), Instant::now());
-        for ((database, name), bytes) in sizes.large {
-            let took = (ended - start).mul_f64(bytes as f64 / sizes.total as f64);
+        let (total, ended) = (self.mirror.sizes.total - earlier_bytes, Instant::now());
+        for ((database, name), bytes) in std::mem::take(&mut self.mirror.sizes.large) {
+            let took = (ended - start).mul_f64(bytes as f64 / total as f64);
             if !self.pace.is_large(&name) {
                 self.mirror.report.say(&format!(
                     "large key: {} changes, and is copied whole each time. That takes {:.1} s, which the pause includes",
@@ -247,57 +258,63 @@ impl Follower<'_, '_> {
         Ok(for_large.min(ended - start))
     }
 
-    /// Tries to finish. Returns the reason if the source is still being written.
-    fn finish(&mut self) -> Result<Option<String>, String> {
-        let (selection, report) = (self.mirror.source.selection(), self.mirror.report);
-        let (mut doubts, mut was_recounted) = (0, false);
-        report.say("finishing");
+    /// Tries to finish. Returns the reason if the import must go on.
+    fn finish(&mut self) -> Result<Option<Refusal>, Error> {
+        self.mirror.report.say("finishing");
+        let mut retries = Vec::new();
         loop {
-            self.close_gaps()?;
-            let (start, before) = (Instant::now(), self.mirror.survey()?);
-            self.mirror.tracking.sync()?;
-            self.mirror.tracking.add(std::mem::take(&mut self.mirror.given_up));
-            self.round(true)?;
-            self.copy_libraries()?;
-            std::thread::sleep(QUIET.saturating_sub(start.elapsed()));
-            // The counts come first, so that a write that makes them differ has left its name.
-            let has_same_counts = selection.pattern.is_some() || self.has_same_counts()?;
-            self.mirror.tracking.sync()?;
-            let mut changed = self.find_change()?;
-            let (others, after) = (self.other_databases()?, self.mirror.survey()?);
-            // The source counts the writes to all keys together.
-            let is_whole = selection.pattern.is_none() && others.is_empty();
-            if !is_whole && after.writes != before.writes && changed.is_none() {
-                changed = self.find_rewritten(&others, before)?;
-            }
-            let is_counted = is_whole && after.saves == before.saves;
-            if is_counted && after.writes != before.writes || !is_whole && changed.is_some() {
-                let example = changed.map(|(database, name)| format!(", for example {}", named(database, &name)));
-                return Ok(Some(format!("the source is still being written{}", example.unwrap_or_default())));
-            }
-            if self.mirror.tracking.has_gap() || is_whole && !is_counted {
-                continue;
-            }
-            if let Some((database, name)) = changed {
-                doubts += 1;
-                if doubts == MAX_DOUBTS {
-                    return Ok(Some(format!("{} differs after each copy", named(database, &name))));
+            match verdict::decide(self.gather_facts()?, &retries) {
+                Verdict::Done => return Ok(None),
+                Verdict::Refuse(refusal) => return Ok(Some(refusal)),
+                Verdict::Fail(error) => return Err(error),
+                Verdict::Again(Retry::NoEvidence) => {}
+                Verdict::Again(retry @ Retry::Difference) => retries.push(retry),
+                Verdict::Again(retry @ Retry::Counts) => {
+                    self.mirror.tracking.note_gap("the two sides count different numbers of keys");
+                    retries.push(retry);
                 }
-            } else if has_same_counts || report.losses() > 0 {
-                let differing = self.libraries.compare(self.mirror.source, self.mirror.writer, report)?;
-                return Ok(differing.map(|name| format!("the library {name} has changed on one side")));
-            } else if std::mem::replace(&mut was_recounted, true) {
-                return Err(
-                    "the two sides count different numbers of keys, although each listed key is equal".to_owned()
-                );
-            } else {
-                self.mirror.tracking.note_gap("the two sides count different numbers of keys");
             }
         }
     }
 
+    /// Runs a last round, and watches the source for [`QUIET`] at least.
+    fn gather_facts(&mut self) -> Result<Facts, Error> {
+        let (tracking, report) = (self.mirror.tracking, self.mirror.report);
+        self.close_gaps()?;
+        let (start, before) = (Instant::now(), self.mirror.survey()?);
+        tracking.sync()?;
+        let sent_before = tracking.sent();
+        tracking.add(std::mem::take(&mut self.mirror.given_up));
+        self.round()?;
+        self.copy_libraries()?;
+        std::thread::sleep(QUIET.saturating_sub(start.elapsed()));
+        // The counts come first, so that a write that makes them differ has left its name.
+        let has_patterns = self.mirror.source.selection().has_patterns();
+        let counts_differ = !has_patterns && !self.has_same_counts()?;
+        let differing_library = self.libraries.compare(self.mirror.source, self.mirror.writer, report)?;
+        tracking.sync()?;
+        let (changed, sent_names) = (self.find_change()?, tracking.sent() - sent_before);
+        let (others, after) = (self.mirror.source.other_databases()?, self.mirror.survey()?);
+        let has_counted = (after.writes, after.saves) != (before.writes, before.saves);
+        let rewritten = if has_counted && changed.is_none() { self.find_rewritten(&others, before)? } else { None };
+        Ok(Facts {
+            is_followed: true,
+            counters: Some([before, after]),
+            has_patterns,
+            has_other_databases: !others.is_empty(),
+            sent_names,
+            has_gap: tracking.has_gap(),
+            changed,
+            rewritten,
+            counts_differ,
+            differing_library,
+            has_lost_replica: std::mem::take(&mut self.mirror.source.has_lost_replica),
+            flaw: report.verdict().err(),
+        })
+    }
+
     /// Returns a key that differs since the last round. A name alone shows no write: its key may have expired.
-    fn find_change(&mut self) -> Result<Option<Place>, String> {
+    fn find_change(&mut self) -> Result<Option<Place>, Error> {
         self.mirror.survey()?;
         let names = self.mirror.tracking.peek();
         for database in self.mirror.databases()? {
@@ -314,17 +331,9 @@ impl Follower<'_, '_> {
         self.mirror.check_streams()
     }
 
-    /// The source's databases that have keys and are not selected.
-    fn other_databases(&mut self) -> Result<Vec<usize>, String> {
-        let Some(only) = self.mirror.source.selection().database else { return Ok(Vec::new()) };
-        let info = self.mirror.source.link.ask_one(0, &[b"INFO", b"keyspace"])?;
-        let numbers = info.info_lines().filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok());
-        Ok(numbers.filter(|number| *number != only).collect())
-    }
-
     /// Returns a selected key that has sent its name since the last round, although it may look the same. The name must not
     /// stand for a key in one of the `others` databases, too, nor for a hash if fields have expired since `before`.
-    fn find_rewritten(&mut self, others: &[usize], before: Activity) -> Result<Option<Place>, String> {
+    fn find_rewritten(&mut self, others: &[usize], before: Activity) -> Result<Option<Place>, Error> {
         let sent = self.mirror.tracking.peek();
         let may_have_expired = self.mirror.survey()?.expired_fields != before.expired_fields;
         let is_telling = |kind: &[u8]| !(may_have_expired && kind == b"hash");
@@ -345,7 +354,7 @@ impl Follower<'_, '_> {
 
     /// Whether each selected database can have as many keys without a lifetime on both sides. Another client may have written to
     /// the target.
-    fn has_same_counts(&mut self) -> Result<bool, String> {
+    fn has_same_counts(&mut self) -> Result<bool, Error> {
         let (selection, request) = (self.mirror.source.selection(), [&b"INFO"[..], b"keyspace"]);
         let at_source = self.mirror.source.link.ask_one(0, &request)?;
         let at_target = self.mirror.writer.settled_target()?.ask_one(0, &request)?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::connection::Value;
+use super::error::Error;
 use super::extras;
 use super::link::{Dialer, Link};
 use super::report::Report;
@@ -19,13 +20,13 @@ type Texts = BTreeMap<Vec<u8>, Vec<u8>>;
 #[derive(Default)]
 pub(super) struct Libraries {
     copied: Texts,
-    /// Whether the operator knows why the source's libraries are left out.
-    is_explained: bool,
+    /// Whether the source had libraries at the last look, or may have had some, that are not copied.
+    pub are_left_out: bool,
 }
 
 impl Libraries {
     /// Gives the target the source's libraries, and deletes the copies of those that the source no longer has.
-    pub(super) fn copy(&mut self, source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), String> {
+    pub(super) fn copy(&mut self, source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), Error> {
         let wanted = self.wanted(source, report)?;
         // A function may have moved to another library, so all outdated ones go first.
         for (name, _) in self.copied.iter().filter(|(name, text)| wanted.get(*name) != Some(text)) {
@@ -33,7 +34,7 @@ impl Libraries {
         }
         for (name, text) in wanted.iter().filter(|(name, text)| self.copied.get(*name) != Some(text)) {
             extras::restore(writer, &[b"FUNCTION", b"LOAD", b"REPLACE", text])
-                .map_err(|problem| format!("{problem}\n{ONLY_KEYS}"))?;
+                .map_err(|error| error.with_line(ONLY_KEYS))?;
             report.say(&format!("copied the library {}", name.escape_ascii()));
         }
         self.copied = wanted;
@@ -46,13 +47,13 @@ impl Libraries {
         source: &mut Source,
         writer: &mut Writer,
         report: &Report,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, Error> {
         let wanted = self.wanted(source, report)?;
         if wanted.is_empty() && self.copied.is_empty() {
             return Ok(None);
         }
         let Listed::All(present) = list(writer.settled_target()?, &[])? else {
-            return Err("the target does not list its libraries".to_owned());
+            return Err("the target does not list its libraries".into());
         };
         let differing = wanted.keys().chain(self.copied.keys()).find(|name| wanted.get(*name) != present.get(*name));
         let differing = differing.map(|name| name.escape_ascii().to_string());
@@ -64,31 +65,37 @@ impl Libraries {
     }
 
     /// The source's libraries, if they are to be copied.
-    fn wanted(&mut self, source: &mut Source, report: &Report) -> Result<Texts, String> {
+    fn wanted(&mut self, source: &mut Source, report: &Report) -> Result<Texts, Error> {
         let is_selected = source.selection().is_default();
+        let count = source
+            .link
+            .ask_one(0, &[b"INFO", b"memory"])?
+            .info("number_of_libraries")
+            .and_then(|it| it.parse::<u64>().ok());
+        self.are_left_out = false;
         let explanation = match list(&mut source.link, &[])? {
+            Listed::Refused(_) | Listed::Unknown(_) if count == Some(0) => return Ok(Texts::new()),
+            Listed::Unknown(_) if count.is_none() => return Ok(Texts::new()),
             Listed::All(all) if is_selected || all.is_empty() => return Ok(all),
             Listed::TooLarge if is_selected => {
-                return Err(format!("the source's libraries are too large. {ONLY_KEYS}"));
+                return Err(format!("the source's libraries are too large. {ONLY_KEYS}").into());
             }
             Listed::All(_) | Listed::TooLarge => "left out: the source's libraries of functions".to_owned(),
-            Listed::Refused(_) if !is_selected => return Ok(Texts::new()),
-            Listed::Refused(problem) if !self.copied.is_empty() => {
-                return Err(format!("the source no longer lists its libraries: {problem}"));
+            Listed::Refused(problem) | Listed::Unknown(problem) if !self.copied.is_empty() => {
+                return Err(format!("the source no longer lists its libraries: {problem}").into());
             }
-            Listed::Refused(problem) => {
+            Listed::Refused(problem) | Listed::Unknown(problem) => {
                 format!("libraries of functions are not copied, because FUNCTION LIST fails: {problem}")
             }
         };
-        if !std::mem::replace(&mut self.is_explained, true) {
-            report.say(&explanation);
-        }
+        self.are_left_out = true;
+        report.say_once("libraries", || explanation);
         Ok(Texts::new())
     }
 }
 
 /// Loads a backup's library unless the target has one of that name. A refusal does not keep the keys from being restored.
-pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report) -> Result<(), String> {
+pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report) -> Result<(), Error> {
     let (words, what) = ([b"FUNCTION", &b"LOAD"[..], text], extras::describe_library(text));
     let reply = match writer.fits(&words) {
         true => writer.settled_target()?.retry(|connection| connection.call(&words))?,
@@ -112,10 +119,12 @@ enum Listed {
     All(Texts),
     TooLarge,
     Refused(String),
+    /// The server lacks the command, or has renamed it.
+    Unknown(String),
 }
 
-/// Lists a server's libraries. A server without the commands has none.
-fn list(link: &mut Link<impl Dialer>, filter: &[&[u8]]) -> Result<Listed, String> {
+/// Lists a server's libraries.
+fn list(link: &mut Link<impl Dialer>, filter: &[&[u8]]) -> Result<Listed, Error> {
     let words = [&[&b"FUNCTION"[..], b"LIST", b"WITHCODE"], filter].concat();
     let reply = link.retry(|connection| connection.call(&words))?;
     let lacks_functions = |error: &str| {
@@ -130,7 +139,7 @@ fn list(link: &mut Link<impl Dialer>, filter: &[&[u8]]) -> Result<Listed, String
     Ok(match &reply {
         Value::List(all) => all.iter().map(read).collect::<Option<_>>().map_or(Listed::TooLarge, Listed::All),
         Value::LongReply => Listed::TooLarge,
-        Value::Error(error) if lacks_functions(error) => Listed::All(Texts::new()),
+        Value::Error(error) if lacks_functions(error) => Listed::Unknown(error.clone()),
         _ => Listed::Refused(reply.problem()),
     })
 }

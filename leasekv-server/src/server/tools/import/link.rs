@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::connection::{Connection, Requests, Trouble, Value, now_ms};
+use super::error::Error;
 use super::report::Report;
 use crate::server::tools::remote::Reported;
 
@@ -26,7 +27,7 @@ pub(super) trait Dialer {
     fn dial(&mut self) -> Result<Connection, Trouble>;
 
     /// Follows a redirect with the next connection, or fails with a message.
-    fn redirect(&mut self, address: String) -> Result<(), String>;
+    fn redirect(&mut self, address: String) -> Result<(), Error>;
 }
 
 /// The circumstances of a reply.
@@ -69,7 +70,7 @@ impl<'a, D: Dialer> Link<'a, D> {
     pub(super) fn attempt<T>(
         &mut self,
         work: impl FnOnce(&mut Connection) -> Result<T, Trouble>,
-    ) -> Result<Option<T>, String> {
+    ) -> Result<Option<T>, Error> {
         let connection = self.connection.take().map_or_else(|| self.dialer.dial(), Ok);
         let reason = match connection.and_then(|mut connection| Ok((work(&mut connection)?, connection))) {
             Ok((result, connection)) => {
@@ -83,7 +84,9 @@ impl<'a, D: Dialer> Link<'a, D> {
         let name = self.dialer.name();
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.patience {
             let reason = reason.as_deref().unwrap_or("its members name different leaders");
-            return Err(format!("{name} was unavailable for {} s (--timeout): {reason}", self.patience.as_secs()));
+            return Err(
+                format!("{name} was unavailable for {} s (--timeout): {reason}", self.patience.as_secs()).into()
+            );
         }
         if let Some(reason) = reason.filter(|it| self.reported.add(it) || self.reported_at.elapsed() >= REPORT_INTERVAL)
         {
@@ -99,10 +102,7 @@ impl<'a, D: Dialer> Link<'a, D> {
     }
 
     /// Repeats `work` until it succeeds.
-    pub(super) fn retry<T>(
-        &mut self,
-        mut work: impl FnMut(&mut Connection) -> Result<T, Trouble>,
-    ) -> Result<T, String> {
+    pub(super) fn retry<T>(&mut self, mut work: impl FnMut(&mut Connection) -> Result<T, Trouble>) -> Result<T, Error> {
         loop {
             if let Some(result) = self.attempt(&mut work)? {
                 self.note_progress();
@@ -116,8 +116,8 @@ impl<'a, D: Dialer> Link<'a, D> {
         &mut self,
         database: usize,
         requests: &Requests,
-        mut take: impl FnMut(usize, Value, Arrival) -> Result<(), String>,
-    ) -> Result<(), String> {
+        mut take: impl FnMut(usize, Value, Arrival) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let mut next = 0;
         while next < requests.len() {
             self.ask_once(database, requests, &mut next, &mut take)?;
@@ -133,12 +133,12 @@ impl<'a, D: Dialer> Link<'a, D> {
         database: usize,
         requests: &Requests,
         next: &mut usize,
-        mut take: impl FnMut(usize, Value, Arrival) -> Result<(), String>,
-    ) -> Result<bool, String> {
+        mut take: impl FnMut(usize, Value, Arrival) -> Result<(), Error>,
+    ) -> Result<bool, Error> {
         let (first, name, mut is_cut) = (*next, self.dialer.name(), false);
         self.attempt(|connection| {
             if let Some(error) = connection.select(database)? {
-                return Err(Trouble::Lasting(format!("{name} refuses SELECT {database}: {error}")));
+                return Err(Trouble::Lasting(format!("{name} refuses SELECT {database}: {error}").into()));
             }
             let mut note_cut = |trouble: &Trouble| {
                 is_cut = matches!(trouble, Trouble::Passing(cause, _) if !cause.is_reply());
@@ -162,7 +162,7 @@ impl<'a, D: Dialer> Link<'a, D> {
     }
 
     /// Like [`ask`](Self::ask), for one request.
-    pub(super) fn ask_one(&mut self, database: usize, words: &[&[u8]]) -> Result<Value, String> {
+    pub(super) fn ask_one(&mut self, database: usize, words: &[&[u8]]) -> Result<Value, Error> {
         let (mut requests, mut found) = (Requests::default(), Value::Null);
         requests.push(words);
         self.ask(database, &requests, |_, reply, _| {
@@ -173,7 +173,7 @@ impl<'a, D: Dialer> Link<'a, D> {
     }
 
     /// Returns the next keys of a scan, each once; `None` at its end. A later page may repeat a key.
-    pub(super) fn next_keys(&mut self, scan: &mut Scan) -> Result<Option<Vec<Vec<u8>>>, String> {
+    pub(super) fn next_keys(&mut self, scan: &mut Scan) -> Result<Option<Vec<Vec<u8>>>, Error> {
         let Some(cursor) = scan.cursor.take() else { return Ok(None) };
         let (reply, bytes) = loop {
             let (mut requests, mut found) = (Requests::default(), None);
@@ -189,7 +189,7 @@ impl<'a, D: Dialer> Link<'a, D> {
                 None => {}
             }
         };
-        let problem = format!("{} does not list its keys with SCAN: {}", self.dialer.name(), reply.problem());
+        let problem = format!("{} does not list its keys with SCAN: {}", self.dialer.name(), reply.problem()).into();
         let Value::List(reply) = reply else { return Err(problem) };
         let Ok([Value::Text(next), Value::List(found)]) = <[Value; 2]>::try_from(reply) else { return Err(problem) };
         scan.cursor = (next != b"0").then_some(next);

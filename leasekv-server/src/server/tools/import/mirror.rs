@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use super::activity::Activity;
 use super::comparing::{self, Differences};
 use super::copying;
+use super::error::Error;
 use super::pace::LARGE_BYTES;
 use super::reading::{Depth, Part};
 use super::report::Report;
-use super::source::{Database, Event, FLUSHED, Source};
+use super::source::{Database, Event, Source, flushed};
 use super::tracking::{Names, Tracking};
 use super::writer::Writer;
 
@@ -57,12 +58,12 @@ impl<'a, 'b> Mirror<'a, 'b> {
     }
 
     /// Looks for changes that send no names. Fails if the source has lost keys, of which the target may have the only copy.
-    pub(super) fn survey(&mut self) -> Result<Activity, String> {
+    pub(super) fn survey(&mut self) -> Result<Activity, Error> {
         self.tracking.check()?;
         let now = self.source.survey()?.ok_or("the source's INFO no longer has the counters that following needs")?;
         let before = std::mem::replace(&mut self.activity, now);
         if self.tracking.is_flushed() {
-            return Err(FLUSHED.to_owned());
+            return Err(flushed());
         }
         if now.surveys < before.surveys {
             self.tracking.note_gap("the source's statistics were reset");
@@ -73,7 +74,7 @@ impl<'a, 'b> Mirror<'a, 'b> {
     }
 
     /// The databases in which a name may stand for a key, on either side. Call this after the names were taken.
-    pub(super) fn databases(&mut self) -> Result<Vec<Database>, String> {
+    pub(super) fn databases(&mut self) -> Result<Vec<Database>, Error> {
         self.databases.values_mut().for_each(|database| database.keys = Some(0));
         self.databases.extend(self.source.databases()?.into_iter().map(|it| (it.number, it)));
         Ok(self.databases.values().copied().collect())
@@ -85,7 +86,7 @@ impl<'a, 'b> Mirror<'a, 'b> {
     }
 
     /// Copies these keys, or deletes them if the source lacks them, and compares the copies.
-    pub(super) fn refresh(&mut self, database: Database, names: Vec<Vec<u8>>) -> Result<(), String> {
+    pub(super) fn refresh(&mut self, database: Database, names: Vec<Vec<u8>>) -> Result<(), Error> {
         names.iter().for_each(|name| self.report.forgive(database.into, name));
         let [old, new] = comparing::split_by_target(self.writer, database.into, names)?;
         let (mut gone, mut copied) = (Names::from_iter(old.iter().cloned()), Vec::new());
@@ -115,7 +116,7 @@ impl<'a, 'b> Mirror<'a, 'b> {
     }
 
     /// The target may refuse a part of a torn value. If the key has not changed, it cannot be carried over.
-    fn give_up_refused(&mut self) -> Result<(), String> {
+    fn give_up_refused(&mut self) -> Result<(), Error> {
         let refused = self.writer.take_refused();
         if !refused.is_empty() {
             self.tracking.sync()?;
@@ -134,7 +135,7 @@ impl<'a, 'b> Mirror<'a, 'b> {
         database: Database,
         mut names: Vec<Vec<u8>>,
         depth: Depth,
-    ) -> Result<Differences, String> {
+    ) -> Result<Differences, Error> {
         let streams = self.streams.entry(database.number).or_default();
         names.iter().for_each(|name| _ = streams.remove(name));
         names.retain(|name| !self.report.is_lost(database.into, name));
@@ -157,7 +158,7 @@ impl<'a, 'b> Mirror<'a, 'b> {
 
     /// Compares the consumer groups and the counters of streams, whose changes send no names. Adds the names of those
     /// that differ, and returns one of them.
-    pub(super) fn check_streams(&mut self) -> Result<Option<(usize, Vec<u8>)>, String> {
+    pub(super) fn check_streams(&mut self) -> Result<Option<(usize, Vec<u8>)>, Error> {
         let needs_all = std::mem::replace(&mut self.checked_calls, self.activity.stream_calls) != self.checked_calls;
         let mut example = None;
         for database in Vec::from_iter(self.databases.values().copied()) {

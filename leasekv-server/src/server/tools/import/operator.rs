@@ -23,7 +23,12 @@ impl Operator {
     pub(super) fn prompt() -> String {
         take_lines();
         let enter = if has_terminal() { "press Enter, or " } else { "" };
-        format!("Stop all clients that write to the source. Then {enter}run: kill -USR1 {}", std::process::id())
+        let command = match std::process::id() {
+            // Outside of its container, that number means another process.
+            1 => "docker kill -s USR1 CONTAINER".to_owned(),
+            id => format!("kill -USR1 {id}"),
+        };
+        format!("Stop all clients that write to the source. Then {enter}run: {command}")
     }
 
     /// Whether the operator has asked since the last call.

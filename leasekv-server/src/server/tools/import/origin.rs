@@ -35,7 +35,8 @@ impl Origin {
     pub fn read(source: &str, options: &BTreeMap<&str, String>) -> Result<Option<Origin>, String> {
         let path = |name: &str| options.get(name).map(Path::new);
         if !source.contains("://") && Path::new(source).exists() || source == "-" {
-            return match options.keys().find(|name| name.starts_with("source-") || **name == "follow") {
+            return match options.keys().find(|name| name.starts_with("source-") || ["follow", "exclude"].contains(name))
+            {
                 Some(name) => Err(format!("--{name} works only with a URL, not with a file")),
                 None => Ok(None),
             };

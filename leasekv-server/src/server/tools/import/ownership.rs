@@ -13,12 +13,12 @@ use std::ops::Range;
 use siphasher::sip::SipHasher13;
 
 use super::connection::Value;
+use super::error::Error;
 use super::link::Scan;
 use super::report::{Report, counted};
+use super::selection::MARKER;
 use super::target::Target;
 
-/// The key that exists while an import is not finished: in the database of `--into`, or else in database 0.
-pub(super) const MARKER: &str = "leasekv:import";
 /// The first byte of an element with fingerprints. No mark begins with it.
 const TAG: u8 = b'#';
 /// The same for an element with a position.
@@ -46,7 +46,7 @@ impl Fingerprint {
 /// A source whose requests are the same in every run.
 pub(super) trait Listing {
     /// Visits the key of each request up to `position`.
-    fn list(&self, position: u64, visit: &mut dyn FnMut(Fingerprint)) -> Result<(), String>;
+    fn list(&self, position: u64, visit: &mut dyn FnMut(Fingerprint)) -> Result<(), Error>;
 }
 
 /// The element of the marker that has a position.
@@ -67,7 +67,7 @@ pub(super) fn foreign(
     target: &mut Target,
     mut keys: HashSet<Fingerprint>,
     listing: Option<&dyn Listing>,
-) -> Result<HashSet<Fingerprint>, String> {
+) -> Result<HashSet<Fingerprint>, Error> {
     let (mut from, mut position) = (0, 0);
     while !keys.is_empty() {
         let [first, last] = [from, from + ELEMENTS_PER_READ - 1].map(|it| it.to_string());
@@ -76,7 +76,7 @@ pub(super) fn foreign(
             &[b"LRANGE", MARKER.as_bytes(), first.as_bytes(), last.as_bytes()],
         )?;
         let Value::List(elements) = reply else {
-            return Err(format!("the target does not return the key {MARKER}: {}", reply.problem()));
+            return Err(format!("the target does not return the key {MARKER}: {}", reply.problem()).into());
         };
         if elements.is_empty() {
             break;
@@ -104,7 +104,7 @@ pub(super) fn check(
     scope: Range<usize>,
     listing: Option<&dyn Listing>,
     report: &Report,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     report.begin("recognized", Some(target.count(scope.clone())?));
     let (mut unchecked, mut found) = (HashSet::new(), HashSet::new());
     for_each_key(target, scope.clone(), |target, database, key| {
@@ -135,15 +135,16 @@ pub(super) fn check(
         "the target is not empty: besides an unfinished import, it has {}{count} that another client has written. \
          Nothing was changed. To continue the import, stop that client, and save and delete its keys",
         if is_complete { "" } else { "at least " }
-    ))
+    )
+    .into())
 }
 
 /// Visits the target's keys other than the marker, until `visit` returns `false`.
 fn for_each_key(
     target: &mut Target,
     scope: Range<usize>,
-    mut visit: impl FnMut(&mut Target, usize, &[u8]) -> Result<bool, String>,
-) -> Result<(), String> {
+    mut visit: impl FnMut(&mut Target, usize, &[u8]) -> Result<bool, Error>,
+) -> Result<(), Error> {
     let marker = (target.dialer.marker_database, MARKER.as_bytes());
     for database in scope {
         let mut scan = Scan::new(database);

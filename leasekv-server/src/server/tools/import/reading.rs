@@ -53,6 +53,17 @@ pub(super) enum Kind {
 }
 
 impl Kind {
+    /// How many elements, or blocks of a list or stream, `MEMORY USAGE` is to look at. Each takes the source's time. Sets
+    /// and hashes are in random order, so fewer samples describe them.
+    fn samples(self) -> usize {
+        if matches!(self, Kind::Set | Kind::Hash) { 1_000 } else { 10_000 }
+    }
+
+    /// The size up to which the [`samples`](Self::samples) cover a whole collection.
+    fn sampled_bytes(self) -> usize {
+        self.samples() * if matches!(self, Kind::List | Kind::Stream) { 256 } else { 16 }
+    }
+
     /// Parses a reply to `TYPE`.
     pub(super) fn parse(name: &[u8]) -> Option<Kind> {
         Some(match name {
@@ -80,11 +91,9 @@ pub(super) struct Key {
 impl Key {
     /// Adds the request for [`bytes`](Self::bytes).
     pub(super) fn ask_size(&self, to: &mut Requests) {
-        // Each sample takes the source's time. Sets and hashes are in random order, so fewer samples describe them.
-        let samples: &[u8] = if matches!(self.kind, Kind::Set | Kind::Hash) { b"1000" } else { b"10000" };
         match self.kind {
             Kind::String => to.push(&[b"STRLEN", &self.name]),
-            _ => to.push(&[b"MEMORY", b"USAGE", &self.name, b"SAMPLES", samples]),
+            _ => to.push(&[b"MEMORY", b"USAGE", &self.name, b"SAMPLES", self.kind.samples().to_string().as_bytes()]),
         }
     }
 }
@@ -409,7 +418,7 @@ impl Reading {
             Kind::Stream => vec![Step::Counters, Step::Entries(Id::default()), Step::Groups],
         };
         let is_large = bytes > Some(PART_BYTES);
-        if kind != Kind::String && (extras.depth != Depth::Copy || is_large) {
+        if kind != Kind::String && (extras.depth != Depth::Copy || is_large || bytes > Some(kind.sampled_bytes())) {
             steps.push(Step::Length);
         }
         let count = if is_large { 1 } else { bytes.map_or(FIRST_BLIND_COUNT, |_| FIRST_COUNT) };
@@ -430,6 +439,28 @@ impl Reading {
     /// Takes the next request, for a part of about `part_bytes` at most; `None` at the end of the value.
     pub(super) fn next_query(&mut self, part_bytes: usize) -> Option<Query> {
         self.steps.pop().map(|step| Query { step, count: self.count, part_bytes })
+    }
+
+    /// The most memory that the elements can take from which the next query reads. `None` if only a sample of them was
+    /// measured, or none.
+    pub(super) fn max_collection_bytes(&self) -> Option<usize> {
+        let is_short = self.length.is_some_and(|length| length.get() <= self.kind.samples());
+        match self.steps.last() {
+            Some(
+                Step::List(_)
+                | Step::SortedSet(_)
+                | Step::Set { .. }
+                | Step::Hash { .. }
+                | Step::Entries(_)
+                | Step::Counters,
+            ) => self.bytes.filter(|bytes| is_short || *bytes <= self.kind.sampled_bytes()),
+            _ => Some(0),
+        }
+    }
+
+    /// Lets the next query ask for `count` elements at most.
+    pub(super) fn limit_count(&mut self, count: usize) {
+        self.count = self.count.min(count);
     }
 
     /// The value's size without `other_bytes`, divided by its length; 0 unless both are known.

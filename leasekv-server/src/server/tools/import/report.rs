@@ -1,11 +1,12 @@
 //! Tells the operator on stderr how far an import is, and which keys are lost or differ.
 
 use std::cell::RefCell;
-use std::collections::HashSet;
-use std::hash::{BuildHasher, RandomState};
+use std::collections::{BTreeSet, HashSet};
+use std::hash::{BuildHasher, Hash, RandomState};
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
+use super::error::{Error, NextStep};
 use leasekv::text::printable;
 
 /// The time between two lines of progress on a terminal, where each replaces the last.
@@ -42,6 +43,10 @@ struct State {
     kept: (u64, &'static str),
     /// The number of keys that the source counts, but does not list.
     unlisted: u64,
+    /// What the last line names.
+    omissions: BTreeSet<String>,
+    /// The hashes of the topics of [`Report::say_once`].
+    said: HashSet<u64>,
 }
 
 struct Phase {
@@ -78,6 +83,25 @@ impl Report {
         self.state.borrow_mut().has_open_line = false;
         // Another report may have left a line of progress.
         print(&format!("{}{}\n", if self.is_terminal { ERASE_LINE } else { "" }, printable(line)));
+    }
+
+    /// Prints a line, unless there was one on this `topic`.
+    pub(super) fn say_once(&self, topic: impl Hash, line: impl FnOnce() -> String) {
+        let count = self.state.borrow().said.len() as u64;
+        if count <= MAX_NAMED && self.state.borrow_mut().said.insert(self.hasher.hash_one(topic)) {
+            self.say_first(count + 1, line);
+        }
+    }
+
+    /// Notes something that the source may have, and the target does not get.
+    pub(super) fn leave_out(&self, what: &str) {
+        self.state.borrow_mut().omissions.insert(printable(what));
+    }
+
+    /// The last line of an import from a server. Scripts rely on its beginning and its end.
+    pub(super) fn summary(&self, keys: u64) -> String {
+        let omissions: String = self.state.borrow().omissions.iter().map(|it| format!("left out: {it}; ")).collect();
+        format!("imported {}; {omissions}both sides are equal\n", counted(keys, "key"))
     }
 
     /// Begins a pass over about `total` keys.
@@ -122,12 +146,13 @@ impl Report {
     }
 
     /// Names a key that cannot be carried over. Returns `false` if it was named before.
-    pub(super) fn lose(&self, database: usize, key: &[u8], reason: &str) -> Result<bool, String> {
+    pub(super) fn lose(&self, database: usize, key: &[u8], reason: &str) -> Result<bool, Error> {
         if self.state.borrow().lost.len() >= MAX_LOST {
             return Err(format!(
                 "{} were not carried over, so the import has stopped",
                 counted(MAX_LOST as u64, "key")
-            ));
+            )
+            .into());
         }
         let hash = self.hasher.hash_one((database, key));
         let is_new = self.state.borrow_mut().lost.insert(hash);
@@ -190,10 +215,11 @@ impl Report {
         self.say(&format!("the source counts {keys} in database {database}, but its SCAN lists {listed}"));
     }
 
-    pub(super) fn removed(&self, database: usize, key: &[u8]) {
+    pub(super) fn removed(&self, database: usize, key: &[u8], is_excluded: bool) {
+        let reason = if is_excluded { "it is excluded" } else { "the source lacks it" };
         self.state.borrow_mut().removed += 1;
         let count = self.state.borrow().removed;
-        self.say_first(count, || format!("removed from the target: {}: the source lacks it", named(database, key)));
+        self.say_first(count, || format!("removed from the target: {}: {reason}", named(database, key)));
     }
 
     pub(super) fn foreign(&self, database: usize, key: &[u8]) {
@@ -209,13 +235,13 @@ impl Report {
     }
 
     /// Like [`verdict`](Self::verdict), but lost keys alone are no failure.
-    pub(super) fn check_target(&self) -> Result<(), String> {
-        let (differing, kept) = (self.state.borrow().differing, self.state.borrow().kept.0);
-        if differing + kept > 0 { self.verdict() } else { Ok(()) }
+    pub(super) fn check_target(&self) -> Result<(), Error> {
+        let state = self.state.borrow();
+        if state.differing + state.kept.0 > 0 || state.unlisted > 0 { self.verdict() } else { Ok(()) }
     }
 
     /// Fails if keys are lost or differ.
-    pub(super) fn verdict(&self) -> Result<(), String> {
+    pub(super) fn verdict(&self) -> Result<(), Error> {
         let state = self.state.borrow();
         let mut problems = Vec::new();
         if !state.lost.is_empty() {
@@ -223,7 +249,10 @@ impl Report {
         }
         if state.differing > 0 {
             let keys = counted(state.differing, "key");
-            problems.push(format!("the two sides differ in {keys}: stop all clients that still write to either"));
+            problems.push(format!(
+                "the two sides differ in {keys}: stop all clients that still write to either, and delete any keys that \
+                 they have added to the target"
+            ));
         }
         if let (count @ 1.., reason) = state.kept {
             problems.push(format!(
@@ -239,7 +268,8 @@ impl Report {
                 counted(state.unlisted, "key")
             ));
         }
-        if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
+        let next = if state.unlisted > 0 { NextStep::NameMaster } else { NextStep::Continue };
+        if problems.is_empty() { Ok(()) } else { Err(next.after(problems.join("; "))) }
     }
 }
 

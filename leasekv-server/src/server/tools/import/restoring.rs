@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Seek};
 use std::path::PathBuf;
 
+use super::error::Error;
 use super::ownership::{Fingerprint, Listing};
 use super::report::{Report, counted};
 use super::selection::Selection;
@@ -73,7 +74,7 @@ impl Request<'_> {
         selection.is_default() || is_wanted && !extras::is_extra(self.words) && !staging::is_internal(self.key)
     }
 
-    fn write(self, writer: &mut Writer) -> Result<(), String> {
+    fn write(self, writer: &mut Writer) -> Result<(), Error> {
         let Request { database, key, words } = self;
         // The target may accept only shorter requests than the server that has made the backup.
         match *words {
@@ -124,7 +125,7 @@ impl<'a> Backup<'a> {
         BackupFile { file, shown }: BackupFile,
         selection: &'a Selection,
         report: &Report,
-    ) -> Result<Backup<'a>, String> {
+    ) -> Result<Backup<'a>, Error> {
         report.begin("checked", None);
         let (mut selected, mut left_out, mut has_extras) = (0, [0; DATABASES], false);
         let (mut last, mut is_scattered, mut has_field_lifetimes) = (None, false, false);
@@ -143,11 +144,11 @@ impl<'a> Backup<'a> {
             }
             Ok(())
         });
-        let contents = contents.map_err(|problem| format!("{problem}. Nothing was imported"))?;
+        let contents = contents.map_err(|error| format!("{}. Nothing was imported", error.problem))?;
         report.end();
         if is_scattered {
             let flaw = Flaw::Foreign("the requests for a key do not follow each other, beginning with SET or DEL");
-            return Err(format!("{shown}: {flaw}. Nothing was imported"));
+            return Err(format!("{shown}: {flaw}. Nothing was imported").into());
         }
         if !contents.is_sealed {
             report.say(&format!("warning: {shown}: {}", Flaw::Unsealed { keys: contents.keys }));
@@ -173,7 +174,7 @@ impl<'a> Backup<'a> {
 
     /// Writes the selected keys, and returns a summary. The first request for each key replaces it, so this can be
     /// repeated.
-    pub(super) fn restore(&self, writer: &mut Writer, report: &Report) -> Result<String, String> {
+    pub(super) fn restore(&self, writer: &mut Writer, report: &Report) -> Result<String, Error> {
         report.begin("copied", Some(self.selected));
         let earlier = writer.staging().map_or(0, |staging| staging.earlier);
         let (mut begun, mut expired) = (0, Expired::default());
@@ -204,7 +205,7 @@ impl<'a> Backup<'a> {
             request.write(writer)
         })?;
         if contents != self.contents {
-            return Err(format!("{}: it has changed during the import", self.shown));
+            return Err(format!("{}: it has changed during the import", self.shown).into());
         }
         if let Some((database, key)) = open {
             writer.end_key(database, &key)?;
@@ -222,7 +223,7 @@ impl<'a> Backup<'a> {
 }
 
 impl Listing for Backup<'_> {
-    fn list(&self, position: u64, visit: &mut dyn FnMut(Fingerprint)) -> Result<(), String> {
+    fn list(&self, position: u64, visit: &mut dyn FnMut(Fingerprint)) -> Result<(), Error> {
         let mut count = 0;
         let listed = read(&self.file, &self.shown, &Report::new(), |request| {
             count += 1;
@@ -242,7 +243,11 @@ fn open(path: &str) -> io::Result<File> {
     };
     match file.metadata()?.file_type() {
         kind if kind.is_file() => return Ok(file),
-        kind if kind.is_dir() => return Err(io::ErrorKind::IsADirectory.into()),
+        kind if kind.is_dir() => {
+            let advice = "Name a backup's file. For the files of a Redis, let a Redis load them, and import from that \
+                          server: see migrating.md in the manual";
+            return Err(io::Error::other(format!("is a directory. {advice}")));
+        }
         _ => {}
     }
     let failure = |directory: PathBuf, error: io::Error| {
@@ -266,8 +271,8 @@ fn read(
     mut file: &File,
     shown: &str,
     report: &Report,
-    mut take: impl FnMut(Request) -> Result<(), String>,
-) -> Result<Contents, String> {
+    mut take: impl FnMut(Request) -> Result<(), Error>,
+) -> Result<Contents, Error> {
     file.rewind().map_err(|error| format!("{shown}: {error}"))?;
     let mut reader = Reader::new(BufReader::with_capacity(1 << 16, file));
     let (mut database, mut keys, mut is_foreign) = (0, 0, false);
@@ -276,7 +281,7 @@ fn read(
             Ok(Some(words)) => words,
             Ok(None) => break true,
             Err(Flaw::Unsealed { .. }) => break false,
-            Err(flaw) => return Err(format!("{shown}: {flaw}")),
+            Err(flaw) => return Err(format!("{shown}: {flaw}").into()),
         };
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         let key = match words[..] {
@@ -305,7 +310,8 @@ fn read(
         take(Request { database, key, words: &words })?;
     };
     if is_foreign {
-        return Err(format!("{shown}: {}", Flaw::Foreign("it has a request that no backup has")));
+        return Err(format!("{shown}: {}", Flaw::Foreign("it has a request that no backup has. If it is an append-only file, let a Redis load it, and import from that \
+             server: see migrating.md in the manual")).into());
     }
     Ok(Contents { keys, checksum: reader.checksum(), is_sealed })
 }

@@ -6,6 +6,9 @@ use std::ops::Range;
 use crate::redis::database::DATABASES;
 use crate::redis::glob;
 
+/// The key that exists while an import is not finished: in the database of `--into`, or else in database 0.
+pub(super) const MARKER: &str = "leasekv:import";
+
 /// What becomes of a key that both a backup and the target have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Existing {
@@ -21,6 +24,8 @@ pub(super) struct Selection {
     /// The database that gets its keys, and the marker.
     pub into: Option<usize>,
     pub pattern: Option<String>,
+    /// The patterns of `--exclude`. They may change when an import is continued.
+    pub excluded: Vec<String>,
     /// `None` if the target's databases must be empty.
     pub existing: Option<Existing>,
 }
@@ -45,11 +50,13 @@ impl Selection {
             Some(text) if text.eq_ignore_ascii_case("replace") => Some(Existing::Replace),
             Some(text) => return Err(format!("--existing {text:?}: expected keep or replace")),
         };
-        Ok(Selection { database, into, pattern: options.get("match").cloned(), existing })
+        let excluded = options.get("exclude").into_iter().flat_map(|all| all.split('\0')).map(str::to_owned).collect();
+        Ok(Selection { database, into, pattern: options.get("match").cloned(), excluded, existing })
     }
 
+    /// Whether no option but `--exclude` is given.
     pub(super) fn is_default(&self) -> bool {
-        *self == Selection::default()
+        matches!(self, Selection { database: None, into: None, pattern: None, existing: None, excluded: _ })
     }
 
     pub(super) fn takes_all_keys(&self) -> bool {
@@ -57,7 +64,15 @@ impl Selection {
     }
 
     pub(super) fn matches(&self, key: &[u8]) -> bool {
-        self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern.as_bytes(), key))
+        self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern.as_bytes(), key)) && !self.excludes(key)
+    }
+
+    pub(super) fn excludes(&self, key: &[u8]) -> bool {
+        self.excluded.iter().any(|pattern| glob::matches(pattern.as_bytes(), key))
+    }
+
+    pub(super) fn has_patterns(&self) -> bool {
+        self.pattern.is_some() || !self.excluded.is_empty()
     }
 
     /// The target's databases that get keys.

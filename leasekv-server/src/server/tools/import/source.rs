@@ -4,8 +4,8 @@
 //! are all optional.
 //!
 //! The replies to a pipeline wait in the source's memory. So the sizes of values are looked up first, and a pipeline ends
-//! with the first request whose reply may exceed its budget. Redis evicts only before a command, so even a long last
-//! reply evicts nothing from a source that has no other clients.
+//! with the first request whose reply may exceed its budget. The size of a single element cannot be looked up, so a
+//! collection that may exceed the source's room is read a few elements at a time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use super::activity::Activity;
 use super::connection::{Cause, Connection, Requests, Trouble, Value, now_ms};
-use super::eviction::Eviction;
+use super::error::{Error, NextStep};
+use super::eviction::{Eviction, SUBSCRIBER_BYTES};
 use super::fields::Timing;
 use super::link::{Arrival, Dialer, Link, Scan};
 use super::origin::{Origin, PASSWORD_VARIABLE};
@@ -35,14 +36,21 @@ const BLIND_BUDGET_BYTES: usize = 512 << 10;
 const MIN_BUDGET_BYTES: usize = 16 << 10;
 /// How often in a row the source may cut the connection instead of a reply. The budget is at its minimum before that.
 const MAX_CUTS: usize = 12;
+/// In a collection that may exceed the source's room, each element of a part gets this much of that room.
+const ROOM_PER_ELEMENT_BYTES: usize = 512 << 10;
+const MIN_ELEMENTS_PER_PART: usize = 2;
 const MAX_PIPELINED: usize = 2_000;
 /// The most databases that are tried at a source that does not list them.
 const MAX_DATABASES: usize = 1_024;
 /// A key for requests that only test whether a command is allowed.
 const PROBE: &[u8] = b"leasekv:probe";
 
-pub(super) const FLUSHED: &str = "a database of the source was emptied, so the import has stopped. The target keeps what was \
-                                  copied. Another run removes the keys that the source lacks";
+pub(super) fn flushed() -> Error {
+    NextStep::StartOver.after(
+        "a database of the source was emptied, so the import has stopped. The target keeps what was copied. If the source \
+         still has keys, another run removes those that it lacks",
+    )
+}
 
 #[derive(Clone)]
 pub(super) struct SourceDialer<'a> {
@@ -51,7 +59,8 @@ pub(super) struct SourceDialer<'a> {
     /// Until the source has replied once, a failure to connect comes with advice, because the URL may be wrong.
     has_replied: bool,
     /// The ID of the server's process. The cursors of a scan are valid only in one process.
-    run_id: Option<String>,
+    pub run_id: Option<String>,
+    was_master: bool,
 }
 
 impl<'a> SourceDialer<'a> {
@@ -110,6 +119,7 @@ impl<'a> SourceDialer<'a> {
     /// Refuses a server that may not have all keys.
     fn inspect(&mut self, connection: &mut Connection) -> Result<(), Trouble> {
         let info = connection.call(&[b"INFO"])?;
+        self.check_role(&info).map_err(Trouble::Lasting)?;
         let mode = match info.info("redis_mode").or(info.info("server_mode")) {
             Some(mode) => mode.as_bytes().to_vec(),
             None => connection.call(&[b"HELLO", b"2"])?.field("mode").map_or(&[][..], Value::bytes).to_vec(),
@@ -143,13 +153,25 @@ impl<'a> SourceDialer<'a> {
         if let Some(id) = info.info("run_id")
             && self.run_id.get_or_insert_with(|| id.to_owned()) != id
         {
-            return Err(self.lasting("was restarted or replaced during the import"));
+            let problem = format!("{} was restarted or replaced during the import", self.name());
+            return Err(Trouble::Lasting(NextStep::StartOver.after(problem)));
         }
         connection.compare_clocks()
     }
 
+    /// Fails if a master has become a replica.
+    fn check_role(&mut self, info: &Value) -> Result<(), Error> {
+        self.was_master |= info.info("role") == Some("master");
+        if self.was_master && info.info("role") == Some("slave") {
+            return Err(
+                NextStep::NameMaster.after(format!("{} has become a replica, so the import has stopped", self.name()))
+            );
+        }
+        Ok(())
+    }
+
     fn lasting(&self, problem: &str) -> Trouble {
-        Trouble::Lasting(format!("{} {problem}", self.name()))
+        Trouble::Lasting(format!("{} {problem}", self.name()).into())
     }
 }
 
@@ -185,8 +207,11 @@ impl Dialer for SourceDialer<'_> {
         Ok(connection)
     }
 
-    fn redirect(&mut self, address: String) -> Result<(), String> {
-        Err(format!("{} is in cluster mode, and says that keys are at {address}: import from that master", self.name()))
+    fn redirect(&mut self, address: String) -> Result<(), Error> {
+        Err(NextStep::NameMaster.after(format!(
+            "{} is in cluster mode, and says that keys are at {address}: import from that master",
+            self.name()
+        )))
     }
 }
 
@@ -242,8 +267,8 @@ impl Unread {
         &mut self,
         query: &Query,
         (reply, arrival): (Value, Arrival),
-        visit: &mut impl FnMut(Event) -> Result<(), String>,
-    ) -> Result<bool, String> {
+        visit: &mut impl FnMut(Event) -> Result<(), Error>,
+    ) -> Result<bool, Error> {
         if !std::mem::replace(&mut self.has_begun, true) {
             visit(Event::Begin(&self.key))?;
         }
@@ -279,25 +304,59 @@ pub(super) struct Source<'a> {
     keys_at_start: Option<u64>,
     /// [`Activity::flushes`] at the last survey; `None` unless the source is followed.
     flushes: Option<u64>,
+    /// Its limit for the names that tracking has not read; `None` unless it is followed.
+    name_bytes: Option<usize>,
+    /// The number of its replicas at the last look.
+    replicas: Option<u64>,
+    /// Whether that number has fallen since this was last reset. After a failover, an old master may show no other sign.
+    pub has_lost_replica: bool,
     report: &'a Report,
 }
 
 fn max_budget_bytes(eviction: &Eviction) -> usize {
     match eviction.room_bytes {
-        Some(room) => MAX_BUDGET_BYTES.min(room / 4),
+        Some(room) => MAX_BUDGET_BYTES.min(room / 4).max(PART_BYTES),
         None if eviction.is_possible => BLIND_BUDGET_BYTES,
         None => MAX_BUDGET_BYTES,
     }
 }
 
+fn replicas(info: &Value) -> Option<u64> {
+    info.info("connected_slaves")?.parse().ok()
+}
+
+/// Asks for the hard limit of a subscriber's output buffer. Most hosted sources do not tell, and have the default.
+fn subscriber_bytes(link: &mut Link<SourceDialer>, report: &Report) -> Result<usize, Error> {
+    const SETTING: &str = "client-output-buffer-limit";
+    let reply = link.ask_one(0, &[b"CONFIG", b"GET", SETTING.as_bytes()])?;
+    let limits = String::from_utf8_lossy(reply.field(SETTING).map_or(&[], Value::bytes));
+    let bytes = limits.split(' ').skip_while(|word| *word != "pubsub").nth(1).and_then(|word| word.parse().ok());
+    if bytes == Some(0) {
+        report.say(&format!(
+            "warning: the source has no limit for subscribers, so an import that stalls can fill its memory. It may then \
+             evict keys or refuse writes. To rule that out, send it CONFIG SET {SETTING} 'pubsub 32mb 8mb 60'"
+        ));
+    }
+    Ok(bytes.unwrap_or(SUBSCRIBER_BYTES))
+}
+
 impl<'a> Source<'a> {
     /// Connects, and checks that the keys can be listed.
-    pub(super) fn open(origin: &'a Origin, patience: Duration, report: &'a Report) -> Result<Source<'a>, String> {
-        let dialer = SourceDialer { origin, timeout: TIMEOUT.min(patience), has_replied: false, run_id: None };
+    pub(super) fn open(origin: &'a Origin, patience: Duration, report: &'a Report) -> Result<Source<'a>, Error> {
+        let dialer = SourceDialer {
+            origin,
+            timeout: TIMEOUT.min(patience),
+            has_replied: false,
+            run_id: None,
+            was_master: false,
+        };
         let mut link = Link::new(dialer, patience, report);
         let info = link.ask_one(0, &[b"INFO"])?;
         let eviction = Eviction::new(&info, &link.ask_one(0, &[b"INFO", b"stats"])?);
-        eviction.check_room(0)?;
+        if info.info("maxmemory").is_none() {
+            report.say("warning: the source's INFO does not tell its maxmemory. If it is nearly full, it may evict keys or refuse writes");
+        }
+        let name_bytes = origin.is_followed.then(|| subscriber_bytes(&mut link, report)).transpose()?;
         let has_expiry_times = link.retry(|connection| {
             Ok(connection.call(&[b"PEXPIRETIME", PROBE])?.integer().and(connection.clock_offset_ms).is_some())
         })?;
@@ -305,7 +364,7 @@ impl<'a> Source<'a> {
         let is_absolute = has_expiry_times && !matches!(probe, Value::Error(_));
         let field_timing = if is_absolute { Timing::Absolute } else { Timing::Relative };
         if let Value::Error(error) = link.ask_one(0, &[b"SCAN", b"0"])? {
-            return Err(format!("{} does not list its keys with SCAN: {error}", link.dialer.name()));
+            return Err(format!("{} does not list its keys with SCAN: {error}", link.dialer.name()).into());
         }
         if info.info("role") == Some("slave") {
             report.say("the source is a replica: it may lack its master's last writes");
@@ -314,11 +373,13 @@ impl<'a> Source<'a> {
             let refusal = link.retry(|connection| connection.select(1))?;
             if refusal.as_ref().is_some_and(|error| matches!(ErrorReply::parse(error), ErrorReply::UnknownCommand)) {
                 report.say("warning: the source allows neither INFO nor SELECT, so only its database 0 is copied");
+                report.leave_out("any databases other than 0");
             } else if let Some(error) = refusal.filter(|error| ErrorCode::of(error) == ErrorCode::NoPermission) {
                 return Err(format!(
                     "{} does not show which databases it has: {error}. Allow SELECT or INFO, or give --database 0",
                     link.dialer.name()
-                ));
+                )
+                .into());
             }
         }
         let budget_bytes = max_budget_bytes(&eviction);
@@ -332,8 +393,12 @@ impl<'a> Source<'a> {
             budget_bytes,
             keys_at_start: None,
             flushes: None,
+            name_bytes,
+            replicas: replicas(&info),
+            has_lost_replica: false,
             report,
         };
+        source.check_room()?;
         let databases = source.databases()?;
         source.keys_at_start = total_keys(&databases);
         if let (Some(named), None) = (origin.url.database, origin.selection.database)
@@ -351,7 +416,7 @@ impl<'a> Source<'a> {
     }
 
     /// Lists the databases to copy. Any that is left out has no keys.
-    pub(super) fn databases(&mut self) -> Result<Vec<Database>, String> {
+    pub(super) fn databases(&mut self) -> Result<Vec<Database>, Error> {
         let (name, only) = (self.link.dialer.name(), self.link.dialer.origin.selection.database);
         let info = self.link.ask_one(0, &[b"INFO", b"keyspace"])?;
         // Such as `db0:keys=3,expires=0,avg_ttl=0,subexpiry=0`.
@@ -371,7 +436,7 @@ impl<'a> Source<'a> {
         for number in numbers {
             match self.link.retry(|connection| connection.select(number))? {
                 Some(_) if only.is_none() && !is_listed => break,
-                Some(error) => return Err(format!("{name} refuses SELECT {number}: {error}")),
+                Some(error) => return Err(format!("{name} refuses SELECT {number}: {error}").into()),
                 None => {}
             }
             let size = self.link.ask_one(number, &[b"DBSIZE"])?.integer().and_then(|keys| keys.try_into().ok());
@@ -393,7 +458,7 @@ impl<'a> Source<'a> {
 
     /// Fails if the source has evicted a key during this run, or if it is followed and has lost keys in another way.
     /// `database` is one that it lets be selected.
-    pub(super) fn check_eviction(&mut self, database: usize) -> Result<(), String> {
+    pub(super) fn check_eviction(&mut self, database: usize) -> Result<(), Error> {
         match self.eviction.count {
             Some(_) if self.flushes.is_some() => self.survey().map(drop),
             Some(_) => self.eviction.check(&self.link.ask_one(database, &[b"INFO", b"stats"])?),
@@ -403,26 +468,51 @@ impl<'a> Source<'a> {
 
     /// Returns the counters of a source that is being written. Fails if it has lost keys, has become a replica, or would evict
     /// to reply.
-    pub(super) fn survey(&mut self) -> Result<Option<Activity>, String> {
-        let info = self.link.ask_one(0, &[b"INFO", b"all"])?;
+    pub(super) fn survey(&mut self) -> Result<Option<Activity>, Error> {
+        let info = self.info()?;
         let Some(activity) = Activity::of(&info).filter(|_| self.eviction.count.is_some()) else { return Ok(None) };
         self.eviction.check(&info)?;
         let before = self.flushes.replace(activity.flushes);
         // `CONFIG RESETSTAT` lets the count begin again.
         if activity.flushes > 0 && before.is_some_and(|before| before != activity.flushes) {
-            return Err(FLUSHED.to_owned());
-        }
-        if activity.is_replica && before.is_some() {
-            return Err(format!("{} has become a replica, so the import has stopped", self.link.dialer.name()));
+            return Err(flushed());
         }
         let now = Eviction::new(&info, &info);
         (self.eviction.is_possible, self.eviction.room_bytes) = (now.is_possible, now.room_bytes);
+        self.eviction.used_bytes = now.used_bytes;
         self.budget_bytes = self.budget_bytes.min(max_budget_bytes(&self.eviction));
-        self.eviction.check_room(0).map(|()| Some(activity))
+        self.check_room().map(|()| Some(activity))
+    }
+
+    /// Returns the reply to `INFO all`, and looks for signs of a failover in it.
+    pub(super) fn info(&mut self) -> Result<Value, Error> {
+        let info = self.link.ask_one(0, &[b"INFO", b"all"])?;
+        self.link.dialer.check_role(&info)?;
+        if let Some(count) = replicas(&info) {
+            self.has_lost_replica |= self.replicas.replace(count) > Some(count);
+        }
+        Ok(info)
+    }
+
+    /// Fails if any reply would make the source evict, and warns if an import that stalls would harm it.
+    fn check_room(&self) -> Result<(), Error> {
+        self.eviction.check_room(0)?;
+        if let Some(warning) = self.eviction.warning(self.name_bytes) {
+            self.report.say_once("room", || warning);
+        }
+        Ok(())
+    }
+
+    /// The databases that have keys and are not selected.
+    pub(super) fn other_databases(&mut self) -> Result<Vec<usize>, Error> {
+        let Some(only) = self.selection().database else { return Ok(Vec::new()) };
+        let info = self.link.ask_one(0, &[b"INFO", b"keyspace"])?;
+        let numbers = info.info_lines().filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok());
+        Ok(numbers.filter(|number| *number != only).collect())
     }
 
     /// Like [`check_eviction`](Self::check_eviction). If the source does not count evictions, warns if it has shrunk.
-    pub(super) fn check_losses(&mut self) -> Result<(), String> {
+    pub(super) fn check_losses(&mut self) -> Result<(), Error> {
         if self.eviction.count.is_none()
             && let (Some(before), Some(now)) = (self.keys_at_start, total_keys(&self.databases()?))
             && now < before
@@ -436,20 +526,23 @@ impl<'a> Source<'a> {
     }
 
     /// Reports a finished scan that has listed fewer keys than the database has counted, both before and after it.
-    pub(super) fn check_scan(&mut self, before: Database, scan: &Scan) -> Result<(), String> {
+    /// `changed` keys may have come or gone meanwhile, and so may rightly be unlisted.
+    pub(super) fn check_scan(&mut self, before: Database, scan: &Scan, changed: u64) -> Result<(), Error> {
         if before.keys <= Some(scan.listed) {
             return Ok(());
         }
         let Some(after) = self.databases()?.into_iter().find(|it| it.number == before.number) else { return Ok(()) };
         let keys = before.keys.min(after.keys).unwrap_or(0);
-        match keys.saturating_sub(scan.listed) {
+        // Each key that was there before and has not changed must be listed.
+        match keys.min(before.keys.unwrap_or(0).saturating_sub(changed)).saturating_sub(scan.listed) {
             0 => {}
             // A replica, or a server whose writes are paused, counts the keys that have expired.
-            missing if missing <= after.expiring_keys.min(scan.max_hidden) => self.report.say(&format!(
-                "warning: the source counts {} in database {} that its SCAN does not list, and that seem to have expired",
-                counted(missing, "key"),
-                before.number
-            )),
+            missing if missing <= after.expiring_keys.min(scan.max_hidden) => {
+                let keys = format!("{} in database {}", counted(missing, "key"), before.number);
+                let doubt = "that its SCAN does not list, and that seem to have expired";
+                self.report.say(&format!("warning: the source counts {keys} {doubt}"));
+                self.report.leave_out(&format!("keys of the source {doubt}"));
+            }
             _ => self.report.unlisted(before.number, scan.listed, keys),
         }
         Ok(())
@@ -461,7 +554,7 @@ impl<'a> Source<'a> {
         database: usize,
         mut names: Vec<Vec<u8>>,
         is_wanted: impl Fn(&[u8]) -> bool,
-    ) -> Result<Vec<Vec<u8>>, String> {
+    ) -> Result<Vec<Vec<u8>>, Error> {
         let (mut requests, mut found) = (Requests::default(), Vec::new());
         names.iter().for_each(|name| requests.push(&[b"TYPE", name]));
         self.link.ask(database, &requests, |index, reply, _| {
@@ -479,8 +572,8 @@ impl<'a> Source<'a> {
         database: Database,
         names: Vec<Vec<u8>>,
         depth: Depth,
-        mut visit: impl FnMut(Event) -> Result<(), String>,
-    ) -> Result<(), String> {
+        mut visit: impl FnMut(Event) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let extras = Extras { field_lifetimes: database.has_field_lifetimes.then_some(self.field_timing), depth };
         let keys = self.look_up(database.number, names, &mut visit)?;
         let keys = self.measure(database.number, keys)?.into_iter();
@@ -489,7 +582,7 @@ impl<'a> Source<'a> {
             .collect();
         let mut cuts = 0;
         while !unread.is_empty() {
-            let (requests, queries) = self.next_pipeline(&mut unread)?;
+            let (requests, queries) = self.next_pipeline(database.number, &mut unread)?;
             let mut replies = Vec::with_capacity(queries.len());
             let is_cut = self.link.ask_once(database.number, &requests, &mut 0, |_, reply, arrival| {
                 replies.push((reply, arrival));
@@ -501,10 +594,10 @@ impl<'a> Source<'a> {
             if cuts >= MAX_CUTS {
                 return Err(format!(
                     "{} breaks the connection whenever {} is read. An element may exceed its client-output-buffer-limit \
-                     or its maxmemory-clients",
+                     or its maxmemory-clients. Raise that limit",
                     self.link.dialer.name(),
                     named(database.number, &unread[queries.len() - 1].key.name)
-                ));
+                ).into());
             }
             // An evicted value looks like a shorter one. So the replies count only after this check, and if it fails,
             // half a value must not pass for a copy.
@@ -533,25 +626,48 @@ impl<'a> Source<'a> {
     }
 
     /// Takes the next query of as many of the first values as the budget allows.
-    fn next_pipeline(&self, unread: &mut VecDeque<Unread>) -> Result<(Requests, Vec<Query>), String> {
+    fn next_pipeline(&self, database: usize, unread: &mut VecDeque<Unread>) -> Result<(Requests, Vec<Query>), Error> {
         let unknown_bytes = if self.eviction.is_possible { usize::MAX } else { PART_BYTES };
         let (mut requests, mut queries, mut bytes) = (Requests::default(), Vec::new(), 0_usize);
         for Unread { key, reading, .. } in unread.iter_mut().take(MAX_PIPELINED) {
+            let is_risky = self.limit_part(database, key, reading);
             let query =
                 reading.next_query(PART_BYTES.min(self.budget_bytes)).expect("the value is not read to its end");
             self.eviction.check_room(reading.element_bytes(&query))?;
             query.encode(key, &mut requests);
             bytes = bytes.saturating_add(reading.max_reply_bytes(&query).unwrap_or(unknown_bytes));
             queries.push(query);
-            if bytes >= self.budget_bytes {
+            if bytes >= self.budget_bytes || is_risky {
                 break;
             }
         }
         Ok((requests, queries))
     }
 
+    /// Warns of a collection that may exceed the source's room, and shortens its next part. Returns whether it has done both.
+    fn limit_part(&self, database: usize, key: &Key, reading: &mut Reading) -> bool {
+        let bytes = reading.max_collection_bytes().unwrap_or(self.eviction.used_bytes);
+        // The other half of the room is for the rest of the pipeline, and for a reply's looser packing.
+        let Some(room) = self.eviction.room_bytes.filter(|room| bytes > PART_BYTES.max(room / 2)) else { return false };
+        self.report.say_once((database, &key.name), || {
+            format!(
+                "warning: {} may be too large for the {} MiB below the source's maxmemory. If it has very large elements, \
+                 the source may {} while it is read. To rule that out, raise its maxmemory",
+                named(database, &key.name),
+                room >> 20,
+                self.eviction.harm()
+            )
+        });
+        // A source that evicts nothing and has no writers comes to no harm.
+        let is_risky = self.eviction.is_possible || self.link.dialer.origin.is_followed;
+        if is_risky {
+            reading.limit_count((room / ROOM_PER_ELEMENT_BYTES).max(MIN_ELEMENTS_PER_PART));
+        }
+        is_risky
+    }
+
     /// Adds the sizes of the values, as far as the source tells them.
-    fn measure(&mut self, database: usize, keys: Vec<Key>) -> Result<Vec<Key>, String> {
+    fn measure(&mut self, database: usize, keys: Vec<Key>) -> Result<Vec<Key>, Error> {
         let (mut asked, others): (Vec<_>, _) =
             keys.into_iter().partition(|it| self.has_sizes || it.kind == Kind::String);
         let (mut requests, mut refusal) = (Requests::default(), None);
@@ -578,8 +694,8 @@ impl<'a> Source<'a> {
         &mut self,
         database: usize,
         mut names: Vec<Vec<u8>>,
-        visit: &mut impl FnMut(Event) -> Result<(), String>,
-    ) -> Result<Vec<Key>, String> {
+        visit: &mut impl FnMut(Event) -> Result<(), Error>,
+    ) -> Result<Vec<Key>, Error> {
         let (mut requests, is_absolute) = (Requests::default(), self.has_expiry_times);
         for name in &names {
             requests.push(&[b"TYPE", name]);

@@ -11,9 +11,8 @@ use std::hash::Hasher;
 use siphasher::sip::SipHasher13;
 
 use super::connection::Value;
-use super::ownership::MARKER;
 use super::report::{Report, counted};
-use super::selection::Existing;
+use super::selection::{Existing, MARKER};
 use crate::server::tools::remote::ErrorCode;
 
 /// The number of hexadecimal digits in a [`Name`].

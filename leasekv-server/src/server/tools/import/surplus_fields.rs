@@ -1,6 +1,7 @@
 //! Looks for fields of a hash that only the target has.
 
 use super::connection::{Requests, Value};
+use super::error::Error;
 use super::fields::{self, MISSING, TOLERANCE_MS};
 use super::link::{Dialer, Link};
 use super::source::Source;
@@ -18,7 +19,7 @@ pub(super) fn exist(
     writer: &mut Writer,
     (origin, database): (Option<usize>, usize),
     key: &[u8],
-) -> Result<bool, String> {
+) -> Result<bool, Error> {
     let (mut cursor, mut count) = (b"0".to_vec(), 1);
     loop {
         let digits = count.to_string();
@@ -53,7 +54,7 @@ fn times_left(
     database: usize,
     key: &[u8],
     names: &[&[u8]],
-) -> Result<Option<Vec<i64>>, String> {
+) -> Result<Option<Vec<i64>>, Error> {
     if names.is_empty() {
         return Ok(Some(Vec::new()));
     }
@@ -67,7 +68,7 @@ pub(super) fn mark_expiring(
     writer: &mut Writer,
     database: usize,
     keys: &mut [(Vec<u8>, bool)],
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let (mut requests, mut are_hashes) = (Requests::default(), Vec::new());
     keys.iter().for_each(|(name, _)| requests.push(&[b"TYPE", name]));
     writer.settled_target()?.ask(database, &requests, |_, reply, _| {

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use super::Destination;
 use super::connection::{Cause, Connection, Trouble, Value};
+use super::error::Error;
 use super::link::{Dialer, Link};
 use super::report::Report;
 use crate::redis::LogVersion;
-use crate::server::config::settings::read_address;
+use crate::server::config::settings::{Settings, read_address};
 use crate::server::session::commands::members::COMMAND;
 use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
 use crate::server::tools::remote::{RequestError, Server};
@@ -21,6 +21,17 @@ const SWITCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const NO_FIELD_LIFETIMES: &str = "which the target cannot store before it has switched to log version 6: update \
                                              all members, and start them without --hold-version";
+
+/// The cluster that gets the keys.
+#[derive(Debug)]
+pub struct Destination {
+    /// The addresses of any of its members.
+    pub at: Vec<String>,
+    /// Its password and its TLS files.
+    pub settings: Settings,
+    /// How long either side may be unavailable.
+    pub timeout: Duration,
+}
 
 pub(super) type Target<'a> = Link<'a, TargetDialer<'a>>;
 
@@ -56,7 +67,7 @@ impl TargetDialer<'_> {
             Ok(server) => Ok(Connection::new(server.into_wire())),
             Err(RequestError::Reply(error)) => Err(Trouble::of(&error)
                 .filter(|trouble| !matches!(trouble, Trouble::Passing(Cause::NeedsPassword, _)))
-                .unwrap_or_else(|| Trouble::Lasting(explained(&error, address)))),
+                .unwrap_or_else(|| Trouble::Lasting(explained(&error, address).into()))),
             Err(RequestError::Connection(problem)) => Err(Trouble::Passing(
                 Cause::Connection,
                 format!("the server at {address} cannot be reached: {problem}"),
@@ -72,14 +83,14 @@ impl TargetDialer<'_> {
         if info.info("leasekv_version").is_none() {
             return Err(Trouble::Lasting(format!(
                 "the target at {address} is not a leasekv-server, or runs an older release. Name a member with --at HOST:PORT"
-            )));
+            ).into()));
         }
         self.version = log_version(&info);
         if !self.version.is_some_and(LogVersion::has_trials) {
             let problem = "it has not switched to the present data format: start all members, without --hold-version";
             return Err(match self.held_since.get_or_insert_with(Instant::now).elapsed() < SWITCH_TIMEOUT {
                 true => Trouble::Passing(Cause::NotReady, problem.to_owned()),
-                false => Trouble::Lasting(format!("the target cannot be used: {problem}")),
+                false => Trouble::Lasting(format!("the target cannot be used: {problem}").into()),
             });
         }
         // The standalone port refuses this request.
@@ -115,7 +126,7 @@ impl Dialer for TargetDialer<'_> {
         connection
     }
 
-    fn redirect(&mut self, address: String) -> Result<(), String> {
+    fn redirect(&mut self, address: String) -> Result<(), Error> {
         self.addresses.retain(|other| *other != address);
         self.addresses.push_front(address);
         self.addresses.truncate(MAX_ADDRESSES);
@@ -138,7 +149,7 @@ impl<'a> Target<'a> {
     }
 
     /// Whether the target supports lifetimes of fields by now.
-    pub(super) fn check_field_lifetimes(&mut self) -> Result<bool, String> {
+    pub(super) fn check_field_lifetimes(&mut self) -> Result<bool, Error> {
         if !self.dialer.has_field_lifetimes() {
             self.dialer.version = log_version(&self.ask_one(0, &[b"INFO"])?);
         }
@@ -146,7 +157,7 @@ impl<'a> Target<'a> {
     }
 
     /// Counts the keys in these databases.
-    pub(super) fn count(&mut self, databases: Range<usize>) -> Result<u64, String> {
+    pub(super) fn count(&mut self, databases: Range<usize>) -> Result<u64, Error> {
         databases.into_iter().try_fold(0, |sum: u64, database| {
             let reply = self.ask_one(database, &[b"DBSIZE"])?;
             let keys =

@@ -2,12 +2,17 @@
 //!
 //! A thread reads them all the time, because unread names would fill the source's memory. It asks with `PING`, so it
 //! also notices a dead connection. The names have no database. Changes of consumer groups, `XSETID` and `SWAPDB` send none.
+//!
+//! The source limits the unread bytes only of subscribers. So the connection also subscribes to a channel, and the source
+//! closes it if the import is frozen or cut off.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
+use std::hash::BuildHasher;
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::connection::{Connection, Trouble, Value};
+use super::error::Error;
 use super::link::{Dialer, Link};
 use super::report::Report;
 use super::source::SourceDialer;
@@ -18,6 +23,10 @@ const INTERVAL: Duration = Duration::from_millis(10);
 const MAX_BYTES: usize = 64 << 20;
 /// The memory for a name besides its bytes.
 const BYTES_PER_NAME: usize = 64;
+/// The most names of a [`Churn`] that are told apart. Each further one counts as another key.
+const MAX_DISTINCT: usize = 100_000;
+/// Nothing is published there.
+const CHANNEL: &str = "leasekv:import";
 
 pub(super) type Names = BTreeSet<Vec<u8>>;
 
@@ -29,8 +38,26 @@ pub(super) fn refusal(source: &str, problem: &str) -> String {
     )
 }
 
+/// An upper bound on the number of keys that have changed, selected or not.
+#[derive(Default)]
+struct Churn {
+    hashes: HashSet<u64>,
+    count: u64,
+}
+
+impl Churn {
+    fn add(&mut self, name: &[u8]) {
+        let hash = self.hashes.hasher().hash_one(name);
+        self.count += u64::from(!self.hashes.contains(&hash));
+        self.hashes.extend((self.hashes.len() < MAX_DISTINCT).then_some(hash));
+    }
+}
+
 #[derive(Default)]
 struct State {
+    churn: Churn,
+    /// How often the source has named a selected key.
+    sent: u64,
     names: Names,
     bytes: usize,
     /// Why names may be missing.
@@ -39,7 +66,7 @@ struct State {
     /// The number of replies to `PING`.
     replies: u64,
     /// Why the thread has ended.
-    failure: Option<String>,
+    failure: Option<Error>,
     is_stopped: bool,
 }
 
@@ -59,8 +86,12 @@ impl State {
             return;
         };
         for name in names {
+            self.churn.add(name.bytes());
             match name {
-                Value::Text(name) if is_selected(&name) => self.add(name),
+                Value::Text(name) if is_selected(&name) => {
+                    self.sent += 1;
+                    self.add(name);
+                }
                 Value::Text(_) => {}
                 // Only a scan reports such a key.
                 _ => self.gap = Some("a key with a very long name has changed"),
@@ -88,7 +119,8 @@ impl Tracking {
     /// The body of the thread. It ends with its [`stopper`](Self::stopper), or if the source is unavailable for `patience`.
     pub(super) fn collect(&self, source: SourceDialer, patience: Duration) {
         let (report, selection) = (Report::new(), source.selection());
-        let mut link = Link::new(TrackingDialer { source, tracking: self, is_first: true }, patience, &report);
+        let dialer = TrackingDialer { source, tracking: self, is_first: true, last_id: None, report: &report };
+        let mut link = Link::new(dialer, patience, &report);
         while !self.state().is_stopped {
             match link.attempt(|connection| self.ping(connection, |name| selection.matches(name))) {
                 Ok(Some(())) => {
@@ -134,7 +166,7 @@ impl Tracking {
     }
 
     /// Waits until all changes before this call have left their names, or a gap.
-    pub(super) fn sync(&self) -> Result<(), String> {
+    pub(super) fn sync(&self) -> Result<(), Error> {
         let state = self.state();
         // The first reply may be to an earlier `PING`. The second may overtake the names of the source's same turn.
         let wanted = state.replies + 3;
@@ -143,7 +175,7 @@ impl Tracking {
     }
 
     /// Fails if the thread has ended.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), Error> {
         self.state().failure.clone().map_or(Ok(()), Err)
     }
 
@@ -157,6 +189,20 @@ impl Tracking {
         let mut state = self.state();
         state.bytes = 0;
         std::mem::take(&mut state.names)
+    }
+
+    /// How often the source has named a selected key so far.
+    pub(super) fn sent(&self) -> u64 {
+        self.state().sent
+    }
+
+    /// The most keys that can have changed since [`reset_churn`](Self::reset_churn), unless there is a gap.
+    pub(super) fn churn(&self) -> u64 {
+        self.state().churn.count
+    }
+
+    pub(super) fn reset_churn(&self) {
+        self.state().churn = Churn::default();
     }
 
     pub(super) fn peek(&self) -> Names {
@@ -200,6 +246,36 @@ struct TrackingDialer<'a> {
     source: SourceDialer<'a>,
     tracking: &'a Tracking,
     is_first: bool,
+    /// The source's ID of the last connection.
+    last_id: Option<i64>,
+    report: &'a Report,
+}
+
+impl TrackingDialer<'_> {
+    /// Sends a request without which the source cannot be followed.
+    fn require(&self, connection: &mut Connection, request: &str) -> Result<Value, Trouble> {
+        let problem = match connection.call(&Vec::from_iter(request.split(' ').map(str::as_bytes)))? {
+            Value::Error(error) if self.is_first => refusal(&self.name(), &format!("it refuses {request}: {error}")),
+            Value::Error(error) => format!("{} no longer allows {request}: {error}", self.name()),
+            reply => return Ok(reply),
+        };
+        Err(Trouble::Lasting(problem.into()))
+    }
+
+    /// Closes the last connection at the source, which may not know that it is lost.
+    fn close_last(&self, connection: &mut Connection) -> Result<(), Trouble> {
+        let Some(id) = self.last_id.map(|id| id.to_string()) else { return Ok(()) };
+        // In another process, the ID would be that of somebody else's connection.
+        if self.source.run_id.is_none()
+            || connection.call(&[b"CLIENT", b"KILL", b"ID", id.as_bytes()])?.integer().is_none()
+        {
+            self.report.say(&format!(
+                "warning: the lost connection may still take the source's memory, so that it may evict keys or refuse \
+                 writes. To close it, send the source: CLIENT KILL ID {id}"
+            ));
+        }
+        Ok(())
+    }
 }
 
 impl Dialer for TrackingDialer<'_> {
@@ -209,21 +285,25 @@ impl Dialer for TrackingDialer<'_> {
 
     fn dial(&mut self) -> Result<Connection, Trouble> {
         let mut connection = self.source.dial()?;
-        for request in ["HELLO 3", "CLIENT TRACKING ON BCAST"] {
-            if let Value::Error(error) = connection.call(&Vec::from_iter(request.split(' ').map(str::as_bytes)))? {
-                return Err(Trouble::Lasting(match self.is_first {
-                    true => refusal(&self.name(), &format!("it refuses {request}: {error}")),
-                    false => format!("{} no longer allows {request}: {error}", self.name()),
-                }));
-            }
+        self.close_last(&mut connection)?;
+        self.last_id = self.require(&mut connection, "HELLO 3")?.field("id").and_then(Value::integer);
+        if let Value::Error(error) = connection.call(&[b"SUBSCRIBE", CHANNEL.as_bytes()])? {
+            self.report.say_once(CHANNEL, || {
+                format!(
+                    "warning: the source refuses SUBSCRIBE, so an import that stalls can fill its memory. It may then evict \
+                     keys or refuse writes. To rule that out, add +subscribe &{CHANNEL} to the user's ACL, and run the \
+                     import again. The error is: {error}"
+                )
+            });
         }
+        self.require(&mut connection, "CLIENT TRACKING ON BCAST")?;
         if !std::mem::take(&mut self.is_first) {
             self.tracking.note_gap("the connection to the source was lost");
         }
         Ok(connection)
     }
 
-    fn redirect(&mut self, address: String) -> Result<(), String> {
+    fn redirect(&mut self, address: String) -> Result<(), Error> {
         self.source.redirect(address)
     }
 }

@@ -10,15 +10,15 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::Destination;
 use super::connection::{Cause, Connection, Requests, Trouble, Value, now_ms};
+use super::error::Error;
 use super::fields;
 use super::link::{Dialer, Link};
-use super::ownership::{self, Fingerprint, Listing, MARKER};
+use super::ownership::{self, Fingerprint, Listing};
 use super::report::{Report, counted};
-use super::selection::{Existing, Selection};
+use super::selection::{Existing, MARKER, Selection};
 use super::staging::Staging;
-use super::target::{NO_FIELD_LIFETIMES, Target};
+use super::target::{Destination, NO_FIELD_LIFETIMES, Target};
 use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::tools::remote::ErrorCode;
@@ -150,7 +150,7 @@ impl Batch {
 fn refusal(error: &str) -> Trouble {
     let error = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
     Trouble::of(error).unwrap_or_else(|| {
-        Trouble::Lasting(match ErrorCode::of(error) {
+        Trouble::Lasting(Error::from(match ErrorCode::of(error) {
             ErrorCode::OutOfMemory => {
                 format!("the target is out of memory; raise --max-memory on all members: {error}")
             }
@@ -158,7 +158,7 @@ fn refusal(error: &str) -> Trouble {
                 "the target is out of disk space: {error}\nIf a member has a copy of its history, such as `saved`, remove that"
             ),
             _ => format!("the target refuses the writes: {error}"),
-        })
+        }))
     })
 }
 
@@ -215,7 +215,7 @@ impl Marks {
                 "another import has taken over, or a client has changed the key {MARKER} in the target{}",
                 if found == Value::Null { ". That key is gone, as after a flush" } else { "" }
             );
-            return Err(Trouble::Lasting(problem));
+            return Err(Trouble::Lasting(problem.into()));
         }
         connection.send(&batch.encode(connection.clock_offset_ms.unwrap_or(0))).map(|()| true)
     }
@@ -249,7 +249,7 @@ impl<'a> Writer<'a> {
         selection: &Selection,
         listing: Option<&dyn Listing>,
         report: &'a Report,
-    ) -> Result<Writer<'a>, String> {
+    ) -> Result<Writer<'a>, Error> {
         let database = selection.marker_database();
         let mut target = Target::to(destination, database, report);
         let staging = (listing.is_some() && !selection.is_default())
@@ -262,10 +262,11 @@ impl<'a> Writer<'a> {
                     "the target is not empty: it has an unfinished import from {earlier}. Continue that one, or delete \
                      {}the key {MARKER} in database {database}",
                     if selection.existing.is_some() { "" } else { "its keys and " }
-                ));
+                )
+                .into());
             }
             (None, keys) if keys == 0 || selection.existing.is_some() => false,
-            (None, keys) => return Err(not_empty(keys, selection, listing.is_some())),
+            (None, keys) => return Err(not_empty(keys, selection, listing.is_some()).into()),
         };
         if is_continuing && staging.is_none() {
             ownership::check(&mut target, selection.scope(), listing, report)?;
@@ -309,7 +310,7 @@ impl<'a> Writer<'a> {
     }
 
     /// With [`Staging`], gives the value that was written for `key` that name.
-    pub(super) fn end_key(&mut self, database: usize, key: &[u8]) -> Result<(), String> {
+    pub(super) fn end_key(&mut self, database: usize, key: &[u8]) -> Result<(), Error> {
         let Some(staging) = self.staging.as_mut().filter(|_| !self.report.is_lost(database, key)) else {
             return Ok(());
         };
@@ -349,7 +350,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Returns the last note that an earlier run has left.
-    pub(super) fn note(&mut self) -> Result<Option<String>, String> {
+    pub(super) fn note(&mut self) -> Result<Option<String>, Error> {
         let database = self.marker_database();
         let first = self.settled_target()?.ask_one(database, &[b"LINDEX", MARKER.as_bytes(), b"0"])?;
         Ok(String::from_utf8_lossy(first.bytes()).strip_prefix(NOTE_TAG).map(str::to_owned))
@@ -369,13 +370,13 @@ impl<'a> Writer<'a> {
     }
 
     /// Whether another server shows the last batch, and so belongs to the target.
-    pub(super) fn has_marked(&self, other: &mut Link<impl Dialer>) -> Result<bool, String> {
+    pub(super) fn has_marked(&self, other: &mut Link<impl Dialer>) -> Result<bool, Error> {
         let found = other.ask_one(self.marker_database(), &LAST_MARK)?;
         Ok(found.bytes() == self.marks.text(self.marks.number - 1).as_bytes())
     }
 
     /// The target, for reading. It may lack the writes since the last [`drain`](Self::drain).
-    pub(super) fn settled_target(&mut self) -> Result<&mut Target<'a>, String> {
+    pub(super) fn settled_target(&mut self) -> Result<&mut Target<'a>, Error> {
         self.settle().map(|()| &mut self.target)
     }
 
@@ -419,7 +420,7 @@ impl<'a> Writer<'a> {
         [command, key]: [&[u8]; 2],
         mut words: &[W],
         width: usize,
-    ) -> Result<(), String> {
+    ) -> Result<(), Error> {
         while !words.is_empty() {
             let some = self.take_some(key, &mut words, width).iter().map(W::as_ref);
             self.write(database, key, &[command, key].into_iter().chain(some).collect::<Vec<_>>())?;
@@ -428,7 +429,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Runs `SET` or `APPEND`, in as many requests as it takes.
-    pub(super) fn add_text(&mut self, database: usize, [command, key]: [&[u8]; 2], text: &[u8]) -> Result<(), String> {
+    pub(super) fn add_text(&mut self, database: usize, [command, key]: [&[u8]; 2], text: &[u8]) -> Result<(), Error> {
         let mut parts = text.chunks(self.room(key));
         self.write(database, key, &[command, key, parts.next().unwrap_or_default()])?;
         parts.try_for_each(|part| self.write(database, key, &[b"APPEND", key, part]))
@@ -443,7 +444,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Sets ordinary strings with `MSET`, which costs the target less than a request for each.
-    pub(super) fn set_all(&mut self, database: usize, mut pairs: &[Vec<u8>]) -> Result<(), String> {
+    pub(super) fn set_all(&mut self, database: usize, mut pairs: &[Vec<u8>]) -> Result<(), Error> {
         while let Some(first) = pairs.first() {
             let some = self.take_some(b"", &mut pairs, 2).iter().map(Vec::as_slice);
             let keys = some.clone().step_by(2).filter(|_| !self.is_rewriting);
@@ -454,7 +455,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Adds a request that changes `key`, unless that key was given up.
-    pub(super) fn write(&mut self, database: usize, key: &[u8], words: &[&[u8]]) -> Result<(), String> {
+    pub(super) fn write(&mut self, database: usize, key: &[u8], words: &[&[u8]]) -> Result<(), Error> {
         self.write_request(database, key, words, None)
     }
 
@@ -465,7 +466,7 @@ impl<'a> Writer<'a> {
         key: &[u8],
         words: &[&[u8]],
         ms: i64,
-    ) -> Result<(), String> {
+    ) -> Result<(), Error> {
         self.write_request(database, key, &[words, &[b""]].concat(), Some((words.len(), ms)))
     }
 
@@ -476,7 +477,7 @@ impl<'a> Writer<'a> {
         key: &[u8],
         mut names: &[&[u8]],
         end: End,
-    ) -> Result<(), String> {
+    ) -> Result<(), Error> {
         if !self.has_field_lifetimes()
             && !self.report.is_lost(database, key)
             && !self.settled_target()?.check_field_lifetimes()?
@@ -506,7 +507,7 @@ impl<'a> Writer<'a> {
         key: &[u8],
         words: &[&[u8]],
         time: Option<(usize, i64)>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Error> {
         if self.report.is_lost(database, key) {
             return Ok(());
         }
@@ -537,7 +538,7 @@ impl<'a> Writer<'a> {
         self.send_if_full()
     }
 
-    fn send_if_full(&mut self) -> Result<(), String> {
+    fn send_if_full(&mut self) -> Result<(), Error> {
         match self.filling.requests.from(0).len() >= BATCH_BYTES || self.filling.notes.len() >= self.batch_requests {
             true => self.send(),
             false => Ok(()),
@@ -545,7 +546,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Sends a request that is too long for a transaction. It is not repeated, because it might be applied twice.
-    fn write_alone(&mut self, database: usize, key: &[u8], words: &[&[u8]]) -> Result<(), String> {
+    fn write_alone(&mut self, database: usize, key: &[u8], words: &[&[u8]]) -> Result<(), Error> {
         self.drain()?;
         if self.report.is_lost(database, key) {
             return Ok(());
@@ -554,12 +555,12 @@ impl<'a> Writer<'a> {
         match self.target.attempt(|connection| connection.call(words))? {
             Some(Value::Error(error)) => self.give_up(database, key, &format!("the target refuses it: {error}")),
             Some(_) => Ok(()),
-            None => Err("the connection to the target has broken while a very long element was sent".to_owned()),
+            None => Err("the connection to the target has broken while a very long element was sent".into()),
         }
     }
 
     /// Names a key as not carried over, and removes what the import has written under that name.
-    pub(super) fn give_up(&mut self, database: usize, key: &[u8], reason: &str) -> Result<(), String> {
+    pub(super) fn give_up(&mut self, database: usize, key: &[u8], reason: &str) -> Result<(), Error> {
         let may_exist = self.may_have(database, key);
         if !self.report.lose(database, key, reason)? || !may_exist || self.staging.is_some() {
             return Ok(());
@@ -572,7 +573,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Sends the batch that is being filled, once the one before is applied.
-    fn send(&mut self) -> Result<(), String> {
+    fn send(&mut self) -> Result<(), Error> {
         self.settle()?;
         self.set_note(self.staging.as_ref().and_then(|staging| staging.note(self.report)));
         let database = self.marker_database();
@@ -598,7 +599,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Sends a batch, unless the target has it already.
-    fn offer(&mut self, batch: Batch) -> Result<(), String> {
+    fn offer(&mut self, batch: Batch) -> Result<(), Error> {
         loop {
             match self.target.attempt(|connection| self.marks.send(&batch, connection))? {
                 Some(true) => self.sent = Some(batch),
@@ -615,7 +616,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Waits until the batch that was sent is applied.
-    fn settle(&mut self) -> Result<(), String> {
+    fn settle(&mut self) -> Result<(), Error> {
         while let Some(batch) = self.sent.take() {
             let Some(replies) = self.target.attempt(|connection| batch.receive(connection))? else {
                 self.offer(batch)?;
@@ -640,7 +641,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Waits until all writes are applied.
-    pub(super) fn drain(&mut self) -> Result<(), String> {
+    pub(super) fn drain(&mut self) -> Result<(), Error> {
         self.settle()?;
         while !self.filling.notes.is_empty() || !self.filling.created.is_empty() {
             self.send()?;
@@ -650,7 +651,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Removes the marker.
-    pub(super) fn finish(&mut self) -> Result<(), String> {
+    pub(super) fn finish(&mut self) -> Result<(), Error> {
         // The last batch takes a missing marker for its own work. So check first that nobody has emptied the target.
         self.send()?;
         self.drain()?;

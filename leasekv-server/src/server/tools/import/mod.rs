@@ -1,38 +1,44 @@
 //! `leasekv-server import`: copies the keys of a running Redis, or those in a backup, into a cluster.
 //!
+//! A file may use only those above it.
+//!
 //! | file | contents |
 //! | --- | --- |
 //! | `url` | parses the URL of a source |
-//! | [`origin`] | reads the options for a source |
 //! | `selection` | reads the options that choose keys and databases |
+//! | [`origin`] | reads the options for a source |
+//! | `error` | why an import has ended, and the next step |
 //! | `report` | prints the progress, and names the keys that are lost or differ |
 //! | `connection` | sends pipelines, and reads replies in bounded memory |
 //! | `link` | connects again after a failure |
 //! | `fields` | the fields of a hash with their lifetimes; no I/O |
 //! | `reading` | the requests that read a value in parts, and their replies; no I/O |
 //! | `eviction` | whether the source may evict keys, or has done so; no I/O |
+//! | `activity` | the source's counters of writes and commands; no I/O |
+//! | `verdict` | decides whether both sides are equal; no I/O |
 //! | `source` | the Redis that is copied |
 //! | `target` | the connection to the cluster's leader |
 //! | `ownership` | tells the keys of an unfinished import from those of other clients |
 //! | `staging` | restores keys into a cluster in use, each at once; no I/O |
 //! | `writer` | applies writes exactly once, and keeps the marker of an unfinished import |
-//! | `copying` | turns the parts of values into writes |
 //! | `surplus_fields` | looks for fields that only the target has |
 //! | `comparing` | compares both sides |
-//! | `activity` | the source's counters of writes and commands; no I/O |
-//! | `tracking` | a thread that collects the names of the keys that change |
-//! | `pace` | when large keys are copied again, and the pause to expect; no I/O |
+//! | `copying` | turns the parts of values into writes |
+//! | `extras` | restores a backup's scripts, its libraries and its setting for notifications |
 //! | `libraries` | copies and compares the libraries of functions |
+//! | `plain` | an import without `--follow` |
+//! | `tracking` | a thread that collects the names of the keys that change |
+//! | `pace` | the rest between two rounds, and the pause to expect; no I/O |
 //! | `mirror` | makes single keys equal while the source is written |
 //! | `operator` | the request to finish |
 //! | `following` | `--follow`: passes, rounds and the finish |
-//! | `extras` | restores a backup's scripts, its libraries and its setting for notifications |
 //! | `restoring` | checks and restores a backup |
 
 mod activity;
 mod comparing;
 mod connection;
 mod copying;
+mod error;
 mod eviction;
 mod extras;
 mod fields;
@@ -44,6 +50,7 @@ mod operator;
 pub mod origin;
 mod ownership;
 mod pace;
+mod plain;
 mod reading;
 mod report;
 mod restoring;
@@ -54,36 +61,25 @@ mod surplus_fields;
 mod target;
 mod tracking;
 mod url;
+mod verdict;
 mod writer;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use crate::server::config::settings::Settings;
+use error::Error;
 use eviction::Doubt;
 use libraries::Libraries;
 use mirror::Mirror;
 use operator::Operator;
 use origin::Origin;
-use ownership::MARKER;
-use report::{Report, counted};
+use report::Report;
 pub use restoring::BackupFile;
 use selection::Selection;
 use source::Source;
+pub use target::Destination;
 use target::{NO_FIELD_LIFETIMES, Target};
 use tracking::Tracking;
 use writer::Writer;
-
-/// The cluster that gets the keys.
-#[derive(Debug)]
-pub struct Destination {
-    /// The addresses of any of its members.
-    pub at: Vec<String>,
-    /// Its password and its TLS files.
-    pub settings: Settings,
-    /// How long either side may be unavailable.
-    pub timeout: Duration,
-}
 
 /// Runs `import` with its operand `source`, and its own options in `found`. Returns the result of the import.
 ///
@@ -100,7 +96,7 @@ pub fn run(
         None => {
             let mut selection = Selection::read(found)?;
             selection.into = selection.into.or(selection.database);
-            restore(BackupFile::open(source)?, &selection, destination)
+            restore(BackupFile::open(source)?, &selection, destination).map_err(|error| error.problem)
         }
     })
 }
@@ -112,21 +108,23 @@ pub fn run(
 /// An error message: the backup is not whole, the target has other data or fails, or a key was not restored.
 #[deprecated = "run `leasekv-server import` instead"]
 pub fn from_file(file: BackupFile, destination: &Destination) -> Result<String, String> {
-    restore(file, &Selection::default(), destination)
+    restore(file, &Selection::default(), destination).map_err(|error| error.problem)
 }
 
-fn restore(file: BackupFile, selection: &Selection, destination: &Destination) -> Result<String, String> {
+fn restore(file: BackupFile, selection: &Selection, destination: &Destination) -> Result<String, Error> {
     let report = Report::new();
     let backup = restoring::Backup::check(file, selection, &report)?;
     if backup.has_field_lifetimes && !Target::to(destination, 0, &report).check_field_lifetimes()? {
-        return Err(format!("the backup has lifetimes of hash fields, {NO_FIELD_LIFETIMES}. Nothing was imported"));
+        return Err(
+            format!("the backup has lifetimes of hash fields, {NO_FIELD_LIFETIMES}. Nothing was imported").into()
+        );
     }
     let mut writer = Writer::begin(destination, backup.name(), selection, Some(&backup), &report)?;
     let restored = backup.restore(&mut writer, &report).and_then(|summary| {
         report.verdict()?;
         writer.finish().map(|()| summary)
     });
-    restored.map_err(|problem| unfinished(problem, selection))
+    restored.map_err(|error: Error| error.unfinished(selection))
 }
 
 /// Copies the keys of a running server, and compares both sides. Returns a summary. Progress goes to stderr.
@@ -135,24 +133,16 @@ fn restore(file: BackupFile, selection: &Selection, destination: &Destination) -
 ///
 /// An error message: a side fails, the target has other data, a key was not carried over, or the sides differ.
 pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String, String> {
+    copy(origin, destination).map_err(|error| error.problem)
+}
+
+fn copy(origin: &Origin, destination: &Destination) -> Result<String, Error> {
     let report = Report::new();
     let operator = origin.is_followed.then(Operator::listen).transpose()?;
     let mut source = Source::open(origin, destination.timeout, &report)?;
     let Some(operator) = operator else {
-        return transfer(origin, destination, &mut source, &report, |source, writer| {
-            let scope = origin.selection.scope();
-            if writer.is_continuing() {
-                copying::resume(source, writer, scope.clone(), &report)?;
-            }
-            let mut libraries = Libraries::default();
-            libraries.copy(source, writer, &report)?;
-            copying::copy_all(source, writer, &report)?;
-            comparing::compare_all(source, writer, scope, &report)?;
-            source.check_losses()?;
-            report.verdict()?;
-            libraries.compare(source, writer, &report)?.map_or(Ok(()), |name| {
-                Err(format!("the two sides differ in the library {name}: stop all clients that still write to either"))
-            })
+        return transfer(origin, destination, &mut source, &report, |source, writer, libraries| {
+            plain::run(source, writer, libraries, &report)
         });
     };
     let (tracking, dialer) = (Tracking::default(), source.link.dialer.clone());
@@ -160,8 +150,8 @@ pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String,
         threads.spawn(|| tracking.collect(dialer, destination.timeout));
         let _stop = tracking.stopper();
         let activity = following::prepare(&mut source, &tracking)?;
-        transfer(origin, destination, &mut source, &report, |source, writer| {
-            following::run(Mirror::new((source, activity), writer, &tracking, &report), &operator)
+        transfer(origin, destination, &mut source, &report, |source, writer, libraries| {
+            following::run(Mirror::new((source, activity), writer, &tracking, &report), libraries, &operator)
         })
     })
 }
@@ -172,46 +162,47 @@ fn transfer<'a>(
     destination: &'a Destination,
     source: &mut Source<'a>,
     report: &'a Report,
-    equalize: impl FnOnce(&mut Source<'a>, &mut Writer<'a>) -> Result<(), String>,
-) -> Result<String, String> {
+    equalize: impl FnOnce(&mut Source<'a>, &mut Writer<'a>, &mut Libraries) -> Result<(), Error>,
+) -> Result<String, Error> {
     let (selection, scope) = (&origin.selection, origin.selection.scope());
-    let unfinished = |problem| unfinished(problem, selection);
+    let unfinished = |error: Error| error.unfinished(selection);
     let mut writer = Writer::begin(destination, origin.name(), selection, None, report)?;
     // A cluster may copy one of its databases into another.
     let keeps_numbers = selection.into.is_none() || selection.into == selection.database;
     if keeps_numbers && !writer.is_continuing() && writer.has_marked(&mut source.link).map_err(unfinished)? {
         writer.finish()?;
-        return Err(
-            "the source and the target are the same. Name a member of the target with --at HOST:PORT".to_owned()
-        );
+        return Err("the source and the target are the same. Name a member of the target with --at HOST:PORT".into());
     }
     let run = || {
         if !writer.is_continuing() {
             writer.set_note(source.eviction.note());
         }
-        equalize(source, &mut writer)?;
+        let mut libraries = Libraries::default();
+        equalize(source, &mut writer, &mut libraries)?;
+        if libraries.are_left_out {
+            report.leave_out("the source's libraries of functions");
+        }
+        selection
+            .excluded
+            .iter()
+            .for_each(|pattern| report.leave_out(&format!("the keys that match --exclude {pattern:?}")));
         if let Some(doubt @ (Doubt::Evicted | Doubt::Interrupted)) = source.eviction.doubt {
             report.say(&format!("warning: {}; neither side has those keys", doubt.reason()));
         }
         writer.finish()?;
         let keys = writer.settled_target()?.count(scope.clone())?;
-        Ok(format!("imported {}; both sides are equal\n", counted(keys, "key")))
+        Ok(report.summary(keys))
     };
-    run().map_err(|mut problem: String| {
+    run().map_err(|mut error: Error| {
         if source.eviction.has_happened {
             writer.set_note(source.eviction.note());
             if let Err(other) = writer.drain() {
-                problem += &format!("\nThe last copies were not stored: {other}");
+                error = error.with_line(&format!("The last copies were not stored: {}", other.problem));
             }
         }
-        unfinished(problem)
+        if report.losses() > 0 {
+            error = error.with_line("Change or delete the keys that were not carried over, or add --exclude PATTERN");
+        }
+        unfinished(error)
     })
-}
-
-fn unfinished(problem: String, selection: &Selection) -> String {
-    format!(
-        "{problem}\nThe import is not finished. Run the same command again to continue it. To use the target as it is, \
-         delete the key {MARKER} in its database {}",
-        selection.marker_database()
-    )
 }
