@@ -34,7 +34,7 @@ impl Follower {
     }
 
     /// Reads on to the next line that begins with `start`. Returns `None` if the import ends first.
-    fn find_line(&mut self, start: &str) -> Option<String> {
+    pub(crate) fn find_line(&mut self, start: &str) -> Option<String> {
         wait_until(&format!("the import says {start:?}, or ends"), || {
             loop {
                 let line = match self.lines.try_recv() {
@@ -57,6 +57,14 @@ impl Follower {
         line
     }
 
+    pub(crate) fn said(&self) -> &str {
+        &self.said
+    }
+
+    pub(crate) fn id(&self) -> u32 {
+        self.process.id()
+    }
+
     pub(crate) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.process), signal).expect("a process");
     }
@@ -76,15 +84,22 @@ impl Follower {
         said
     }
 
-    /// Waits for the end, checks the exit status and some parts of the output, and returns all of it.
+    /// Waits for the end, and returns the exit status and all output.
     #[track_caller]
-    pub(crate) fn expect(mut self, status: i32, parts: &[&str]) -> String {
+    pub(crate) fn end(&mut self) -> (Option<i32>, String) {
         assert_eq!(self.find_line("not finished:"), None);
         let mut stdout = String::new();
         self.process.stdout.take().expect("a pipe").read_to_string(&mut stdout).expect("text");
         self.said += &stdout;
-        assert_eq!(self.process.wait().expect("a child").code(), Some(status));
-        assert_eq!(stdout.ends_with("both sides are equal\n"), status == 0);
+        let status = self.process.wait().expect("a child");
+        assert_eq!(stdout.ends_with("both sides are equal\n"), status.success());
+        (status.code(), self.said.clone())
+    }
+
+    /// Waits for the end, checks the exit status and some parts of the output, and returns all of it.
+    #[track_caller]
+    pub(crate) fn expect(mut self, status: i32, parts: &[&str]) -> String {
+        assert_eq!(self.end().0, Some(status));
         for part in parts {
             assert!(self.said.contains(part), "no {part:?}");
         }

@@ -6,7 +6,7 @@ use crate::client::{Client, Value};
 use crate::cluster::Cluster;
 
 /// Loads a library whose `function` returns `result`.
-fn load(client: &mut Client, name: &str, function: &str, result: &str) {
+pub(super) fn load(client: &mut Client, name: &str, function: &str, result: &str) {
     let text = format!("#!lua name={name}\nredis.register_function('{function}', function() return '{result}' end)");
     assert_eq!(client.submit(&["FUNCTION", "LOAD", "REPLACE", &text]), Value::bulk(name));
 }

@@ -25,7 +25,7 @@ const HASHES: &str = "r('HSET', i % 20, i, v)";
 /// Their large elements follow many short ones.
 const LISTS: &str = "if i <= 6 then for j = 1, 200 do r('RPUSH', i % 6, j) end end r('RPUSH', i % 6, v)";
 
-fn leave_room(client: &mut Client, bytes: usize) {
+pub(super) fn leave_room(client: &mut Client, bytes: usize) {
     let limit = info_number(client, "used_memory") + bytes;
     send(client, &format!("CONFIG SET maxmemory {limit}"));
 }

@@ -3,14 +3,17 @@
 //! The source is Debian's `redis-server`. Some tests use a later [`Release`].
 
 mod contents;
+mod evidence;
 mod failures;
 mod fields;
 mod files;
 pub(crate) mod follower;
 mod following;
+mod hazards;
 mod libraries;
 mod memory;
 pub(crate) mod programs;
+mod protection;
 mod random;
 mod sources;
 
@@ -18,11 +21,13 @@ use libtest_mimic::Trial;
 
 use crate::needs::{Need, slow, trials};
 use crate::redis::releases::Release;
+use evidence::*;
 use failures::*;
 use files::*;
 use following::*;
 use libraries::*;
 use memory::*;
+use protection::*;
 use random::*;
 use sources::*;
 
@@ -32,6 +37,19 @@ pub(crate) fn trials() -> Vec<Trial> {
     all.extend(trials!(
         redis,
         [
+            an_import_that_is_cut_off_does_not_fill_the_source,
+            a_lost_connection_is_closed_by_the_import_or_by_its_advice,
+            missing_room_rights_and_limits_are_named_before_the_copy,
+            several_keys_that_make_a_large_round_are_explained,
+            tools_end_on_signals_as_the_first_process_of_a_container,
+            the_last_line_names_libraries_that_are_left_out,
+            a_pass_notices_a_scan_that_ends_early,
+            keys_that_come_and_go_may_be_unlisted,
+            a_replica_that_leaves_puts_off_the_finish_once,
+            after_a_failover_the_new_master_is_imported_into_an_emptied_target,
+            expiries_that_count_as_writes_do_not_put_off_the_finish,
+            keys_that_are_written_for_ever_can_be_excluded,
+            append_only_files_are_imported_through_a_redis,
             changes_are_followed_until_the_signal,
             the_signal_may_come_before_the_copy,
             libraries_come_along_with_all_keys,
@@ -101,6 +119,19 @@ pub(crate) fn trials() -> Vec<Trial> {
         all.push(slow(need.trial(&format!("{name}_is_followed"), move || random_writes_are_followed(program))));
         let test = move || a_newer_server_moves_in_and_out(program);
         all.push(slow(need.and(&Need::program("redis-cli")).trial(&format!("{name}_moves_in_and_out"), test)));
+    }
+    let sources = [
+        ("redis_7", Release::REDIS_7_0, "0..3"),
+        ("redis_8", Release::REDIS_8, "3..6"),
+        ("valkey_9", Release::VALKEY_9, "6..9"),
+    ];
+    for (name, release, seeds) in sources {
+        let (need, program) = (release.need(), release.program);
+        let hazards = move |seeds| move || for_seeds(seeds, |seed| hazards::play(program, seed));
+        all.insert(0, need.trial(&format!("{name}_meets_hazards"), hazards(seeds)));
+        all.push(slow(need.trial(&format!("{name}_meets_many_hazards"), hazards("100..130"))));
+        let test = move || large_elements_after_many_small_ones_evict_nothing(program);
+        all.push(need.trial(&format!("{name}_evicts_nothing_for_large_elements"), test));
     }
     all
 }

@@ -150,10 +150,15 @@ enum Fault {
 }
 
 pub(crate) fn random_writes_are_followed(program: &str) {
-    let seeds = std::env::var("SEEDS").unwrap_or("0..1".to_owned());
+    for_seeds("0..1", |seed| play(program, seed));
+}
+
+/// Plays the seeds in the variable `SEEDS`, or else the `usual` ones.
+pub(crate) fn for_seeds(usual: &str, play: impl Fn(u64) + std::panic::RefUnwindSafe) {
+    let seeds = std::env::var("SEEDS").unwrap_or(usual.to_owned());
     let (start, end) = seeds.split_once("..").expect("SEEDS=A..B");
     for seed in start.parse().expect("SEEDS=A..B")..end.parse().expect("SEEDS=A..B") {
-        let passed = std::panic::catch_unwind(|| play(program, seed));
+        let passed = std::panic::catch_unwind(|| play(seed));
         assert!(passed.is_ok(), "repeat this with SEEDS={seed}..{}", seed + 1);
     }
 }

@@ -18,11 +18,10 @@ macro_rules! in_target {
 impl Release {
     /// Debian's package.
     pub(crate) const REDIS_7_0: Release = Release { name: "redis-server", program: "redis-server" };
-    /// `.ci/install` installs this one and the next.
+    /// `.ci/install` installs this one and the next two.
     pub(crate) const REDIS_7_4: Release =
         Release { name: "Redis 7.4", program: in_target!("redis-7.4/bin/redis-server") };
     pub(crate) const REDIS_8: Release = Release { name: "Redis 8", program: in_target!("redis-8/bin/redis-server") };
-    /// Only for slow tests: `.ci/install-long` installs it.
     pub(crate) const VALKEY_9: Release =
         Release { name: "Valkey 9", program: in_target!("valkey-9/bin/valkey-server") };
 

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -20,6 +20,7 @@ struct State {
     bytes_per_second: AtomicUsize,
     /// The number of bytes that were passed to the member.
     passed: AtomicUsize,
+    change: OnceLock<fn(&str) -> Option<String>>,
     stalls_new: AtomicBool,
     has_ended: AtomicBool,
 }
@@ -50,7 +51,10 @@ impl Connection {
             if self.is_stalled.load(SeqCst) {
                 return;
             }
-            if count == 0 || (&self.ends[1 - from]).write_all(&buffer[..count]).is_err() {
+            let changed =
+                state.change.get().filter(|_| from == 1).and_then(|it| it(str::from_utf8(&buffer[..count]).ok()?));
+            let bytes = changed.as_ref().map_or(&buffer[..count], String::as_bytes);
+            if count == 0 || (&self.ends[1 - from]).write_all(bytes).is_err() {
                 return self.close();
             }
             if from == 0 {
@@ -93,6 +97,12 @@ impl Proxy {
             }
         });
         proxy
+    }
+
+    /// Lets `change` replace what one read from the member returns. A short reply arrives in one piece.
+    #[allow(dead_code, reason = "only `server_tools` uses it")]
+    pub(crate) fn change_replies(&self, change: fn(&str) -> Option<String>) {
+        self.state.change.set(change).expect("it is the first");
     }
 
     pub(crate) fn throttle(&self, bytes_per_second: usize) {
