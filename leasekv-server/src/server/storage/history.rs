@@ -207,7 +207,9 @@ pub(super) fn log_limits(Retention { time, max_bytes }: Retention) {
     let size = match max_bytes {
         _ if time.is_zero() => return,
         Some(0) => {
-            return warn!("--max-history 0 keeps no replaced files, so a flush may be final. 0 does not mean unlimited");
+            return warn!(
+                "--max-history 0 keeps no replaced files, so a flush may be final. 0 does not mean unlimited"
+            );
         }
         Some(bytes) => format!("{bytes} bytes"),
         None => format!("{} GiB or {DEFAULT_SNAPSHOTS} times the largest snapshot", DEFAULT_BYTES >> 30),
