@@ -232,7 +232,8 @@ impl<F: Files> Directory<F> {
         header::write(&mut self.access, self.owner, self.format)
     }
 
-    /// Begins to write a snapshot. An unfinished snapshot is discarded.
+    /// Begins to write a snapshot. First removes an unfinished snapshot and all obsolete files, because the new snapshot
+    /// may need their space.
     ///
     /// # Errors
     ///
@@ -249,6 +250,7 @@ impl<F: Files> Directory<F> {
             self.bounds.snapshot_index
         );
         self.abort_snapshot()?;
+        self.remove_obsolete()?;
         self.unfinished = Some(SnapshotWriter::begin(&mut self.access, meta)?);
         Ok(())
     }

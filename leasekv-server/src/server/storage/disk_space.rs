@@ -441,6 +441,11 @@ mod tests {
             assert_eq!(space.free_bytes() / 20_000, left);
             assert_eq!(directory.remove_one_obsolete().expect("a disk"), left > 0);
         }
+
+        directory.begin_snapshot(&SnapshotMeta { index: 4, term: 1, extra: Vec::new() }).expect("a disk");
+        directory.commit_snapshot(ValidLog::EntriesAfter).expect("a disk");
+        directory.begin_snapshot(&SnapshotMeta { index: 5, term: 1, extra: Vec::new() }).expect("a disk");
+        assert!(!directory.remove_one_obsolete().expect("a disk"), "what counts as free is free for the next snapshot");
     }
 
     #[test]
