@@ -247,20 +247,21 @@ fn all_runs_the_seventeen_tests_in_their_groups() {
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_death_in_the_last_moment_or_just_before_a_scheduled_kill_counts() {
     // Replica 0003 dies, but leaves a `sleep` process behind that holds its stderr open. The simulator must notice the
-    // death without waiting for EOF.
+    // death without waiting for EOF. It is suspended until the end or the kills are due, and so finds both at once.
     let script = r#"[ "$2" = 0003 ] || exec "$ECHO" "$@"
 "$ECHO" "$@" &
-sleep WHEN
+sleep 1
+kill -STOP $PPID
 kill -9 $!
-setsid sleep 2 &
+setsid sh -c "sleep 5; kill -CONT $PPID; sleep 2" &
 echo oh no >&2
 exit 4"#;
     let at_the_end = json!({"start_wait": 0});
-    let kills: Vec<Value> = (0..5).map(|_| json!({"type": "kill_non_leader", "time": 1.05})).collect();
-    let before_a_kill = json!({"start_wait": 0, "events": kills});
-    for (changes, when) in [(at_the_end, "5.4"), (before_a_kill, "1")] {
+    let kills: Vec<Value> = (0..5).map(|_| json!({"type": "kill_non_leader", "time": 4})).collect();
+    let before_a_kill = json!({"start_wait": 0, "lifetime": 7, "events": kills});
+    for changes in [at_the_end, before_a_kill] {
         let bench = Bench::new(changes);
-        let replica = bench.script("dies", &script.replace("WHEN", when));
+        let replica = bench.script("dies", script);
         let output = bench.run(&replica, &["--silence"]);
         assert_eq!(output.status.code(), Some(1));
         let shown = stdout(&output);
