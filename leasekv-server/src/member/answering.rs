@@ -1,6 +1,9 @@
 //! Tells this member's clients what an entry has done: their replies, invalidations for their caches, and data for
 //! their blocked requests.
 
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+
 use super::clients::{Clients, Group};
 use super::forwarding::Origin;
 use super::log::{Audience, Words, run_each};
@@ -37,7 +40,15 @@ impl Audience for Answering<'_> {
             words.extend_from_slice(&args);
             Some((request.spec, request))
         };
+        let writes = group.requests.iter().zip(1..).filter(|(request, _)| request.is_write());
+        let last_writes =
+            LazyCell::new(|| BTreeMap::from_iter(writes.map(|(write, number)| (write.connection, number))));
+        let mut number = 0;
         run_each(keyspace, next, |keyspace, spec, args, request| {
+            number += 1;
+            if self.clients.must_pause(request, args) && last_writes.get(&request.connection) < Some(&number) {
+                return self.clients.paused.push(**request, args);
+            }
             self.clients.run(request, args, keyspace, |keyspace, reply| match spec.kind {
                 Kind::Write => keyspace.write(spec, args, reply),
                 Kind::Read | Kind::Connection => keyspace.read(spec, args, self.now_ms, reply),

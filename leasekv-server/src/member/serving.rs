@@ -3,11 +3,14 @@
 use ::log::debug;
 
 use super::clients::tracking::Mode;
-use super::clients::{ConnectionId, Delivery, Interest, Outgoing, Packed, Port, Request, Route, Submitted, may_wait};
+use super::clients::{
+    ConnectionId, Delivery, Interest, Outgoing, Packed, Port, REPLY_BYTES_PER_TURN, Request, Route, Submitted, may_wait,
+};
 use super::log::{Leadership, is_confirmed};
 use super::state::Member;
 use crate::redis::keyspace::observing::Calls;
 use crate::redis::{Command, Error, unpack};
+use leasekv::consensus::Time;
 
 /// The reply to a read on a `READONLY` connection if this member's data is too stale.
 const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in memory");
@@ -45,6 +48,9 @@ impl Member {
         // The closing has dropped earlier requests of this connection, so no later one may run.
         if self.clients.replies.is_closed(request.connection) {
             return;
+        }
+        if self.clients.paused.has(request.connection) {
+            return self.clients.paused.push(request, args);
         }
         let (route, is_next_read) = self.clients.route(&request, self.core.version());
         // A leader passes `SCRIPT` on to the other members by a log entry.
@@ -99,6 +105,9 @@ impl Member {
     }
 
     fn read(&mut self, request: &Submitted, args: &[&[u8]]) {
+        if self.clients.must_pause(request, args) {
+            return self.clients.paused.push(*request, args);
+        }
         self.reads.has_readers = true;
         let (keyspace, now_ms) = (self.core.keyspace(), self.core.log_ms());
         self.reads.timed(request.spec.is_costly(args), keyspace, || {
@@ -117,6 +126,41 @@ impl Member {
             }
             departed.into_iter().for_each(|connection| _ = self.clients.remove(connection));
         }
+    }
+
+    /// Lets reads be paused from now on. The driver must [`resume`](Self::resume) them.
+    pub(crate) fn allow_pauses(&mut self) {
+        let options = &self.core.options;
+        self.clients.paused.max_turn_bytes = Some((options.max_reply_bytes / 2).min(4 * REPLY_BYTES_PER_TURN.get()));
+    }
+
+    /// Whether a connection has paused reads. The driver must hold back its later requests.
+    pub(crate) fn is_paused(&self, connection: ConnectionId) -> bool {
+        self.clients.paused.has(connection)
+    }
+
+    /// Records whether the driver has run out of room for a connection's replies.
+    pub(crate) fn set_full(&mut self, connection: ConnectionId, is_full: bool) {
+        self.clients.paused.set_full(connection, is_full);
+    }
+
+    pub(crate) fn resumable(&self) -> impl Iterator<Item = ConnectionId> {
+        self.clients.resumable()
+    }
+
+    /// Dispatches the paused requests of a [`resumable`](Self::resumable) connection, as if they had arrived `now`.
+    pub(crate) fn resume(&mut self, connection: ConnectionId, now: Time) {
+        self.core.set_clock(now);
+        self.update_leadership();
+        for (request, args) in self.clients.paused.take(connection) {
+            let (args, _) = unpack(&args).expect("this process packed the request");
+            self.dispatch(Submitted { arrived_at: now, ..request }, &args, true);
+        }
+    }
+
+    /// Drops the paused requests of a connection that gets no more replies.
+    pub(crate) fn drop_paused(&mut self, connection: ConnectionId) {
+        self.clients.paused.take(connection);
     }
 
     /// Retries blocking requests, such as `BLPOP`, as if they had just arrived.

@@ -100,7 +100,7 @@ impl Member {
     pub fn stats(&self) -> MemberStats {
         MemberStats {
             applied: self.core.applied(),
-            waiting: self.waiting_for_log(),
+            waiting: self.waiting_for_log() + self.clients.paused.len(),
             held: self.requests.held(),
             blocked: self.clients.blocked.len(),
         }

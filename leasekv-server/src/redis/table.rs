@@ -169,6 +169,7 @@ pub(crate) enum Tag {
     Bitop,
     ClientCaching,
     ClientGetredir,
+    ClientReply,
     ClientTracking,
     ClientTrackinginfo,
     /// HSCAN, SSCAN or ZSCAN.

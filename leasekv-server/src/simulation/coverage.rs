@@ -62,6 +62,7 @@ pub(crate) enum Case {
     FieldAbortedWatch,
     /// A cached field was compared with the keys.
     CachedField,
+    RefusedForBuffers,
     /// A dialogue was played to its end.
     Dialogue,
     /// A lifetime was checked after a new leader had taken the time from times of day.

@@ -53,6 +53,7 @@ mod polling;
 mod reference;
 mod releases;
 mod renewing;
+mod replies;
 mod rescuing;
 mod rewinding;
 mod scripts;

@@ -31,10 +31,6 @@ OPTIONS = ["--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "-
 # Tests that are skipped, with what they need. Their failure would break the connections of the following tests.
 SKIPPED = {
     "Tracking invalidation message of eviction keys should be before response": "eviction",
-    "RESP3 based basic invalidation with client reply off": "CLIENT REPLY",
-    "RESP2 based basic invalidation with client reply off": "CLIENT REPLY",
-    "RESP3 based basic redirect invalidation with client reply off": "CLIENT REPLY",
-    "RESP3 based basic tracking-redir-broken with client reply off": "CLIENT REPLY",
 }
 # These expect an expired field to stay visible while the cleanup is paused.
 SKIPPED |= {

@@ -11,6 +11,7 @@ use std::ops::Deref;
 
 use super::blocked::Blocked;
 use super::group::TriedReplies;
+use super::paused::Paused;
 use super::replies::Replies;
 use super::request::{ConnectionId, NOBODY, Packed, Port, Submitted};
 use super::tracking::{Scripts, Tracking};
@@ -34,6 +35,8 @@ struct Client {
     forwarded: u32,
     /// How many of the forwarded ones wait for a place in the log.
     queued: u32,
+    /// How many of the forwarded ones the leader runs.
+    writes: u32,
 }
 
 #[derive(Debug, Default)]
@@ -68,6 +71,7 @@ impl Table {
 pub(crate) struct Clients {
     table: Table,
     pub blocked: Blocked,
+    pub paused: Paused,
     pub replies: Replies,
     pub tracking: Tracking,
     /// See [`Options::max_reply_bytes`](crate::member::Options::max_reply_bytes).
@@ -79,6 +83,7 @@ impl Clients {
         Clients {
             table: Table::default(),
             blocked: Blocked::default(),
+            paused: Paused::default(),
             replies: Replies::default(),
             tracking: Tracking::default(),
             max_reply_bytes,
@@ -103,7 +108,7 @@ impl Clients {
         self.blocked.cancel(connection);
         let client = self.table.entries.remove(&connection);
         self.table.standalone -= usize::from(client.is_some_and(|it| it.port == Port::Standalone));
-        client.is_some()
+        !self.paused.take(connection).is_empty() || client.is_some()
     }
 
     /// Closes a connection without a reply to its requests, unless it is closed already.
@@ -147,12 +152,13 @@ impl Clients {
     }
 
     /// Counts a forwarded request. Returns whether it needs a place in the log: by itself, or behind an earlier one.
-    pub(crate) fn add_forwarded(&mut self, connection: ConnectionId, needs_place: bool) -> bool {
+    pub(crate) fn add_forwarded(&mut self, connection: ConnectionId, is_write: bool, needs_place: bool) -> bool {
         let Some(client) = self.table.standalone_mut(connection) else {
             return needs_place;
         };
         let is_queued = needs_place || client.queued > 0;
         client.forwarded += 1;
+        client.writes += u32::from(is_write);
         client.queued += u32::from(is_queued);
         is_queued
     }
@@ -165,8 +171,25 @@ impl Clients {
     }
 
     /// Stops counting a forwarded request. Returns whether its client is still connected.
-    pub(crate) fn finish_forwarded(&mut self, connection: ConnectionId) -> bool {
-        self.table.standalone_mut(connection).map(|client| client.forwarded -= 1).is_some()
+    pub(crate) fn finish_forwarded(&mut self, connection: ConnectionId, is_write: bool) -> bool {
+        let Some(client) = self.table.standalone_mut(connection) else {
+            return false;
+        };
+        client.forwarded -= 1;
+        client.writes -= u32::from(is_write);
+        true
+    }
+
+    /// Whether a read that is about to run is to be paused. It cannot be if a later request of its connection would pass it.
+    #[inline]
+    pub(crate) fn must_pause(&self, read: &Submitted, args: &[&[u8]]) -> bool {
+        self.paused.is_due(read, args, self.replies.bytes())
+            && matches!(self.table.get(read.connection), Client { direct: 0, writes: 0, .. })
+    }
+
+    /// The connections whose unanswered requests are all paused.
+    pub(crate) fn resumable(&self) -> impl Iterator<Item = ConnectionId> {
+        self.paused.connections().filter(|connection| self.table.get(*connection).forwarded == 0)
     }
 
     /// Runs a request by calling `command`, records its time, and replies. A blocking request such as `BLPOP` that has
@@ -204,7 +227,9 @@ impl Clients {
     /// connection may be closed instead, and a write runs all the same.
     fn add_reply(&mut self, request: &Submitted, run: impl FnOnce(&mut Reply<'_>)) {
         if !self.replies.is_flooded(request.connection) {
+            let before = self.replies.bytes();
             self.replies.add_within(self.max_reply_bytes, request.connection, request.protocol, run);
+            self.paused.note_reply(request.connection, before, self.replies.bytes());
         } else if request.is_write() {
             run(&mut Reply::new(request.protocol, &mut Vec::new()));
         }
@@ -278,6 +303,7 @@ impl Clients {
 
     pub(crate) fn end_turn(&mut self) {
         self.tracking.end_turn(&mut self.replies);
+        self.paused.end_turn();
     }
 
     /// Removes and returns the blocked requests for which data has arrived. Forwarded ones take turns with those at

@@ -7,6 +7,7 @@
 //! | `tracking` | tells clients with caches which keys have changed |
 //! | `claims` | lets blocked clients at different members take turns |
 //! | `blocked` | blocking requests that wait for a change of their keys |
+//! | `paused` | reads that wait until their client has taken earlier replies |
 //! | `group` | the requests that share a log entry |
 //! | `connections` | the connections of both ports, and the routes of their requests |
 //! | `unconfirmed` | reads that wait for a round, and the requests behind them |
@@ -17,6 +18,7 @@ mod claims;
 mod connections;
 mod direct;
 mod group;
+mod paused;
 mod replies;
 mod request;
 pub(crate) mod tracking;
@@ -27,6 +29,7 @@ pub use claims::Claim;
 pub(super) use connections::{Clients, Route};
 pub(super) use direct::Requests;
 pub(super) use group::{Group, Load, TriedReplies};
+pub(crate) use paused::REPLY_BYTES_PER_TURN;
 pub(crate) use replies::Delivery;
 pub use replies::{Outgoing, SHORT_REPLY_BYTES};
 pub(crate) use request::Port;

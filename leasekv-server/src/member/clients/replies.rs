@@ -42,6 +42,8 @@ pub(crate) enum Invalidation {
 pub(crate) enum Delivery<'a> {
     Outcome(Outgoing<'a>),
     Invalidation(Invalidation),
+    /// The next outcome closes the connection because its replies have found no room.
+    Flooded,
 }
 
 /// One outcome in [`Replies`]. A number is the length of a reply in the shared buffer.
@@ -198,7 +200,12 @@ impl Replies {
                 Slot::Reply(length) => Outgoing::Reply(next(length).into()),
                 Slot::LongReply(bytes) => Outgoing::Reply(bytes.into()),
                 Slot::Redirect(length) => Outgoing::Redirect(next(length)),
-                Slot::Close => Outgoing::Close,
+                Slot::Close => {
+                    if self.flooded.contains(&connection) {
+                        give(connection, Delivery::Flooded);
+                    }
+                    Outgoing::Close
+                }
                 Slot::Invalidation(invalidation) => {
                     give(connection, Delivery::Invalidation(invalidation));
                     continue;

@@ -162,7 +162,7 @@ impl Origin {
     pub(crate) fn add(&mut self, request: Submitted, args: &[&[u8]], keyspace: &Keyspace, clients: &mut Clients) {
         let role = if needs_leader(&request) { Role::Write } else { Role::Read };
         let needs_place = role == Role::Write || self.awaits_pop(&request, args, keyspace);
-        let is_queued = clients.add_forwarded(request.connection, needs_place);
+        let is_queued = clients.add_forwarded(request.connection, role == Role::Write, needs_place);
         let mut packed = self.spare.pop().unwrap_or_default();
         packed.reserve_exact(args.iter().map(|arg| arg.len() + 2).sum::<usize>() + 4);
         pack(args, &mut packed);
@@ -376,6 +376,9 @@ impl Origin {
     fn read(&mut self, read: &Pending, keyspace: &Keyspace, clients: &mut Clients) {
         if self.finish(read, clients) {
             let (request, args) = (&read.request, read.args());
+            if clients.must_pause(request, &args) {
+                return clients.paused.push(*request, &args);
+            }
             let now_ms = read.point.map_or(0, |(_, at_ms)| at_ms).max(keyspace.time_ms());
             clients.run(request, &args, keyspace, |keyspace, reply| keyspace.read(request.spec, &args, now_ms, reply));
         }
@@ -384,7 +387,7 @@ impl Origin {
     /// Stops counting a request. Returns whether its client is still connected.
     fn finish(&mut self, pending: &Pending, clients: &mut Clients) -> bool {
         self.bytes -= pending.bytes();
-        clients.finish_forwarded(pending.request.connection)
+        clients.finish_forwarded(pending.request.connection, needs_leader(&pending.request))
     }
 
     /// Looks at a write in the entry that is being applied. Returns `true` if it was a mark, or a request of this

@@ -176,7 +176,7 @@ fn exists_for(host: &Host, spec: &Spec) -> bool {
         || matches!(spec.command, LeasekvDump | LeasekvMember | Help | ClientKill | Wait | Waitaof | Slowlog | Latency)
         || matches!(spec.command, Ssubscribe | Sunsubscribe | PubsubShardchannels | PubsubShardnumsub)
         || spec.tag.is_about_tracking()
-        || spec.tag == Tag::Monitor;
+        || matches!(spec.tag, Tag::ClientReply | Tag::Monitor);
     !(is_newer && host.is_frozen())
 }
 

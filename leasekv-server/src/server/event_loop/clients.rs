@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use log::warn;
-
 use super::closing::cut_off;
 use super::output::Output;
 use crate::server::session::Shared;
@@ -58,7 +56,7 @@ pub(super) fn disconnect_subscribers(shared: &mut Shared, output: &mut Output) {
         if let Remote::Client(client) = &mut connection.remote
             && client.subscriptions.count() > usize::from(client.subscriptions.channels.contains(tracking::CHANNEL))
         {
-            warn!("closing {}: a snapshot has replaced messages that it may have subscribed to", connection.from);
+            client.closing_reason = Some("a snapshot has replaced messages that it may have subscribed to".to_owned());
             client.subscriptions.unsubscribe_all(connection.id, &shared.node.member);
             output.end_session(connection);
         }
@@ -109,7 +107,11 @@ fn cut_off_largest(shared: &mut Shared, bytes: impl Fn(&Connection) -> usize) ->
     let Some((bytes @ 1.., number, from)) = sizes.max() else {
         return false;
     };
-    warn!("closing {from}: it buffers {bytes} bytes, and all clients together exceed --max-buffers");
+    let limit = shared.settings.max_buffer_bytes;
+    shared
+        .connections
+        .closings
+        .log(from, &format!("it buffers {bytes} bytes, and all clients together exceed --max-buffers of {limit}"));
     cut_off(Connections::index_of(number), shared);
     true
 }

@@ -20,6 +20,7 @@ pub(super) fn close(connection: &Connection, reason: &str, shared: &mut Shared) 
     match &connection.remote {
         Remote::Client(client) => {
             debug!("client {}: {reason}", connection.from);
+            client.closing_reason.iter().for_each(|reason| connections.closings.log(connection.from, reason));
             connections.clients -= usize::from(client.is_counted);
             client.subscriptions.unsubscribe_all(connection.id, &node.member);
             node.member.note_client_disconnected(ConnectionId(connection.id));

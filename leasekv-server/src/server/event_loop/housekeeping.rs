@@ -43,6 +43,7 @@ impl Housekeeping {
             output.flush(shared);
         }
         disconnect_late(now, shared);
+        shared.connections.closings.tick();
         ports.accept_all(shared, &mut output.lingering);
     }
 
@@ -70,6 +71,9 @@ impl Housekeeping {
 fn disconnect_late(now: Time, shared: &mut Shared) {
     let is_stuck = |since: Time| now.since(since) > STALL_TIMEOUT;
     for index in select(shared, |it| it.stuck_since.is_some_and(is_stuck) || places::is_overdue(it, now)) {
+        if let Some(from) = shared.connections.get(index).filter(|it| it.stuck_since.is_some()).map(|it| it.from) {
+            shared.connections.closings.log(from, &format!("it has read nothing for {} s", STALL_TIMEOUT.as_secs()));
+        }
         cut_off(index, shared);
     }
 }

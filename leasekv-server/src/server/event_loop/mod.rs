@@ -22,6 +22,7 @@
 //! | `output` | `Output` sends replies, and closes the connections that are done |
 //! | `copies` | `Waiters` answers `WAIT` and `WAITAOF` |
 //! | `members` | sends to the other members, and receives from them |
+//! | `resuming` | resumes paused reads |
 //! | `input` | `Input` reads from connections, and pauses and resumes them |
 //! | `clients` | the rules by which clients are disconnected |
 //! | `standalone` | opens and closes the port for applications |
@@ -43,6 +44,7 @@ mod members;
 mod output;
 mod ports;
 mod reloading;
+mod resuming;
 mod shutdown;
 mod standalone;
 mod tokens;

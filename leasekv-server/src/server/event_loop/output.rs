@@ -11,11 +11,11 @@ use crate::member::{ConnectionId, Delivery, Outgoing};
 use crate::redis::reply::Shape;
 use crate::server::process::stream::Stream;
 use crate::server::process::system::Registry;
-use crate::server::session::Shared;
 use crate::server::session::commands::channels::{self, Allowance};
 use crate::server::session::commands::{export, latency, monitor, tracking};
 use crate::server::session::connections::{Connection, Remote, mark_dirty};
 use crate::server::session::delays::Event;
+use crate::server::session::{Shared, serving};
 
 /// The sending side of all connections.
 #[derive(Debug)]
@@ -55,9 +55,19 @@ impl Output {
         let (statistics, applied) = (Arc::clone(node.member.keyspace().statistics()), node.member.stats().applied);
         let mut longest_write = Duration::ZERO;
         let mut allowance = Allowance::new(connections, settings);
+        let flooded = || {
+            let limit = settings.max_unread_bytes();
+            Some(format!("unread replies would exceed {limit} bytes, which is twice --max-buffers plus 32 MiB"))
+        };
         node.member.drain_deliveries(|to, delivery| {
             let outgoing = match delivery {
                 Delivery::Outcome(outgoing) => outgoing,
+                Delivery::Flooded => {
+                    if let Some(client) = connections.by_id(to.0).and_then(Connection::client_mut) {
+                        client.closing_reason = flooded();
+                    }
+                    return;
+                }
                 Delivery::Invalidation(keys) => {
                     return tracking::deliver(to.0, &keys, connections, &mut allowance, &mut self.dirty);
                 }
@@ -80,6 +90,9 @@ impl Output {
                 Outgoing::Redirect(bytes) if !is_replaced || client.is_readonly => Some(bytes.into()),
                 Outgoing::Redirect(_) | Outgoing::Close => None,
             };
+            if reply.as_ref().is_some_and(|bytes| !fits(bytes)) {
+                client.closing_reason = flooded();
+            }
             match reply.filter(|bytes| fits(bytes)) {
                 Some(bytes) => {
                     client.next_command().inspect(|number| statistics.note_reply(*number, &bytes));
@@ -97,6 +110,7 @@ impl Output {
                     connection.is_closing = true;
                 }
             }
+            connection.is_closing |= client.closing_reason.is_some();
             mark_dirty(connection, &mut self.dirty);
         });
         let [fast, other] = statistics.take_longest();
@@ -156,7 +170,9 @@ impl Output {
             return;
         };
         connection.is_dirty = false;
-        let before = connection.output.len();
+        let sent_early = connection.client_mut().map_or(0, |client| std::mem::take(&mut client.sent_early));
+        shared.metrics.output_bytes += sent_early as u64;
+        let before = connection.output.len() + sent_early;
         let sent = loop {
             let unsent = connection.output.len();
             let sent = connection.output.send(&mut connection.stream);
@@ -194,7 +210,11 @@ impl Output {
         if !shared.is_shutdown_requested {
             unblock_if_closed(&connection, &mut shared.node);
         }
+        let id = ConnectionId(connection.id);
         shared.connections.put_back(connection);
+        let is_full =
+            shared.connections.get(index).is_some_and(|it| it.client().is_some() && serving::lacks_room(it, shared));
+        shared.node.member.set_full(id, is_full);
     }
 
     fn linger(&mut self, mut stream: Stream, shared: &Shared) {

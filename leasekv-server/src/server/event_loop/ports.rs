@@ -132,12 +132,12 @@ impl Ports {
         shared: &mut Shared,
     ) -> Result<(), String> {
         let is_free = place.is_free(shared);
-        let Shared { node, connections, metrics, .. } = shared;
+        let Shared { node, connections, .. } = shared;
         if !is_free || connections.count() >= Connections::MAX {
             // Write errors are ignored: the client may have disconnected.
             let _ = socket.write(greeting::TOO_MANY);
-            metrics.rejected_connections += 1;
-            return Err("too many connections".to_owned());
+            greeting::note_rejected(from, shared);
+            return Ok(());
         }
         let set_up = socket.set_nodelay(true);
         set_up.and_then(|()| system::keep_alive(&socket)).map_err(|error| error.to_string())?;

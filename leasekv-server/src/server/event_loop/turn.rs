@@ -15,7 +15,7 @@ use super::ports::Ports;
 use super::reloading::Reloads;
 use super::shutdown::{Ending, Shutdown};
 use super::tokens::{FIRST_CONNECTION, FIRST_LINK, HTTP, LISTENER, SIGNALS, STANDALONE, WAKER};
-use super::{clients, members};
+use super::{clients, members, resuming};
 use crate::server::config::settings::Settings;
 use crate::server::process::keep_alive::{self, KeepAlive, LONG_TURN, lock};
 use crate::server::process::links::Links;
@@ -99,6 +99,7 @@ impl Server {
         // What has happened while the log was replayed does not count.
         shared.metrics.reset_all(&shared.node, &shared.connections);
         shared.node.member.take_skipped();
+        shared.node.member.allow_pauses();
         ports.update_standalone(&mut shared, &mut output);
         Ok(Server {
             ports,
@@ -207,6 +208,7 @@ impl Server {
         }
         shared.node.begin_turn(turn.polled_at);
         input.read_ready(shared, output, waiters);
+        resuming::advance(shared);
     }
 
     /// Lets the member process the input, and its timeouts.
@@ -276,7 +278,7 @@ impl Server {
 
     /// How long the next turn may wait for an event.
     pub(crate) fn pause(&self) -> Duration {
-        if self.input.is_any_ready() || self.turn.was_long {
+        if self.input.is_any_ready() || self.turn.was_long || resuming::is_due(&self.shared) {
             return Duration::ZERO;
         }
         let now = self.shared.node.now();

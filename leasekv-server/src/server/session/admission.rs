@@ -12,8 +12,8 @@ use super::connections::Connection;
 use super::places;
 use super::shared::Shared;
 use crate::budget::Budget;
-use crate::member::SHORT_REPLY_BYTES;
 use crate::member::forwarding::Availability;
+use crate::member::{ConnectionId, REPLY_BYTES_PER_TURN, SHORT_REPLY_BYTES};
 use crate::redis::database::with_prefix;
 use crate::redis::table::Tag;
 use crate::redis::{self, Command, Error, Kind, Spec};
@@ -88,9 +88,22 @@ pub(super) struct Load {
     pub others_bytes: usize,
     /// The time at which the client's connection [stalled](Connection::stuck_since), if it has.
     pub stuck_since: Option<Time>,
+    /// Whether the member has paused reads of this client.
+    pub has_paused_reads: bool,
 }
 
 impl Load {
+    fn of(connection: &Connection, shared: &Shared) -> Load {
+        let (own_bytes, stuck_since) = (connection.measured_usage.replies, connection.stuck_since);
+        let others_bytes = shared.connections.buffer_usage.replies - own_bytes;
+        Load {
+            own_bytes,
+            others_bytes,
+            stuck_since,
+            has_paused_reads: shared.member().is_paused(ConnectionId(connection.id)),
+        }
+    }
+
     fn is_full(self, shared: &Shared) -> bool {
         self.own_bytes + self.others_bytes >= shared.settings.max_buffer_bytes
     }
@@ -224,7 +237,6 @@ enum Awaited {
 /// often send a long pipeline before reading any replies. Once the budget is used up, a client is served only if it
 /// uses less than `budget / number of clients`, including the reply to a request that [waits](Client::wanted_bytes).
 fn awaited(client: &Client, load: Load, shared: &Shared, now: Time) -> Option<Awaited> {
-    let share = || shared.settings.max_buffer_bytes / shared.connections.clients.max(1);
     if client.blocking_bytes().is_some() {
         Some(Awaited::Data)
     } else if client.wait.is_some() {
@@ -241,10 +253,11 @@ fn awaited(client: &Client, load: Load, shared: &Shared, now: Time) -> Option<Aw
         Some(Awaited::Databases)
     } else if client.awaits_switch && shared.member().is_switching() {
         Some(Awaited::Switch)
-    } else if load.is_full(shared) && load.own_bytes + client.wanted_bytes >= share() {
+    } else if load.is_full(shared) && load.own_bytes + client.wanted_bytes >= share(shared) {
         Some(Awaited::Memory)
     } else if client.waiting() >= MAX_WAITING.get()
         || client.expected_bytes() >= MAX_EXPECTED_BYTES.get()
+        || load.has_paused_reads
         || !shared.member().has_room()
     {
         Some(Awaited::Room)
@@ -268,8 +281,26 @@ pub(super) fn admit(client: &Client, load: Load, shared: &Shared, now: Time) -> 
 
 /// Whether a [paused](Connection::is_paused) client connection must stay paused.
 pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
-    let (own_bytes, stuck_since) = (connection.measured_usage.replies, connection.stuck_since);
-    let others_bytes = shared.connections.buffer_usage.replies - own_bytes;
-    let load = Load { own_bytes, others_bytes, stuck_since };
+    let load = Load::of(connection, shared);
     connection.client().is_some_and(|client| admit(client, load, shared, now) == Admission::Wait)
+}
+
+/// The bytes of replies that each client may have once all room is used.
+fn share(shared: &Shared) -> usize {
+    shared.settings.max_buffer_bytes / shared.connections.clients.max(1)
+}
+
+/// Whether a client must take replies before further reads of it may run.
+pub(crate) fn lacks_room(connection: &Connection, shared: &Shared) -> bool {
+    let is_full = shared.connections.buffer_usage.replies >= shared.settings.max_buffer_bytes;
+    is_full && connection.output.len() > share(shared)
+}
+
+/// Whether the reads that the member has paused may go on. A client that is still sending may use all room, because it may
+/// read nothing before it has finished.
+pub(crate) fn may_resume(connection: &Connection, shared: &Shared) -> bool {
+    !lacks_room(connection, shared)
+        && (connection.is_paused || connection.output.len() < REPLY_BYTES_PER_TURN.get())
+        && (!connection.is_standalone || shared.member().availability() == Availability::Open)
+        && shared.member().has_room()
 }

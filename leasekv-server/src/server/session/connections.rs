@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::client::Client;
+use super::closings::Closings;
 use super::monitors::Monitors;
 use crate::server::process::liveness::Incoming;
 use crate::server::process::stream::{Output, Stream};
@@ -97,6 +98,13 @@ impl Connection {
         }
     }
 
+    pub(crate) fn client_mut(&mut self) -> Option<&mut Client> {
+        match &mut self.remote {
+            Remote::Client(client) => Some(client),
+            _ => None,
+        }
+    }
+
     /// Whether the client has an unanswered blocking request.
     pub fn is_blocking(&self) -> bool {
         self.client().and_then(Client::blocking_bytes).is_some()
@@ -180,6 +188,7 @@ pub struct Connections {
     /// The serial number of the last connection.
     serial: u64,
     pub(crate) places: Places,
+    pub(crate) closings: Closings,
     pub(crate) monitors: Monitors,
     /// The memory that the buffers of all clients use, as last measured.
     pub buffer_usage: BufferUsage,

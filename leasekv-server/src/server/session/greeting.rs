@@ -1,6 +1,8 @@
 //! Determines from the first bytes of a connection whether it comes from a client or from another member. Refuses
 //! members of other clusters.
 
+use std::net::SocketAddr;
+
 use log::{info, warn};
 
 use super::client::Client;
@@ -16,6 +18,13 @@ use leasekv::id::Id;
 
 /// The error that a new client gets when the connection limit is reached. The text is the same as in Redis.
 pub const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
+
+/// Records a connection that gets [`TOO_MANY`]. Libraries compare that text as a whole, so only the log has the number.
+pub(crate) fn note_rejected(from: SocketAddr, shared: &mut Shared) {
+    shared.metrics.rejected_connections += 1;
+    let reason = format!("the server has reached its limit of {} clients (--max-clients)", shared.settings.max_clients);
+    shared.connections.closings.log(from, &reason);
+}
 
 /// Determines whether a connection comes from a client or from another member, and sets `connection.remote`. For a
 /// member, also verifies and answers the handshake.
@@ -35,7 +44,7 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
         if !is_counted && connection.is_standalone {
             connection.output.buffer_mut().extend_from_slice(TOO_MANY);
             connection.is_closing = true;
-            shared.metrics.rejected_connections += 1;
+            note_rejected(connection.from, shared);
             return Ok(bytes.len());
         }
         let mut client = Client::new(shared.settings.client_passwords(connection.is_standalone).is_empty(), now);

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | [`client`] | the state of a client's connection |
 //! | `monitors` | the clients that have sent `MONITOR`, and the lines that are held back from them |
+//! | `closings` | logs why connections are closed |
 //! | [`connections`] | the connections that clients and other members have opened |
 //! | [`delays`] | the events that have taken long |
 //! | [`metrics`] | counters and durations |
@@ -21,6 +22,7 @@
 
 mod admission;
 pub mod client;
+mod closings;
 pub mod commands;
 pub mod connections;
 pub mod delays;

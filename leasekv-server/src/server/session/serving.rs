@@ -4,16 +4,19 @@ use std::mem::take;
 use std::time::Duration;
 
 use super::admission::{Decision, Hold, Load, Refusal, Request, admit, decide};
-use super::client::{Client, NO_ROOM};
+use super::client::{Client, NO_ROOM, no_room};
 use super::commands::caller::Caller;
 use super::commands::{dispatch, scripts, standalone, submitting, transactions};
 use super::connections::{Connection, Remote};
 use super::shared::Shared;
 use super::{greeting, look_ahead, places};
+use crate::member::ConnectionId;
+use crate::redis::table::Tag;
 use crate::redis::{self, Error, Limits};
 use leasekv::consensus::Time;
 
 pub use super::admission::{Admission, must_wait};
+pub(crate) use super::admission::{lacks_room, may_resume};
 pub use super::commands::submitting::refusal;
 
 /// If all of a client's requests have been redirected for this long, the server disconnects it. This helps clients
@@ -48,7 +51,8 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     let (mut is_closing, mut has_caught_up) = (false, false);
     while at < bytes.len() && !is_closing {
         let own_bytes = caller.output.held_bytes() + caller.client.held_bytes();
-        let load = Load { own_bytes, others_bytes, stuck_since: connection.stuck_since };
+        let has_paused_reads = shared.member().is_paused(ConnectionId(caller.connection_id));
+        let load = Load { own_bytes, others_bytes, has_paused_reads, stuck_since: connection.stuck_since };
         let admission = admit(caller.client, load, shared, now);
         if admission == Admission::Wait {
             connection.is_paused = true;
@@ -83,6 +87,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
         caller.client.wanted_bytes = 0;
         match decision {
             Decision::Run(spec) => {
+                caller.client.reply_mode.begin_request();
                 note_command(caller.client, &request, now);
                 is_closing = dispatch::run(caller, spec, args, sent, shared, now);
                 shared.metrics.commands += 1;
@@ -94,6 +99,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
             }
             Decision::Refuse(refusal) => is_closing = refuse(caller, &request, refusal, shared, now),
         }
+        is_closing |= caller.client.closing_reason.is_some();
         if let Some(tracking) = &mut caller.client.tracking {
             tracking.note_request(sent[0], caller.client.transaction.is_some());
         }
@@ -118,6 +124,8 @@ fn limits(client: &Client, shared: &Shared) -> Limits {
 
 fn report_protocol_error(caller: &mut Caller<'_>, error: &Error, shared: &Shared) {
     shared.statistics().note_error(error.text());
+    caller.client.reply_mode.begin_request();
+    caller.client.closing_reason = Some(format!("its request is refused: {error}"));
     match caller.client.is_refused() {
         true => caller.client.refuse(),
         false => caller.reply(|reply| reply.error(error)),
@@ -150,16 +158,24 @@ fn hold(caller: &mut Caller<'_>, request: &Request<'_>, reason: Hold, shared: &m
 
 /// Replies with an error. Returns whether the connection ends after it.
 fn refuse(caller: &mut Caller<'_>, request: &Request<'_>, refusal: Refusal, shared: &mut Shared, now: Time) -> bool {
+    caller.client.reply_mode.begin_request();
     let error = match refusal {
         Refusal::NoRoom => {
             transactions::note_refusal(caller.client, request.sent[0]);
             shared.statistics().note_rejected(request.sent, NO_ROOM.text());
-            caller.client.refuse();
+            let limit = shared.settings.max_buffer_bytes;
+            // A client that has switched its replies off would miscount all later ones.
+            match caller.client.reply_mode.is_silent()
+                || request.spec.as_ref().is_ok_and(|it| it.tag == Tag::ClientReply)
+            {
+                true => caller.client.note_unseen_refusal(no_room(limit).to_string().as_bytes()),
+                false => caller.client.refuse_at(limit),
+            }
             return false;
         }
         Refusal::NoPlace => {
             caller.reply(|reply| reply.encoded(greeting::TOO_MANY));
-            shared.metrics.rejected_connections += 1;
+            greeting::note_rejected(caller.from, shared);
             return true;
         }
         Refusal::Invalid(error) => {

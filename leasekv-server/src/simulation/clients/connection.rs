@@ -23,6 +23,7 @@ use leasekv::consensus::Term;
 
 /// The longest pause of a lazy client between two pieces, and before it reads.
 const LAZY_PAUSE: Duration = Duration::from_millis(120);
+const DEAF_PAUSE: Duration = Duration::from_millis(1_300);
 
 /// The words of a request, beginning with the command's name.
 pub(crate) type Request = Vec<Vec<u8>>;
@@ -77,6 +78,8 @@ pub(crate) enum Manner {
     Split,
     /// In pieces with long pauses, and without reading until all are sent. Meanwhile the socket takes few replies.
     Lazy,
+    /// The same, and without reading for so long that a server which lacks room refuses requests.
+    Deaf,
 }
 
 /// What is to be expected of a request.
@@ -309,7 +312,8 @@ impl Cluster {
         let term = self.term_at(id);
         let connection = &mut self.connections[id];
         let was_idle = connection.unanswered.is_empty();
-        let mut bytes = Vec::new();
+        // How many requests get no reply from here on. A pipeline must switch its replies on again.
+        let (mut bytes, mut silent) = (Vec::new(), 0_usize);
         for request in requests {
             write!(bytes, "*{}\r\n", request.len()).expect("writing to memory cannot fail");
             for word in request {
@@ -317,7 +321,13 @@ impl Cluster {
                 bytes.extend_from_slice(word);
                 bytes.extend_from_slice(b"\r\n");
             }
-            connection.unanswered.push_back((Awaited::of(request), term));
+            silent = match request.get(2).filter(|_| request[1] == b"REPLY").map(Vec::as_slice) {
+                Some(b"OFF") => usize::MAX,
+                Some(b"SKIP") => 2,
+                Some(_) => 0,
+                None => silent.saturating_sub(1),
+            };
+            connection.unanswered.extend((silent == 0).then(|| (Awaited::of(request), term)));
             connection.transcript.note_request(self.now, request);
             connection.is_readonly |= request[0] == b"READONLY";
             connection.has_subscribed |= request[0].ends_with(b"SUBSCRIBE");
@@ -330,7 +340,8 @@ impl Cluster {
             format!("{id:?} sends {} to {member}, {port:?}, {manner:?}", names.join(" "))
         });
         let connection = &mut self.connections[id];
-        let longest_pause = if manner == Manner::Lazy { LAZY_PAUSE } else { Duration::from_millis(1) };
+        let is_lazy = matches!(manner, Manner::Lazy | Manner::Deaf);
+        let longest_pause = if is_lazy { LAZY_PAUSE } else { Duration::from_millis(1) };
         let (mut at, mut times) = (self.now, Vec::new());
         for _ in 0..if manner == Manner::Whole { 0 } else { self.rng.random_range(1..4) } {
             let rest = bytes.split_off(self.rng.random_range(0..bytes.len()));
@@ -339,9 +350,10 @@ impl Cluster {
             times.push(at);
         }
         connection.unsent.push_back((at, bytes.into()));
-        if let Some(stream) = connection.stream.as_ref().filter(|_| manner == Manner::Lazy) {
+        if let Some(stream) = connection.stream.as_ref().filter(|_| is_lazy) {
             stream.set_receive_buffer(Some(self.rng.random_range(1..50)));
             at += longest_pause.mul_f64(self.rng.random());
+            at += DEAF_PAUSE * u32::from(manner == Manner::Deaf);
             connection.reads_at = at;
             times.push(at);
         }

@@ -2,12 +2,14 @@
 //!
 //! | file | contents |
 //! | --- | --- |
+//! | `replying` | its mode of `CLIENT REPLY` |
 //! | `subscriptions` | its channels and patterns |
 //! | `tracking` | its options of `CLIENT TRACKING` |
 //! | `transaction` | its commands since `MULTI` |
 //! | `wait` | its unanswered `WAIT` |
 //! | this one | [`Client`], which keeps the replies in order |
 
+mod replying;
 pub(super) mod subscriptions;
 pub(super) mod tracking;
 pub(super) mod transaction;
@@ -24,6 +26,8 @@ use crate::redis::{Error, Kind, Parser, Protocol, Reply, Spec};
 use crate::server::backup::requests::Export;
 use crate::server::process::stream::Output;
 use leasekv::consensus::{Index, Time};
+use leasekv::text::excerpt;
+use replying::ReplyMode;
 use subscriptions::Subscriptions;
 use tracking::Tracking;
 use transaction::Transaction;
@@ -34,6 +38,10 @@ pub(super) const NO_ROOM: Error = Error::constant("ERR not run: clients must rea
 /// The maximum number of `NO_ROOM` errors that are added to a connection's output buffer at once. Further errors follow
 /// when the buffer is empty again.
 const REFUSED_AT_ONCE: usize = 10_000;
+
+pub(super) fn no_room(max_buffer_bytes: usize) -> Error {
+    Error::new(format!("{NO_ROOM}: the limit is {max_buffer_bytes} bytes"))
+}
 
 #[derive(Debug)]
 pub struct Client {
@@ -109,18 +117,19 @@ pub struct Client {
     pub(super) error: Vec<u8>,
     /// A pending export of the whole keyspace to this client. It is sent after all earlier replies.
     pub export: Option<Export>,
+    pub(super) reply_mode: ReplyMode,
+    /// Why the server closes the connection, if that belongs in the log. No further request runs.
+    pub(crate) closing_reason: Option<String>,
+    /// The bytes of its output that were sent before the end of this turn.
+    pub(crate) sent_early: usize,
     backlog: Backlog,
 }
 
 /// A client's requests that have no reply yet, and the replies that wait behind them.
 #[derive(Debug, Default)]
 struct Backlog {
-    /// The unanswered requests, oldest first, each with the number of bytes in `held_replies` to send right after its
-    /// reply, and the number of its command.
-    ///
-    /// Replies must be sent in order. In the pipeline `SET`, `PING`, the reply `+PONG\r\n` is ready first but must
-    /// wait, so the queue holds `(SET, 7, _)`.
-    pending: VecDeque<(PendingRequest, usize, u16)>,
+    /// The unanswered requests, oldest first.
+    pending: VecDeque<Unanswered>,
     /// The estimated total size of the replies to all unanswered requests.
     expected_bytes: usize,
     /// An upper bound on the size of any unanswered write. Used to estimate reply sizes, because a pipelined read may
@@ -133,23 +142,36 @@ struct Backlog {
     /// The number of requests that were refused for lack of memory and still need an error reply. These are always the
     /// client's most recent requests.
     refused: usize,
+    /// Their error, if it has more than [`NO_ROOM`].
+    refusal: Option<Error>,
     /// The number of requests that have left `pending`.
     answered: usize,
     /// The unanswered transactions that monitors wait for, each with the value of `answered` after its reply.
     observed: VecDeque<(usize, HasRun)>,
 }
 
+#[derive(Debug)]
+struct Unanswered {
+    request: PendingRequest,
+    /// The number of bytes in `held_replies` to send right after its reply. In the pipeline `SET`, `PING`, the reply
+    /// `+PONG\r\n` is ready first but must wait, so `SET` has 7.
+    following: usize,
+    command: u16,
+    /// Whether its reply is dropped.
+    is_silent: bool,
+}
+
 /// Whether a transaction has run. It is set by the reply. If the request is dropped instead, so is its reference.
 pub(super) type HasRun = Arc<OnceLock<bool>>;
 
 impl Backlog {
-    /// Removes the oldest request. Returns it with the length of the held replies that follow its own.
-    fn pop(&mut self) -> Option<(PendingRequest, usize)> {
-        let (request, following, _) = self.pending.pop_front()?;
+    /// Removes the oldest request.
+    fn pop(&mut self) -> Option<Unanswered> {
+        let oldest = self.pending.pop_front()?;
         self.answered += 1;
-        self.expected_bytes -= request.reply_bytes;
+        self.expected_bytes -= oldest.request.reply_bytes;
         self.longest_write.remove_first(self.pending.len());
-        Some((request, following))
+        Some(oldest)
     }
 
     /// Moves the first `count` bytes of the held replies to `output`.
@@ -249,6 +271,9 @@ impl Client {
             command: u16::MAX,
             error: Vec::new(),
             export: None,
+            reply_mode: ReplyMode::On,
+            closing_reason: None,
+            sent_early: 0,
             backlog: Backlog::default(),
         }
     }
@@ -269,17 +294,17 @@ impl Client {
 
     /// The arrival of the oldest request that the Raft layer has not answered yet.
     pub fn waiting_since(&self) -> Option<Time> {
-        Some(self.backlog.pending.front()?.0.at)
+        Some(self.backlog.pending.front()?.request.at)
     }
 
     /// The [number](crate::redis::Spec::number) of the command that is to be answered next.
     pub fn next_command(&self) -> Option<u16> {
-        Some(self.backlog.pending.front()?.2)
+        Some(self.backlog.pending.front()?.command)
     }
 
     /// If the client is waiting in a blocking request such as `BLPOP`, returns that request's size in bytes.
     pub fn blocking_bytes(&self) -> Option<usize> {
-        self.backlog.pending.back()?.0.blocking_bytes
+        self.backlog.pending.back()?.request.blocking_bytes
     }
 
     /// The estimated total size of the replies to all unanswered requests, in bytes.
@@ -300,7 +325,7 @@ impl Client {
     /// The memory for this client's pending replies, in bytes. It includes the queue of unanswered requests, an
     /// estimate for their replies, and any replies that are ready but must wait their turn.
     pub fn held_bytes(&self) -> usize {
-        let queue = self.backlog.pending.len() * size_of::<(PendingRequest, usize, u16)>();
+        let queue = self.backlog.pending.len() * size_of::<Unanswered>();
         queue + self.backlog.expected_bytes + self.backlog.held_replies.len() - self.backlog.held_offset
     }
 
@@ -320,7 +345,12 @@ impl Client {
     pub fn add_pending(&mut self, request: PendingRequest, request_bytes: usize) {
         self.backlog.longest_write.add(if request.is_write { request_bytes } else { 0 });
         self.backlog.expected_bytes += request.reply_bytes;
-        self.backlog.pending.push_back((request, 0, self.command));
+        self.backlog.pending.push_back(Unanswered {
+            request,
+            following: 0,
+            command: self.command,
+            is_silent: self.reply_mode.is_silent(),
+        });
     }
 
     /// Returns the future outcome of the newest request, which is an unanswered transaction.
@@ -332,6 +362,27 @@ impl Client {
 
     /// Replies to the client's newest request. The reply is held back until all earlier requests have been answered.
     pub fn reply(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
+        if !self.reply_mode.is_silent() {
+            return self.reply_in_any_mode(output, write);
+        }
+        let mut dropped = Vec::new();
+        write(&mut Reply::new(self.protocol, &mut dropped));
+        if replying::is_refusal(&dropped) {
+            self.note_unseen_refusal(&dropped[1..]);
+        }
+        if dropped.starts_with(b"-") {
+            self.error = dropped;
+        }
+    }
+
+    /// Ends the session, which is the only way to tell of a refusal while replies are off.
+    pub(super) fn note_unseen_refusal(&mut self, error: &[u8]) {
+        let error = excerpt(String::from_utf8_lossy(error).trim_end(), 200).to_string();
+        self.closing_reason = Some(format!("its replies are off, and a request was refused: {error}"));
+    }
+
+    /// Like [`reply`](Self::reply), for what `CLIENT REPLY` does not switch off.
+    pub(super) fn reply_in_any_mode(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
         let buffer = if self.backlog.pending.is_empty() { output.buffer_mut() } else { &mut self.backlog.held_replies };
         let before = buffer.len();
         write(&mut Reply::new(self.protocol, buffer));
@@ -339,16 +390,16 @@ impl Client {
         if written.starts_with(b"-") {
             self.error = written.to_vec();
         }
-        if let Some((_, following, _)) = self.backlog.pending.back_mut() {
+        if let Some(Unanswered { following, .. }) = self.backlog.pending.back_mut() {
             *following += written.len();
         }
     }
 
     /// Calls `run`, whose replies are not held back behind unanswered requests. They must go to a separate buffer.
     pub fn out_of_turn(&mut self, run: impl FnOnce(&mut Client)) {
-        let pending = std::mem::take(&mut self.backlog.pending);
+        let before = (std::mem::take(&mut self.backlog.pending), std::mem::take(&mut self.reply_mode));
         run(self);
-        self.backlog.pending = pending;
+        (self.backlog.pending, self.reply_mode) = before;
     }
 
     /// Sends a Pub/Sub message to the client. If finished replies are being held back, the message is queued behind
@@ -358,8 +409,9 @@ impl Client {
             true => write(&mut Reply::new(self.protocol, output.buffer_mut())),
             false => {
                 // The message must not wait for a blocking request, which may never end. No reply follows that one.
-                let blocking = self.backlog.pending.pop_back_if(|it| it.0.blocking_bytes.is_some() && it.1 == 0);
-                self.reply(output, write);
+                let blocking =
+                    self.backlog.pending.pop_back_if(|it| it.request.blocking_bytes.is_some() && it.following == 0);
+                self.reply_in_any_mode(output, write);
                 self.backlog.pending.extend(blocking);
             }
         }
@@ -373,7 +425,7 @@ impl Client {
     /// Writes the reply to the oldest unanswered request, followed by any finished replies that this request was
     /// holding up. Returns the request, or `None` if all were already answered.
     pub fn answer_with(&mut self, reply: Cow<'_, [u8]>, output: &mut Output) -> Option<PendingRequest> {
-        let (request, following) = self.backlog.pop()?;
+        let Unanswered { request, following, is_silent, .. } = self.backlog.pop()?;
         let answered = self.backlog.answered;
         if let Some((_, has_run)) = self.backlog.observed.pop_front_if(|it| it.0 == answered) {
             has_run.get_or_init(|| Shape::of(&reply) == Shape::Array);
@@ -385,8 +437,15 @@ impl Client {
         {
             self.database = database;
         }
-        if !(self.is_catching_up && self.backlog.pending.is_empty()) {
-            output.append(reply);
+        match is_silent {
+            _ if self.is_catching_up && self.backlog.pending.is_empty() => {}
+            false => output.append(reply),
+            true if replying::is_refusal(&reply) => {
+                self.note_unseen_refusal(&reply[1..]);
+                self.drop_pending();
+                return Some(request);
+            }
+            true => {}
         }
         self.backlog.release(following, output);
         Some(request)
@@ -396,6 +455,12 @@ impl Client {
     /// has read its replies.
     pub fn refuse(&mut self) {
         self.backlog.refused += 1;
+    }
+
+    /// Like [`refuse`](Self::refuse), with an error that names the limit.
+    pub(super) fn refuse_at(&mut self, max_buffer_bytes: usize) {
+        self.backlog.refusal.get_or_insert_with(|| no_room(max_buffer_bytes));
+        self.refuse();
     }
 
     /// Whether a refused request is still waiting for its error reply. If so, new requests must be refused too, to keep
@@ -410,7 +475,7 @@ impl Client {
         if self.backlog.pending.is_empty() && output.is_empty() {
             let count = self.backlog.refused.min(REFUSED_AT_ONCE);
             let mut reply = Reply::new(self.protocol, output.buffer_mut());
-            (0..count).for_each(|_| reply.error(&NO_ROOM));
+            (0..count).for_each(|_| reply.error(self.backlog.refusal.as_ref().unwrap_or(&NO_ROOM)));
             self.backlog.refused -= count;
         }
     }

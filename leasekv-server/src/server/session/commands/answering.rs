@@ -66,6 +66,7 @@ pub(super) fn answer(
         Command::Readonly => caller.client.is_readonly = true,
         Command::Readwrite => caller.client.is_readonly = false,
         _ if spec.tag.is_about_tracking() => return tracking::run(caller, spec, args, shared),
+        _ if spec.tag == Tag::ClientReply => caller.client.reply_mode.set(args[2])?,
         Command::ClientList => return own::list(caller, args, shared, now),
         Command::ClientKill => return kill::run(caller, args, shared, now),
         Command::Wait | Command::Waitaof => return wait::answer(caller, spec, args, shared, now),
@@ -117,7 +118,7 @@ pub(super) fn answer(
         Command::Readonly | Command::Readwrite | Command::Asking | Command::Quit | Command::Multi | Command::Discard
         | Command::Unwatch | Command::ClientNoevict | Command::ClientNotouch | Command::ConfigResetstat
         | Command::ConfigSet | Command::FunctionFlush => reply.ok(),
-        _ if spec.tag == Tag::Monitor => reply.ok(),
+        _ if matches!(spec.tag, Tag::ClientReply | Tag::Monitor) => reply.ok(),
         // As in Redis, the connection is closed without a reply.
         Command::Shutdown => {}
         Command::Info => reply.verbatim(&info::text(args, mode, is_standalone, shared)),

@@ -6,14 +6,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use log::warn;
-
 use super::caller::Caller;
 use super::sentinel;
 use crate::redis::channels::{ChannelKind, Topic};
 use crate::redis::glob::matches;
 use crate::redis::{Command, Error, Protocol, Reply, Spec};
 use crate::server::config::settings::Settings;
+use crate::server::process::stream::Output;
 use crate::server::session::client::Client;
 use crate::server::session::client::subscriptions::leave;
 use crate::server::session::connections::{Connection, Connections, Remote, mark_dirty};
@@ -30,6 +29,8 @@ const MAX_NAME_BYTES: usize = 4_096;
 const OVERHEAD_BYTES: usize = 200;
 /// A subscriber is disconnected if its unread messages exceed this many bytes. Redis has the same limit.
 const MAX_UNREAD_BYTES: usize = 32 << 20;
+/// In a burst, a connection's messages are sent after this many bytes at the latest.
+const BURST_STEP_BYTES: usize = 64 << 10;
 
 /// Whether this is `SUBSCRIBE`, `PSUBSCRIBE` or `SSUBSCRIBE`.
 pub(super) fn subscribes(command: Command) -> bool {
@@ -104,7 +105,7 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
         }
     }
     replies.iter().flat_map(|(name, _)| name).for_each(|name| all.note_change(|| topic(name.to_vec())));
-    caller.reply(|reply| {
+    caller.client.reply_in_any_mode(caller.output, |reply| {
         for (name, count) in replies {
             reply.push(3);
             reply.bulk(spec.name.as_bytes());
@@ -171,28 +172,51 @@ impl Allowance {
         Allowance { room, used, share: room / connections.clients.max(1), slow: BTreeSet::new() }
     }
 
-    /// Whether to write a message of `bytes` to a connection. After one refusal, it gets no further message.
-    pub(super) fn admits(&mut self, connection: &Connection, bytes: impl FnOnce() -> usize) -> bool {
+    /// Lets `write` add a message for a client. If too much is then unread, the client gets nothing more.
+    ///
+    /// Only what the socket has refused counts as unread, so a burst is sent while it is copied.
+    pub(super) fn deliver(&mut self, connection: &mut Connection, write: impl FnOnce(&mut Client, &mut Output)) {
         let index = Connections::index_of(connection.id);
+        let Connection { remote: Remote::Client(client), output, stream, .. } = connection else { return };
         if self.slow.contains(&index) {
-            return false;
+            return;
         }
-        let bytes = bytes();
-        let unread = bytes
-            + match connection.client() {
-                // The replies of a client that only tracks have their own limits.
-                Some(client) if client.subscriptions.count() == 0 && !client.is_monitor => {
-                    client.invalidation_bytes.min(connection.output.len())
-                }
-                client => connection.output.len() + client.map_or(0, Client::held_bytes),
-            };
-        if unread > MAX_UNREAD_BYTES || self.used > self.room && unread > self.share {
-            warn!("closing {}: it has {unread} bytes of unread messages", connection.from);
+        let (before, held) = (output.len(), client.held_bytes());
+        write(client, output);
+        let (after, step) = (output.len(), (self.share / 2).clamp(1, BURST_STEP_BYTES));
+        let added = after + client.held_bytes() - before - held;
+        self.used += added;
+        if before / step == after / step && self.excess(client, output, added).is_none() {
+            return;
+        }
+        // An error comes again at the end of the turn.
+        let _ = output.send(stream);
+        client.sent_early += after - output.len();
+        self.used = self.used.saturating_sub(after - output.len());
+        if let Some(reason) = self.excess(client, output, added) {
+            self.used = self.used.saturating_sub(output.len());
+            (client.closing_reason, *output) = (Some(reason), Output::with_idle_capacity(0));
             self.slow.insert(index);
-            return false;
         }
-        self.used += bytes;
-        true
+    }
+
+    /// Says which limit a client's unread messages exceed. The last of them has `last_bytes`.
+    fn excess(&self, client: &Client, output: &Output, last_bytes: usize) -> Option<String> {
+        let unread = match client.subscriptions.count() {
+            // Escaping can make a single line longer than the limit.
+            _ if client.is_monitor => (output.len() + client.held_bytes()).saturating_sub(last_bytes),
+            // The replies of a client that only tracks have their own limits.
+            0 => client.invalidation_bytes.min(output.len()),
+            _ => output.len() + client.held_bytes(),
+        };
+        let limit = match unread > MAX_UNREAD_BYTES {
+            true => format!("the limit is {MAX_UNREAD_BYTES}"),
+            false if self.used > self.room && unread > self.share => {
+                format!("all clients together exceed --max-buffers of {}", self.room)
+            }
+            false => return None,
+        };
+        Some(format!("it has {unread} bytes of unread messages, and {limit}"))
     }
 }
 
@@ -203,8 +227,8 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     let (mut all, connections) = (shared.node.member.keyspace().channels(), &mut shared.connections);
     let mut allowance = Allowance::new(connections, &shared.settings);
     for (number, reason) in std::mem::take(&mut all.missed) {
-        if let Some(connection) = connections.by_id(number) {
-            warn!("closing {}: {reason}", connection.from);
+        if let Some(client) = connections.by_id(number).and_then(Connection::client_mut) {
+            client.closing_reason = Some(reason.to_string());
             allowance.slow.insert(Connections::index_of(number));
         }
     }
@@ -218,15 +242,10 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             };
             // At `--listen`, a Sentinel's channels have only this server's announcements. The standalone port has none.
             let is_hidden = is_event && connection.is_standalone == is_announcement;
-            if is_hidden
-                || !allowance.admits(connection, || pattern.map_or(0, <[u8]>::len) + channel.len() + text.len())
-            {
+            if is_hidden {
                 continue;
             }
-            let Remote::Client(client) = &mut connection.remote else {
-                continue;
-            };
-            client.push_message(&mut connection.output, |reply| {
+            let write = |reply: &mut Reply<'_>| {
                 reply.push(3 + usize::from(pattern.is_some()));
                 reply.bulk(match (kind, pattern) {
                     (ChannelKind::Shard, _) => b"smessage",
@@ -234,7 +253,8 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
                     (_, None) => b"message",
                 });
                 pattern.into_iter().chain([&*channel, &*text]).for_each(|word| reply.bulk(word));
-            });
+            };
+            allowance.deliver(connection, |client, output| client.push_message(output, write));
             mark_dirty(connection, dirty);
         }
     }

@@ -21,7 +21,12 @@ pub(crate) fn run(
     if transactions::is_queued(caller.client, spec) {
         match transactions::queue(caller.client, spec, args, shared, now) {
             Ok(()) => caller.reply(|reply| reply.simple("QUEUED")),
-            Err(error) => reject(caller, args, &error, shared),
+            Err(error) => {
+                if caller.client.reply_mode.is_silent() {
+                    caller.client.note_unseen_refusal(error.to_string().as_bytes());
+                }
+                reject(caller, args, &error, shared);
+            }
         }
         return false;
     }

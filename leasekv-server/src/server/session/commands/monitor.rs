@@ -19,7 +19,7 @@ use crate::redis::{Command, Error, Spec, look_up};
 use crate::server::process::system::unix_time;
 use crate::server::session::client::HasRun;
 use crate::server::session::client::transaction::Transaction;
-use crate::server::session::connections::{Remote, mark_dirty};
+use crate::server::session::connections::mark_dirty;
 use crate::server::session::monitors::Lines;
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
@@ -146,12 +146,9 @@ fn send(lines: &Lines, shared: &mut Shared) {
     allowance.slow = monitors.slow;
     let receivers = monitors.ids.iter().filter(|id| Some(**id) != lines.sender);
     for (id, text) in receivers.flat_map(|id| lines.texts.iter().map(move |text| (id, text))) {
-        // The line itself does not count, because escaping can make a single one longer than the limit.
         if let Some(connection) = shared.connections.by_id(*id).filter(|it| lines.is_of_standalone || !it.is_standalone)
-            && allowance.admits(connection, || 0)
-            && let Remote::Client(client) = &mut connection.remote
         {
-            client.push_message(&mut connection.output, |reply| reply.encoded(text));
+            allowance.deliver(connection, |client, output| client.push_message(output, |reply| reply.encoded(text)));
         }
     }
     monitors.slow = allowance.slow;
@@ -164,7 +161,11 @@ pub(crate) fn end_turn(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<
     release(shared);
     let mut monitors = std::mem::take(&mut shared.connections.monitors);
     for id in &monitors.ids {
-        if let Some(connection) = shared.connections.by_id(*id).filter(|it| !it.output.is_empty()) {
+        if let Some(connection) = shared
+            .connections
+            .by_id(*id)
+            .filter(|it| !it.output.is_empty() || it.client().is_some_and(|it| it.sent_early > 0))
+        {
             mark_dirty(connection, dirty);
         }
     }

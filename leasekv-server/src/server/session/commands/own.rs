@@ -111,6 +111,7 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
 
 pub(super) fn reset(client: &mut Client, shared: &Shared) {
     client.protocol = Protocol::Resp2;
+    client.reply_mode.reset();
     client.is_readonly = false;
     client.transaction = None;
     client.subscriptions = Subscriptions::default();

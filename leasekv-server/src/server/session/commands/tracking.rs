@@ -225,30 +225,29 @@ pub(crate) fn deliver(
         Invalidation::Keys(keys) => Some(keys),
         Invalidation::All => None,
     };
-    let bytes = || keys.into_iter().flat_map(|keys| keys.iter()).map(|key| key.len()).sum();
-    if protocol == Protocol::Resp2 && !is_subscriber || !allowance.admits(connection, bytes) {
+    if protocol == Protocol::Resp2 && !is_subscriber {
         return;
     }
-    let before = connection.output.len();
-    let mut reply = Reply::new(protocol, connection.output.buffer_mut());
     let head: &[&[u8]] = match protocol {
         _ if lost.is_some() => &[b"tracking-redir-broken"],
         Protocol::Resp2 => &[b"message", CHANNEL],
         Protocol::Resp3 => &[b"invalidate"],
     };
-    reply.push(head.len() + 1);
-    head.iter().for_each(|word| reply.bulk(word));
-    match (lost, keys) {
-        (Some(id), _) => reply.integer(id.cast_signed()),
-        (None, None) => reply.null(),
-        (None, Some(keys)) => {
-            reply.array(keys.len());
-            keys.iter().for_each(|key| reply.bulk(key));
+    allowance.deliver(connection, |client, output| {
+        let before = output.len();
+        let mut reply = Reply::new(protocol, output.buffer_mut());
+        reply.push(head.len() + 1);
+        head.iter().for_each(|word| reply.bulk(word));
+        match (lost, keys) {
+            (Some(id), _) => reply.integer(id.cast_signed()),
+            (None, None) => reply.null(),
+            (None, Some(keys)) => {
+                reply.array(keys.len());
+                keys.iter().for_each(|key| reply.bulk(key));
+            }
         }
-    }
-    if let Remote::Client(client) = &mut connection.remote {
-        client.invalidation_bytes = client.invalidation_bytes.min(before) + connection.output.len() - before;
-    }
+        client.invalidation_bytes = client.invalidation_bytes.min(before) + output.len() - before;
+    });
     mark_dirty(connection, dirty);
 }
 

@@ -199,7 +199,11 @@ fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now:
             | Command::SentinelFailover
             | Command::LeasekvDump
             | Command::LeasekvMember => Err(NOT_ALLOWED),
-            command if channels::changes_subscriptions(command) || spec.tag == Tag::Monitor => Err(NOT_ALLOWED),
+            command
+                if channels::changes_subscriptions(command) || matches!(spec.tag, Tag::ClientReply | Tag::Monitor) =>
+            {
+                Err(NOT_ALLOWED)
+            }
             // In earlier log versions, a transaction enters the log as it is, and older members could not run it.
             _ if shared.member().has_trials() => Ok(()),
             _ => Err(NOT_ALLOWED),

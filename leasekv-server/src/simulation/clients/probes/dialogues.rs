@@ -80,6 +80,13 @@ const DIALOGUES: &[&[Step]] = &[
         (0, "ONCE @ INCR @; WAIT 0 0; WAIT 20 30; GET @", ":1 :* :* 1"),
         (1, "ONCE @ INCR @; BLPOP @ 1; BLPOP @:other 0.02; INCR @", ":1 -WRONGTYPE * null :2"),
     ],
+    &[
+        (0, "CLIENT REPLY OFF; SET @ 1; INCR @; GET @; LPOP @; NOSUCH; CLIENT REPLY ON", "+OK"),
+        (1, "GET @; CLIENT REPLY SKIP; INCR @; INCR @", "2 :4"),
+        (0, "CLIENT REPLY OFF; WATCH @; MULTI; INCR @; EXEC; CLIENT REPLY ON", "+OK"),
+        (1, "CLIENT REPLY SKIP; INCR @; PING", "+PONG"),
+        (0, "GET @", "6"),
+    ],
     &[(0, "SET @ 1; QUIT; SET @ 2", "+OK +OK closed"), (1, "GET @", "1")],
     &[(0, "SET @ 1", "+OK"), (1, "CLIENT KILL ADDR ^", ":1"), (0, "PING", "closed")],
 ];

@@ -8,11 +8,13 @@
 //! | `subscribers` | that a subscriber gets each message once, or is disconnected |
 //! | `dialogues` | what a session remembers: watches, databases, subscriptions and tracking |
 //! | `readers` | that a new leader serves no outdated keys |
+//! | `hoarder` | that a pipeline which fills `--max-buffers` is paused or refused, in order |
 //! | `bystander` | that a former leader disconnects its clients |
 
 mod bystander;
 mod dialogues;
 mod fields;
+mod hoarder;
 mod lifetimes;
 mod readers;
 mod subscribers;
@@ -65,6 +67,7 @@ impl Probes {
             Box::new(fields::Fields::new(cluster)),
             Box::new(subscribers::Subscribers::default()),
             Box::new(dialogues::Dialogues::default()),
+            Box::new(hoarder::Hoarder::default()),
             Box::new(readers::Readers::default()),
         ];
         all.retain(|_| cluster.rng.random());

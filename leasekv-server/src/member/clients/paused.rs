@@ -1,0 +1,79 @@
+//! The reads that wait until their client has taken earlier replies.
+//!
+//! The driver admits requests by estimates of their replies, which can be far too low. So a read that is about to run is
+//! *paused* if its connection has produced enough bytes. It has had no effect, and is later dispatched like a new one.
+//! To keep their order, all later requests of the connection join it, and the driver submits no further ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::blocked::may_wait;
+use super::request::{ConnectionId, Packed, Submitted, packed};
+use crate::budget::Budget;
+
+/// The bytes of replies that a connection gets in one turn before its reads are paused.
+pub(crate) const REPLY_BYTES_PER_TURN: Budget = Budget { usual: 16 << 20, least: 512 };
+
+/// Each connection's limit on unanswered requests bounds their number.
+#[derive(Debug, Default)]
+pub(crate) struct Paused {
+    /// With this many bytes of replies in a turn, all reads are paused. `None` if the driver resumes none.
+    pub max_turn_bytes: Option<usize>,
+    queues: BTreeMap<ConnectionId, Vec<Packed>>,
+    /// The bytes of each connection's replies in this turn. An ordinary turn has too few to be counted.
+    produced: BTreeMap<ConnectionId, usize>,
+    /// The connections for whose replies the driver has no more room.
+    full: BTreeSet<ConnectionId>,
+}
+
+impl Paused {
+    #[inline]
+    pub(crate) fn has(&self, connection: ConnectionId) -> bool {
+        self.queues.contains_key(&connection)
+    }
+
+    pub(crate) fn connections(&self) -> impl Iterator<Item = ConnectionId> {
+        self.queues.keys().copied()
+    }
+
+    /// The number of requests.
+    pub(crate) fn len(&self) -> usize {
+        self.queues.values().map(Vec::len).sum()
+    }
+
+    /// Whether a read is to be paused, with `turn_bytes` of replies so far. A blocking one may have others behind it.
+    #[inline]
+    pub(crate) fn is_due(&self, read: &Submitted, args: &[&[u8]], turn_bytes: usize) -> bool {
+        let has_enough = |max_turn_bytes| {
+            turn_bytes >= max_turn_bytes
+                || self.full.contains(&read.connection)
+                || self.produced.get(&read.connection).is_some_and(|bytes| *bytes >= REPLY_BYTES_PER_TURN.get())
+        };
+        self.has(read.connection) || self.max_turn_bytes.is_some_and(has_enough) && !may_wait(read.spec, args)
+    }
+
+    pub(crate) fn push(&mut self, request: Submitted, args: &[&[u8]]) {
+        self.queues.entry(request.connection).or_default().push(packed(request, args));
+    }
+
+    /// Forgets a connection, and returns its requests.
+    pub(crate) fn take(&mut self, connection: ConnectionId) -> Vec<Packed> {
+        self.full.remove(&connection);
+        self.queues.remove(&connection).unwrap_or_default()
+    }
+
+    /// Records a reply that has raised the bytes of this turn's replies from `before` to `after`.
+    #[inline]
+    pub(super) fn note_reply(&mut self, to: ConnectionId, before: usize, after: usize) {
+        if after >= REPLY_BYTES_PER_TURN.get() / 16 {
+            *self.produced.entry(to).or_default() += after - before;
+        }
+    }
+
+    pub(crate) fn set_full(&mut self, connection: ConnectionId, is_full: bool) {
+        _ = if is_full { self.full.insert(connection) } else { self.full.remove(&connection) };
+    }
+
+    pub(super) fn end_turn(&mut self) {
+        self.produced.clear();
+    }
+}
