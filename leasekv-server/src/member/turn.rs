@@ -81,7 +81,7 @@ impl Member {
     fn lead(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
         self.succession.continue_failover(self.configurator.handover_timeout(&self.core), &self.core);
         self.configurator.maintain(&mut self.core);
-        self.reads.count_turn(self.core.now());
+        self.reads.count_turn(self.core.now(), self.awaits_round());
         self.propose(has_applied, clock);
         self.succession.advance(&mut self.core, &self.requests);
         self.configurator.measure_commits(&self.core);
@@ -89,12 +89,11 @@ impl Member {
 
     /// Prepares what the driver sends: Raft's messages, those about forwarded requests, and the last invalidations.
     fn flush(&mut self, clock: &impl Fn() -> Time) {
-        let unconfirmed = self.requests.latest_unconfirmed();
-        if let Some(arrived_at) = unconfirmed {
+        if let Some(arrived_at) = self.requests.latest_unconfirmed() {
             self.core.consensus.request_round(arrived_at);
         }
         // A read or this member's own question may have the time of the turn, and a round must have a later one.
-        if unconfirmed.is_some() || self.forwarding.inbox.has_questions() {
+        if self.awaits_round() {
             self.core.set_clock(clock());
         }
         let Core { consensus, .. } = &mut self.core;
@@ -127,6 +126,10 @@ impl Member {
             // The followers apply the same entries after the leader, and may be slower.
             core.progress.note(core.now() + 2 * work);
         }
+    }
+
+    fn awaits_round(&self) -> bool {
+        self.requests.latest_unconfirmed().is_some() || self.forwarding.inbox.has_questions()
     }
 
     /// Whether the next entry has a costly request.

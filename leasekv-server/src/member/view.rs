@@ -194,6 +194,11 @@ impl Member {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn must_check_blocked(&self) -> bool {
+        self.clients.blocked.has_changes()
+    }
+
     /// Whether a client's blocking request waits for data.
     pub fn is_blocked(&self, connection: ConnectionId) -> bool {
         self.clients.blocked.has(connection)

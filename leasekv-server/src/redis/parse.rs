@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use super::errors::Error;
 use super::inline;
+use super::keyspace::MAX_VALUE_BYTES;
 use super::number::integer;
 use super::packed::Args;
 
@@ -53,6 +54,8 @@ pub struct Parser {
     needed_bytes: usize,
     /// The arguments of an inline request, without their quotes.
     inline: Vec<u8>,
+    /// Whether the request has failed because it exceeds the [`Limits`].
+    is_too_long: bool,
 }
 
 /// The result of parsing the beginning of the input.
@@ -100,6 +103,24 @@ impl Parser {
         }
     }
 
+    /// Appends the limit, if any, that has caused an error of [`next`](Self::next).
+    pub(crate) fn explain(&self, error: Error, limits: &Limits) -> Error {
+        let (text, (words, word_bytes)) = (error.to_string(), UNAUTHENTICATED_LIMITS);
+        let limit = if self.is_too_long {
+            format!(
+                "a request can have up to {} bytes (--max-request), and a value up to {MAX_VALUE_BYTES} (no option raises that)",
+                limits.request_bytes
+            )
+        } else if text.contains("too big") {
+            format!("a line can have up to {MAX_LINE_BYTES} bytes (no option raises that)")
+        } else if text.contains("unauthenticated") {
+            format!("before AUTH, a request can have up to {words} words of {word_bytes} bytes")
+        } else {
+            return error;
+        };
+        Error::new(format!("{text}: {limit}"))
+    }
+
     fn request(&mut self, rest: &[u8], limits: &Limits) -> Result<Parsed, Error> {
         match rest.first() {
             None => Ok(Parsed::Incomplete),
@@ -117,6 +138,7 @@ impl Parser {
             let count = integer(&line[1..]).ok_or_else(|| protocol_error("invalid multibulk length"))?;
             self.remaining_args = usize::try_from(count).unwrap_or(0);
             if self.remaining_args > limits.args {
+                self.is_too_long = true;
                 return Err(protocol_error("invalid multibulk length"));
             }
             if self.remaining_args > UNAUTHENTICATED_LIMITS.0 && !limits.is_authenticated {
@@ -131,13 +153,17 @@ impl Parser {
                     let Some((line, after)) = header(rest, self.position, "bulk count")? else {
                         return Ok(Parsed::Incomplete);
                     };
-                    let bulk = bulk_length(line, limits)?;
+                    let bulk = bulk_length(line, limits).inspect_err(|_| {
+                        let announced = line.strip_prefix(b"$").and_then(integer).and_then(|it| it.try_into().ok());
+                        self.is_too_long = announced > Some(limits.request_bytes);
+                    })?;
                     self.position = after;
                     bulk
                 }
             };
             let end = self.position + bulk;
             if end + 2 > limits.request_bytes {
+                self.is_too_long = true;
                 return Err(protocol_error(&format!("request larger than {} bytes", limits.request_bytes)));
             }
             if rest.len() < end + 2 {

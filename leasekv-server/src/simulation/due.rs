@@ -199,8 +199,14 @@ impl Cluster {
         let (shared, machine) = (self.sleeper(index).expect("it sleeps"), &self.machines[index]);
         let (member, consensus) = (&shared.node.member, shared.node.member.consensus());
         let neglected = shared.connections.iter().find_map(|it| Some((it.from, neglect(it, shared, consensus.now())?)));
+        let is_wait_over = |connection: &Connection| {
+            let deadline = connection.client().filter(|it| it.waiting() == 0).and_then(|it| it.wait?.deadline);
+            deadline.is_some_and(|at| at + Duration::from_millis(ROUNDING_MS) < machine.member_time(self.now))
+        };
         let undone = first_broken([
             (member.stats().applied < consensus.log().commit_index(), "it has entries to apply"),
+            (member.must_check_blocked(), "a blocked client may have data"),
+            (shared.connections.iter().any(is_wait_over), "the timeout of a WAIT has passed"),
             (!is_stopping && owes_expiry(member, machine.member_time(self.now)), "a key has expired"),
             (is_stopping && is_standalone_open(index), "its standalone port is open after SIGTERM"),
             (machine.duty.vigil.stopping_for > STOP_TIME, "SIGTERM has come long ago"),

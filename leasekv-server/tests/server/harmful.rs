@@ -125,7 +125,8 @@ fn replies_that_are_far_longer_than_expected_end_only_their_connection() {
     let cluster = small_cluster(&["--max-buffers", "4mb"]);
     let grow = request(&["EVAL", "redis.call('SETRANGE', KEYS[1] .. '!', 4000000, 'x')", "1", "k"]);
     let produce = request(&["EVAL", "return string.rep('x', 4000000)", "0"]);
-    for pipeline in [[grow, request(&["GET", "k!"]).repeat(200)].concat(), produce.repeat(200)] {
+    // The last write forces the reads before it to run.
+    for pipeline in [[grow.clone(), request(&["GET", "k!"]).repeat(200), grow].concat(), produce.repeat(200)] {
         let mut client = cluster.leader_client();
         client.send(&pipeline).expect("it is read");
         // This write follows the pipeline in the log, so all of its replies exist before any is read.

@@ -60,6 +60,7 @@ mod scripts;
 mod second_clusters;
 mod sentinel;
 mod serving;
+mod sizes;
 mod skipping;
 mod slow_disks;
 mod standalone;

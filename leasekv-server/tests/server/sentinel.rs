@@ -168,21 +168,21 @@ fn subscribed_clients_get_the_address_of_a_new_leader() {
 
 #[test]
 fn subscriptions_have_limits() {
-    let cluster = Cluster::start(1, &[]);
+    let cluster = Cluster::start(1, &["--max-buffers", "22550000"]);
     let mut client = cluster.client(0);
-    let refused =
-        Value::Error("ERR a client can subscribe to up to 100000 channels with names of up to 4096 bytes".to_owned());
+    let limits = "up to 4096 bytes, which take up to 22550000 bytes of memory together (--max-buffers)";
+    let refused = Value::Error(format!("ERR a client can subscribe to names of {limits}"));
     assert_eq!(client.submit(&["SUBSCRIBE", &"x".repeat(4_097)]), refused);
-    let names: Vec<String> = (0..100_000).map(|number| number.to_string()).collect();
+    let names: Vec<String> = (0..110_000).map(|number| number.to_string()).collect();
     let words: Vec<&str> = ["SUBSCRIBE"].into_iter().chain(names.iter().map(String::as_str)).collect();
     client.send(&crate::client::request(&words)).expect("a connection");
     for _ in &names {
         let reply = client.read().expect("a reply");
         assert!(matches!(reply, Value::List(_)), "{reply:?}");
     }
-    assert_eq!(client.submit(&["PSUBSCRIBE", "x"]), refused);
+    assert_eq!(client.submit(&["PSUBSCRIBE", &"x".repeat(4_000)]), refused);
     let again = ["subscribe", "5"].map(Value::bulk);
-    let again = [&again[..], &[Value::Integer(100_000)]].concat();
+    let again = [&again[..], &[Value::Integer(110_000)]].concat();
     assert_eq!(client.submit(&["SUBSCRIBE", "5"]), Value::List(again));
 }
 

@@ -163,9 +163,10 @@ fn clients_that_watch_a_counter_lose_no_count_even_if_leaders_are_killed() {
 fn watches_have_limits() {
     let cluster = Cluster::start(1, &[]);
     let mut client = cluster.leader_client();
-    let key = "x".repeat(60_000);
+    let key = "x".repeat(1_040_000);
     assert_eq!(client.submit(&["WATCH", &key]), Value::ok());
-    let refused = "ERR a client can watch keys of up to 65536 bytes until it sends EXEC or UNWATCH";
+    let refused = "ERR a client can watch up to 32768 keys of 1048576 bytes together until it sends EXEC or UNWATCH \
+                   (no option raises that)";
     assert_eq!(client.submit(&["WATCH", &format!("{key}y")]), error(refused));
     // A key that is already watched takes no more room.
     let again = request(&["WATCH", "a"]).repeat(5_000);
@@ -175,6 +176,13 @@ fn watches_have_limits() {
     }
     assert_eq!(client.submit(&["UNWATCH"]), Value::ok());
     assert_eq!(client.submit(&["WATCH", &format!("{key}y")]), Value::ok());
+
+    assert_eq!(client.submit(&["UNWATCH"]), Value::ok());
+    let names: Vec<String> = (0..32_768).map(|number| number.to_string()).collect();
+    let words: Vec<&str> = ["WATCH"].into_iter().chain(names.iter().map(String::as_str)).collect();
+    assert_eq!(client.submit(&words), Value::ok());
+    assert_eq!(client.submit(&["WATCH", "more"]), error(refused));
+    assert_eq!(transact(&mut client, &[&["INCR", "7"]]), Value::List(vec![Value::Integer(1)]));
 }
 
 #[test]
@@ -228,19 +236,15 @@ fn a_transaction_has_limits() {
     let long = "x".repeat(6_000_000);
     let set: &[&str] = &["SET", "a", &long];
     let (replies, end) = try_transact(&mut client, &[set, set, set, set]).expect("replies");
-    let too_much = error("ERR a transaction can have up to 100000 commands and 16777216 bytes");
-    assert_eq!(replies, [queued(), queued(), too_much.clone(), queued()]);
+    let too_much = error("ERR a transaction can have up to 16777216 bytes (no option raises that)");
+    assert_eq!(replies, [queued(), queued(), too_much, queued()]);
     assert_eq!(end, error(ABORTED));
-    let mut commands = vec![&["INCR", "n"][..]; 100_000];
+    let commands = vec![&["INCR", "n"][..]; 200_000];
     let Value::List(replies) = transact(&mut client, &commands) else {
         panic!("expected a list");
     };
-    assert_eq!(replies.last(), Some(&Value::Integer(100_000)));
-    commands.push(&["INCR", "n"]);
-    let (replies, end) = try_transact(&mut client, &commands).expect("replies");
-    assert_eq!(replies.last(), Some(&too_much));
-    assert_eq!(end, error(ABORTED));
-    assert_eq!(client.submit(&["GET", "n"]), Value::bulk("100000"));
+    assert_eq!(replies.last(), Some(&Value::Integer(200_000)));
+    assert_eq!(client.submit(&["GET", "n"]), Value::bulk("200000"));
 
     // When memory is full, only transactions that need more memory are refused.
     let mut other = cluster.client(0);
@@ -255,6 +259,6 @@ fn a_transaction_has_limits() {
     assert!(transact(&mut client, &[&["SET", "b", "1"]]).text().starts_with(oom));
     assert_eq!(client.submit(&["EXISTS", "b"]), Value::Integer(0));
     let freed = transact(&mut client, &[&["GET", "n"], &["FLUSHALL"]]);
-    assert_eq!(freed, Value::List(vec![Value::bulk("100000"), Value::ok()]));
+    assert_eq!(freed, Value::List(vec![Value::bulk("200000"), Value::ok()]));
     assert_eq!(client.submit(&["SET", "b", "1"]), Value::ok());
 }

@@ -24,11 +24,9 @@ use crate::redis::keyspace::trial::Trial;
 use crate::redis::marks::{Mark, Ticket};
 use crate::redis::transaction::{self, SCRIPT_READ};
 use crate::redis::{Command, Kind, Spec, find_write, look_up, pack, unpack};
-use leasekv::consensus::{Index, Term, Time};
+use leasekv::consensus::{Index, Term};
 use leasekv::id::Id;
 
-/// For this long after a member's last message, the leader tells it of each commit at once.
-const INTEREST: Duration = Duration::from_secs(1);
 /// While the waiting parcels have more bytes than this, further ones are dropped. Their origins send them again.
 const MAX_BYTES: Budget = Budget { usual: 128 << 20, least: 4 << 10 };
 /// The most bytes of [`Accesses`] that the origins are told after one trial.
@@ -72,9 +70,7 @@ pub(crate) struct Inbox {
     /// Whether the last entry had slow requests.
     was_slow: bool,
     pub(super) questions: Questions,
-    /// When each member has last sent a message.
-    listeners: BTreeMap<Id, Time>,
-    /// The commit index that the listeners have been told.
+    /// The commit index that the other members have been told.
     announced: Index,
     /// Whether the parcels had the last entry that had no room for both them and the leader's other requests.
     had_turn: bool,
@@ -148,16 +144,9 @@ impl Inbox {
         self.queues.retain(|queue| !may_have_ended(queue.from));
     }
 
-    /// Records a message from `member`. Returns whether the member may have missed a commit.
-    pub(super) fn note_listener(&mut self, member: Id, now: Time) -> bool {
-        self.listeners.insert(member, now).is_none_or(|at| now.since(at) >= INTEREST)
-    }
-
-    /// Returns the members that must be told of the commit index, if it is new.
-    pub(super) fn announce(&mut self, commit: Index, now: Time) -> impl Iterator<Item = Id> {
-        let is_new = std::mem::replace(&mut self.announced, commit) < commit;
-        self.listeners.retain(|_, at| now.since(*at) < INTEREST);
-        self.listeners.keys().copied().filter(move |_| is_new)
+    /// Returns whether this member leads, and has not told the others of this commit index yet.
+    pub(super) fn announce(&mut self, commit: Index) -> bool {
+        self.term.is_some() && std::mem::replace(&mut self.announced, commit) < commit
     }
 
     /// Whether the next entry is for slow requests. `has_own` says that some wait on the direct route.

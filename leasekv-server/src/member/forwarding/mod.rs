@@ -136,11 +136,9 @@ impl Forwarding {
     pub(super) fn receive(&mut self, from: Id, message: Message, core: &Core, clients: &mut Clients) {
         self.update_inbox(core);
         let Forwarding { origin, inbox, reported, .. } = self;
-        let is_for_leader = message.is_for_leader();
-        if is_for_leader && inbox.term.is_none() {
+        if message.is_for_leader() && inbox.term.is_none() {
             return;
         }
-        let has_missed_commits = is_for_leader && inbox.note_listener(from, core.now());
         match message {
             Message::Parcel(Parcel { appendix: Some(Appendix::Accesses(all)), .. }) => origin.note_accesses(all),
             Message::Parcel(parcel) => inbox.accept(from, parcel),
@@ -168,9 +166,6 @@ impl Forwarding {
                 channels.elsewhere.retain(|member, _| !is_whole || *member != from.0);
                 counts.into_iter().for_each(|(count, topic)| channels.set_count(from.0, topic, count));
             }
-        }
-        if has_missed_commits {
-            self.send(from, Message::Committed(core.last_committed()), core, clients);
         }
     }
 
@@ -302,10 +297,10 @@ impl Forwarding {
             self.send(member, Message::Parcel(Parcel::with_accesses(core.consensus.term(), accesses)), core, clients);
         }
         self.inbox.calls.drain(..).for_each(|(ticket, calls)| self.origin.note_calls(ticket, calls));
-        let (now, own, commit) = (core.now(), core.id(), core.last_committed());
-        let Forwarding { inbox, outbox, .. } = self;
-        let listeners = inbox.announce(commit.index, now).filter(|member| *member != own);
-        outbox.extend(listeners.map(|member| (member, Message::Committed(commit))));
+        let (Forwarding { inbox, outbox, .. }, commit) = (&mut *self, core.last_committed());
+        if inbox.announce(commit.index) && core.version().has_forwarding() {
+            outbox.extend(core.consensus.members().peers().iter().map(|member| (*member, Message::Committed(commit))));
+        }
         for (position, claim) in clients.blocked.claims.news.drain(..) {
             let news = claim.map_or(Message::Release { position }, |claim| Message::Claim { position, claim });
             outbox.extend(core.consensus.members().peers().iter().map(|member| (*member, news.clone())));

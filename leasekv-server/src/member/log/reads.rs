@@ -26,8 +26,11 @@ pub(crate) fn is_confirmed(arrived_at: Time, core: &Core) -> bool {
 pub(crate) struct Reads {
     /// Whether a read was answered in this turn.
     pub has_readers: bool,
-    /// The last turns with reads since an entry was proposed, the oldest first.
+    /// The last turns with reads since an entry was proposed, the oldest first. Each is moved forward by the time for
+    /// which reads have waited since, because a client cannot send its next read meanwhile.
     turns: VecDeque<Time>,
+    /// The last turn, if it has left a read waiting for a round.
+    waiting_since: Option<Time>,
     /// The time spent on costly reads in this turn.
     pub time: Duration,
 }
@@ -57,7 +60,10 @@ impl Reads {
     }
 
     /// Counts this turn if it has had reads. Call this before entries are proposed.
-    pub(crate) fn count_turn(&mut self, now: Time) {
+    pub(crate) fn count_turn(&mut self, now: Time, is_any_waiting: bool) {
+        if let Some(since) = std::mem::replace(&mut self.waiting_since, is_any_waiting.then_some(now)) {
+            self.turns.iter_mut().for_each(|at| *at = *at + now.since(since));
+        }
         if std::mem::take(&mut self.has_readers) {
             if self.turns.len() == TURNS_FOR_A_LEASE {
                 self.turns.pop_front();

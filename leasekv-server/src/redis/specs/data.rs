@@ -701,7 +701,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec { name: "keys", command: Keys, version: 1, arity: 2, flags: "readonly", keys: (0, 0, 0),
         key_flags: "", categories: "keyspace read slow dangerous", tips: "request_policy:all_shards nondeterministic_output_order",
         group: "generic", since: "1.0.0", syntax: "pattern",
-        summary: "All keys that match a pattern, if there are not too many", ..read(scans::keys) },
+        summary: "All keys that match a pattern", ..read(scans::keys) },
     Spec { name: "memory", arity: -2, flags: "", keys: (0, 0, 0),
         key_flags: "", categories: "slow",
         group: "server", since: "4.0.0", syntax: "",

@@ -26,7 +26,7 @@ const OVERHEAD_BYTES: usize = 32;
 const MAX_FIELD_END_MS: u64 = (1 << 46) - 1;
 
 /// The maximum number of concurrent exports. Exports cost memory: each one keeps a frozen copy of the keyspace alive.
-const MAX_EXPORTS: usize = 4;
+pub(crate) const MAX_EXPORTS: usize = 4;
 
 static EXPORTS: AtomicUsize = AtomicUsize::new(0);
 

@@ -12,6 +12,8 @@ use crate::server::session::Shared;
 
 /// How long a connection lingers at most.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// A client whose request was refused in the middle reads the error only when it has sent the rest. It may pause this long.
+const SENDING_PAUSE: Duration = Duration::from_secs(1);
 /// The time between two looks at the connections, for each [`PER_INTERVAL`] of them. No event tells of a delivery.
 const INTERVAL: Duration = Duration::from_millis(10);
 const PER_INTERVAL: usize = 100;
@@ -21,19 +23,28 @@ const READ_BYTES: usize = 64 << 10;
 /// The number of closed connections that may linger while all places for clients are taken.
 const SPARE: usize = 16;
 
+#[derive(Debug)]
+struct Closed {
+    stream: Stream,
+    since: Instant,
+    /// The time of the last input, if the client may be in the middle of a request.
+    sending_at: Option<Instant>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Lingering {
-    /// The connections with the times of their closing, the oldest first.
-    streams: VecDeque<(Stream, Instant)>,
+    /// The oldest first.
+    streams: VecDeque<Closed>,
     due_at: Option<Instant>,
 }
 
 impl Lingering {
     /// Closes a connection whose output the system has taken, now or later.
-    pub(super) fn add(&mut self, mut stream: Stream) {
+    pub(super) fn add(&mut self, mut stream: Stream, may_be_sending: bool) {
         stream.end_output();
-        if must_stay(&mut stream) {
-            self.streams.push_back((stream, system::now()));
+        let mut closed = Closed { stream, since: system::now(), sending_at: may_be_sending.then(system::now) };
+        if must_stay(&mut closed) {
+            self.streams.push_back(closed);
             self.due_at.get_or_insert_with(|| system::now() + INTERVAL);
         }
     }
@@ -52,7 +63,7 @@ impl Lingering {
     /// Discards input, and closes the connections that need not stay.
     pub(super) fn advance(&mut self) {
         if self.pause() == Some(Duration::ZERO) {
-            self.streams.retain_mut(|(stream, since)| must_stay(stream) && system::now() - *since < TIMEOUT);
+            self.streams.retain_mut(|it| must_stay(it) && system::now() - it.since < TIMEOUT);
             let intervals = u32::try_from(self.streams.len().div_ceil(PER_INTERVAL)).unwrap_or(u32::MAX);
             self.due_at = (intervals > 0).then(|| system::now() + INTERVAL * intervals);
         }
@@ -60,13 +71,16 @@ impl Lingering {
 }
 
 /// Discards input. Returns whether the other side may send more, and has not received all output.
-fn must_stay(stream: &mut Stream) -> bool {
+fn must_stay(Closed { stream, sending_at, .. }: &mut Closed) -> bool {
     let (socket, mut discarded) = (stream.socket(), [0; READ_BYTES]);
     for _ in 0..READS {
         match socket.read(&mut discarded) {
-            Ok(1..) => {}
+            Ok(1..) => *sending_at = sending_at.map(|_| system::now()),
             // The end of the output counts as one byte.
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return system::undelivered_bytes(&*socket) > 1,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                return system::undelivered_bytes(&*socket) > 1
+                    || sending_at.is_some_and(|at| system::now() - at < SENDING_PAUSE);
+            }
             Ok(0) | Err(_) => return false,
         }
     }

@@ -9,7 +9,6 @@ use super::lingering::Lingering;
 use crate::member::tracking::Invalidation;
 use crate::member::{ConnectionId, Delivery, Outgoing};
 use crate::redis::reply::Shape;
-use crate::server::process::stream::Stream;
 use crate::server::process::system::Registry;
 use crate::server::session::commands::channels::{self, Allowance};
 use crate::server::session::commands::{export, latency, monitor, tracking};
@@ -203,7 +202,7 @@ impl Output {
             close(&connection, "the session has ended", shared);
             return match connection.client().is_some_and(|client| client.export.is_some()) {
                 true => export::send(*connection, &self.registry),
-                false => self.linger(connection.stream, shared),
+                false => self.linger(*connection, shared),
             };
         }
         // A blocked request would keep a closing connection open for ever. The shutdown closes it by itself.
@@ -217,10 +216,11 @@ impl Output {
         shared.node.member.set_full(id, is_full);
     }
 
-    fn linger(&mut self, mut stream: Stream, shared: &Shared) {
+    fn linger(&mut self, mut connection: Connection, shared: &Shared) {
         // If this fails, the connection's events only cause needless reads.
-        let _ = self.registry.deregister(stream.socket());
-        self.lingering.add(stream);
+        let _ = self.registry.deregister(connection.stream.socket());
+        let is_refused = connection.client().is_some_and(|it| it.closing_reason.is_some());
+        self.lingering.add(connection.stream, is_refused);
         self.lingering.limit(shared);
     }
 }

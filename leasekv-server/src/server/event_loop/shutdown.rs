@@ -56,7 +56,7 @@ impl Shutdown {
         let deadline = system::now() + left;
         let clients = select(shared, |it| it.client().is_some());
         for connection in clients.into_iter().filter_map(|index| shared.connections.take(index)) {
-            lingering.add(connection.stream);
+            lingering.add(connection.stream, false);
         }
         Ending { lingering, deadline }
     }

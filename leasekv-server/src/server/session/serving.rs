@@ -48,7 +48,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     let caller =
         &mut Caller { connection_id: connection.id, from: connection.from, since: connection.since, client, output };
     let (mut at, mut prefetched) = (0, 0);
-    let (mut is_closing, mut has_caught_up) = (false, false);
+    let (mut is_closing, mut has_caught_up, mut failure) = (false, false, None);
     while at < bytes.len() && !is_closing {
         let own_bytes = caller.output.held_bytes() + caller.client.held_bytes();
         let has_paused_reads = shared.member().is_paused(ConnectionId(caller.connection_id));
@@ -69,8 +69,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
             Ok(Some(words)) => words,
             Ok(None) => break,
             Err(error) => {
-                report_protocol_error(caller, error, shared);
-                is_closing = true;
+                (failure, is_closing) = (Some(error.clone()), true);
                 break;
             }
         };
@@ -104,6 +103,9 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
             tracking.note_request(sent[0], caller.client.transaction.is_some());
         }
     }
+    if let Some(error) = failure {
+        report_protocol_error(caller, &parser.explain(error, &limits(caller.client, shared)), shared);
+    }
     caller.client.parser = parser;
     shared.metrics.input_bytes += at as u64;
     if at < bytes.len() || bytes.len() >= LONG_READ_BYTES {
@@ -118,7 +120,7 @@ fn limits(client: &Client, shared: &Shared) -> Limits {
     Limits {
         request_bytes: shared.settings.max_request_bytes,
         is_authenticated: client.is_authenticated,
-        ..Limits::default()
+        args: shared.settings.max_request_bytes / b"$0\r\n\r\n".len(),
     }
 }
 

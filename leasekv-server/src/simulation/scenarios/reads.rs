@@ -23,6 +23,12 @@ fn entries(world: &World, leader: usize) -> u64 {
     world.cluster.member(leader).consensus().log().last_index().0
 }
 
+fn set_round_trip(time: Duration) {
+    let speed = Speed { bytes_a_second: 100 << 20, latency: time / 2 };
+    let ways = (0..3).flat_map(|from| [1, 2].map(|step| ((from, (from + step) % 3), speed)));
+    with_network(|network| network.speeds.extend(ways));
+}
+
 /// Sends a pipeline, and returns the time until `count` further replies have come.
 fn time_of(world: &mut World, client: ConnectionId, lines: &[&str], count: usize) -> Duration {
     let (began, wanted) = (world.cluster.now, world.replies(client).len() + count);
@@ -98,6 +104,55 @@ fn frequent_reads_get_a_lease_and_keep_it() {
 }
 
 #[test]
+fn one_reader_gets_a_lease_again_after_each_pause_although_rounds_are_slow() {
+    for (port, round_trip_ms) in [(0, 70), (0, 200), (1, 200)] {
+        let mut world = quiet_world(1, Plan::default());
+        let (_, readers) = clients(&mut world);
+        set_round_trip(Duration::from_millis(round_trip_ms));
+        let counts = [(); 3].map(|()| {
+            world.run_for(SECOND);
+            let (end, mut count) = (world.cluster.now + 3 * SECOND, 0);
+            while world.cluster.now < end {
+                time_of(&mut world, readers[port], &["GET a"], 1);
+                world.run_for(Duration::from_millis(5));
+                count += 1;
+            }
+            count
+        });
+        assert!(counts.iter().all(|count| *count > 100), "{port}, {round_trip_ms} ms: {counts:?}");
+    }
+}
+
+#[test]
+fn a_read_does_not_wait_for_the_round_of_an_earlier_one() {
+    let mut world = quiet_world(1, Plan::default());
+    let (leader, [first, ..]) = clients(&mut world);
+    let (second, round_trip) = (world.connect(leader), Duration::from_millis(40));
+    set_round_trip(round_trip);
+    for _ in 0..5 {
+        world.run_for(SECOND);
+        world.send(first, "GET a");
+        world.run_for(round_trip / 4);
+        let took = time_of(&mut world, second, &["GET a"], 1);
+        assert!(took < round_trip * 5 / 4, "{took:?}");
+    }
+}
+
+#[test]
+fn an_idle_follower_applies_a_write_at_once() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let (writer, reader) = (world.connect(leader), world.connect((leader + 1) % 3));
+    time_of(&mut world, reader, &["READONLY"], 1);
+    for number in 1..10 {
+        time_of(&mut world, writer, &["INCR n"], 1);
+        world.run_for(NO_DISK);
+        time_of(&mut world, reader, &["GET n"], 1);
+        assert_eq!(world.replies(reader)[number], format!("$1\r\n{number}\r\n"));
+    }
+}
+
+#[test]
 fn a_leader_that_is_cut_off_answers_no_read() {
     let mut world = quiet_world(1, Plan::default());
     let (leader, [direct, standalone, _]) = clients(&mut world);
@@ -113,9 +168,7 @@ fn a_leader_that_is_cut_off_answers_no_read() {
 fn short_transactions_of_cheap_reads_pass_through_a_pipeline() {
     let mut world = quiet_world(1, Plan::default());
     let (_, [.., follower]) = clients(&mut world);
-    let speed = Speed { bytes_a_second: 100 << 20, latency: Duration::from_millis(2) };
-    let ways = (0..3).flat_map(|from| [1, 2].map(|step| ((from, (from + step) % 3), speed)));
-    with_network(|network| network.speeds.extend(ways));
+    set_round_trip(Duration::from_millis(4));
     let mut time_for = |lines: &[&str]| time_of(&mut world, follower, &lines.repeat(300), 300 * lines.len());
     let plain = time_for(&["PTTL k", "GET k"]);
     let cheap = time_for(&["MULTI", "PTTL k", "GET k", "EXEC"]);

@@ -9,14 +9,14 @@ use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::integer;
 use crate::redis::reply::Reply;
 
-/// KEYS is refused if the database has more keys than this, because it would block other requests for too long.
+/// In the log versions in which all members run scripts, KEYS is refused if the database has more keys than this.
 const MAX_KEYS: usize = 100_000;
 /// The maximum number of keys that one SCAN examines, even if its COUNT is higher.
 const MAX_SCANNED: i64 = 10_000;
 const DEFAULT_SCANNED: i64 = 10;
 
 pub(crate) fn keys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    if items.len() > MAX_KEYS {
+    if items.len() > MAX_KEYS && !items.clock.log_version().has_trials() {
         return Err(Error::new(format!(
             "ERR KEYS looks at all keys at once, and there are more than {MAX_KEYS}: use SCAN"
         )));

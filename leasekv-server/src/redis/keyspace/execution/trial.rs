@@ -43,6 +43,8 @@ struct Savepoint {
     tokens: usize,
     scripts: KnownScripts,
     libraries: Libraries,
+    #[cfg(test)]
+    snapshot: Option<Vec<u8>>,
 }
 
 impl Keyspace {
@@ -55,6 +57,8 @@ impl Keyspace {
             tokens: self.replicated.tokens.all().len(),
             scripts: self.replicated.scripts.clone(),
             libraries: self.replicated.libraries.clone(),
+            #[cfg(test)]
+            snapshot: (self.bytes() < 64 << 10).then(|| self.first_chunk()),
         }
     }
 
@@ -69,6 +73,14 @@ impl Keyspace {
         self.replicated.tokens.truncate(savepoint.tokens);
         self.replicated.scripts = savepoint.scripts;
         self.replicated.libraries = savepoint.libraries;
+        #[cfg(test)]
+        assert!(savepoint.snapshot.is_none_or(|it| it == self.first_chunk()), "an undone trial changes the snapshot");
+    }
+
+    /// The whole snapshot of a small keyspace. Tests compare it after every undoing.
+    #[cfg(test)]
+    fn first_chunk(&self) -> Vec<u8> {
+        self.freeze().encode_chunk(0, 1 << 20).0
     }
 
     /// Lets `run` try requests as a log entry that sets `clock` would run them. Returns the parts of their outcome, of

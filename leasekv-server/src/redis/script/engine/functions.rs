@@ -18,8 +18,8 @@ use crate::redis::script::{Declaration, Failure, Library, Request, Runner};
 /// The loaded libraries are forgotten when there are more of them than this, or more bytes of their texts.
 const MAX_LIBRARIES: usize = 2 * Library::MAX_FUNCTIONS;
 const MAX_TEXT_BYTES: usize = 2 * Library::MAX_BYTES;
-/// A library is forgotten after a call that has raised the meter's weight by more than this. It may have kept a large
-/// value, whose cost the meter would not know at the next call.
+/// A library keeps the meter's weight of a call that has raised it by more than this. It may have kept a large value,
+/// whose cost the meter would not know at the next call.
 const MAX_ADDED_WEIGHT: isize = 64;
 
 pub(super) struct Libraries {
@@ -30,12 +30,14 @@ pub(super) struct Libraries {
     loaded: RefCell<HashMap<String, Loaded>>,
     /// Also counts libraries that were forgotten one by one.
     text_bytes: Cell<usize>,
+    /// The memory that loading those has taken.
+    pub(super) loading_bytes: Cell<usize>,
 }
 
 struct Loaded {
     /// A table of the functions by their names.
     callbacks: RegistryKey,
-    /// The meter's weight after loading.
+    /// The meter's weight after loading, or after the heaviest call.
     weight: isize,
 }
 
@@ -44,7 +46,14 @@ impl Libraries {
     pub(super) fn new(state: &MeteredLua) -> mlua::Result<Libraries> {
         let chunk = state.lua.load(include_str!("functions.lua")).set_name(LIBRARY);
         let (environment, register, bind) = chunk.call((state.protector()?, FLAGS))?;
-        Ok(Libraries { environment, register, bind, loaded: RefCell::default(), text_bytes: Cell::new(0) })
+        Ok(Libraries {
+            environment,
+            register,
+            bind,
+            loaded: RefCell::default(),
+            text_bytes: Cell::new(0),
+            loading_bytes: Cell::new(0),
+        })
     }
 }
 
@@ -71,10 +80,9 @@ pub(in crate::redis::script) fn call_function(
 ) -> Result<(), Failure> {
     let result = with_engine(runner, |engine| {
         let result = engine.run(request, FUNCTION, reply, || engine.function(sha1, name, request));
-        let mut loaded = engine.libraries.loaded.borrow_mut();
-        if loaded.get(sha1).is_some_and(|it| engine.state.meter.weight() > it.weight + MAX_ADDED_WEIGHT) {
-            loaded.remove(sha1);
-            engine.state.lua.expire_registry_values();
+        let (mut loaded, weight) = (engine.libraries.loaded.borrow_mut(), engine.state.meter.weight());
+        if let Some(library) = loaded.get_mut(sha1).filter(|it| weight > it.weight + MAX_ADDED_WEIGHT) {
+            library.weight = weight;
         }
         result
     })?;
@@ -95,11 +103,14 @@ impl Engine {
                 return Err(ScriptError::Reply([&b"ERR Error registering functions: "[..], &text].concat()).into());
             }
         };
+        meter.check()?;
         let mut loaded = libraries.loaded.borrow_mut();
         if loaded.len() >= MAX_LIBRARIES || libraries.text_bytes.get() + body.len() > MAX_TEXT_BYTES {
             loaded.clear();
             libraries.text_bytes.set(0);
+            libraries.loading_bytes.set(0);
         }
+        libraries.loading_bytes.update(|bytes| bytes + meter.peak());
         libraries.text_bytes.update(|bytes| bytes + body.len());
         loaded.insert(
             sha1.to_owned(),

@@ -38,7 +38,8 @@ use meter::MeteredLua;
 /// The compiled scripts are forgotten when there are more of them than this, or more bytes of their texts.
 const MAX_SCRIPTS: usize = 4_000;
 const MAX_SCRIPT_BYTES: usize = 8 << 20;
-/// The state is closed after a script that has used more memory than this, so that all of it is given back.
+/// The state is closed after a script that has used more memory than this, so that all of it is given back. The
+/// memory for loading libraries comes on top: a larger state also gathers more garbage between two collections.
 const MAX_KEPT_BYTES: usize = 16 << 20;
 /// It is also closed at this size, which it can reach if libraries keep data between calls.
 const MAX_STATE_BYTES: usize = 256 << 20;
@@ -112,7 +113,8 @@ fn with_engine<R>(runner: &mut dyn Runner, work: impl FnOnce(&Engine) -> R) -> R
     let engine = engine.unwrap_or_else(|| Engine::new().expect("a state of Lua"));
     engine.follow_version(runner.log_version()).expect("no limit applies yet");
     let result = engine.state.watch(runner, || work(&engine));
-    if engine.state.meter.peak() > MAX_KEPT_BYTES || engine.state.lua.used_memory() > MAX_STATE_BYTES {
+    let max_peak = MAX_KEPT_BYTES + engine.libraries.loading_bytes.get();
+    if engine.state.meter.peak() > max_peak || engine.state.lua.used_memory() > MAX_STATE_BYTES {
         drop(engine);
         meter::meter_trim();
     } else if result.is_ok() {

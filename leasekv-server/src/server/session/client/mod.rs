@@ -75,6 +75,8 @@ pub struct Client {
     /// The client's active `WATCH` requests, serialized for inclusion in its next
     /// [transaction](crate::redis::transaction).
     pub watches: Vec<u8>,
+    /// The databases and keys in those requests, and their number with repetitions.
+    pub(super) watched: (BTreeSet<(usize, Vec<u8>)>, usize),
     /// The number of the selected database.
     pub database: usize,
     /// The database that is selected if the client's last request, a transaction, runs. Later requests wait until that
@@ -250,6 +252,7 @@ impl Client {
             pipelined_at: None,
             transaction: None,
             watches: Vec::new(),
+            watched: Default::default(),
             database: 0,
             next_database: None,
             awaits_databases_until: None,
@@ -329,13 +332,20 @@ impl Client {
         queue + self.backlog.expected_bytes + self.backlog.held_replies.len() - self.backlog.held_offset
     }
 
+    /// Forgets the client's watches, and returns their requests.
+    pub(super) fn take_watches(&mut self) -> Vec<u8> {
+        self.watched = Default::default();
+        std::mem::take(&mut self.watches)
+    }
+
     /// The memory used by watched keys, a transaction's queued commands, a blocking request, subscriptions and
     /// prefixes, in bytes.
     pub fn queued_bytes(&self) -> usize {
         self.blocking_bytes().unwrap_or(0)
             + self.subscriptions.bytes
             + self.tracking.as_ref().map_or(0, |it| it.bytes)
-            + self.watches.len()
+            + 2 * self.watches.len()
+            + self.watched.1 * size_of::<(usize, Vec<u8>)>()
             + self.transaction.as_ref().map_or(0, |it| it.bytes())
     }
 

@@ -10,8 +10,6 @@ use crate::redis::{Args, Command, Error, Kind, Spec, look_up, pack, unpack};
 /// The maximum total size of a transaction's commands, in bytes. A transaction must fit into one Raft message, so it
 /// has the same limit as a single value.
 const MAX_BYTES: usize = MAX_VALUE_BYTES;
-/// The maximum number of commands in a transaction. All other clients wait while a transaction runs.
-const MAX_COMMANDS: usize = 100_000;
 
 /// The reply to `EXEC` after a command could not be queued. The text must match Redis exactly, because some clients
 /// check it.
@@ -134,10 +132,10 @@ impl Transaction {
         self.has_own |= is_own(spec);
         self.needs_entry |= spec.kind == Kind::Write
             || matches!(spec.command, Command::Select | Command::ScriptFlush | Command::ScriptLoad);
-        match self.packed.len() > MAX_BYTES || self.count > MAX_COMMANDS {
-            true => Err(Error::new(format!(
-                "ERR a transaction can have up to {MAX_COMMANDS} commands and {MAX_BYTES} bytes"
-            ))),
+        match self.packed.len() > MAX_BYTES {
+            true => {
+                Err(Error::new(format!("ERR a transaction can have up to {MAX_BYTES} bytes (no option raises that)")))
+            }
             false => Ok(()),
         }
     }

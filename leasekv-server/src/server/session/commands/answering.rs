@@ -31,7 +31,7 @@ pub fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Sha
                 monitor::switch(spec.tag == Tag::Monitor, &mut caller, shared);
             }
             if matches!(spec.command, Command::Discard | Command::Reset | Command::Unwatch) {
-                let watches = std::mem::take(&mut caller.client.watches);
+                let watches = caller.client.take_watches();
                 transactions::unwatch_for(caller.client, &watches, &mut shared.node.member, now);
             }
             matches!(spec.command, Command::Quit | Command::Shutdown) || caller.client.export.is_some()

@@ -21,8 +21,6 @@ use leasekv::id::Id;
 
 pub use crate::server::session::client::subscriptions::Subscriptions;
 
-/// The maximum number of channels and patterns to which a client can subscribe.
-const MAX_NAMES: usize = 100_000;
 /// The maximum length of the name of a channel or a pattern, in bytes.
 const MAX_NAME_BYTES: usize = 4_096;
 /// The approximate memory that a subscription uses, in bytes, not counting the channel name or pattern.
@@ -61,7 +59,6 @@ pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
 
 /// Runs a command that begins or ends subscriptions. Each channel or pattern gets its own reply.
 pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared: &Shared) -> Result<(), Error> {
-    let count_before = caller.client.subscriptions.count();
     let Subscriptions { channels, patterns, shard_channels, bytes } = &mut caller.client.subscriptions;
     let mut all = shared.keyspace().channels();
     // The replies count channels and patterns together, and shard channels by themselves.
@@ -73,11 +70,12 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
     let mut replies = Vec::new();
     if subscribes(spec.command) {
         let new = names.iter().filter(|name| !changed.contains(**name));
-        let is_too_much =
-            names.iter().any(|name| name.len() > MAX_NAME_BYTES) || count_before + new.count() > MAX_NAMES;
-        if is_too_much {
+        let added: usize = new.map(|name| name.len() + OVERHEAD_BYTES).sum();
+        let limit = shared.settings.max_buffer_bytes;
+        if names.iter().any(|name| name.len() > MAX_NAME_BYTES) || *bytes + added > limit {
             return Err(Error::new(format!(
-                "ERR a client can subscribe to up to {MAX_NAMES} channels with names of up to {MAX_NAME_BYTES} bytes"
+                "ERR a client can subscribe to names of up to {MAX_NAME_BYTES} bytes, which take up to {limit} bytes of \
+                 memory together (--max-buffers)"
             )));
         }
         for name in names {

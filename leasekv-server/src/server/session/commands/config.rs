@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{databases, standalone};
+use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::redis::keyspace::events;
 use crate::redis::number::integer;
 use crate::redis::{self, Command, Error, Reply, Spec};
@@ -157,7 +158,8 @@ fn parameters(is_standalone: bool, shared: &Shared) -> Vec<(&'static str, String
         ("maxmemory-policy", text("noeviction")),
         (events::SETTING_NAME, shared.keyspace().event_setting().to_string()),
         ("port", address.port().to_string()),
-        ("proto-max-bulk-len", settings.max_request_bytes.to_string()),
+        ("proto-max-bulk-len", settings.max_request_bytes.min(MAX_VALUE_BYTES).to_string()),
+        ("client-query-buffer-limit", settings.max_request_bytes.to_string()),
         ("save", String::new()),
         ("timeout", text("0")),
     ]

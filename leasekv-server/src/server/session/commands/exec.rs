@@ -23,7 +23,7 @@ pub(super) fn run(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) -> Re
     tracking::update_member(caller, shared);
     let mut interest = tracking::interest(caller.client, shared);
     interest.tracks_reads |= may_be_tracked && interest.is_of_tracker;
-    let watches = take(&mut caller.client.watches);
+    let watches = caller.client.take_watches();
     let request = transaction.request(&watches);
     let submitted = request.and_then(|(spec, args)| match transaction.count() {
         0 if watches.is_empty() => {

@@ -22,7 +22,7 @@ use super::caller::Caller;
 use super::members::TRY_AGAIN;
 use crate::redis::Error;
 use crate::server::backup::label::{self, Origin};
-use crate::server::backup::requests::Export;
+use crate::server::backup::requests::{Export, MAX_EXPORTS};
 use crate::server::process::machine;
 use crate::server::process::node::Node;
 use crate::server::process::stream::{Output, Stream};
@@ -104,7 +104,7 @@ fn begin(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
     let max_request_bytes = max_request_bytes.and_then(|text| text.parse().ok());
     let max_request_bytes = max_request_bytes.ok_or(Error::NOT_INTEGER)?;
     let export = Export::begin(shared.keyspace(), max_request_bytes);
-    export.ok_or(Error::constant("ERR too many dumps are under way"))
+    export.ok_or_else(|| Error::new(format!("ERR too many dumps are under way: the limit is {MAX_EXPORTS}")))
 }
 
 /// Starts an export for format 2 or 3.

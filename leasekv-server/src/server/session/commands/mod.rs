@@ -21,6 +21,7 @@
 //! | `kill` | `CLIENT KILL` |
 //! | [`scripts`] | `SCRIPT`, and the sources for `EVALSHA` |
 //! | [`wait`] | `WAIT` and `WAITAOF` |
+//! | `sizes` | refuses values that are too long |
 //! | `submitting` | passes a read or a write to the member |
 //! | [`transactions`] | `MULTI`, `WATCH`, and the queue of a transaction |
 //! | `answering` | picks among these for a command that the server answers itself |
@@ -44,6 +45,7 @@ pub(crate) mod monitor;
 mod own;
 pub mod scripts;
 mod sentinel;
+mod sizes;
 pub(crate) mod standalone;
 pub(super) mod submitting;
 pub(crate) mod tracking;

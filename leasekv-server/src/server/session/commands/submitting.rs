@@ -1,7 +1,7 @@
 //! Passes reads and writes to the member, which produces their replies.
 
 use super::caller::Caller;
-use super::{databases, tracking};
+use super::{databases, sizes, tracking};
 use crate::member;
 use crate::member::tracking::Interest;
 use crate::redis::database::with_prefix;
@@ -62,6 +62,7 @@ pub(super) fn submit(
     shared: &mut Shared,
     now: Time,
 ) -> Result<(), Error> {
+    sizes::check(spec, args)?;
     submit_with(caller, spec, args, tracking::interest(caller.client, shared), shared, now)
 }
 

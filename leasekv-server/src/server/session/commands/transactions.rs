@@ -3,15 +3,12 @@
 //!
 //! As in Redis, the reply to a command that cannot be queued is an error, and then `EXEC` runs nothing.
 
-use std::collections::BTreeSet;
-use std::mem::take;
-
 use super::caller::Caller;
 use super::{channels, databases, submitting};
 use crate::member::{self, Member};
-use crate::redis::database::{split_prefix, with_prefix};
+use crate::redis::database::with_prefix;
 use crate::redis::table::Tag;
-use crate::redis::transaction::{EXEC_WRITES, WATCH_WRITE, watches};
+use crate::redis::transaction::{EXEC_WRITES, WATCH_WRITE};
 use crate::redis::{Command, Error, Kind, Protocol, Spec, pack};
 use crate::server::process::system;
 use crate::server::session::client::Client;
@@ -20,9 +17,10 @@ use leasekv::consensus::Time;
 
 pub use crate::server::session::client::transaction::{Transaction, discarded};
 
-/// The maximum total length of one client's watched keys, in bytes. A database has limited room for watched keys, and
-/// one client must not use it all.
-const MAX_WATCHED_BYTES: usize = 65_536;
+/// The maximum total length of one client's watched keys, in bytes. They share a message with its transaction.
+const MAX_WATCHED_BYTES: usize = 1 << 20;
+/// One client may use half of a database's room for watches.
+const MAX_WATCHED_KEYS: usize = 32_768;
 
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
 const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
@@ -94,10 +92,12 @@ pub(super) fn watch(
         return Ok(());
     }
     let number = system::random::<u64>().to_le_bytes();
-    let args = [args, &[&number[..]]].concat();
+    let (keys, args) = (&args[1..], [args, &[&number[..]]].concat());
     submitting::submit(caller, &WATCH_WRITE, &args, shared, now)?;
     let client = &mut *caller.client;
     pack(&with_prefix(client.database, &args), &mut client.watches);
+    client.watched.0.extend(keys.iter().map(|key| (client.database, key.to_vec())));
+    client.watched.1 += keys.len();
     Ok(())
 }
 
@@ -110,31 +110,22 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
     if client.transaction.is_some() {
         return Err(NO_WATCH_INSIDE);
     }
+    let ((watched, count), keys) = (&client.watched, &args[1..]);
     // Skip a `WATCH` that adds no new keys. The exception is a cluster that still uses log format 1. That format has no
     // watches, so every `WATCH` must be passed on to get its error reply.
-    if shared.member().has_upgraded_format() && watches_all(client, &args[1..]) {
+    if shared.member().has_upgraded_format()
+        && keys.iter().all(|key| watched.contains(&(client.database, key.to_vec())))
+    {
         return Ok(false);
     }
     let bytes: usize = args.iter().map(|arg| arg.len() + 1).sum();
-    match client.watches.len() + bytes > MAX_WATCHED_BYTES {
+    match client.watches.len() + bytes > MAX_WATCHED_BYTES || count + keys.len() > MAX_WATCHED_KEYS {
         true => Err(Error::new(format!(
-            "ERR a client can watch keys of up to {MAX_WATCHED_BYTES} bytes until it sends EXEC or UNWATCH"
+            "ERR a client can watch up to {MAX_WATCHED_KEYS} keys of {MAX_WATCHED_BYTES} bytes together until it sends EXEC \
+             or UNWATCH (no option raises that)"
         ))),
         false => Ok(true),
     }
-}
-
-/// Whether the client already watches all of these keys in its present database.
-fn watches_all(client: &Client, keys: &[&[u8]]) -> bool {
-    let mut watched = BTreeSet::new();
-    for watch in watches(&[b"exec", b"", &client.watches]) {
-        if let (database, [_, keys @ .., _number]) = split_prefix(&watch)
-            && database == client.database
-        {
-            watched.extend(keys.iter().copied());
-        }
-    }
-    keys.iter().all(|key| watched.contains(key))
 }
 
 /// Removes a client's watches from the replicated state. There is no separate request for that. Instead, this submits a
@@ -224,7 +215,7 @@ fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now:
 pub fn abort(client: &mut Client, name: &[u8], error: Error, member: &mut Member, now: Time) -> Error {
     if name.eq_ignore_ascii_case(b"exec") {
         client.transaction = None;
-        let watches = take(&mut client.watches);
+        let watches = client.take_watches();
         unwatch_for(client, &watches, member, now);
         return discarded(&error);
     }

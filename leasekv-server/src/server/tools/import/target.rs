@@ -100,8 +100,10 @@ impl TargetDialer<'_> {
                 self.addresses.push_back(other);
             }
         }
-        let limit = connection.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?;
-        if let Some(bytes) = limit.field("proto-max-bulk-len").and_then(|it| it.integer()?.try_into().ok()) {
+        // Up to 0.4.0, a server has only the second name.
+        let limits = connection.call(&[b"CONFIG", b"GET", b"client-query-buffer-limit", b"proto-max-bulk-len"])?;
+        let limit = limits.field("client-query-buffer-limit").or(limits.field("proto-max-bulk-len"));
+        if let Some(bytes) = limit.and_then(|it| it.integer()?.try_into().ok()) {
             self.max_request_bytes = self.max_request_bytes.min(bytes);
         }
         connection.compare_clocks()?;

@@ -1,0 +1,44 @@
+//! Refuses values and offsets beyond the size of a string before they are logged.
+//!
+//! The commands refuse them too. But their errors cannot name the limit, because `ONCE` and scripts store those texts.
+
+use crate::redis::keyspace::MAX_VALUE_BYTES;
+use crate::redis::number::integer;
+use crate::redis::{Command, Error, Kind, Spec};
+
+pub(super) fn check(spec: &Spec, args: &[&[u8]]) -> Result<(), Error> {
+    let (spec, args) = spec.inner(args);
+    let is_too_long = match (spec.command, args) {
+        (Command::Setrange, [_, _, offset, text]) if !text.is_empty() => {
+            unsigned(offset).saturating_add(text.len()) > MAX_VALUE_BYTES
+        }
+        // A script need not store its arguments.
+        _ => spec.kind == Kind::Write && args.iter().any(|it| it.len() > MAX_VALUE_BYTES) && spec.group != "scripting",
+    };
+    let problem = if is_too_long {
+        "string exceeds maximum allowed size (proto-max-bulk-len)"
+    } else if highest_bit_offset(spec, args) / 8 >= MAX_VALUE_BYTES {
+        "bit offset is not an integer or out of range"
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(format!("ERR {problem}: a value can have up to {MAX_VALUE_BYTES} bytes (no option raises that)")))
+}
+
+fn highest_bit_offset(spec: &Spec, args: &[&[u8]]) -> usize {
+    let of_field = |pair: &[&[u8]]| match pair {
+        [[b'i' | b'u', bits @ ..], [b'#', index @ ..]] => unsigned(index).saturating_mul(unsigned(bits)),
+        [[b'i' | b'u', ..], offset] => unsigned(offset),
+        _ => 0,
+    };
+    match (spec.name, args) {
+        ("getbit" | "setbit", [_, _, offset, ..]) => unsigned(offset),
+        ("bitfield" | "bitfield_ro", [_, _, words @ ..]) => words.windows(2).map(of_field).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+/// 0 for other words, which are left to the command.
+fn unsigned(word: &[u8]) -> usize {
+    integer(word).and_then(|it| it.try_into().ok()).unwrap_or(0)
+}
