@@ -15,7 +15,7 @@ use std::sync::Arc;
 use garbage::Waste;
 
 /// The maximum number of elements in a leaf, and of children in a branch.
-const MAX_WIDTH: usize = 32;
+pub(crate) const MAX_WIDTH: usize = 32;
 
 /// The typical memory overhead per element in bytes, not counting the payload.
 pub const ELEMENT_BYTES: usize = 32;
@@ -76,6 +76,12 @@ impl<T: Element> Default for Rope<T> {
 }
 
 impl<T: Element> Rope<T> {
+    /// Creates a rope of at most [`MAX_WIDTH`] elements.
+    pub(crate) fn from_leaf(elements: Vec<T>) -> Rope<T> {
+        debug_assert!(elements.len() <= MAX_WIDTH);
+        Rope((!elements.is_empty()).then(|| Tree::of(Node::Leaf(elements))))
+    }
+
     pub fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |root| root.len)
     }

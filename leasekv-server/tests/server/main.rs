@@ -50,6 +50,7 @@ mod operating;
 mod pipelines;
 mod places;
 mod polling;
+mod random_commands;
 mod reference;
 mod releases;
 mod renewing;

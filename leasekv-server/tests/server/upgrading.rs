@@ -7,11 +7,15 @@ use std::process::Stdio;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
 use crate::child;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Addresses, Cluster, STANDALONE, wait_until};
 use crate::dumping::{PROGRAM, command, dump, run_with_input};
 use crate::operator::run_with_status;
+use crate::random_commands::random_command;
 
 const COMMITS: &str = include_str!("releases/commits.txt");
 const FIRST_RELEASE: &str = "0.1.0-early";
@@ -359,4 +363,49 @@ fn update_under_scripts_and_transactions(mut cluster: Cluster, update: fn(&mut C
     let mut stored = left.iter();
     assert!(acknowledged.len() > 20 && acknowledged.iter().all(|it| stored.any(|other| other == it)));
     cluster.run_member("verify");
+}
+
+/// The fifth release packs no collections. Every member runs commands such as `SPOP` itself.
+#[test]
+#[ignore = "builds the fifth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn members_of_the_fifth_release_stay_equal_under_random_commands() {
+    const KEYS: usize = 200;
+    const IN_2096: u64 = 4_000_000_000_000;
+    let mut cluster = old_cluster(FIFTH_RELEASE);
+    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
+    let random = &mut StdRng::seed_from_u64(1);
+    for leader in [0, 1, 0, 2] {
+        restart_on_binary(&mut cluster, 0, None);
+        cluster.run_member(&format!("transfer {}", leader + 1));
+        let mut clients = [0, 1].map(|position| cluster.standalone_client(position));
+        for round in 0..200 {
+            let mut lines: Vec<_> = (0..100).map(|_| random_command(random, KEYS, IN_2096..IN_2096 + 9)).collect();
+            lines.insert(80, "multi".to_owned());
+            lines.push("exec".to_owned());
+            pipeline(&mut clients[round % 2], &lines);
+        }
+        cluster.run_member("verify");
+        for read in [
+            "hgetall h#",
+            "hscan h# 0",
+            "lrange l# 0 -1",
+            "smembers s#",
+            "sscan s# 0",
+            "zscan z# 0",
+            "xrange x# - +",
+            "zrange z# 0 -1 withscores",
+            "memory usage h#",
+            "memory usage z#",
+            "object encoding s#",
+        ] {
+            let lines: Vec<_> = (0..KEYS).map(|key| read.replace('#', &key.to_string())).collect();
+            assert_eq!(pipeline(&mut clients[0], &lines), pipeline(&mut clients[1], &lines), "{read}");
+        }
+    }
+}
+
+fn pipeline(client: &mut Client, lines: &[String]) -> Vec<Value> {
+    let requests = lines.iter().flat_map(|line| request(&line.split(' ').collect::<Vec<_>>()));
+    client.send(&requests.collect::<Vec<_>>()).expect("a connection");
+    lines.iter().map(|_| client.read().expect("a reply")).collect()
 }

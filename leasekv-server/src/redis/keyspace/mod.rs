@@ -19,6 +19,8 @@ mod field_tests;
 pub mod limits;
 mod local;
 pub(crate) mod observing;
+#[cfg(test)]
+mod packing_tests;
 mod storage;
 #[cfg(test)]
 mod tests;

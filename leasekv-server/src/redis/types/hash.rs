@@ -43,6 +43,14 @@ pub(crate) struct SavedField {
 
 /// The stored fields. These functions do not tell overdue fields from living ones.
 impl Hash {
+    /// Creates a hash with [few](Table::from_few) fields. `deadlines` are in any order.
+    pub(super) fn from_few(fields: Table<Field>, next_number: u64, mut deadlines: Vec<(&[u8], u64)>) -> Hash {
+        deadlines.sort_unstable_by_key(|&(name, ms)| (ms, name));
+        let ranked = deadlines.iter().map(|&(name, ms)| (name, ms as f64));
+        let deadlines = (!deadlines.is_empty()).then(|| Box::new(SortedSet::from_few(deadlines.len(), ranked)));
+        Hash { fields, next_number, deadlines }
+    }
+
     pub(crate) fn fields(&self) -> &Table<Field> {
         &self.fields
     }
@@ -134,10 +142,9 @@ impl Hash {
         self.deadline_ms(name).is_some_and(|deadline_ms| deadline_ms <= now_ms)
     }
 
-    /// Whether the hash has ended, because all its fields are overdue.
-    pub(crate) fn is_all_overdue(&self, now_ms: u64) -> bool {
-        let last = self.deadlines().and_then(|all| all.ranked().get(self.fields.len().checked_sub(1)?));
-        last.is_some_and(|last| last.score as u64 <= now_ms)
+    /// When the hash ends, because all its fields are overdue. `None` if a field has no deadline.
+    pub(super) fn end_ms(&self) -> Option<u64> {
+        Some(self.deadlines()?.ranked().get(self.fields.len().checked_sub(1)?)?.score as u64)
     }
 
     pub(crate) fn living_field(&self, name: &[u8], now_ms: u64) -> Option<&Field> {

@@ -8,9 +8,11 @@
 //! | `table` | a map from names to values, and the sets and sorted sets built on it |
 //! | `hash` | a hash, with the deadlines of its fields |
 //! | `stream` | a stream with its consumer groups |
+//! | `packing` | the form in which small collections are kept in memory |
 //! | `rows` | the encoding of collections in snapshots and backups |
 
 mod hash;
+mod packing;
 pub(crate) mod rows;
 pub(super) mod stream;
 mod table;
@@ -18,6 +20,7 @@ mod text;
 
 use crate::rope::{ELEMENT_BYTES, Rope};
 pub(super) use hash::{Field, Hash, SavedField};
+pub(super) use packing::{Packed, Stored};
 pub(super) use stream::Stream;
 pub(super) use table::{ScoredMember, Set, Slot, SortedSet, Table};
 pub(super) use text::Text;
@@ -34,8 +37,37 @@ pub(crate) enum Collection {
     Stream(Box<Stream>),
 }
 
+/// The type of a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    List,
+    Hash,
+    Set,
+    SortedSet,
+    Stream,
+}
+
+impl Kind {
+    /// In the order of their declaration.
+    const ALL: [Kind; 5] = [Kind::List, Kind::Hash, Kind::Set, Kind::SortedSet, Kind::Stream];
+
+    /// The name in replies to TYPE.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Kind::List => "list",
+            Kind::Hash => "hash",
+            Kind::Set => "set",
+            Kind::SortedSet => "zset",
+            Kind::Stream => "stream",
+        }
+    }
+}
+
 /// A concrete type that a [`Collection`] can hold, such as a list or a hash.
 pub(crate) trait CollectionType: Clone + Default {
+    const KIND: Kind;
+
+    fn from_collection(collection: Collection) -> Option<Self>;
     fn downcast(collection: &Collection) -> Option<&Self>;
     fn downcast_mut(collection: &mut Collection) -> Option<&mut Self>;
     fn into_collection(self) -> Collection;
@@ -44,6 +76,15 @@ pub(crate) trait CollectionType: Clone + Default {
 macro_rules! types {
     ($($name:ident),*) => {$(
         impl CollectionType for $name {
+            const KIND: Kind = Kind::$name;
+
+            fn from_collection(collection: Collection) -> Option<Self> {
+                match collection {
+                    Collection::$name(it) => Some(*it),
+                    _ => None,
+                }
+            }
+
             fn downcast(collection: &Collection) -> Option<&Self> {
                 match collection {
                     Collection::$name(it) => Some(it),
@@ -68,14 +109,13 @@ macro_rules! types {
 types!(List, Hash, Set, SortedSet, Stream);
 
 impl Collection {
-    /// The name of the type in replies to TYPE.
-    pub(super) fn type_name(&self) -> &'static str {
+    fn kind(&self) -> Kind {
         match self {
-            Collection::List(_) => "list",
-            Collection::Hash(_) => "hash",
-            Collection::Set(_) => "set",
-            Collection::SortedSet(_) => "zset",
-            Collection::Stream(_) => "stream",
+            Collection::List(_) => Kind::List,
+            Collection::Hash(_) => Kind::Hash,
+            Collection::Set(_) => Kind::Set,
+            Collection::SortedSet(_) => Kind::SortedSet,
+            Collection::Stream(_) => Kind::Stream,
         }
     }
 

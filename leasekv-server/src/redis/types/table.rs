@@ -41,6 +41,16 @@ fn cursor(name: &[u8]) -> u64 {
 }
 
 impl<V: Element> Table<V> {
+    /// Creates a table of up to `room` entries with different names. They must fit into [one leaf](Rope::from_leaf).
+    pub(super) fn from_few(room: usize, entries: impl Iterator<Item = (Text, V)>) -> Table<V> {
+        let mut slots = Vec::with_capacity(room);
+        slots.extend(entries.map(|(name, value)| Slot { cursor: 0, name, value }));
+        // Hashing in a pass of its own does not wait for the names to be written.
+        slots.iter_mut().for_each(|slot| slot.cursor = cursor(&slot.name));
+        slots.sort_unstable_by(|a, b| a.cursor.cmp(&b.cursor).then_with(|| (*a.name).cmp(&b.name)));
+        Table(Rope::from_leaf(slots))
+    }
+
     pub(crate) fn slots(&self) -> &Rope<Slot<V>> {
         &self.0
     }
@@ -128,6 +138,14 @@ fn rank(ranked: &Rope<ScoredMember>, score: f64, name: &[u8]) -> usize {
 }
 
 impl SortedSet {
+    /// Like [`Table::from_few`], for members in the order of their ranks.
+    pub(super) fn from_few<'a>(room: usize, members: impl Iterator<Item = (&'a [u8], f64)>) -> SortedSet {
+        let mut ranked = Vec::with_capacity(room);
+        ranked.extend(members.map(|(name, score)| ScoredMember { score, name: Text::new(name) }));
+        let scores = Table::from_few(ranked.len(), ranked.iter().map(|it| (it.name.clone(), it.score)));
+        SortedSet { scores, ranked: Rope::from_leaf(ranked) }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.ranked.len()
     }

@@ -1,5 +1,9 @@
 //! Unions, intersections and differences of sets and sorted sets.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
 use super::arguments::{at_least, integer, is, next_value, zero_as_unlimited};
 use super::ranges::Selection;
 use super::sets;
@@ -9,37 +13,45 @@ use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::float;
 use crate::redis::reply::Reply;
 use crate::redis::table::find;
-use crate::redis::types::{Set, SortedSet, Text};
+use crate::redis::types::{Collection, CollectionType, Set, SortedSet, Stored, Text};
 
 /// The time limit is checked after names of this total length have been looked up.
 const BYTES_BETWEEN_CHECKS: usize = 1 << 20;
 /// The cost of looking up a name, besides its length.
 const VISIT_BYTES: usize = 256;
 
-/// One input of a set operation: a plain set or a sorted set. Members of a plain set have the score 1. For a missing
-/// key, both `set` and `sorted` are `None`.
+/// One input of a set operation: a plain set or a sorted set. Members of a plain set have the score 1.
 struct Source<'a> {
-    set: Option<&'a Set>,
-    sorted: Option<&'a SortedSet>,
+    /// `None` for a missing key.
+    collection: Option<Rc<Cow<'a, Collection>>>,
     weight: f64,
 }
 
-impl<'a> Source<'a> {
+impl Source<'_> {
+    fn set(&self) -> Option<&Set> {
+        Set::downcast(self.collection.as_ref()?)
+    }
+
+    fn sorted(&self) -> Option<&SortedSet> {
+        SortedSet::downcast(self.collection.as_ref()?)
+    }
+
     fn len(&self) -> usize {
-        self.set.map_or(0, Set::len) + self.sorted.map_or(0, SortedSet::len)
+        self.collection.as_ref().map_or(0, |it| it.row_count())
     }
 
     /// The members with their weighted scores.
-    fn members(&self) -> impl Iterator<Item = (&'a Text, f64)> {
-        let plain = self.set.into_iter().flat_map(|set| set.slots().iter()).map(|it| (&it.name, 1.0));
-        let sorted = self.sorted.into_iter().flat_map(|set| set.scores().slots().iter()).map(|it| (&it.name, it.value));
+    fn members(&self) -> impl Iterator<Item = (&Text, f64)> {
+        let plain = self.set().into_iter().flat_map(|set| set.slots().iter()).map(|it| (&it.name, 1.0));
+        let sorted =
+            self.sorted().into_iter().flat_map(|set| set.scores().slots().iter()).map(|it| (&it.name, it.value));
         plain.chain(sorted).map(|(name, score)| (name, or_zero(score * self.weight)))
     }
 
     /// The score of the member `name`, multiplied by this set's weight. The product may be NaN (infinity times 0).
     fn score(&self, name: &[u8]) -> Option<f64> {
-        let plain = self.set.and_then(|set| set.get(name)).map(|()| 1.0);
-        Some(plain.or_else(|| self.sorted?.score(name))? * self.weight)
+        let plain = self.set().and_then(|set| set.get(name)).map(|()| 1.0);
+        Some(plain.or_else(|| self.sorted()?.score(name))? * self.weight)
     }
 }
 
@@ -77,10 +89,13 @@ struct SetOperation<'a> {
 impl<'a> SetOperation<'a> {
     /// Looks up the input sets at `keys`. They may be sorted sets only if `allows_sorted`.
     fn of(items: &'a Items, operation: Operation, allows_sorted: bool, keys: &[&[u8]]) -> Result<Self, Error> {
-        let source = |key: &&[u8]| {
-            let sorted = items.collection(key).unwrap_or(None).filter(|_| allows_sorted);
-            let set = if sorted.is_some() { None } else { items.collection(key)? };
-            Ok(Source { set, sorted, weight: 1.0 })
+        // A request may name one key very often, so each is unpacked only once.
+        let mut unpacked = BTreeMap::new();
+        let source = |&key| {
+            let sorted = items.stored::<SortedSet>(key).unwrap_or(None).filter(|_| allows_sorted);
+            let stored = if sorted.is_some() { sorted } else { items.stored::<Set>(key)? };
+            let share = |it: Stored<'a>| Rc::clone(unpacked.entry(key).or_insert_with(|| Rc::new(it.unpacked())));
+            Ok(Source { collection: stored.map(share), weight: 1.0 })
         };
         let sources = keys.iter().map(source).collect::<Result<_, Error>>()?;
         Ok(SetOperation {

@@ -93,7 +93,7 @@ pub(crate) fn hpexpireat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
 }
 
 fn expire(items: &mut Items, args: &[&[u8]], reply: &mut Reply, command: &str, unit: Unit) -> Outcome {
-    items.collection::<Hash>(args[1])?;
+    items.stored::<Hash>(args[1])?;
     let new = parse_deadline(Expiry { unit, number: args[2] }, items.clock, command)?;
     // A field without a deadline counts as ending later than any other.
     let (allows, rest): (fn(Option<u64>, u64) -> bool, _) = match args[3] {
@@ -118,7 +118,7 @@ fn expire(items: &mut Items, args: &[&[u8]], reply: &mut Reply, command: &str, u
 }
 
 pub(crate) fn hpersist(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    items.collection::<Hash>(args[1])?;
+    items.stored::<Hash>(args[1])?;
     let names = field_names(&args[2..], BAD_COUNT)?;
     reply.array(names.len());
     items.edit_fields(args[1], "hpersist", names.iter().copied(), |hash| {
@@ -170,7 +170,7 @@ fn write_values(items: &Items, key: &[u8], names: Words, deletes: bool, reply: &
 }
 
 pub(crate) fn hgetdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    items.collection::<Hash>(args[1])?;
+    items.stored::<Hash>(args[1])?;
     let names = field_names(&args[2..], BAD_COUNT)?;
     write_values(items, args[1], names, true, reply)?;
     items.edit_fields(args[1], "hdel", names.iter().copied(), |hash| {
@@ -246,7 +246,7 @@ pub(crate) fn may_repeat_values(args: &[&[u8]]) -> bool {
 }
 
 pub(crate) fn hgetex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    items.collection::<Hash>(args[1])?;
+    items.stored::<Hash>(args[1])?;
     let Options { fields, lifetime, .. } = Options::parse(&args[2..], items.clock, false)?;
     let deletes = matches!(lifetime, Some(Lifetime::Until(deadline_ms)) if deadline_ms <= items.clock.ms);
     write_values(items, args[1], fields, deletes, reply)?;

@@ -117,8 +117,8 @@ pub(crate) fn hincrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply)
 }
 
 pub(crate) fn hstrlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let hash = items.collection_or_empty::<Hash>(args[1])?;
-    reply.count(hash.living_field(args[2], items.clock.ms).map_or(0, |field| field.text.len()));
+    let hash = items.stored::<Hash>(args[1])?;
+    reply.count(hash.and_then(|it| it.living_field(args[2], items.clock.ms)).map_or(0, <[u8]>::len));
     Ok(())
 }
 

@@ -50,7 +50,7 @@ pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: En
 
 /// LPUSHX and RPUSHX.
 pub(crate) fn pushx(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End) -> Outcome {
-    match items.collection::<List>(args[1])? {
+    match items.stored::<List>(args[1])? {
         Some(_) => push(items, args, reply, end),
         None => llen(items, args, reply),
     }
@@ -76,7 +76,7 @@ pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End
         return Err(Error::wrong_arity_of(args));
     }
     let count = args.get(2).copied().map(count).transpose()?;
-    match (items.collection::<List>(args[1])?, count) {
+    match (items.stored::<List>(args[1])?, count) {
         (Some(_), _) => pop_elements(items, args[1], end == End::Right, count, reply)?,
         (None, Some(_)) => reply.null_array(),
         (None, None) => reply.null(),
@@ -128,7 +128,7 @@ pub(crate) fn lmove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     };
     rest.first().copied().map(timeout).transpose()?;
     let source = items.collection::<List>(args[1])?;
-    let Some(element) = source.and_then(|list| list.iter().reversed_if(from_right).next()).cloned() else {
+    let Some(element) = source.and_then(|list| list.iter().reversed_if(from_right).next().cloned()) else {
         reply.null();
         return Ok(());
     };
@@ -142,7 +142,7 @@ pub(crate) fn lmove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
 }
 
 pub(crate) fn llen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(items.collection_or_empty::<List>(args[1])?.len());
+    reply.count(items.row_count::<List>(args[1])?);
     Ok(())
 }
 
@@ -161,7 +161,7 @@ fn position(list: &List, arg: &[u8]) -> Result<Option<usize>, Error> {
 
 pub(crate) fn lindex(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     match items.collection::<List>(args[1])? {
-        Some(list) => reply.bulk_or_null(position(list, args[2])?.and_then(|at| list.get(at)).map(|it| &**it)),
+        Some(list) => reply.bulk_or_null(position(&list, args[2])?.and_then(|at| list.get(at)).map(|it| &**it)),
         None => reply.null(),
     }
     Ok(())
@@ -217,7 +217,7 @@ pub(crate) fn linsert(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
         reply.count(0);
         return Ok(());
     };
-    let Some(at) = matches(items, list, args[3], false, usize::MAX).next() else {
+    let Some(at) = matches(items, &list, args[3], false, usize::MAX).next() else {
         reply.integer(-1);
         return Ok(());
     };

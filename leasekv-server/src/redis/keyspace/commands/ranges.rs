@@ -91,7 +91,7 @@ impl<'a> Boundary<'a> {
 /// The ranks that the arguments `key min max` select.
 fn ranks(items: &Items, by: By, [key, min, max]: [&[u8]; 3]) -> Result<Range<usize>, Error> {
     if by == By::Rank {
-        return Ok(positions(integer(min)?, integer(max)?, items.collection_or_empty::<SortedSet>(key)?.len()));
+        return Ok(positions(integer(min)?, integer(max)?, items.row_count::<SortedSet>(key)?));
     }
     let (min, max) = (Boundary::parse(by, min, false)?, Boundary::parse(by, max, true)?);
     let set = items.collection_or_empty(key)?;
@@ -161,7 +161,7 @@ impl Selection {
             ranks(items, by, if is_reversed && by != By::Rank { [key, second, first] } else { [key, first, second] })?;
         let ranks = match by {
             By::Rank if is_reversed => {
-                let len = items.collection_or_empty::<SortedSet>(key)?.len();
+                let len = items.row_count::<SortedSet>(key)?;
                 len - all.end..len - all.start
             }
             By::Rank => all,

@@ -56,7 +56,7 @@ pub(crate) fn smove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     let (from, to, name) = (args[1], args[2], args[3]);
     let source = items.collection::<Set>(from)?;
     if source.is_some() {
-        items.collection::<Set>(to)?;
+        items.stored::<Set>(to)?;
     }
     let is_there = source.is_some_and(|set| set.get(name).is_some());
     if is_there && from != to {

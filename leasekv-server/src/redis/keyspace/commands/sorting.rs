@@ -1,5 +1,6 @@
 //! SORT and SORT_RO. Texts are compared byte by byte, as Redis does in the locale `C`.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use super::arguments::{integer, is, next_value};
@@ -47,9 +48,7 @@ impl<'a> Pattern<'a> {
             Pattern::Key { prefix, suffix, field } => {
                 match (items.get(&[prefix, element, suffix].concat())?.value(), field) {
                     (Value::String(value), None) => Some(value),
-                    (Value::Collection(Collection::Hash(hash)), Some(field)) => {
-                        hash.living_field(field, items.clock.ms).map(|it| &*it.text)
-                    }
+                    (Value::Collection(hash), Some(field)) => hash.living_field(field, items.clock.ms),
                     _ => None,
                 }
             }
@@ -122,14 +121,19 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Returns the elements of the collection at `key` that are within the limit, in order.
-    fn select<'i>(&self, items: &'i Items, key: &[u8], reply: &Reply) -> Result<Vec<&'i [u8]>, Error> {
+    /// Returns the elements of `source` that are within the limit, in order.
+    fn select<'i>(
+        &self,
+        items: &'i Items,
+        source: Option<&'i Collection>,
+        reply: &Reply,
+    ) -> Result<Vec<&'i [u8]>, Error> {
         let (mut by, mut is_alphabetic, mut is_reversed) = (self.by, self.is_alphabetic, self.is_descending);
-        let elements: Box<dyn DoubleEndedIterator<Item = &[u8]>> = match items.get(key).map(|item| item.value()) {
+        let elements: Box<dyn DoubleEndedIterator<Item = &[u8]>> = match source {
             None => return Ok(Vec::new()),
-            Some(Value::Collection(Collection::List(list))) => Box::new(list.iter().map(|it| &**it)),
-            Some(Value::Collection(Collection::SortedSet(set))) => Box::new(set.ranked().iter().map(|it| &*it.name)),
-            Some(Value::Collection(Collection::Set(set))) => {
+            Some(Collection::List(list)) => Box::new(list.iter().map(|it| &**it)),
+            Some(Collection::SortedSet(set)) => Box::new(set.ranked().iter().map(|it| &*it.name)),
+            Some(Collection::Set(set)) => {
                 // A set has no order to keep or to reverse. Redis sorts it anyway if the result may be stored.
                 is_reversed = false;
                 if by.is_none() && (self.destination.is_some() || reply.is_for_script) {
@@ -176,6 +180,10 @@ impl<'a> Options<'a> {
         }
         Ok(())
     }
+}
+
+fn source<'i>(items: &'i Items, key: &[u8]) -> Result<Option<Cow<'i, Collection>>, Error> {
+    items.get(key).map(|item| Ok(item.collection().ok_or(Error::WRONG_TYPE)?.unpacked())).transpose()
 }
 
 fn rank<'i>(
@@ -242,7 +250,8 @@ pub(crate) fn destination<'a>(args: &'a [&'a [u8]]) -> Option<&'a [&'a [u8]]> {
 /// Runs SORT_RO, or SORT without `STORE`.
 pub(crate) fn sort(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let options = Options::parse(&args[2..], false)?;
-    let (elements, start) = (options.select(items, args[1], reply)?, reply.position());
+    let source = source(items, args[1])?;
+    let (elements, start) = (options.select(items, source.as_deref(), reply)?, reply.position());
     reply.array(elements.len().saturating_mul(options.gets.len()));
     options.for_each_value(items, &elements, reply, |value, reply| {
         reply.bulk_or_null(value);
@@ -256,7 +265,8 @@ pub(crate) fn store(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     let Some(destination) = options.destination else {
         return sort(items, args, reply);
     };
-    let (elements, mut list) = (options.select(items, args[1], reply)?, List::default());
+    let source = source(items, args[1])?;
+    let (elements, mut list) = (options.select(items, source.as_deref(), reply)?, List::default());
     options.for_each_value(items, &elements, reply, |value, reply| {
         list.push(Text::new(value.unwrap_or_default()));
         // The trial will count the list three times, so it is of no use to go on beyond a third.

@@ -68,19 +68,23 @@ pub(super) fn in_order<T: TableBacked>(mut members: Vec<&Slot<T::Value>>) -> Vec
 
 /// HLEN, SCARD and ZCARD.
 pub(crate) fn len<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(items.collection_or_empty::<T>(args[1])?.living_len(items.clock.ms));
+    let now_ms = items.clock.ms;
+    reply.count(match items.stored::<T>(args[1])? {
+        Some(all) if all.first_deadline_ms().is_none_or(|it| it > now_ms) => all.row_count(),
+        all => all.and_then(|it| it.typed::<T>(None)).map_or(0, |it| it.living_len(now_ms)),
+    });
     Ok(())
 }
 
 /// HEXISTS and SISMEMBER.
 pub(crate) fn has<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let all = items.collection_or_empty::<T>(args[1])?;
+    let all = items.excerpt::<T>(args[1], &args[2..])?;
     write_each(&args[2..], reply, |name, reply| reply.count(all.living_value(name, items.clock.ms).is_some().into()))
 }
 
 /// HGET and ZSCORE.
 pub(crate) fn get<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let all = items.collection_or_empty::<T>(args[1])?;
+    let all = items.excerpt::<T>(args[1], &args[2..])?;
     write_each(&args[2..], reply, |name, reply| match all.living_value(name, items.clock.ms) {
         Some(value) => T::write(value, false, reply),
         None => reply.null(),

@@ -13,7 +13,6 @@ use crate::redis::reply::Reply;
 use crate::redis::script;
 use crate::redis::script::budget::BYTES_PER_STEP;
 use crate::redis::table::{Command, Spec};
-use crate::redis::types::Collection;
 
 impl Keyspace {
     pub(super) fn eval(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {
@@ -61,8 +60,8 @@ impl Keyspace {
                         None => item.bytes(),
                         // In entries of an older log format, a command costs more steps the larger the list is. Keep
                         // that rule, so that a replayed script runs out of steps where it first did.
-                        Some(all @ Collection::List(list)) if self.clock().version() < TYPES_VERSION => {
-                            item.bytes() - all.memory() + legacy_bytes(list)
+                        Some(all) if self.clock().version() < TYPES_VERSION => {
+                            all.typed(None).map_or(0, |list| item.bytes() - all.memory() + legacy_bytes(&list))
                         }
                         Some(_) => 0,
                     })

@@ -8,7 +8,7 @@ use crate::redis::request_limits::MAX_REPLY_BYTES;
 use crate::redis::sketch;
 use crate::redis::table::{Command, Kind, MAX_UNTRIED_PADDING, MAX_UNTRIED_WORDS, Spec, Tag};
 use crate::redis::transaction::commands;
-use crate::redis::types::Collection;
+use crate::redis::types::Stored;
 
 /// What each element of a PFADD counts as. Adding it may search a whole sparse sketch, so a log entry must have far fewer
 /// elements than would fit.
@@ -89,7 +89,7 @@ impl Keyspace {
                 items.prefetch(spec.keys(args));
             }
             let found = spec.keys(args).filter_map(|key| items.at(&items.locate(key)));
-            let bytes = found.map(|item| match item.collection().map(Collection::row_count) {
+            let bytes = found.map(|item| match item.collection().map(Stored::row_count) {
                 Some(rows) => MAX_VALUE_BYTES.min(item.bytes() / rows * rows.min(elements.unwrap_or(rows))),
                 None => item.bytes(),
             });

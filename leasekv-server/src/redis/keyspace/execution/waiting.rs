@@ -77,10 +77,10 @@ impl Keyspace {
         let items = self.replicated.databases.get(database);
         let keys: Vec<&[u8]> = sources(spec, args).collect();
         let fits = |key: &[u8]| match spec.properties.group {
-            Group::List => items.collection::<List>(key).is_ok(),
+            Group::List => items.stored::<List>(key).is_ok(),
             // XREADGROUP fails if one of its streams is gone.
-            Group::Stream => spec.kind == Kind::Write || items.collection::<Stream>(key).is_ok(),
-            _ => items.collection::<SortedSet>(key).is_ok(),
+            Group::Stream => spec.kind == Kind::Write || items.stored::<Stream>(key).is_ok(),
+            _ => items.stored::<SortedSet>(key).is_ok(),
         };
         let mut kept: Vec<usize> = (0..keys.len()).filter(|at| fits(keys[*at])).collect();
         let serial = |at: &usize| items.at(&items.locate(keys[*at]))?.serial();
@@ -133,12 +133,8 @@ impl Keyspace {
         let items = self.replicated.databases.get(database);
         Ok(match spec.properties.group {
             Group::Stream => XreadArgs::parse(args)?.servable_clients(items)?,
-            Group::List => {
-                sources(spec, args).map(|key| items.collection_or_empty::<List>(key).map_or(0, |it| it.len())).sum()
-            }
-            _ => sources(spec, args)
-                .map(|key| items.collection_or_empty::<SortedSet>(key).map_or(0, |it| it.len()))
-                .sum(),
+            Group::List => sources(spec, args).map(|key| items.row_count::<List>(key).unwrap_or(0)).sum(),
+            _ => sources(spec, args).map(|key| items.row_count::<SortedSet>(key).unwrap_or(0)).sum(),
         })
     }
 

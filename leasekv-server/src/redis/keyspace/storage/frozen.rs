@@ -213,7 +213,7 @@ fn encode_key(
     let expiry = expiry.as_ref().map_or(&b""[..], |end| end);
     let collection = match item.value() {
         Value::String(value) => return add(&[b"s", expiry, item.key(), value], None),
-        Value::Collection(collection) => collection,
+        Value::Collection(collection) => collection.unpacked(),
     };
     let mut rest = collection.rows_from(row);
     loop {
@@ -317,8 +317,9 @@ fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
 fn add_rows(items: &mut Items, tag: &[u8], expiry: &[u8], key: &[u8], rows: &[&[u8]]) -> Result<(), String> {
     let invalid = || format!("invalid elements of key {}", quoted(key));
     if !items.locate(key).is_occupied() || !items.clock.log_version().has_large_collections() {
-        let empty = Collection::from_type_tag(tag).ok_or_else(invalid)?;
-        add_key(items, key, 0, expiry, |expiry_ms| Item::from_collection(key, empty, expiry_ms))?;
+        let mut new = Collection::from_type_tag(tag).ok_or_else(invalid)?;
+        rows.iter().try_for_each(|row| new.add_row(row)).ok_or_else(invalid)?;
+        return add_key(items, key, 0, expiry, |expiry_ms| Item::from_collection(key, new, expiry_ms));
     }
     let added = items.change(&items.locate(key), |item| {
         let collection = item.collection_mut().filter(|it| it.type_tag() == tag)?;

@@ -1,14 +1,15 @@
 //! A key with its value and expiry time.
 //!
-//! Most values are small strings, so these share one allocation with their key. Large strings and collections have
-//! their own allocation, in which they can grow.
+//! Most values are small strings or small collections, so these share one allocation with their key. Large values have
+//! their own allocation, in which they can grow. So has a small collection while it is being changed.
 //!
 //! Items are copy-on-write, because snapshots share them with the keyspace.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::redis::types::{Collection, CollectionType, Hash};
+use crate::redis::types::{Collection, Hash, Packed, Stored};
 use crate::trie;
 
 /// A key and its string value share one allocation if together they have at most this many bytes.
@@ -21,6 +22,8 @@ const OVERHEAD_BYTES: usize = 60;
 /// Do not compute this with `size_of`, which can differ between builds. Item sizes count towards a Lua script's work
 /// limit, and all members must abort a script at the same point.
 const LARGE_BYTES: usize = 80;
+/// The bit in the header of an `Item::Packed` that marks a collection.
+const COLLECTION_BIT: u32 = 1 << 31;
 const CACHE_LINE_BYTES: usize = 64;
 /// So much of a string is prefetched. The processor foresees the rest by itself.
 const PREFETCHED_BYTES: usize = 512;
@@ -28,8 +31,8 @@ const PREFETCHED_BYTES: usize = 512;
 /// A key with its value and expiry time.
 #[derive(Clone, Debug)]
 pub(in crate::redis::keyspace) enum Item {
-    /// A key and a small string value in one buffer: header, optional expiry time, key, value. The header is the `u32`
-    /// `key_len * 2 + has_expiry`.
+    /// A key and a small value in one buffer: header, optional expiry time, key, value. The header is the `u32`
+    /// `key_len * 2 + has_expiry`, with [`COLLECTION_BIT`] for a collection.
     Packed(Arc<[u8]>),
     Large(Arc<Large>),
 }
@@ -59,7 +62,7 @@ enum OwnedValue {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::redis::keyspace) enum Value<'a> {
     String(&'a [u8]),
-    Collection(&'a Collection),
+    Collection(Stored<'a>),
 }
 
 impl Value<'_> {
@@ -67,9 +70,14 @@ impl Value<'_> {
     pub(in crate::redis::keyspace) fn type_name(&self) -> &'static str {
         match self {
             Value::String(_) => "string",
-            Value::Collection(collection) => collection.type_name(),
+            Value::Collection(collection) => collection.kind().name(),
         }
     }
+}
+
+fn next_serial() -> u64 {
+    static CREATED: AtomicU64 = AtomicU64::new(0);
+    CREATED.fetch_add(1, Ordering::Relaxed)
 }
 
 impl Item {
@@ -79,7 +87,12 @@ impl Item {
         if key.len() + value.len() > MAX_PACKED_BYTES {
             return Item::large(key, OwnedValue::String(value.to_vec()), expiry_ms);
         }
-        let header = ((key.len() as u32) << 1 | u32::from(expiry_ms.is_some())).to_le_bytes();
+        Item::packed(0, key, value, expiry_ms)
+    }
+
+    /// `type_bit` is [`COLLECTION_BIT`], or 0 for a string.
+    fn packed(type_bit: u32, key: &[u8], value: &[u8], expiry_ms: Option<u64>) -> Item {
+        let header = (type_bit | (key.len() as u32) << 1 | u32::from(expiry_ms.is_some())).to_le_bytes();
         let expiry = expiry_ms.map(u64::to_le_bytes);
         let parts = [&header, expiry.as_slice().as_flattened(), key, value];
         // An iterator of known length is collected with one allocation. Converting a `Vec` would take a second one.
@@ -97,6 +110,7 @@ impl Item {
     /// Replaces the value by a string, and sets the expiry time. Reuses the memory if it fits exactly and is not shared.
     pub(super) fn set_string(&mut self, value: &[u8], expiry_ms: Option<u64>) {
         if let Item::Packed(bytes) = self
+            && Item::type_bit(bytes) == 0
             && let (old_expiry_ms, _, old) = Item::unpacked(bytes)
             && (old.len(), old_expiry_ms.is_some()) == (value.len(), expiry_ms.is_some())
             && let Some(bytes) = Arc::get_mut(bytes)
@@ -112,27 +126,60 @@ impl Item {
     }
 
     pub(super) fn from_collection(key: &[u8], collection: Collection, expiry_ms: Option<u64>) -> Item {
-        Item::large(key, OwnedValue::Collection(collection), expiry_ms)
+        Item::packed_collection(key, &collection, expiry_ms, next_serial())
+            .unwrap_or_else(|| Item::large(key, OwnedValue::Collection(collection), expiry_ms))
+    }
+
+    fn packed_collection(key: &[u8], collection: &Collection, expiry_ms: Option<u64>, serial: u64) -> Option<Item> {
+        if key.len() > MAX_PACKED_BYTES {
+            return None;
+        }
+        collection.pack(serial, |value| Item::packed(COLLECTION_BIT, key, value, expiry_ms))
+    }
+
+    /// Whether [`pack`](Self::pack) is worth trying.
+    pub(super) fn may_pack(&self) -> bool {
+        self.trees().is_some_and(Collection::may_pack)
+    }
+
+    /// Packs a collection again after [changes](Self::collection_mut), if it is small enough.
+    pub(super) fn pack(&mut self) {
+        if let Item::Large(large) = self
+            && let OwnedValue::Collection(collection) = &large.value
+            && let Some(packed) = Item::packed_collection(&large.key, collection, large.expiry_ms, large.serial)
+        {
+            *self = packed;
+        }
     }
 
     fn large(key: &[u8], value: OwnedValue, expiry_ms: Option<u64>) -> Item {
-        static CREATED: AtomicU64 = AtomicU64::new(0);
-        let serial = CREATED.fetch_add(1, Ordering::Relaxed);
-        Item::Large(Arc::new(Large { key: key.into(), expiry_ms, value, serial }))
+        Item::Large(Arc::new(Large { key: key.into(), expiry_ms, value, serial: next_serial() }))
     }
 
-    /// A number that is higher for a collection that has got its key later. It differs from member to member.
+    /// A number that is higher for a list or sorted set that has got its key later. It differs from member to member.
     pub(in crate::redis::keyspace) fn serial(&self) -> Option<u64> {
         match self {
-            Item::Packed(_) => None,
+            Item::Packed(_) => self.as_packed_collection()?.serial(),
             Item::Large(large) => Some(large.serial),
+        }
+    }
+
+    fn type_bit(bytes: &[u8]) -> u32 {
+        bytes.first_chunk().map_or(0, |header| u32::from_le_bytes(*header) & COLLECTION_BIT)
+    }
+
+    #[inline]
+    fn as_packed_collection(&self) -> Option<Packed<'_>> {
+        match self {
+            Item::Packed(bytes) if Item::type_bit(bytes) != 0 => Some(Packed(Item::unpacked(bytes).2)),
+            _ => None,
         }
     }
 
     /// The expiry time, the key and the value in a packed item.
     fn unpacked(bytes: &[u8]) -> (Option<u64>, &[u8], &[u8]) {
         let (header, rest) = bytes.split_first_chunk().expect("this process packed the item");
-        let header = u32::from_le_bytes(*header);
+        let header = u32::from_le_bytes(*header) & !COLLECTION_BIT;
         let (expiry_ms, rest) = match header & 1 {
             0 => (None, rest),
             _ => {
@@ -159,30 +206,35 @@ impl Item {
     }
 
     /// The hash; `None` if the value has another type.
-    pub(in crate::redis::keyspace) fn as_hash(&self) -> Option<&Hash> {
-        Hash::downcast(self.collection()?)
+    pub(in crate::redis::keyspace) fn as_hash(&self) -> Option<Cow<'_, Hash>> {
+        self.collection()?.typed(None)
     }
 
     /// The earliest deadline of a hash's fields.
     pub(super) fn field_expiry_ms(&self) -> Option<u64> {
-        self.as_hash()?.first_deadline_ms()
+        self.collection()?.first_deadline_ms()
     }
 
     pub(in crate::redis::keyspace) fn value(&self) -> Value<'_> {
         match self {
-            Item::Packed(bytes) => Value::String(Item::unpacked(bytes).2),
+            Item::Packed(bytes) if Item::type_bit(bytes) == 0 => Value::String(Item::unpacked(bytes).2),
+            Item::Packed(bytes) => Value::Collection(Stored::Packed(Packed(Item::unpacked(bytes).2))),
             Item::Large(large) => match &large.value {
                 OwnedValue::String(bytes) => Value::String(bytes),
-                OwnedValue::Collection(collection) => Value::Collection(collection),
+                OwnedValue::Collection(collection) => Value::Collection(Stored::Trees(collection)),
             },
         }
     }
 
-    /// The approximate memory that the item takes, in bytes.
+    /// The approximate memory that the item takes, in bytes. A packed collection counts as much as its trees would.
     pub(in crate::redis::keyspace) fn bytes(&self) -> usize {
         OVERHEAD_BYTES
             + match self {
-                Item::Packed(bytes) => bytes.len(),
+                Item::Packed(bytes) if Item::type_bit(bytes) == 0 => bytes.len(),
+                Item::Packed(bytes) => {
+                    let (_, key, value) = Item::unpacked(bytes);
+                    LARGE_BYTES + key.len() + Stored::Packed(Packed(value)).memory()
+                }
                 Item::Large(large) => {
                     let value = match &large.value {
                         OwnedValue::String(bytes) => bytes.len(),
@@ -197,7 +249,7 @@ impl Item {
         match self {
             Item::Packed(bytes) => {
                 let (_, key, value) = Item::unpacked(bytes);
-                *self = Item::string(key, value, expiry_ms);
+                *self = Item::packed(Item::type_bit(bytes), key, value, expiry_ms);
             }
             Item::Large(large) => Arc::make_mut(large).expiry_ms = expiry_ms,
         }
@@ -240,6 +292,9 @@ impl Item {
 
     /// Changes the item's key to `key`, and keeps its value and expiry time.
     pub(in crate::redis::keyspace) fn renamed(self, key: &[u8]) -> Item {
+        if let Some(packed) = self.as_packed_collection() {
+            return Item::from_collection(key, packed.unpack(None), self.expiry_ms());
+        }
         match self {
             Item::Packed(bytes) => {
                 let (expiry_ms, _, value) = Item::unpacked(&bytes);
@@ -258,7 +313,13 @@ impl Item {
     }
 
     /// The collection; `None` if the value is a string.
-    pub(in crate::redis::keyspace) fn collection(&self) -> Option<&Collection> {
+    #[inline]
+    pub(in crate::redis::keyspace) fn collection(&self) -> Option<Stored<'_>> {
+        self.as_packed_collection().map(Stored::Packed).or_else(|| self.trees().map(Stored::Trees))
+    }
+
+    /// The collection, unless it is packed.
+    pub(super) fn trees(&self) -> Option<&Collection> {
         match self {
             Item::Packed(_) => None,
             Item::Large(large) => match &large.value {
@@ -268,8 +329,12 @@ impl Item {
         }
     }
 
-    /// Returns mutable access to the collection; `None` if the value is a string.
+    /// Unpacks the collection, and returns mutable access to it; `None` if the value is a string.
     pub(super) fn collection_mut(&mut self) -> Option<&mut Collection> {
+        if let Some(packed) = self.as_packed_collection() {
+            let (value, serial) = (OwnedValue::Collection(packed.unpack(None)), packed.serial().unwrap_or(0));
+            *self = Item::Large(Arc::new(Large { key: self.key().into(), expiry_ms: self.expiry_ms(), value, serial }));
+        }
         match self {
             Item::Packed(_) => None,
             Item::Large(large) => match large.value {
@@ -308,7 +373,7 @@ impl trie::Item for Item {
             (Item::Packed(_), _) => None,
             (Item::Large(large), 0) => Some((Arc::strong_count(large) ^ large.key.len()) as u64 ^ large.serial),
             (Item::Large(large), 1) => Some(first(&large.key) ^ self.bytes() as u64),
-            (Item::Large(_), _) => self.collection()?.touch_step(step - 2),
+            (Item::Large(_), _) => self.trees()?.touch_step(step - 2),
         }
     }
 }

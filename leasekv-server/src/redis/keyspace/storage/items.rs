@@ -15,11 +15,12 @@ use super::events::{Class, Event, Setting};
 use super::item::{Item, Value};
 use super::journal::{Journal, MAX_PATCHES, OldPart, Patch};
 use super::watched::Watched;
+use crate::budget::Budget;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::observing::{Change, Changes};
 use crate::redis::script::budget::BYTES_PER_STEP;
 use crate::redis::statistics::Counter;
-use crate::redis::types::{CollectionType, Hash};
+use crate::redis::types::{CollectionType, Hash, Stored, Stream};
 use crate::rope::garbage::{self, Waste};
 use crate::trie::{Position, Trie};
 
@@ -34,6 +35,9 @@ const MIN_PREFETCHED_LEN: usize = 1_000;
 /// A write to more fields of a hash, or to fields with longer names or values, records the whole hash in the journal.
 const MAX_PATCHED_FIELDS: usize = 8;
 const MAX_PATCHED_FIELD_BYTES: usize = 64;
+
+/// Up to this many small collections stay unpacked after a change, because the next one often follows soon.
+const UNPACKED: Budget = Budget { usual: 256, least: 0 };
 
 /// One database. Each *item* in it is a key with its value and expiry time.
 #[derive(Debug)]
@@ -58,6 +62,8 @@ pub(crate) struct Items {
     pub(in crate::redis::keyspace) activity: Activity,
     /// The open journals, each begun after the one before it. Changes are recorded in the last one.
     journals: Vec<Journal>,
+    /// The hashes of keys whose small collections are unpacked. A hash decides its own slot.
+    unpacked: [Option<u64>; UNPACKED.usual],
 }
 
 /// What this member notes while commands run on a database. Snapshots do not hold it.
@@ -115,6 +121,7 @@ impl Items {
             event_setting: Setting::default(),
             activity: Activity::default(),
             journals: Vec::new(),
+            unpacked: [None; UNPACKED.usual],
         }
     }
 
@@ -213,9 +220,23 @@ impl Items {
         self.report(|_| Some(Change::Written(item.key().into())));
         self.note_collection(item.collection().is_some(), position);
         self.bytes += item.bytes();
-        let times = Expiries::times(&item);
+        let (times, may_pack) = (Expiries::times(&item), item.may_pack());
         self.trie.insert(position, item);
         self.expiries.update(&self.trie, position.hash(), [None; 2], times);
+        if may_pack {
+            self.pack_later(position.hash());
+        }
+    }
+
+    /// Notes an unpacked small collection, and packs the one whose slot it takes. Positions stay valid.
+    fn pack_later(&mut self, hash: u64) {
+        let displaced = match (hash >> (u64::BITS - HASH_BITS)).checked_rem(UNPACKED.get() as u64) {
+            Some(slot) => self.unpacked[slot as usize].replace(hash).filter(|old| *old != hash),
+            None => Some(hash),
+        };
+        if let Some(position) = displaced.and_then(|hash| self.trie.find_by(hash, Item::may_pack)) {
+            self.trie.get_mut(&position).pack();
+        }
     }
 
     /// Like [`put`](Self::put) for a string, but may reuse the memory of the old one.
@@ -264,9 +285,12 @@ impl Items {
         self.bytes = self.bytes - bytes + new_bytes;
         self.activity.shrinks += u64::from(new_bytes < bytes);
         let times = Expiries::times(item);
-        let is_collection = item.collection().is_some();
+        let (is_collection, may_pack) = (item.collection().is_some(), item.may_pack());
         self.note_collection(was_collection || is_collection, position);
         self.expiries.update(&self.trie, position.hash(), old_times, times);
+        if may_pack {
+            self.pack_later(position.hash());
+        }
         result
     }
 
@@ -394,7 +418,7 @@ impl Items {
         let hash = position.hash();
         if let Some(journal) = self.journals.last_mut().filter(|it| it.flushed.is_none())
             && names.len() <= MAX_PATCHED_FIELDS
-            && let Some(Ok(fields)) = self.trie.get(position).map(typed::<Hash>)
+            && let Some(fields) = self.trie.get(position).and_then(Item::trees).and_then(Hash::downcast)
             && names
                 .clone()
                 .all(|name| name.len().max(fields.get(name).map_or(0, <[u8]>::len)) <= MAX_PATCHED_FIELD_BYTES)
@@ -444,8 +468,39 @@ impl Items {
 
 /// Access to collections. The functions that expect a type `T` return `WRONGTYPE` if the key holds another type.
 impl Items {
-    pub(in crate::redis::keyspace) fn collection<T: CollectionType>(&self, key: &[u8]) -> Result<Option<&T>, Error> {
-        self.get(key).map(typed).transpose()
+    /// A key's collection, without unpacking it.
+    pub(in crate::redis::keyspace) fn stored<T: CollectionType>(
+        &self,
+        key: &[u8],
+    ) -> Result<Option<Stored<'_>>, Error> {
+        self.get(key)
+            .map(|item| item.collection().filter(|it| it.kind() == T::KIND).ok_or(Error::WRONG_TYPE))
+            .transpose()
+    }
+
+    pub(in crate::redis::keyspace) fn collection<T: CollectionType>(
+        &self,
+        key: &[u8],
+    ) -> Result<Option<Cow<'_, T>>, Error> {
+        Ok(self.stored::<T>(key)?.and_then(|it| it.typed(None)))
+    }
+
+    pub(in crate::redis::keyspace) fn stream(&self, key: &[u8]) -> Result<Option<&Stream>, Error> {
+        self.get(key).map(|item| item.trees().and_then(Stream::downcast).ok_or(Error::WRONG_TYPE)).transpose()
+    }
+
+    /// The number of a key's stored elements; 0 if it is missing.
+    pub(in crate::redis::keyspace) fn row_count<T: CollectionType>(&self, key: &[u8]) -> Result<usize, Error> {
+        Ok(self.stored::<T>(key)?.map_or(0, Stored::row_count))
+    }
+
+    /// Like [`collection_or_empty`](Self::collection_or_empty), but members or fields other than `names` may be missing.
+    pub(in crate::redis::keyspace) fn excerpt<T: CollectionType>(
+        &self,
+        key: &[u8],
+        names: &[&[u8]],
+    ) -> Result<Cow<'_, T>, Error> {
+        Ok(self.stored::<T>(key)?.and_then(|it| it.typed(Some(names))).unwrap_or_default())
     }
 
     /// The collection of a key, or an empty one if the key is missing.
@@ -453,7 +508,7 @@ impl Items {
         &self,
         key: &[u8],
     ) -> Result<Cow<'_, T>, Error> {
-        Ok(self.collection(key)?.map(Cow::Borrowed).unwrap_or_default())
+        Ok(self.collection(key)?.unwrap_or_default())
     }
 
     /// Returns the first of `keys` that exists. Fails if its value is not a `T`.
@@ -461,7 +516,7 @@ impl Items {
         &self,
         keys: &[&'k [u8]],
     ) -> Result<Option<&'k [u8]>, Error> {
-        keys.iter().find_map(|key| Some(typed::<T>(self.get(key)?).map(|_| *key))).transpose()
+        keys.iter().find_map(|key| Some(self.stored::<T>(key).transpose()?.map(|_| *key))).transpose()
     }
 
     /// Calls `change` on a key's collection. A missing key counts as an empty collection, and a collection that becomes
@@ -560,12 +615,16 @@ impl Items {
     }
 }
 
-fn typed<T: CollectionType>(item: &Item) -> Result<&T, Error> {
-    item.collection().and_then(T::downcast).ok_or(Error::WRONG_TYPE)
-}
-
 #[cfg(test)]
 impl Items {
+    /// Packs or unpacks all small collections.
+    pub(in crate::redis::keyspace) fn set_packed(&mut self, is_packed: bool) {
+        for (hash, item) in self.snapshot().iter_from_hash(0) {
+            let item = self.trie.get_mut(&self.trie.find(hash, item.key()));
+            if is_packed { item.pack() } else { _ = item.collection_mut() }
+        }
+    }
+
     /// Asserts that all derived data matches the items.
     pub(in crate::redis::keyspace) fn check(&self) {
         let items = || self.trie.iter_from_hash(0);

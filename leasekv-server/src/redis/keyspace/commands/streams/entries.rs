@@ -118,7 +118,7 @@ impl<'a> ExactTrim<'a> {
         let mut behind = args.get(2..).filter(|_| is_xadd || spec.tag == Tag::Xtrim)?;
         let before = &prefixed[..prefixed.len() - behind.len()];
         let options = Options::parse(&mut behind, is_xadd).ok().filter(|it| it.is_approximate)?;
-        let stream = databases.get(database).collection::<Stream>(args[1]).ok()??;
+        let stream = databases.get(database).stream(args[1]).ok()??;
         let len = stream.entries.len() + usize::from(is_xadd);
         let count = Some(options.excess(stream, len)).filter(|count| *count < stream.entries.len())?;
         Some(ExactTrim { before, kept: (len - blocks::round_by_size(stream, count)).to_string(), behind })
@@ -142,7 +142,7 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         return Err(Error::wrong_arity("xadd"));
     }
     require((ms, sequence) != (Some(0), Some(0)), "ERR The ID specified in XADD must be greater than 0-0")?;
-    if options.needs_stream && items.collection::<Stream>(args[1])?.is_none() {
+    if options.needs_stream && items.stream(args[1])?.is_none() {
         reply.null();
         return Ok(());
     }
@@ -181,7 +181,7 @@ pub(crate) fn xtrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
 }
 
 pub(crate) fn xdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let ids = items.collection::<Stream>(args[1])?.map_or(Ok(Vec::new()), |_| ids(&args[2..]))?;
+    let ids = items.stream(args[1])?.map_or(Ok(Vec::new()), |_| ids(&args[2..]))?;
     reply.count(items.edit(args[1], "xdel", |stream: &mut Stream| {
         let before = stream.entries.len();
         for id in ids {
@@ -209,7 +209,7 @@ pub(crate) fn xrange(items: &Items, args: &[&[u8]], reply: &mut Reply, order: Or
         [word, count] if is(word, "count") => Ok(integer(count)?.max(0) as usize),
         _ => Err(Error::SYNTAX),
     })?;
-    match items.collection::<Stream>(args[1])?.map(|stream| stream.entries.range(stream.positions(ids))) {
+    match items.stream(args[1])?.map(|stream| stream.entries.range(stream.positions(ids))) {
         None => reply.array(0),
         Some(_) if count == 0 => reply.null_array(),
         Some(entries) if is_reversed => write_all(entries.rev().take(count), reply, write_entry)?,
@@ -232,7 +232,7 @@ pub(crate) fn xsetid(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
             "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
         )?;
     }
-    items.collection::<Stream>(args[1])?.ok_or(NO_KEY)?;
+    items.stream(args[1])?.ok_or(NO_KEY)?;
     items.edit(args[1], "xsetid", |stream: &mut Stream| {
         require(
             stream.after(last_id).len() == 0,

@@ -18,7 +18,7 @@ const EXAMINED_PER_CLAIM: usize = 10;
 
 /// Looks up the stream that an XGROUP request names. Fails if the key is missing.
 fn existing<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a Stream, Error> {
-    items.collection(args[2])?.ok_or(Error::constant(
+    items.stream(args[2])?.ok_or(Error::constant(
         "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \
          to create an empty stream automatically.",
     ))

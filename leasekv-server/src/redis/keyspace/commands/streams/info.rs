@@ -78,7 +78,7 @@ fn summary(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
 }
 
 pub(crate) fn consumers(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let stream = items.collection::<Stream>(args[2])?.ok_or(NO_KEY)?;
+    let stream = items.stream(args[2])?.ok_or(NO_KEY)?;
     write_all(stream.pending_of_consumers(&named_group(stream, args)?.name), reply, |(it, pending), reply| {
         reply.map(3);
         field("name", reply).bulk(&it.name);
@@ -88,7 +88,7 @@ pub(crate) fn consumers(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Out
 }
 
 pub(crate) fn groups(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let stream = items.collection::<Stream>(args[2])?.ok_or(NO_KEY)?;
+    let stream = items.stream(args[2])?.ok_or(NO_KEY)?;
     write_all(stream.groups(), reply, |group, reply| {
         reply.map(6);
         field("name", reply).bulk(&group.name);
@@ -111,7 +111,7 @@ fn write_progress(stream: &Stream, group: &Group, is_exact: bool, reply: &mut Re
 
 pub(crate) fn stream(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     const DEFAULT_COUNT: usize = 10;
-    let stream = items.collection::<Stream>(args[2])?.ok_or(NO_KEY)?;
+    let stream = items.stream(args[2])?.ok_or(NO_KEY)?;
     let full_count = match args[3..] {
         [] => None,
         [full] if is(full, "full") => Some(DEFAULT_COUNT),

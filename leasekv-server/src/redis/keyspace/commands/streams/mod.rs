@@ -64,7 +64,7 @@ fn bound(arg: &[u8], is_end: bool) -> Result<EntryId, Error> {
 /// Looks up the stream `key` and its consumer group `name`. If either is missing, returns a `NOGROUP` error that ends
 /// with `context`.
 fn find_group<'a>(items: &'a Items, key: &[u8], name: &[u8], context: &str) -> Result<(&'a Stream, &'a Group), Error> {
-    let found = items.collection::<Stream>(key)?.and_then(|stream| Some((stream, stream.group(name)?)));
+    let found = items.stream(key)?.and_then(|stream| Some((stream, stream.group(name)?)));
     found.ok_or_else(|| {
         Error::from_template(&format!("NOGROUP No such key '%' or consumer group '%'{context}"), &[key, name])
     })

@@ -101,7 +101,7 @@ impl<'a> XreadArgs<'a> {
     /// - XREAD: one key holds a stream, and another key has the wrong type.
     pub(crate) fn servable_clients(&self, items: &Items) -> Result<usize, Error> {
         let Ok(starts) = self.start_ids(items) else {
-            let is_stream = |key: &&[u8]| matches!(items.collection::<Stream>(key), Ok(Some(_)));
+            let is_stream = |key: &&[u8]| matches!(items.stream(key), Ok(Some(_)));
             return match self.group_and_consumer {
                 None if self.keys.iter().any(is_stream) => Err(Error::WRONG_TYPE),
                 None => Ok(0),

@@ -3,13 +3,14 @@
 //! What has expired counts as missing at once, but each log entry removes only a limited amount. So the effect of a write
 //! must not depend on how far that cleanup has come. A hash whose fields are all overdue is an expired key.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use super::Items;
 use crate::redis::keyspace::observing::Change;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::item::Item;
-use crate::redis::types::{CollectionType, Hash};
+use crate::redis::types::{CollectionType, Hash, Stored};
 use crate::trie::{Position, Trie};
 
 /// How many entries of each old index to free with each leaf of the trie, after FLUSHDB or FLUSHALL.
@@ -71,7 +72,7 @@ fn locate(trie: &Trie<Item>, time_of: TimeOf, (ms, hash): (u64, u64)) -> Option<
 impl Items {
     pub(in crate::redis::keyspace) fn is_alive(&self, item: &Item) -> bool {
         item.expiry_ms().is_none_or(|end_ms| end_ms > self.clock.ms)
-            && !item.as_hash().is_some_and(|hash| hash.is_all_overdue(self.clock.ms))
+            && item.collection().and_then(Stored::end_ms).is_none_or(|end_ms| end_ms > self.clock.ms)
     }
 
     /// The earliest time at which a key or a field expires, in milliseconds on `self.clock`.
@@ -105,10 +106,11 @@ impl Items {
         };
         let is_between = |end_ms: Option<u64>| end_ms.is_some_and(|it| it > self.clock.ms && it <= later_ms);
         is_between(item.expiry_ms())
-            || item.as_hash().is_some_and(|hash| match names {
-                Some(names) => names.iter().any(|name| is_between(hash.deadline_ms(name))),
-                None => hash.overdue_len(later_ms) > hash.overdue_len(self.clock.ms),
-            })
+            || item.field_expiry_ms().is_some_and(|first_ms| first_ms <= later_ms)
+                && item.as_hash().is_some_and(|hash| match names {
+                    Some(names) => names.iter().any(|name| is_between(hash.deadline_ms(name))),
+                    None => hash.overdue_len(later_ms) > hash.overdue_len(self.clock.ms),
+                })
     }
 
     /// Whether any hash has an overdue field.
@@ -179,7 +181,7 @@ impl Items {
         }
     }
 
-    fn living_hash(&self, position: &Position) -> Option<&Hash> {
+    fn living_hash(&self, position: &Position) -> Option<Cow<'_, Hash>> {
         self.at(position).filter(|item| self.is_alive(item))?.as_hash()
     }
 
@@ -197,9 +199,9 @@ impl Items {
     /// Removes an item that is not alive.
     pub(super) fn remove_expired(&mut self, position: Position) {
         let item = self.remove(position).expect("the key is stored");
-        match item.as_hash().filter(|_| item.expiry_ms().is_none_or(|end_ms| end_ms > self.clock.ms)) {
+        match item.collection().filter(|_| item.expiry_ms().is_none_or(|end_ms| end_ms > self.clock.ms)) {
             Some(hash) => {
-                self.note_expired_fields(item.key(), hash.fields().len());
+                self.note_expired_fields(item.key(), hash.row_count());
                 self.notify(Class::Generic, "del", item.key());
             }
             None => {
