@@ -9,6 +9,8 @@
 //! - The PART `standalone` compares pipelines and job queues at the standalone port with that Valkey. `tradeoffs`
 //!   measures latency with one connection, failovers, and 5 million keys. Both need `redis-benchmark`, and also measure
 //!   the leasekv-server that the variable `BENCH_RELEASE` names.
+//! - The PART `shapes` compares the memory for usual shapes of data with the same two, and `grown-shapes` adds their
+//!   elements one at a time. `flush` measures how much memory returns, and `commands` the processor time for 50 requests.
 //! - The PART `replicas` compares writes with a `valkey-server` that has two replicas. `sentinels` measures its outage
 //!   with three Sentinels.
 //! - SECONDS is the length of each measurement (default 2).
@@ -25,6 +27,7 @@
 mod addresses;
 mod codec;
 mod collections;
+mod costs;
 mod grpc;
 mod large;
 mod load;
@@ -43,8 +46,21 @@ use load::{Load, Measurement, Until};
 use systems::{Kind, System};
 use table::Table;
 
-const PARTS: [&str; 9] =
-    ["puts", "gets", "pipeline", "outage", "memory", "large", "requests", "standalone", "tradeoffs"];
+const PARTS: [&str; 13] = [
+    "puts",
+    "gets",
+    "pipeline",
+    "outage",
+    "memory",
+    "large",
+    "requests",
+    "standalone",
+    "tradeoffs",
+    "shapes",
+    "grown-shapes",
+    "flush",
+    "commands",
+];
 /// The number of measurements of each system.
 const ROUNDS: usize = 5;
 /// The number of keys in each benchmark, except for the `memory` and `large` benchmarks.
@@ -105,6 +121,18 @@ fn main() {
     }
     if names("tradeoffs") {
         println!("{}", standalone::tradeoffs(duration));
+    }
+    if names("shapes") {
+        println!("{}", costs::shapes(false));
+    }
+    if names("grown-shapes") {
+        println!("{}", costs::shapes(true));
+    }
+    if names("flush") {
+        println!("{}", costs::flush());
+    }
+    if names("commands") {
+        println!("{}", costs::commands(duration));
     }
     for (name, part) in replicas::PARTS.iter().filter(|(name, _)| names(name)) {
         match Kind::ValkeySynced.is_installed() {

@@ -25,12 +25,12 @@ const KEY: &str = "key:__rand_int__";
 
 /// A load of `redis-benchmark`.
 #[derive(Clone, Copy)]
-struct Load<'a> {
-    command: &'a [&'a str],
-    connections: u64,
-    pipeline: u64,
-    keys: u64,
-    is_at_follower: bool,
+pub(crate) struct Load<'a> {
+    pub(crate) command: &'a [&'a str],
+    pub(crate) connections: u64,
+    pub(crate) pipeline: u64,
+    pub(crate) keys: u64,
+    pub(crate) is_at_follower: bool,
 }
 
 impl<'a> Load<'a> {
@@ -39,7 +39,7 @@ impl<'a> Load<'a> {
     }
 
     /// Returns the requests per second, and the processor time of all servers for one request in microseconds.
-    fn run(self, system: &System, requests: u64) -> [f64; 2] {
+    pub(crate) fn run(self, system: &System, requests: u64) -> [f64; 2] {
         let port = address(system, self.is_at_follower).port().into();
         let options =
             [("-p", port), ("-c", self.connections), ("-P", self.pipeline), ("-r", self.keys), ("-n", requests)];
@@ -106,14 +106,14 @@ pub(crate) fn take_turns<const N: usize>(
 }
 
 /// The results of leasekv, of the earlier release if there is one, and of `peer`.
-struct Comparison {
-    table: Table,
+pub(crate) struct Comparison {
+    pub(crate) table: Table,
     release: Option<String>,
     peer: Option<Kind>,
 }
 
 impl Comparison {
-    fn new(peer: Option<Kind>) -> Comparison {
+    pub(crate) fn new(peer: Option<Kind>) -> Comparison {
         let release = std::env::var("BENCH_RELEASE").ok();
         let others: Vec<&str> = release.iter().map(|_| "release").chain(peer.map(Kind::name)).collect();
         let mut header = vec![String::new(), "leasekv".to_owned()];
@@ -126,7 +126,7 @@ impl Comparison {
     }
 
     /// Starts the systems in the order of the columns, and gives them `keys` keys.
-    fn start(&self, kind: Kind, keys: u64) -> Vec<System> {
+    pub(crate) fn start(&self, kind: Kind, keys: u64) -> Vec<System> {
         let programs = [kind.program()].into_iter().chain(self.release.as_deref());
         let own = programs.map(|program| System::start_with_standalone_ports(kind, program));
         let mut systems: Vec<System> = own.chain(self.peer.map(System::start)).collect();
@@ -135,7 +135,7 @@ impl Comparison {
     }
 
     /// `wanted` is the aim for the ratio to the peer.
-    fn add(&mut self, what: &str, figures: &Figures, wanted: &str) {
+    pub(crate) fn add(&mut self, what: &str, figures: &Figures, wanted: &str) {
         let mut row = vec![what.to_owned()];
         row.extend(figures.0.iter().map(|rounds| rounded(median(rounds.iter().copied()))));
         row.extend((1..figures.0.len()).map(|other| figures.ratio(other)));
