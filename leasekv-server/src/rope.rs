@@ -17,6 +17,9 @@ use garbage::Waste;
 /// The maximum number of elements in a leaf, and of children in a branch.
 pub(crate) const MAX_WIDTH: usize = 32;
 
+/// A node grows by room for this many elements. Doubling would leave a third of most nodes unused.
+const GROWTH: usize = 4;
+
 /// The typical memory overhead per element in bytes, not counting the payload.
 pub const ELEMENT_BYTES: usize = 32;
 
@@ -259,16 +262,33 @@ fn locate<T: Element>(children: &[Tree<T>], at: &mut usize) -> usize {
 /// Inserts `new` at position `at`. A full vector is split first: `all` keeps the left half, and the right half is
 /// returned.
 fn insert_or_split<E>(all: &mut Vec<E>, at: usize, new: E) -> Option<Vec<E>> {
-    if all.len() >= MAX_WIDTH && at > MAX_WIDTH / 2 {
-        // The growing half keeps the large allocation. Shrinking it instead would leave a hole in the heap.
-        let left = all.drain(..MAX_WIDTH / 2).collect();
-        let mut right = std::mem::replace(all, left);
-        right.insert(at - all.len(), new);
-        return Some(right);
+    const HALF: usize = MAX_WIDTH / 2;
+    if all.len() < MAX_WIDTH {
+        if all.len() == all.capacity() {
+            all.reserve_exact(GROWTH - all.len() % GROWTH);
+        }
+        all.insert(at, new);
+        return None;
     }
-    let right = (all.len() >= MAX_WIDTH).then(|| all.split_off(MAX_WIDTH / 2));
-    all.insert(at, new);
-    right
+    // At either end, more elements probably follow, so that half keeps the large allocation.
+    let mut right = match at {
+        0 => all.split_off(HALF),
+        _ => {
+            let left = all.drain(..HALF).collect();
+            std::mem::replace(all, left)
+        }
+    };
+    if (1..MAX_WIDTH).contains(&at) {
+        // Move the elements. Shrinking in place would leave a hole in the heap.
+        let mut smaller = Vec::with_capacity(HALF + GROWTH);
+        smaller.append(&mut right);
+        right = smaller;
+    }
+    match at > HALF {
+        true => insert_or_split(&mut right, at - HALF, new),
+        false => insert_or_split(all, at, new),
+    };
+    Some(right)
 }
 
 impl<T: Element> Node<T> {
@@ -345,11 +365,17 @@ impl<T: Element> Tree<T> {
         match Arc::make_mut(&mut self.node) {
             Node::Leaf(elements) => drop(elements.drain(range)),
             Node::Branch(children) => {
-                let first = locate(children, &mut { range.start });
-                children.retain_mut(|child| {
-                    let rest = range.start.saturating_sub(child.len)..range.end.saturating_sub(child.len);
-                    child.remove(std::mem::replace(&mut range, rest))
-                });
+                let mut start = range.start;
+                let first = locate(children, &mut start);
+                // Most ranges are within one child.
+                if start + range.len() > children[first].len {
+                    children.retain_mut(|child| {
+                        let rest = range.start.saturating_sub(child.len)..range.end.saturating_sub(child.len);
+                        child.remove(std::mem::replace(&mut range, rest))
+                    });
+                } else if !children[first].remove(start..start + range.len()) {
+                    children.remove(first);
+                }
                 (first.saturating_sub(1)..=first).rev().for_each(|left| merge_if_small(children, left));
             }
         }
