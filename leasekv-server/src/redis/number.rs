@@ -38,13 +38,53 @@ pub(super) fn float(text: &[u8]) -> Option<f64> {
 pub(super) fn with_float_text(number: f64, write: impl FnOnce(&[u8])) {
     match number.fract() == 0.0 && number.abs() < 1e17 && number.to_bits() != (-0.0_f64).to_bits() {
         true => write(itoa::Buffer::new().format(number as i64).as_bytes()),
+        false if (0.001..1e15).contains(&number.abs()) => with_fraction_text(number, write),
         false => write(&super::script::format::general(number, 17)),
     }
 }
 
+/// Like C's `%.17g`, for a number that is not whole, with a magnitude from 0.001 to 10¹⁵. Such a number has at most 19
+/// decimals, so 128 bits hold its digits exactly.
+fn with_fraction_text(number: f64, write: impl FnOnce(&[u8])) {
+    // The magnitude is `mantissa / 2^shift`.
+    let bits = number.abs().to_bits();
+    let (mantissa, shift) = (bits & ((1 << 52) - 1) | 1 << 52, 1075 - (bits >> 52));
+    let decimals = 19 - ((mantissa * 1000) >> shift).ilog10();
+    let scaled = u128::from(mantissa) * u128::from(10_u64.pow(decimals));
+    // A tie goes to the even neighbour.
+    let rounded = (scaled + (1 << (shift - 1)) - 1 + (scaled >> shift & 1)) >> shift;
+    let (mut buffer, mut text) = (itoa::Buffer::new(), [b'0'; 24]);
+    let digits = buffer.format(rounded as u64).as_bytes();
+    let (first, point) = (text.len() - digits.len(), text.len() - 1 - decimals as usize);
+    text[first..].copy_from_slice(digits);
+    text.copy_within(1..=point, 0);
+    text[point] = b'.';
+    let start = first.min(point) - 1;
+    text[start - 1] = b'-';
+    let end = text.iter().rposition(|digit| *digit != b'0').unwrap_or(point);
+    write(&text[start - usize::from(number < 0.0)..=end]);
+}
+
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
     use super::*;
+
+    #[test]
+    fn scores_have_the_digits_of_the_general_format() {
+        let mut random = StdRng::seed_from_u64(1);
+        let powers = (-5..18).map(|it| 10_f64.powi(it)).flat_map(|it| [it.next_down(), it, it.next_up()]);
+        // Short mantissas give ties.
+        let bits = 1e-5_f64.to_bits()..1e18_f64.to_bits();
+        let others = (0..50_000).map(|at| f64::from_bits(random.random_range(bits.clone()) & u64::MAX << (at % 52)));
+        for number in powers.chain(others).flat_map(|it| [it, -it]) {
+            with_float_text(number, |text| {
+                assert_eq!(text, crate::redis::script::format::general(number, 17), "{number}")
+            });
+        }
+    }
 
     #[test]
     fn integers_are_read_strictly() {

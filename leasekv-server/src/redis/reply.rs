@@ -330,7 +330,12 @@ impl<'a> Reply<'a> {
     }
 
     fn header(&mut self, kind: u8, len: usize) {
-        self.line(kind, itoa::Buffer::new().format(len).as_bytes());
+        let digit = |number: usize| b'0' + number as u8;
+        match len {
+            ..10 => self.to.extend_from_slice(&[kind, digit(len), b'\r', b'\n']),
+            10..100 => self.to.extend_from_slice(&[kind, digit(len / 10), digit(len % 10), b'\r', b'\n']),
+            _ => self.line(kind, itoa::Buffer::new().format(len).as_bytes()),
+        }
     }
 
     fn line(&mut self, kind: u8, text: &[u8]) {

@@ -45,17 +45,24 @@ impl Default for Registers {
 }
 
 impl Registers {
-    /// Estimates the number of elements, by the method of Otmar Ertl's "New cardinality estimation algorithms for
-    /// HyperLogLog sketches". It uses only operations that all processors round alike.
     pub(super) fn estimate(&self) -> i64 {
-        let mut counts = [0_u32; 64];
-        self.0.iter().for_each(|rank| counts[usize::from(*rank)] += 1);
-        let (counts, all) = (counts.map(f64::from), REGISTERS as f64);
-        let highest = all * tau((all - counts[MAX_RANK]) / all);
-        let ranked = counts[1..MAX_RANK].iter().rev().fold(highest, |sum, count| (sum + count) * 0.5);
-        let alpha = std::f64::consts::LOG2_E / 2.0;
-        (alpha * all * all / (ranked + all * sigma(counts[0] / all))).round() as i64
+        estimate(self.0.as_chunks().0.iter().copied())
     }
+}
+
+/// Estimates the number of elements from all ranks, by the method of Otmar Ertl's "New cardinality estimation algorithms
+/// for HyperLogLog sketches". It uses only operations that all processors round alike.
+fn estimate(ranks: impl Iterator<Item = [u8; 4]>) -> i64 {
+    // Neighbours often have the same rank. With separate counters, they do not wait for each other.
+    let mut counts = [[0_u32; 4]; 64];
+    for group in ranks {
+        (0..4).for_each(|lane| counts[usize::from(group[lane])][lane] += 1);
+    }
+    let (counts, all) = (counts.map(|lanes| f64::from(lanes.iter().sum::<u32>())), REGISTERS as f64);
+    let highest = all * tau((all - counts[MAX_RANK]) / all);
+    let ranked = counts[1..MAX_RANK].iter().rev().fold(highest, |sum, count| (sum + count) * 0.5);
+    let alpha = std::f64::consts::LOG2_E / 2.0;
+    (alpha * all * all / (ranked + all * sigma(counts[0] / all))).round() as i64
 }
 
 /// The correction for empty registers, whose share is `x`.
@@ -198,6 +205,10 @@ impl<'a> Sketch<'a> {
         let cached = self.0[CACHE_AT..].first_chunk().map(|bytes| i64::from_le_bytes(*bytes));
         if let Some(estimate @ 0..) = cached {
             return Ok(estimate);
+        }
+        if self.is_dense() {
+            let groups = self.0[HEADER_BYTES..].chunks_exact(3).map(dense_group);
+            return Ok(estimate(groups.map(|group| [0, 6, 12, 18].map(|shift| (group >> shift & 0x3f) as u8))));
         }
         let mut registers = Registers::default();
         self.merge_into(&mut registers)?;

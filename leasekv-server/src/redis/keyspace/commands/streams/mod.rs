@@ -103,7 +103,10 @@ fn edit_consumer(
 }
 
 fn write_id(id: EntryId, reply: &mut Reply) {
-    reply.bulk(id.to_string().as_bytes());
+    let mut text = smallvec::SmallVec::<[u8; 64]>::from_slice(itoa::Buffer::new().format(id.0).as_bytes());
+    text.push(b'-');
+    text.extend_from_slice(itoa::Buffer::new().format(id.1).as_bytes());
+    reply.bulk(&text);
 }
 
 fn write_entry(entry: &Entry, reply: &mut Reply) {

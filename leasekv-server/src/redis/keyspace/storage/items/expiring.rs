@@ -15,8 +15,6 @@ use crate::trie::{Position, Trie};
 
 /// How many entries of each old index to free with each leaf of the trie, after FLUSHDB or FLUSHALL.
 const FREED_PER_STEP: usize = 128;
-/// The average expiry time is estimated from this many of the earliest times, and as many of the latest.
-const AVERAGE_SAMPLES: usize = 50_000;
 /// Towards the limit of a cleanup, a field counts as this many keys, because it is in three large trees. This is part of the
 /// log's meaning.
 const KEYS_PER_FIELD: usize = 16;
@@ -31,6 +29,8 @@ type TimeOf = fn(&Item) -> Option<u64>;
 pub(super) struct Expiries {
     /// The expiry times of keys.
     keys: Index,
+    /// The sum of the times in `keys`.
+    total_ms: i128,
     /// The earliest deadline of each hash.
     fields: Index,
 }
@@ -45,15 +45,16 @@ impl Expiries {
     /// Notes that the [times](Self::times) of an item have changed. `trie` must have that change already.
     #[inline]
     pub(super) fn update(&mut self, trie: &Trie<Item>, hash: u64, old: [Option<u64>; 2], new: [Option<u64>; 2]) {
+        // Returns the change of the sum of the index's times.
         let update = |index: &mut Index, time_of: TimeOf, old: Option<u64>, new: Option<u64>| {
-            if old != new {
-                if let Some(ms) = old.filter(|ms| locate(trie, time_of, (*ms, hash)).is_none()) {
-                    index.remove(&(ms, hash));
-                }
-                index.extend(new.map(|ms| (ms, hash)));
+            if old == new {
+                return 0;
             }
+            let removed = old.filter(|ms| locate(trie, time_of, (*ms, hash)).is_none() && index.remove(&(*ms, hash)));
+            let added = new.filter(|ms| index.insert((*ms, hash)));
+            added.map_or(0, i128::from) - removed.map_or(0, i128::from)
         };
-        update(&mut self.keys, Item::expiry_ms, old[0], new[0]);
+        self.total_ms += update(&mut self.keys, Item::expiry_ms, old[0], new[0]);
         update(&mut self.fields, Item::field_expiry_ms, old[1], new[1]);
     }
 
@@ -92,10 +93,7 @@ impl Items {
 
     /// The average expiry time of keys, in milliseconds on `self.clock`; 0 if no key has a TTL.
     pub(in crate::redis::keyspace) fn average_expiry_ms(&self) -> u64 {
-        let (first, last) = (self.expiries.keys.iter(), self.expiries.keys.iter().rev());
-        let some = first.take(AVERAGE_SAMPLES).chain(last.take(AVERAGE_SAMPLES));
-        let (count, sum) = some.fold((0, 0), |(count, sum), (expiry_ms, _)| (count + 1, sum + u128::from(*expiry_ms)));
-        u64::try_from(sum / u128::max(count, 1)).unwrap_or(u64::MAX)
+        u64::try_from(self.expiries.total_ms / self.expiring_len().max(1) as i128).unwrap_or(u64::MAX)
     }
 
     /// Whether a key, or one of its fields, expires after the clock's time and up to `later_ms`. If there are `names`,
