@@ -510,14 +510,14 @@ mod tests {
 
     #[test]
     fn a_snapshot_does_not_remove_the_operators_files() {
-        for name in ["header", "log-000000000003", "snapshot-000000000003", "snapshot-000000000004.tmp"] {
+        for name in ["header", "log-000000000004", "snapshot-000000000003", "snapshot-000000000005.tmp"] {
             let data = tempfile::tempdir().expect("a directory");
             let mut store = Store::open(data.path(), DAY, None, 0);
-            store.write(4);
+            store.write(5);
             store.begin_snapshot();
             replace_by_copy(&data.path().join(name));
             assert!(store.directory.finish_snapshot(ValidLog::EntriesAfter).is_err() && store.guard.has_lost_files());
-            assert_eq!(files(data.path()), "header log-3 log-4 snapshot-3");
+            assert_eq!(files(data.path()), "header log-4 log-5 snapshot-3");
         }
     }
 

@@ -119,7 +119,11 @@ fn one_reader_gets_a_lease_again_after_each_pause_although_rounds_are_slow() {
             }
             count
         });
-        assert!(counts.iter().all(|count| *count > 100), "{port}, {round_trip_ms} ms: {counts:?}");
+        // A lease that is shorter than a round trip must grow first.
+        assert!(
+            counts[usize::from(round_trip_ms > 80)..].iter().all(|count| *count > 100),
+            "{port}, {round_trip_ms} ms: {counts:?}"
+        );
     }
 }
 
