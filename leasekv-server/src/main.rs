@@ -18,10 +18,10 @@ use leasekv_server::server::config::manuals;
 use leasekv_server::server::config::options::{GivenOptions, SKIP_ENTRY};
 use leasekv_server::server::config::safeguards::Safeguards;
 use leasekv_server::server::config::settings::{
-    ADDRESSES, Purpose, Settings, read_address, read_addresses, read_id, read_indices,
+    ADDRESSES, Purpose, Settings, read_address, read_addresses, read_id, read_indices, read_seconds,
 };
 use leasekv_server::server::event_loop;
-use leasekv_server::server::process::logging;
+use leasekv_server::server::process::{logging, service};
 use leasekv_server::server::storage::replay::marker;
 use leasekv_server::server::tools::import::{self, Destination};
 use leasekv_server::server::tools::{dump, history, members, remote};
@@ -47,6 +47,7 @@ fn main() -> ExitCode {
 
 /// Runs a server, `--dump`, `--list-writes` or `--check-backup`.
 fn server(arguments: Arguments) -> ExitCode {
+    let is_tool = arguments.own.keys().any(|name| *name != "config");
     let task = read(arguments);
     if !matches!(task, Ok(Task::Serve(..))) {
         end_on_signals();
@@ -66,7 +67,8 @@ fn server(arguments: Arguments) -> ExitCode {
             ));
         }
         Ok(Task::Serve(settings, safeguards)) => (settings, safeguards),
-        Err(problem) => return complain(&problem, 2),
+        Err(problem) if is_tool => return complain(&problem, 2),
+        Err(problem) => return complain(&problem, service::status_of_options(&problem)),
     };
     let _log = logging::start();
     if let Some(warning) = marker::warning(&settings) {
@@ -74,7 +76,7 @@ fn server(arguments: Arguments) -> ExitCode {
     }
     match event_loop::serve_with(settings, safeguards) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(event_loop::Problem::Unusable(problem)) => complain(&problem, 2),
+        Err(event_loop::Problem::Unusable(problem)) => complain(&problem, service::status_of_start(&problem)),
         Err(event_loop::Problem::Failed(problem)) => complain(&problem, 1),
     }
 }
@@ -286,9 +288,7 @@ fn read_at(found: &BTreeMap<&str, String>, settings: &Settings) -> Result<Vec<St
 
 fn read_timeout(found: &BTreeMap<&str, String>, default: &str) -> Result<Duration, String> {
     let seconds = found.get("timeout").map_or(default, String::as_str);
-    let timeout = seconds.parse::<u32>().ok().filter(|seconds| *seconds > 0);
-    let timeout = timeout.ok_or(format!("--timeout {seconds:?}: expected a whole number of seconds, at least 1"))?;
-    Ok(Duration::from_secs(timeout.into()))
+    read_seconds(seconds).ok_or(format!("--timeout {seconds:?}: expected a time above 0, such as 30, 30s or 5m"))
 }
 
 /// Validates the arguments of `leasekv-server member`, and turns them into a request for the server.

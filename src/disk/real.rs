@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 use super::errors::OpenError;
@@ -30,11 +30,8 @@ impl RealFiles {
             move |error: io::Error| OpenError::Io { operation, path: shown_path, message: error.to_string() }
         };
         create_dir_durably(path).map_err(io_error("create the directory", path.display().to_string()))?;
-        let file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(path.join(names::LOCK))
+        let file = create_for_owner(path, names::LOCK)
+            .or_else(|_| OpenOptions::new().write(true).create(true).truncate(false).open(path.join(names::LOCK)))
             .map_err(io_error("create it", lock_path.clone()))?;
         match file.try_lock() {
             Ok(()) => Ok(RealFiles { path: path.to_owned(), lock: Some(file) }),
@@ -56,6 +53,16 @@ impl Drop for RealFiles {
             let _ = lock.unlock();
         }
     }
+}
+
+/// Creates a file. Root gives it to the directory's owner, whose next start needs it.
+fn create_for_owner(directory: &Path, name: &str) -> io::Result<File> {
+    let (file, parent) = (File::create_new(directory.join(name))?, directory.metadata()?);
+    if parent.uid() != 0 && file.metadata()?.uid() == 0 {
+        // Some mounted folders refuse this, and work all the same.
+        let _ = fchown(&file, Some(parent.uid()), Some(parent.gid()));
+    }
+    Ok(file)
 }
 
 /// Creates a directory like `mkdir -p`. Syncs the parent of each new directory, so that the new one survives a crash.
@@ -111,7 +118,7 @@ impl Files for RealFiles {
     }
 
     fn create(&mut self, name: &str) -> io::Result<File> {
-        File::create_new(self.path.join(name))
+        create_for_owner(&self.path, name)
     }
 
     fn open(&mut self, name: &str) -> io::Result<File> {

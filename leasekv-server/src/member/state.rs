@@ -124,6 +124,14 @@ impl Member {
         self.core.keyspace_mut().refuse_flushes(is_refused);
     }
 
+    pub(crate) fn set_quorum_reads(&mut self, is_on: bool) {
+        self.core.has_quorum_reads = is_on;
+    }
+
+    pub(crate) fn has_quorum_reads(&self) -> bool {
+        self.core.has_quorum_reads
+    }
+
     #[cfg(test)]
     pub(crate) fn make_round_mistake(&mut self, mistake: Option<leasekv::consensus::mistakes::RoundMistake>) {
         self.core.consensus.make_round_mistake(mistake);

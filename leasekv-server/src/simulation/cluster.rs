@@ -251,7 +251,10 @@ impl Cluster {
             time: self.now,
             consensus,
             applied: member.stats().applied,
-            lease_end: consensus.lease_left().map(|left| machine.true_time(consensus.now() + left)),
+            lease_end: consensus
+                .lease_left()
+                .filter(|_| !self.plan.stops_clocks)
+                .map(|left| machine.true_time(consensus.now() + left)),
         });
         let is_sending = is_sending && machine.takes_part(self.now);
         for envelope in consensus.outbox().iter().filter(|_| is_sending) {

@@ -111,6 +111,7 @@ impl Cluster {
             let ports = Ports::bind(&mut settings).expect("the ports are free");
             let node = Node::new(&settings, clock, identity, directory, recovered, options, version);
             let (mut node, record) = node.expect("it has left that directory itself");
+            node.member.set_quorum_reads(self.plan.has_quorum_reads);
             node.member.make_round_mistake(self.plan.round_mistake);
             Process {
                 started: machine.host.clock.read(now),

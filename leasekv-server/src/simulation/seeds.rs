@@ -49,6 +49,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         has_changes: rng.random_bool(0.25),
         checks_follower_reads: true,
         is_varied: true,
+        has_quorum_reads: seed % 7 == 3,
         ..Plan::default()
     };
     let short = Plan { is_short: true, has_connection_faults: true, ..base };

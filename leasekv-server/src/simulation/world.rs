@@ -29,6 +29,10 @@ pub(crate) struct Plan {
     pub(crate) forwarding_mistake: Option<forwarding::Mistake>,
     /// The duration of the leader's lease. With `None`, it adapts to the commit latency.
     pub(crate) lease: Option<Duration>,
+    /// Whether the members run with `--reads quorum`.
+    pub(crate) has_quorum_reads: bool,
+    /// Whether clocks stand still in pauses, so that leases may overlap.
+    pub(crate) stops_clocks: bool,
     /// Whether there are random faults.
     pub(crate) has_faults: bool,
     /// Whether the run may change the cluster's members. If so, the latest log format is allowed from the start. If
@@ -70,6 +74,8 @@ impl Default for Plan {
             round_mistake: None,
             forwarding_mistake: None,
             lease: None,
+            has_quorum_reads: false,
+            stops_clocks: false,
             has_faults: true,
             has_changes: false,
             checks_follower_reads: false,

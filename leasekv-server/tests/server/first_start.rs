@@ -12,7 +12,11 @@ fn assert_quiet(cluster: &Cluster) {
     for position in cluster.running() {
         let log = cluster.log(position);
         let mut lines = log.lines().filter(|line| !line.contains("was founded without"));
-        assert_eq!(lines.find(|line| line.contains("WARN") || line.contains("release")), None);
+        // The tests may run in a container with a memory limit.
+        assert_eq!(
+            lines.find(|line| line.contains("WARN") && !line.contains("set --max-memory") || line.contains("release")),
+            None
+        );
     }
 }
 

@@ -60,6 +60,7 @@ mod rewinding;
 mod scripts;
 mod second_clusters;
 mod sentinel;
+mod service;
 mod serving;
 mod sizes;
 mod skipping;

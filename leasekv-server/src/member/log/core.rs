@@ -42,6 +42,8 @@ pub(crate) struct Core {
     pub progress: Progress,
     pub options: Options,
     pub disk: DiskState,
+    /// Whether reads ignore the lease. A new leader still waits out its predecessor's, which may have used it.
+    pub has_quorum_reads: bool,
 }
 
 impl Core {
@@ -50,7 +52,16 @@ impl Core {
         let store = Store::new(keyspace, consensus.log().base().index);
         let log_time = LogTime::new(&consensus, store.keyspace.clock(), seed);
         let (leadership, progress) = (Leadership::Leaderless, Progress::default());
-        Core { consensus, leadership, store, log_time, progress, options, disk: DiskState::Works }
+        Core {
+            consensus,
+            leadership,
+            store,
+            log_time,
+            progress,
+            options,
+            disk: DiskState::Works,
+            has_quorum_reads: false,
+        }
     }
 
     pub(crate) fn id(&self) -> Id {

@@ -19,7 +19,7 @@ const TURNS_FOR_A_LEASE: usize = 3;
 
 /// Whether the leader may serve a read or a question that has arrived at `arrived_at`.
 pub(crate) fn is_confirmed(arrived_at: Time, core: &Core) -> bool {
-    core.consensus.lease_left().is_some() || core.consensus.has_confirmed(arrived_at)
+    !core.has_quorum_reads && core.consensus.lease_left().is_some() || core.consensus.has_confirmed(arrived_at)
 }
 
 #[derive(Debug, Default)]
@@ -84,5 +84,6 @@ impl Reads {
             && core.now().since(self.turns[0]) < consensus.lease_duration()
             && consensus.lease_left().unwrap_or_default() < consensus.lease_duration() / 2
             && !consensus.members().is_sole_voter()
+            && !core.has_quorum_reads
     }
 }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
-use super::options::{GivenOptions, OptionSpec, SERVER_OPTIONS, SKIP_ENTRY, option, shown};
+use super::options::{GivenOptions, OptionSpec, SERVER_OPTIONS, SKIP_ENTRY, option, shown, suggestion};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use leasekv::disk::header::{FIRST_FORMAT, LATEST_FORMAT};
 
@@ -32,6 +32,10 @@ Examples:
       --members 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
   leasekv-server member --help
   leasekv-server import --help
+
+Durations and sizes:
+  500ms, 30s, 1h30m, 1.5d. SECONDS can also be a plain number.
+  512mb, 512Mi, 512MiB and 1.5gb count in powers of 1024, 512m in powers of 1000.
 
 Times:
   2030-01-31T14:05:00Z, '2030-01-31 15:05 +01:00', '14:05 UTC', '15:05 local',
@@ -96,7 +100,7 @@ Exit status:
 /// The headings in the server's `--help`, with their options.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Server", &["data", "config", "listen-standalone", "listen", "http", "end-with-parent"]),
-    ("Cluster", &["members", "advertise", "join", "learner", "id", "peers", "cluster", "hold-version"]),
+    ("Cluster", &["members", "advertise", "join", "learner", "id", "peers", "cluster", "reads", "hold-version"]),
     (
         "Security",
         &[
@@ -284,7 +288,7 @@ fn parse_member(arguments: &[String]) -> Result<Arguments, String> {
     for operand in ids.chain(&[SURPLUS]).flat_map(|id| after.get_many::<String>(id)).flatten() {
         // An address may begin with a hyphen, so clap takes an unknown option for an operand.
         if operand.starts_with("--") {
-            return Err(unexpected(operand));
+            return Err(unexpected(operand, &member(Scope::Accepted)));
         }
         parsed.operands.push(operand.clone());
     }
@@ -449,7 +453,7 @@ pub(super) fn argument(option: &OptionSpec) -> Arg {
 
 /// Lets clap parse the arguments. An error is worded like those for a config file, in one line.
 pub(super) fn matches(command: Command, arguments: &[String]) -> Result<ArgMatches, String> {
-    command.no_binary_name(true).try_get_matches_from(arguments).map_err(|error| {
+    command.clone().no_binary_name(true).try_get_matches_from(arguments).map_err(|error| {
         let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
         // Clap names a known option together with its placeholder: `--data <DIR>`.
         let culprit = context(ContextKind::InvalidArg);
@@ -457,9 +461,12 @@ pub(super) fn matches(command: Command, arguments: &[String]) -> Result<ArgMatch
         match error.kind() {
             ErrorKind::UnknownArgument if culprit.starts_with('-') && !culprit.starts_with("--") => {
                 // Of `-data`, clap names only `-d`.
-                unexpected(arguments.iter().find(|argument| argument.starts_with(&culprit)).unwrap_or(&culprit))
+                unexpected(
+                    arguments.iter().find(|argument| argument.starts_with(&culprit)).unwrap_or(&culprit),
+                    &command,
+                )
             }
-            ErrorKind::UnknownArgument => unexpected(&culprit),
+            ErrorKind::UnknownArgument => unexpected(&culprit, &command),
             ErrorKind::InvalidSubcommand => member_usage_error(Some(&context(ContextKind::InvalidSubcommand))),
             ErrorKind::ArgumentConflict => format!("{name} is given twice"),
             ErrorKind::TooManyValues => format!("{name} takes no value"),
@@ -469,9 +476,11 @@ pub(super) fn matches(command: Command, arguments: &[String]) -> Result<ArgMatch
     })
 }
 
-fn unexpected(argument: &str) -> String {
+fn unexpected(argument: &str, command: &Command) -> String {
+    let name = argument.split('=').next().unwrap_or(argument);
+    let hint = suggestion(name, "--", command.get_arguments().filter_map(Arg::get_long));
     match argument.starts_with('-') && argument != "-" {
-        true => format!("unknown option {}; see --help", shown(argument.split('=').next().unwrap_or(argument))),
+        true => format!("unknown option {}{}", shown(name), hint.as_deref().unwrap_or("; see --help")),
         false => format!("unexpected argument {}; see --help", shown(argument)),
     }
 }

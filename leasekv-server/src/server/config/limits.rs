@@ -19,8 +19,9 @@ pub(super) fn read(given: &mut GivenOptions, settings: &mut Settings) -> Result<
     let size = format!("a size from 1024 to {MAX_REQUEST_BYTES_LIMIT} bytes");
     let request = given.take("max-request", &size, bytes(1_024..=MAX_REQUEST_BYTES_LIMIT))?;
     settings.max_request_bytes = request.unwrap_or(settings.max_request_bytes);
-    let time =
-        given.take("max-request-time", "seconds above 0 and at most 1000000, such as 20 or 0.5", read_seconds)?;
+    let time = given.take("max-request-time", "seconds above 0 and at most 1000000, such as 20 or 0.5", |text| {
+        read_seconds(text).filter(|it| it.as_secs_f64() <= 1e6)
+    })?;
     settings.max_request_time = time.unwrap_or(settings.max_request_time);
     let buffers = given.take("max-buffers", "a size of at least 1048576 bytes", bytes(1 << 20..=usize::MAX))?;
     settings.max_buffer_bytes = buffers.unwrap_or(settings.max_buffer_bytes);

@@ -13,7 +13,7 @@
 //! | `security` | reads the passwords and the files for TLS |
 //! | `limits` | reads the limits |
 //! | `reading` | makes the settings from these three parts |
-//! | [`safeguards`] | the settings for the history and for flushes |
+//! | [`safeguards`] | the settings for the history, for flushes and for reads |
 
 mod addresses;
 pub mod command_line;
@@ -26,4 +26,4 @@ mod released;
 pub mod safeguards;
 mod security;
 pub mod settings;
-mod values;
+pub(crate) mod values;

@@ -58,6 +58,7 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("disk-reserve", "BYTES", "Refuse writes that need space while the free disk space is less than this plus the next snapshot [default: 128mb, or an eighth of a smaller disk]"),
     option("keep-history", "TIME", "Keep replaced snapshots and log for this long, such as 90m, 24h or 7d, for --dump --until; 0 keeps none [default: 24h]"),
     option("max-history", "BYTES", "The disk space for that history, besides its oldest snapshot and log; 0 keeps no replaced files. It also gives way when the disk fills [default: 4gb, or four times the largest snapshot in it]"),
+    option("reads", "lease|quorum", "How a leader makes sure that a read is current. With quorum, it asks a majority each time, and trusts no clock; give it to all voters [default: lease]"),
     option("hold-version", "", "Keep the cluster's present data format, so that all members can go back to the previous release; one member with this option is enough"),
     option("end-with-parent", "", "Stop when the parent process ends (Linux)"),
 ];
@@ -96,7 +97,13 @@ impl GivenOptions {
             let (name, value) = pair.ok_or_else(|| format!("{origin}: expected OPTION = VALUE, but found {line:?}"))?;
             let name = name.trim();
             let word = SERVER_OPTIONS.iter().find(|word| word.name == name);
-            let word = word.ok_or_else(|| format!("{origin}: unknown option {}", shown(name)))?;
+            let word = word.ok_or_else(|| {
+                format!(
+                    "{origin}: unknown option {}{}",
+                    shown(name),
+                    suggestion(name, "", SERVER_OPTIONS.iter().map(|it| it.name)).unwrap_or_default()
+                )
+            })?;
             let origin = format!("{origin}: {name}");
             let value = without_comment(value.trim()).ok_or_else(|| {
                 format!("{origin} {}: a quoted value must end with its closing quote", shown(value.trim()))
@@ -136,6 +143,16 @@ impl GivenOptions {
             None => Err(format!("{origin} {}: expected {expected}", shown(&value))),
         }
     }
+}
+
+/// Suggests the `known` name that is nearest to a mistyped one, behind `dashes`. `None` if none is near.
+pub(super) fn suggestion<'a>(typed: &str, dashes: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
+    let typed = typed.trim_start_matches('-').to_lowercase().replace('_', "-");
+    let near =
+        known.filter(|name| typed.len() <= 2 * name.len()).map(|name| (strsim::osa_distance(&typed, name), name));
+    let is_near =
+        |(edits, name): &(usize, &str)| *edits <= name.len() / 4 || typed.len() > 3 && name.starts_with(&typed);
+    near.filter(is_near).min().map(|(_, name)| format!("; did you mean {dashes}{name}?"))
 }
 
 /// Formats a user's text for an error message: without control characters, and visible even if it is empty.

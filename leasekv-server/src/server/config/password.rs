@@ -35,7 +35,10 @@ impl Password {
         if text.is_empty() || text.len() > 512 {
             return Err(format!("{origin}: expected a password of 1 to 512 bytes"));
         }
-        let warnings = white_space_warning(origin, line, text).into_iter().collect();
+        let of_lines = || {
+            lines(text).nth(1).map(|_| format!("{origin}: line 2 has more text, which counts as part of the password"))
+        };
+        let warnings = white_space_warning(origin, line, text).or_else(of_lines).into_iter().collect();
         Ok(Password { text: text.to_owned(), file: None, second: None, second_file: None, warnings })
     }
 
@@ -181,7 +184,7 @@ mod tests {
     fn white_space_stays_in_a_password_and_gets_a_warning() {
         for (text, flaw) in [
             ("two words\r\n\n", None),
-            ("two\r\nlines", None),
+            ("two\r\nlines", Some("line 2 has more text")),
             ("secret \n", Some("line 1 ends with white space")),
             ("secret\u{a0}\r\n", Some("line 1 ends with white space")),
             ("two\r\n\tlines", Some("line 2 begins with white space")),

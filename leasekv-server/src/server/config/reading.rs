@@ -27,6 +27,10 @@ impl Settings {
         let data = given.take("data", "the path of a directory", read_path)?;
         let data = data.or((purpose == Purpose::Client).then(PathBuf::new));
         settings.data = data.ok_or("--data DIR is needed: it names the directory for all data; see --help")?;
+        // Earlier releases have created a directory of that name.
+        if settings.data.to_string_lossy().starts_with('~') && purpose != Purpose::Client && !settings.data.exists() {
+            return Err(format!("--data {}: only a shell expands ~; give the full path", settings.data.display()));
+        }
         limits::read(&mut given, &mut settings)?;
         settings.ends_with_parent = given.take("end-with-parent", "yes or no", read_flag)?.unwrap_or(false);
         settings.holds_version = given.take("hold-version", "yes or no", read_flag)?.unwrap_or(false);
@@ -146,8 +150,10 @@ mod tests {
             ("2gb", Some(2 << 30)),
             ("mb", None),
             ("-1", None),
-            ("1 gb", None),
-            ("1tb", None),
+            ("1 gb", Some(1 << 30)),
+            ("1tb", Some(1 << 40)),
+            ("1.5", None),
+            ("1xb", None),
             ("99999999999gb", None),
         ] {
             assert_eq!(read_bytes(text), bytes, "{text}");
@@ -162,7 +168,7 @@ mod tests {
         let millis = |option| time(option).expect("sound").max_request_time.as_millis();
         assert_eq!(millis(""), 20_000);
         assert_eq!(millis("--max-request-time 0.25"), 250);
-        for value in ["0", "-1", "1e-30", "1e30", "nan", "inf", "5s"] {
+        for value in ["0", "-1", "1e-30", "1e30", "nan", "inf", "12d", "5x"] {
             let problem = time(&format!("--max-request-time {value}")).expect_err(value);
             assert!(problem.contains("expected seconds above 0"), "{problem}");
         }

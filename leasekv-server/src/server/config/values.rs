@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use jiff::{Span, SpanRelativeTo};
+
 use leasekv::consensus::Index;
 use leasekv::consensus::configuration::MAX_ADDRESS_BYTES;
 use leasekv::id::Id;
@@ -46,27 +48,53 @@ pub(super) fn read_flag(text: &str) -> Option<bool> {
     }
 }
 
-/// Parses a number of bytes with an optional unit, as in Redis: `k` means 1,000 bytes and `kb` 1,024 bytes.
-pub(super) fn read_bytes(text: &str) -> Option<usize> {
-    let digits = text.len() - text.trim_start_matches(|digit: char| digit.is_ascii_digit()).len();
-    let (number, unit) = text.split_at(digits);
-    let unit = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" => 1_000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return None,
-    };
-    number.parse::<usize>().ok()?.checked_mul(unit)
+/// Splits a text such as `1.5 gb` behind its first number.
+fn number_and_unit(text: &str) -> (&str, &str) {
+    let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.').unwrap_or(text.len()));
+    (number, unit.trim_start())
 }
 
-/// Parses a positive number of seconds, which may have a fraction. The upper bound keeps sums of times from overflowing.
-pub(super) fn read_seconds(text: &str) -> Option<Duration> {
-    let time = Duration::try_from_secs_f64(text.parse().ok()?).ok()?;
-    (!time.is_zero() && time <= Duration::from_secs(1_000_000)).then_some(time)
+/// Parses a size. As in Redis, `k` means 1,000 bytes and `kb` 1,024, like `Ki` and `KiB`. A fraction needs such a unit.
+pub(super) fn read_bytes(text: &str) -> Option<usize> {
+    let text = text.to_ascii_lowercase();
+    let (number, unit) = number_and_unit(&text);
+    if matches!(unit, "" | "b") {
+        return number.parse().ok();
+    }
+    let (prefix, rest) = unit.split_at_checked(1)?;
+    let base: u128 = match rest {
+        "" => 1_000,
+        "b" | "i" | "ib" => 1_024,
+        _ => return None,
+    };
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u128 = [whole, fraction].concat().parse().ok()?;
+    let scaled = digits.checked_mul(base.pow("kmgt".find(prefix)? as u32 + 1))?;
+    // Round up, because 0 often means that there is no limit.
+    scaled.div_ceil(10_u128.checked_pow(fraction.len().try_into().ok()?)?).try_into().ok()
+}
+
+/// Parses a duration such as `90m`, `1h30m` or `1.5 days`. Only zero needs no unit: `24` could mean hours or seconds.
+pub(crate) fn read_duration(text: &str) -> Option<Duration> {
+    let exact = |text: &str| {
+        let span: Span = text.parse().ok()?;
+        Duration::try_from(span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?).ok()
+    };
+    let text = text.to_ascii_lowercase();
+    match number_and_unit(&text) {
+        (number, "") => (number.parse() == Ok(0.0)).then_some(Duration::ZERO),
+        // jiff takes no fraction of a day.
+        (number, unit) if unit.chars().all(char::is_alphabetic) => {
+            Duration::try_from_secs_f64(number.parse::<f64>().ok()? * exact(&format!("1{unit}"))?.as_secs_f64()).ok()
+        }
+        _ => exact(&text),
+    }
+}
+
+/// Parses a positive duration, or a plain number of seconds. The upper bound keeps sums of times from overflowing.
+pub fn read_seconds(text: &str) -> Option<Duration> {
+    let time = read_duration(text).or_else(|| Duration::try_from_secs_f64(text.parse().ok()?).ok())?;
+    (!time.is_zero() && time.as_secs() <= u32::MAX.into()).then_some(time)
 }
 
 /// Parses a list of members and their addresses. Returns `None` if the list is invalid or contains an ID twice.
@@ -90,4 +118,33 @@ pub fn is_local(address: &str) -> bool {
 
 pub(super) fn read_path(text: &str) -> Option<PathBuf> {
     (!text.is_empty()).then(|| PathBuf::from(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_needs_its_unit() {
+        let texts = ["0", "30s", "90M", "1.5 Hours", "1h30m", "1 hour 30 min", ".5d", "1d12h", "2000ms"];
+        let seconds = [0, 30, 5_400, 5_400, 5_400, 5_400, 43_200, 129_600, 2];
+        assert_eq!(texts.map(read_duration), seconds.map(|it| Some(Duration::from_secs(it))));
+        for text in ["", "24", "h", "-1h", "1h ago", "1mo", "1..2h", "1e9d", "1 ä", &format!("{}d", "9".repeat(400))] {
+            assert_eq!(read_duration(text), None, "{text}");
+        }
+        assert_eq!(["90", "9e1", "1m30s"].map(read_seconds), [Some(Duration::from_secs(90)); 3]);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_value_is_its_number_times_its_unit(number: u16, unit in 0..4_usize, rest in "\\PC*") {
+            let (name, seconds) = [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)][unit];
+            let time = Duration::from_secs(u64::from(number) * seconds);
+            assert_eq!(read_duration(&format!("{number}{name}")), Some(time));
+            assert_eq!(read_duration(&format!("{number}{name}?{rest}")), None);
+            let (name, bytes) = [("m", 1_000_000), ("kb", 1 << 10), ("Mi", 1 << 20), ("GiB", 1 << 30)][unit];
+            assert_eq!(read_bytes(&format!("{number}.5{name}")), Some(usize::from(number) * bytes + bytes / 2));
+            assert_eq!(read_bytes(&format!("{number}{rest}?")), None);
+        }
+    }
 }

@@ -58,11 +58,11 @@ use log::{info, warn};
 
 use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::Settings;
-use crate::server::process::machine;
 use crate::server::process::node::Node;
 use crate::server::process::signals::Requested;
 use crate::server::process::system::{Events, Signals};
 use crate::server::process::tls::Usage;
+use crate::server::process::{machine, service};
 use crate::server::storage::identity;
 use crate::server::tools::members::{asking, enrolling};
 use leasekv::disk::Failure;
@@ -100,10 +100,13 @@ pub fn serve(settings: Settings) -> Result<(), Problem> {
 pub fn serve_with(settings: Settings, safeguards: Safeguards) -> Result<(), Problem> {
     let signals = EarlySignals::catch().map_err(|error| Problem::Unusable(error.to_string()))?;
     settings.password_warnings().for_each(|warning| warn!("{warning}"));
-    let Some(mut server) = start(settings, safeguards, &signals).map_err(Problem::Unusable)? else {
+    let data = settings.data.clone();
+    let unusable = |problem| Problem::Unusable(identity::explain_denial(problem, &data));
+    let Some(mut server) = start(settings, safeguards, &signals).map_err(unusable)? else {
         info!("ending");
         return Ok(());
     };
+    service::report_ready();
     server.obey_signals(Requested { shutdown: signals.wants_stop(), reload: signals.wants_reload() });
     let served = run(&mut server);
     let (node, mut ending) = server.end();
@@ -135,6 +138,11 @@ fn start(mut settings: Settings, safeguards: Safeguards, early: &EarlySignals) -
     settings.max_clients = machine::raise_file_limit(settings.max_clients);
     if let Some(bytes) = machine::memory_limit() {
         settings.fit_buffers_into(bytes);
+        if settings.max_memory.is_none() {
+            warn!(
+                "this process ends if it needs more than {bytes} bytes of memory: set --max-memory to refuse writes before that"
+            );
+        }
     }
     let tls = waiting::read_tls(&settings, early)?;
     if early.wants_stop() {

@@ -16,14 +16,15 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use super::reloading::{Contents, Group, Reloader};
+use super::standalone::Port;
 use super::tokens::{FIRST_CONNECTION, HTTP, LISTENER};
 use crate::redis::{Limits, Parser};
 use crate::server::config::settings::Settings;
-use crate::server::process::frames;
 use crate::server::process::node::FIRST_START;
 use crate::server::process::stream::{Output, Stream};
 use crate::server::process::system::{self, Event, Events, Poll, TcpListener, bind, listen};
 use crate::server::process::tls::Tls;
+use crate::server::process::{frames, service};
 use crate::server::session::commands::members::{COMMAND, State, TRY_AGAIN};
 use crate::server::session::http;
 use crate::server::storage::identity;
@@ -109,6 +110,7 @@ pub(super) fn wait_for_identity(settings: &Settings, signals: &EarlySignals) -> 
             room.listeners.push((token, listener.map_err(|error| format!("--{option} {address}: {error}"))?));
         }
     }
+    let _reserved = settings.listen_standalone.map(|mut address| Port::bind(&mut address)).transpose()?;
     let refusal = identity::refusal_to_found(&settings.data);
     room.has_history = refusal.is_some();
     if let Some(refusal) = &refusal {
@@ -131,6 +133,8 @@ pub(super) fn wait_to_join(
     http: Option<&TcpListener>,
     signals: &EarlySignals,
 ) -> Result<(), String> {
+    // An unusable directory must fail the start before it is reported as done.
+    RealFiles::lock(&settings.data).map_err(|error| error.to_string())?;
     let reason = format!("this server is new, and waits to join the cluster at {}", settings.join.join(", "));
     let mut room = WaitingRoom::new(settings, None, reason)?;
     if let Some(http) = http {
@@ -190,6 +194,7 @@ impl WaitingRoom<'_> {
         ask: impl FnOnce(&Settings, &mpsc::SyncSender<String>) -> T + Send + 'static,
     ) -> Result<Option<T>, String> {
         info!("{}", self.reason);
+        service::report_ready();
         let ((sender, reasons), own) = (mpsc::sync_channel(1), self.settings.clone());
         let asker = std::thread::Builder::new().name("members".to_owned()).spawn(move || ask(&own, &sender));
         let asker = asker.map_err(|error| error.to_string())?;

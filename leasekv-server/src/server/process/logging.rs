@@ -5,12 +5,12 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{env, panic, thread};
 
 use env_logger::{Builder, Target, WriteStyle};
-use log::{LevelFilter, warn};
+use log::{Level, LevelFilter, warn};
 
 /// The most bytes that wait for stderr.
 const MAX_QUEUED_BYTES: usize = 256 << 10;
@@ -25,6 +25,24 @@ static QUEUE: Mutex<Queue> =
     Mutex::new(Queue { has_writer: false, lines: VecDeque::new(), bytes: 0, dropped: 0, unreported: 0, late_at: None });
 static FILLED: Condvar = Condvar::new();
 static EMPTIED: Condvar = Condvar::new();
+
+/// Whether stderr is systemd's journal. A process whose stderr was redirected inherits the variable, too.
+static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
+    rustix::fs::fstat(io::stderr())
+        .is_ok_and(|it| env::var("JOURNAL_STREAM") == Ok(format!("{}:{}", it.st_dev, it.st_ino)))
+});
+
+/// For the journal, begins each line with syslog's priority.
+fn with_priority(level: Level, text: &[u8]) -> Vec<u8> {
+    let priority: &[u8] = match level {
+        _ if !*IS_JOURNAL => b"",
+        Level::Error => b"<3>",
+        Level::Warn => b"<4>",
+        Level::Info => b"<6>",
+        Level::Debug | Level::Trace => b"<7>",
+    };
+    text.split_inclusive(|byte| *byte == b'\n').flat_map(|line| [priority, line].concat()).collect()
+}
 
 struct Queue {
     has_writer: bool,
@@ -47,7 +65,8 @@ impl Queue {
 
     fn report_dropped(&mut self) {
         if let count @ 1.. = std::mem::take(&mut self.unreported) {
-            self.push(format!("leasekv-server: stderr was not read; lines dropped from the log: {count}\n").into());
+            let line = format!("leasekv-server: stderr was not read; lines dropped from the log: {count}\n");
+            self.push(with_priority(Level::Warn, line.as_bytes()));
         }
     }
 }
@@ -78,9 +97,15 @@ pub fn start() -> Log {
     queue().has_writer = spawned.is_ok();
     let wanted = env::var_os("RUST_LOG").map_or("info".to_owned(), |it| it.to_string_lossy().into_owned());
     let is_usable = selects_own_lines(&wanted);
-    Builder::new()
+    let mut builder = Builder::new();
+    match *IS_JOURNAL {
+        true => {
+            builder.format(|to, it| to.write_all(&with_priority(it.level(), format!("{}\n", it.args()).as_bytes())))
+        }
+        false => builder.format_target(false),
+    };
+    builder
         .parse_filters(if is_usable { &wanted } else { "info" })
-        .format_target(false)
         .write_style(style())
         .target(Target::Pipe(Box::new(Stderr)))
         .init();
@@ -121,7 +146,12 @@ fn style() -> WriteStyle {
 }
 
 /// Writes whole lines to stderr. Once the log has [started](start), they take its way, and this never blocks for long.
+/// In the journal, they count as errors.
 pub fn write(text: &[u8]) {
+    enqueue(&with_priority(Level::Error, text));
+}
+
+fn enqueue(text: &[u8]) {
     let mut queue = queue();
     if !queue.has_writer {
         drop(queue);
@@ -177,7 +207,7 @@ struct Stderr;
 
 impl Write for Stderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        write(line);
+        enqueue(line);
         Ok(line.len())
     }
 

@@ -82,7 +82,8 @@ pub fn memory_limit() -> Option<usize> {
     let files = Path::new(group).ancestors().map(|group| format!("/sys/fs/cgroup{}/memory.max", group.display()));
     let files = files.chain(["/sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned()]);
     let of_groups = files.map(|file| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok());
-    usize::try_from(of_groups.chain(own).flatten().min()?).ok()
+    // Version 1 of control groups shows a huge number if there is no limit.
+    usize::try_from(of_groups.chain(own).flatten().min().filter(|bytes| *bytes < 1 << 60)?).ok()
 }
 
 /// Tries to raise the open-file limit enough for `clients` connections. Returns the number of clients that the server

@@ -8,6 +8,7 @@
 //! | `system` | sockets, clocks, threads and the directory: the real ones, or in unit tests simulated ones |
 //! | [`machine`] | further services of the operating system |
 //! | [`logging`] | writes the log without blocking |
+//! | [`service`] | tells systemd the result of the start |
 //! | [`signals`] | receives signals as events |
 //! | [`stream`] | a socket with or without TLS, and the buffer for its output |
 //! | [`tls`] | certificates and keys |
@@ -34,6 +35,7 @@ pub mod machine;
 mod mistakes;
 pub mod node;
 pub mod problem;
+pub mod service;
 pub mod signals;
 pub mod stream;
 pub(crate) mod system;

@@ -115,7 +115,7 @@ impl Node {
     /// An error message: the reason why the directory cannot be used.
     pub(crate) fn start_with(
         settings: &Settings,
-        Safeguards { retention, refuses_flush }: Safeguards,
+        Safeguards { retention, refuses_flush, has_quorum_reads }: Safeguards,
         wake: impl Fn() + Send + 'static,
     ) -> Result<Node, String> {
         let clock = Clock::start();
@@ -145,6 +145,7 @@ impl Node {
         };
         let (mut node, record) = Node::new(settings, clock, identity, directory, recovered, options, version)?;
         node.member.refuse_flushes(refuses_flush);
+        node.member.set_quorum_reads(has_quorum_reads);
         node.has_synced = has_synced;
         loop {
             // This cannot block forever: the disk thread also sends a wake-up if the write fails.
@@ -195,8 +196,7 @@ impl Node {
         let address = settings.own_address(id, own_entry.map(|seat| &*seat.address));
         let peers = Peers::start(members, address, version, &metadata, now);
         let peers = peers.map_err(|problem| format!("{}: {problem}", path.display()))?;
-        let (cluster, keys) = (identity.cluster, member.keyspace().len());
-        info!("member {id} of cluster {cluster:032x}, keys: {keys}");
+        info!("member {id} of cluster {:032x}", identity.cluster);
         let has_led = member.consensus().voted_for() == Some(id);
         let starts_until = clock.now() + if member.has_log() { RESTART } else { FIRST_START };
         let mut node = Node {

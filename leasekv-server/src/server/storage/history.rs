@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -237,7 +237,13 @@ pub(super) fn link(data: &Path, name: &str) -> io::Result<()> {
     let (file, history) = (data.join(name), data.join(HISTORY));
     let link = history.join(name);
     match fs::hard_link(&file, &link) {
-        Err(error) if error.kind() == ErrorKind::NotFound => fs::create_dir(history)?,
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            fs::create_dir(&history)?;
+            // As for the files, root gives it to the directory's owner if the file system allows that.
+            if rustix::process::geteuid().is_root() {
+                let _ = data.metadata().and_then(|it| lchown(history, Some(it.uid()), Some(it.gid())));
+            }
+        }
         Err(error) if error.kind() == ErrorKind::AlreadyExists && is_same_file(&file, &link) => return Ok(()),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => fs::remove_file(&link)?,
         done => return done,

@@ -84,6 +84,23 @@ pub(crate) fn explain_damage(problem: String, data: &Path) -> String {
     }
 }
 
+/// Adds the remedy if `problem` is a lack of permission for a file in `data` that belongs to another user.
+pub(crate) fn explain_denial(problem: String, data: &Path) -> String {
+    let user = rustix::process::geteuid().as_raw();
+    let path = Path::new(problem.split(": ").next().unwrap_or_default());
+    let mut candidates = path.ancestors().take_while(|it| it.starts_with(data));
+    match candidates.find_map(|it| Some((it, rustix::fs::stat(it).ok()?.st_uid))) {
+        Some((path, owner)) if owner != user && problem.contains(&rustix::io::Errno::ACCESS.to_string()) => {
+            let owner = if owner == 0 { "root".to_owned() } else { format!("user {owner}") };
+            format!(
+                "{problem}. The owner of {} is {owner}: use `chown -R {user}` on the data directory",
+                path.display()
+            )
+        }
+        _ => problem,
+    }
+}
+
 /// Why a directory without a header must not found a cluster, which would grant locks that are still held. The files
 /// are not put back from the history, because that may lack votes.
 pub(crate) fn refusal_to_found(data: &Path) -> Option<String> {

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use crate::simulation::SECOND;
+use rand::RngExt;
+
 use crate::simulation::clients::connection::{ConnectionId, words};
 use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::system::network::Speed;
 use crate::simulation::system::with_network;
 use crate::simulation::world::{Plan, World};
+use crate::simulation::{SECOND, pick};
 
 /// A write takes longer than any lease lasts.
 const SLOW_SYNC: Duration = Duration::from_millis(400);
@@ -154,6 +156,49 @@ fn an_idle_follower_applies_a_write_at_once() {
         time_of(&mut world, reader, &["GET n"], 1);
         assert_eq!(world.replies(reader)[number], format!("$1\r\n{number}\r\n"));
     }
+}
+
+/// Pauses a leader with its clock, and lets its successor take a write. Returns whether a later read misses that.
+fn is_stale_after_a_pause(seed: u64, has_quorum_reads: bool) -> bool {
+    const READS: [&[&str]; 3] = [&["GET k"], &["MULTI", "GET k", "EXEC"], &["EVAL_RO return(redis.call('GET','k')) 0"]];
+    let members = if seed.is_multiple_of(2) { 3 } else { 5 };
+    let mut world = quiet_world(seed, Plan { members, has_quorum_reads, stops_clocks: true, ..Plan::default() });
+    let leader = world.cluster.leader();
+    // Among five, a follower is paused too.
+    let paused = Vec::from_iter((0..members / 2).map(|step| (leader + step) % members));
+    let mut readers = vec![world.connect(leader)];
+    readers.extend(paused.iter().map(|index| world.connect_standalone(*index)));
+    let writer = world.connect_standalone((leader + 2) % members);
+    time_of(&mut world, writer, &["SET k old"], 1);
+    let rng = &mut world.cluster.rng;
+    let (reader, lines) = (pick(&readers, rng), pick(&READS, rng));
+    let [delay, pause] = [0..100, 2_000..6_000].map(|ms| Duration::from_millis(rng.random_range(ms)));
+    world.run_for(delay);
+
+    let end = world.cluster.now + pause;
+    for index in &paused {
+        world.cluster.freeze(*index, pause + NO_DISK);
+        world.cluster.cut_off(*index);
+    }
+    time_of(&mut world, writer, &["SET k new"], 1);
+    lines.iter().for_each(|line| world.send(reader, line));
+    world.run_until(end);
+    paused.iter().for_each(|index| world.cluster.machines[*index].host.clock.start -= pause);
+    world.run_for(delay + 2 * NO_DISK);
+    world.cluster.heal();
+    world.run_for(8 * SECOND);
+    let replies = world.replies(reader).concat();
+    assert!(
+        ["old", "new", "MOVED", "CLUSTERDOWN", "closed"].iter().any(|it| replies.contains(it)),
+        "{seed}: {replies:?}"
+    );
+    replies.contains("old")
+}
+
+#[test]
+fn only_a_lease_lets_a_paused_clock_make_a_read_stale() {
+    assert_eq!((0..30).find(|seed| is_stale_after_a_pause(*seed, true)), None);
+    assert!((0..30).any(|seed| is_stale_after_a_pause(seed, false)));
 }
 
 #[test]

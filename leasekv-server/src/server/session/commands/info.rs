@@ -249,6 +249,7 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
     to.add("raft_role", raft_role);
     to.add("term", consensus.term());
     to.add("lease_ms", lease);
+    to.add("reads", if node.member.has_quorum_reads() { "quorum" } else { "lease" });
     to.add("last_index", log.last_index());
     to.add("commit_index", log.commit_index());
     to.add("applied_index", node.member.stats().applied);

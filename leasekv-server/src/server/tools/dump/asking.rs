@@ -96,7 +96,7 @@ impl Waiting {
     /// Waits for the next attempt, or fails if the time is over. A new reason is printed at once, a known one now and then.
     fn pause(&mut self, reason: &str) -> Result<(), String> {
         if self.start.elapsed() >= self.timeout {
-            return Err(format!("no leader was found in {} s (--timeout): {reason}", self.timeout.as_secs()));
+            return Err(format!("no leader was found in {} s (--timeout): {reason}", self.timeout.as_secs_f64()));
         }
         if self.reported.add(reason) || self.reported_at.elapsed() >= ATTEMPT_TIMEOUT {
             let _ = writeln!(io::stderr(), "waiting: {}", printable(reason));

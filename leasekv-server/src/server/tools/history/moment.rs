@@ -6,6 +6,7 @@ use jiff::civil::{Date, Time};
 use jiff::tz::{Offset, TimeZone};
 use jiff::{Span, Timestamp, Zoned};
 
+use crate::server::config::values::read_duration;
 use crate::server::process::machine;
 use leasekv::consensus::Index;
 use leasekv::text::excerpt;
@@ -87,6 +88,9 @@ impl Moment {
 
 /// Goes back from `now` by a length such as `10m`, `1 hour 30 minutes` or `a day`.
 fn before(now: Timestamp, length: &str) -> Option<Timestamp> {
+    if let Some(duration) = read_duration(length) {
+        return now.checked_sub(duration).ok();
+    }
     let one = length.strip_prefix("a ").or(length.strip_prefix("an ")).map(|unit| format!("1 {unit}"));
     let span = one.as_deref().unwrap_or(length).parse::<Span>().ok().filter(|span| !span.is_negative())?;
     Some(now.to_zoned(TimeZone::UTC).checked_sub(span).ok()?.timestamp())

@@ -85,7 +85,7 @@ impl<'a, D: Dialer> Link<'a, D> {
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.patience {
             let reason = reason.as_deref().unwrap_or("its members name different leaders");
             return Err(
-                format!("{name} was unavailable for {} s (--timeout): {reason}", self.patience.as_secs()).into()
+                format!("{name} was unavailable for {} s (--timeout): {reason}", self.patience.as_secs_f64()).into()
             );
         }
         if let Some(reason) = reason.filter(|it| self.reported.add(it) || self.reported_at.elapsed() >= REPORT_INTERVAL)

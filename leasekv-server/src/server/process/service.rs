@@ -1,0 +1,39 @@
+//! Tells systemd whether the start has succeeded, and whether another attempt may help.
+//!
+//! A failed start has the exit status 2, at which the unit gives up. If systemd waits for a notification and the cause
+//! may pass, the status is `EX_TEMPFAIL` instead.
+
+use std::sync::Once;
+
+use log::warn;
+use rustix::io::Errno;
+use sd_notify::NotifyState;
+
+const UNUSABLE: u8 = 2;
+const EX_TEMPFAIL: u8 = 75;
+
+/// Reports that the options, the ports and the directory are usable. This must not wait for other members, because
+/// operators start one machine after another.
+pub(crate) fn report_ready() {
+    static REPORTED: Once = Once::new();
+    REPORTED.call_once(|| {
+        if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
+            warn!("cannot report the start to NOTIFY_SOCKET: {error}");
+        }
+    });
+}
+
+/// The exit status if the options cannot be read. Only a file that they name may still appear.
+pub fn status_of_options(problem: &str) -> u8 {
+    status(problem.contains("(os error "))
+}
+
+/// The exit status if the start fails later. An address may still come, and a disk may get space. But a server that
+/// waited for a taken port would get it when its owner restarts.
+pub fn status_of_start(problem: &str) -> u8 {
+    status(!problem.ends_with(&Errno::ADDRINUSE.to_string()))
+}
+
+fn status(may_pass: bool) -> u8 {
+    if may_pass && std::env::var_os("NOTIFY_SOCKET").is_some() { EX_TEMPFAIL } else { UNUSABLE }
+}
