@@ -55,7 +55,7 @@ pub struct Parser {
     /// The arguments of an inline request, without their quotes.
     inline: Vec<u8>,
     /// Whether the request has failed because it exceeds the [`Limits`].
-    is_too_long: bool,
+    pub(crate) is_too_long: bool,
 }
 
 /// The result of parsing the beginning of the input.

@@ -58,7 +58,7 @@ impl Keyspace {
             scripts: self.replicated.scripts.clone(),
             libraries: self.replicated.libraries.clone(),
             #[cfg(test)]
-            snapshot: (self.bytes() < 64 << 10).then(|| self.first_chunk()),
+            snapshot: (self.bytes() < 128 << 10).then(|| self.first_chunk()),
         }
     }
 

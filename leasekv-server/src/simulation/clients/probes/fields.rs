@@ -360,7 +360,11 @@ impl Probe for Fields {
         if cluster.connections[id].is_waiting() {
             return Ok(());
         }
-        let (action, lines) = self.choose(member, cluster);
+        let (action, mut lines) = self.choose(member, cluster);
+        if self.has_crowds && matches!(action, Action::PlainWrite(_) | Action::Transaction(_)) {
+            // A trial then writes the field that the cleanup reaches last.
+            lines += "; EVAL return(redis.call('HMSET','crowd',99,'x')) 0";
+        }
         let connection = self.watch.as_ref().filter(|_| action == Action::EndWatch).map_or(id, |it| it.connection);
         if action == Action::Watch {
             cluster.connections[id].messages.clear();
