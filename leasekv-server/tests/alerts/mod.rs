@@ -53,6 +53,8 @@ impl Watched {
         for address in addresses {
             watched.add(address, &[]);
         }
+        // A founder resets its connections when it becomes a member.
+        (0..count).for_each(|position| watched.cluster.await_log(position, "listening on"));
         watched.scrape_when("all are ready", |all| all.iter().all(|it| it.value("leasekv_ready") > 0.0));
         watched
     }

@@ -16,6 +16,8 @@ use crate::cluster::Cluster;
 const SEQUENCES: u64 = 300;
 /// The number of pipelines in each random test case. Each pipeline is sent on a random connection.
 const PIPELINES: usize = 20;
+/// What the server adds to Redis' words when it refuses a size.
+const NAMED_LIMIT: &str = ": a value can have up to 16777216 bytes (no option raises that)";
 const CONNECTIONS: usize = 3;
 
 /// The commands to choose from while no transaction is open. K stands for a random key.
@@ -86,7 +88,10 @@ impl Pair {
         requests.iter().for_each(|it| encode_request(it, &mut bytes));
         [&mut self.ours, &mut self.theirs].map(|client| {
             client.send(&bytes).expect("it takes all");
-            let replies = requests.iter().map(|_| client.read().expect("a reply"));
+            let replies = requests.iter().map(|_| match client.read().expect("a reply") {
+                Value::Error(text) => Value::Error(text.trim_end_matches(NAMED_LIMIT).to_owned()),
+                reply => reply,
+            });
             replies.collect()
         })
     }
