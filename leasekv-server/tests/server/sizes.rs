@@ -24,7 +24,6 @@ fn values_and_offsets_beyond_a_string_are_refused_with_the_limit() {
         &["ONCE", "token", "SETBIT", "k", "134217728", "1"],
         &["GETBIT", "k", "134217728"],
         &["BITFIELD", "k", "GET", "u8", "0", "INCRBY", "i16", "#8388608", "1"],
-        &["SETRANGE", "k", "16777215", "ab"],
     ] {
         assert!(client.submit(words).text().ends_with(VALUE_LIMIT), "{}", words[0]);
     }

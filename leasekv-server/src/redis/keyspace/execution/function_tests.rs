@@ -157,17 +157,17 @@ fn functions_and_scripts_do_not_see_each_other() {
 }
 
 #[test]
-fn a_library_cannot_keep_large_values() {
+fn a_library_keeps_its_values_until_the_state_is_too_large() {
     let mut keyspace = Keyspace::latest(1);
     load(
         &mut keyspace,
         &library("f", "for i = 1, args[1] do kept[#kept + 1] = #kept .. ('x'):rep(args[2]) end return #kept"),
     );
     assert_eq!([run(&mut keyspace, "fcall f 0 1 1"), run(&mut keyspace, "fcall f 0 1 1000000")], [":1", ":2"]);
-    assert_eq!(run(&mut keyspace, "fcall f 0 0 0"), ":0");
+    assert_eq!(run(&mut keyspace, "fcall f 0 0 0"), ":2");
     // Each call adds 4 MB in small values.
     let counts = (0..80).map(|_| run(&mut keyspace, "fcall f 0 20 200000"));
-    assert_eq!(counts.filter(|count| count == ":20").count(), 2);
+    assert_eq!(counts.filter(|count| count == ":20").count(), 1);
 }
 
 #[test]

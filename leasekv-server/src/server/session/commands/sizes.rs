@@ -1,20 +1,16 @@
-//! Refuses values and offsets beyond the size of a string before they are logged.
+//! Refuses values and bit offsets beyond the size of a string before they are logged.
 //!
 //! The commands refuse them too. But their errors cannot name the limit, because `ONCE` and scripts store those texts.
 
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::redis::number::integer;
-use crate::redis::{Command, Error, Kind, Spec};
+use crate::redis::{Error, Kind, Spec};
 
 pub(super) fn check(spec: &Spec, args: &[&[u8]]) -> Result<(), Error> {
     let (spec, args) = spec.inner(args);
-    let is_too_long = match (spec.command, args) {
-        (Command::Setrange, [_, _, offset, text]) if !text.is_empty() => {
-            unsigned(offset).saturating_add(text.len()) > MAX_VALUE_BYTES
-        }
-        // A script need not store its arguments.
-        _ => spec.kind == Kind::Write && args.iter().any(|it| it.len() > MAX_VALUE_BYTES) && spec.group != "scripting",
-    };
+    // A script need not store its arguments.
+    let is_too_long =
+        spec.kind == Kind::Write && args.iter().any(|it| it.len() > MAX_VALUE_BYTES) && spec.group != "scripting";
     let problem = if is_too_long {
         "string exceeds maximum allowed size (proto-max-bulk-len)"
     } else if highest_bit_offset(spec, args) / 8 >= MAX_VALUE_BYTES {
