@@ -80,7 +80,10 @@ impl Keyspace {
     /// The whole snapshot of a small keyspace. Tests compare it after every undoing.
     #[cfg(test)]
     fn first_chunk(&self) -> Vec<u8> {
-        self.freeze().encode_chunk(0, 1 << 20).0
+        let mut chunk = Vec::new();
+        // Other tests count the server's allocations, and these are not its own.
+        allocation_counter::opt_out(|| chunk = self.freeze().encode_chunk(0, 1 << 20).0);
+        chunk
     }
 
     /// Lets `run` try requests as a log entry that sets `clock` would run them. Returns the parts of their outcome, of
