@@ -236,7 +236,7 @@ fn mistakes_are_explained_and_change_nothing() {
         ("replace 2", 2, "replace OLD NEW"),
         ("remove two", 2, "expected a member's ID"),
         ("add 127.0.0.1", 2, "or HOST:PORT"),
-        ("list --timeout 0", 2, "at least 1"),
+        ("list --timeout 0", 2, "a time above 0"),
         ("list --tiemout 5", 2, "--tiemout"),
         ("recover", 2, "not at a running server"),
         ("remove 9", 1, "there is no member 0009"),
