@@ -188,7 +188,8 @@ fn a_transaction_that_reaches_a_limit_selects_no_database() {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn many_short_elements_reach_the_limit_before_the_process_does() {
-    let cluster = small_cluster(&[]);
+    // On a busy machine, the usual time limit would come first.
+    let cluster = small_cluster(&["--max-request-time", "120"]);
     let mut client = cluster.leader_client();
     let fill = "for i = 1, 20000 do redis.call('ZADD', 'z', i, 'm' .. i) end";
     client.submit(&["EVAL", fill, "0"]);

@@ -203,9 +203,11 @@ impl PreCandidate {
 
     /// Whether to leave the election to another pre-candidate, so that the two do not split the votes. The one with
     /// the longer log continues; if the logs are equal, the one with the higher ID.
+    ///
+    /// A replica does not yield to its own voter. It would forget its votes, which a slow disk may be about to complete.
     pub(crate) fn yields_to<C: Command>(&self, core: &Core<C>, other: Id, request: VoteRequest) -> bool {
         let is_ahead = (request.last, other) > (core.log.last(), core.own_id());
-        is_ahead && voter::may_vote_for(core, request.last)
+        is_ahead && voter::may_vote_for(core, request.last) && !self.votes.contains(&other)
     }
 
     /// Becomes a candidate if the pre-vote has succeeded. A quorum of grants is not enough: this replica also waits
