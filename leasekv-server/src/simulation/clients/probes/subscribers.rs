@@ -63,7 +63,11 @@ impl Subscribers {
             if !has_subscriber && cluster.machines[index].process.is_none() {
                 let members = cluster.machines.iter().filter_map(|it| it.member());
                 self.missed.insert(index, members.map(applied_value).max().unwrap_or(0));
-            } else if !has_subscriber && self.missed.get(&index) > Some(&0) && !cluster.is_fresh(index) {
+            } else if !has_subscriber
+                && self.missed.get(&index) > Some(&0)
+                && cluster.machines[index].member().is_some()
+                && !cluster.is_fresh(index)
+            {
                 let id = cluster.connect(owner, index, Port::Listen);
                 send(cluster, id, &["SUBSCRIBE news"]);
                 self.all.insert(id, None);
