@@ -54,7 +54,9 @@ impl Watched {
             watched.add(address, &[]);
         }
         // A founder resets its connections when it becomes a member.
-        (0..count).for_each(|position| watched.cluster.await_log(position, "listening on"));
+        if count > 1 {
+            (0..count).for_each(|position| watched.cluster.await_log(position, "listening on"));
+        }
         watched.scrape_when("all are ready", |all| all.iter().all(|it| it.value("leasekv_ready") > 0.0));
         watched
     }
