@@ -8,6 +8,7 @@
 //! | 4 | corrections of scripts |
 //! | 5 | trials, forwarding, checkpoints, the cluster's ID, databases in a cluster, and corrections of commands |
 //! | 6 | Redis 7.4: lifetimes of hash fields, functions, consumers that empty polls create, and a few options |
+//! | 7 | the second count of memory; expired keys go before expired fields, and `WATCH` removes those of its keys |
 //!
 //! A cluster switches to a later version by a log entry, and never goes back. Each entry keeps the meaning that it had
 //! in its version, mistakes included, because a script may have stored what it saw. The table of commands has the first
@@ -27,6 +28,10 @@ impl LogVersion {
     pub(crate) const SCRIPT_FIXES: LogVersion = LogVersion(4);
     pub(crate) const OUTCOMES: LogVersion = LogVersion(5);
     pub(crate) const REDIS_7_4: LogVersion = LogVersion(6);
+    #[expect(dead_code)]
+    pub(crate) const SECOND_COUNT: LogVersion = LogVersion(7);
+    #[expect(dead_code)]
+    pub(crate) const KEYS_BEFORE_FIELDS: LogVersion = LogVersion(7);
     pub(crate) const LATEST: LogVersion = LogVersion(6);
 
     pub(crate) const fn new(number: u32) -> LogVersion {
