@@ -1,6 +1,7 @@
 //! Appends to byte buffers that can grow to many megabytes.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 /// From this length on, a buffer grows by an eighth instead of doubling. Unused capacity counts towards the limit of a
 /// process's data segment.
@@ -26,4 +27,19 @@ pub fn append<'a>(buffer: &mut Vec<u8>, bytes: impl Into<Cow<'a, [u8]>>) {
             buffer.extend_from_slice(&bytes);
         }
     }
+}
+
+/// Joins groups of parts in one allocation. Converting a `Vec` would take a second one.
+#[inline]
+pub(crate) fn join(groups: &[&[&[u8]]]) -> Arc<[u8]> {
+    if let [[only]] = groups {
+        return Arc::from(*only);
+    }
+    let parts = || groups.iter().copied().flatten();
+    let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, parts().map(|part| part.len()).sum()).collect();
+    let mut rest = Arc::get_mut(&mut bytes).expect("a new buffer is not shared");
+    for part in parts() {
+        rest.split_off_mut(..part.len()).expect("there is room for all parts").copy_from_slice(part);
+    }
+    bytes
 }

@@ -4,21 +4,16 @@
 //! the caller keeps the elements sorted, they can also be searched. A copy shares all nodes with the original, and a
 //! change copies only the nodes on its path.
 //!
-//! A large rope that a write drops is freed in small steps, to avoid long pauses: see the module `garbage`.
+//! A [`Rope`] is the tree of the module `tree` with vectors as its leaves. A large tree that a write drops is freed in
+//! small steps, to avoid long pauses: see the module `garbage`.
 
 pub(crate) mod garbage;
+pub(crate) mod tree;
 
 use std::cmp::Ordering;
 use std::ops::Range;
-use std::sync::Arc;
 
-use garbage::Waste;
-
-/// The maximum number of elements in a leaf, and of children in a branch.
-pub(crate) const MAX_WIDTH: usize = 32;
-
-/// A node grows by room for this many elements. Doubling would leave a third of most nodes unused.
-const GROWTH: usize = 4;
+use tree::{FULL, Leaf, MAX_WIDTH, Tree, insert_sparingly, split_sparingly};
 
 /// The typical memory overhead per element in bytes, not counting the payload.
 pub const ELEMENT_BYTES: usize = 32;
@@ -31,23 +26,7 @@ pub trait Element: Clone + Send + Sync + 'static {
 
 /// A sequence that can be copied in constant time. See the module's documentation.
 #[derive(Clone, Debug)]
-pub struct Rope<T: Element>(Option<Tree<T>>);
-
-/// A non-empty subtree: its root node, plus its cached size and first element.
-#[derive(Clone, Debug)]
-struct Tree<T: Element> {
-    node: Arc<Node<T>>,
-    len: usize,
-    bytes: usize,
-    /// A cached copy of the subtree's first element, so that a search need not dereference `node`.
-    first: T,
-}
-
-#[derive(Clone, Debug)]
-enum Node<T: Element> {
-    Leaf(Vec<T>),
-    Branch(Vec<Tree<T>>),
-}
+pub struct Rope<T: Element>(Tree<Vec<T>>);
 
 /// Frees some of the memory that ropes have left behind during the present write to a keyspace: the children of up to
 /// `branches` branch nodes. At any other time there is none, because the keyspace has taken it over.
@@ -55,65 +34,67 @@ pub fn free_some(branches: usize) {
     garbage::free_collected(branches);
 }
 
-/// The children of a dropped branch. Freeing them frees at most 1,024 elements (32 leaves of 32), because a child that
-/// is itself a branch only discards its own children.
-impl<T: Element> Waste for Vec<Tree<T>> {
-    fn bytes(&self) -> usize {
-        self.iter().map(|tree| tree.bytes + tree.len * ELEMENT_BYTES).sum()
-    }
-}
+impl<T: Element> Leaf for Vec<T> {
+    type Key = T;
 
-impl<T: Element> Drop for Node<T> {
-    fn drop(&mut self) {
-        if let Node::Branch(children) = self {
-            children.retain(|child| Arc::strong_count(&child.node) == 1);
-            garbage::discard(std::mem::take(children));
-        }
+    const OVERHEAD_BYTES: usize = ELEMENT_BYTES;
+
+    fn len(&self) -> usize {
+        Vec::len(self)
+    }
+
+    fn bytes(&self) -> usize {
+        self.iter().map(T::bytes).sum()
+    }
+
+    fn first(&self) -> T {
+        self[0].clone()
+    }
+
+    fn fill(&self) -> usize {
+        Vec::len(self) * (FULL / MAX_WIDTH)
+    }
+
+    fn remove(&mut self, range: Range<usize>) {
+        self.drain(range);
+    }
+
+    fn split_off(&mut self, at: usize) -> Vec<T> {
+        split_sparingly(self, at)
+    }
+
+    fn append(&mut self, more: &Vec<T>) {
+        self.extend_from_slice(more);
+    }
+
+    fn touch(&self) -> usize {
+        self[0].bytes()
     }
 }
 
 impl<T: Element> Default for Rope<T> {
     fn default() -> Self {
-        Rope(None)
+        Rope(Tree::default())
     }
 }
 
 impl<T: Element> Rope<T> {
-    /// Creates a rope of at most [`MAX_WIDTH`] elements.
-    pub(crate) fn from_leaf(elements: Vec<T>) -> Rope<T> {
-        debug_assert!(elements.len() <= MAX_WIDTH);
-        Rope((!elements.is_empty()).then(|| Tree::of(Node::Leaf(elements))))
-    }
-
     pub fn len(&self) -> usize {
-        self.0.as_ref().map_or(0, |root| root.len)
+        self.0.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_none()
+        self.len() == 0
     }
 
     /// The total size of the elements' payloads, in bytes.
     pub fn bytes(&self) -> usize {
-        self.0.as_ref().map_or(0, |root| root.bytes)
+        self.0.bytes()
     }
 
     /// The approximate memory that the rope takes, in bytes.
     pub fn memory(&self) -> usize {
         self.bytes() + self.len() * ELEMENT_BYTES
-    }
-
-    /// Loads the root node into the CPU cache in step 0, and the beginning of its contents in step 1. Returns a
-    /// meaningless number, or `None` after the last step.
-    pub(crate) fn touch_step(&self, step: usize) -> Option<u64> {
-        let root = &self.0.as_ref()?.node;
-        let read = match (step, &**root) {
-            (0, node) => Arc::strong_count(root) ^ node.width(),
-            (1, Node::Leaf(elements)) => elements[0].bytes(),
-            (1, Node::Branch(children)) => children[0].len,
-            _ => return None,
-        };
-        Some(read as u64)
     }
 
     /// The element at a position; `None` beyond the end.
@@ -123,14 +104,8 @@ impl<T: Element> Rope<T> {
     }
 
     /// The leaf that contains position `at`, and the offset in that leaf.
-    fn leaf(&self, mut at: usize) -> Option<(&[T], usize)> {
-        let mut tree = self.0.as_ref().filter(|root| at < root.len)?;
-        loop {
-            match &*tree.node {
-                Node::Leaf(elements) => return Some((elements, at)),
-                Node::Branch(children) => tree = &children[locate(children, &mut at)],
-            }
-        }
+    fn leaf(&self, at: usize) -> Option<(&[T], usize)> {
+        self.0.leaf_at(at).map(|(leaf, start)| (&leaf[..], at - start))
     }
 
     /// The elements in a range of positions. Positions beyond the end are ignored.
@@ -151,42 +126,16 @@ impl<T: Element> Rope<T> {
     /// Like [`partition_point`](Self::partition_point) for the elements at these positions. The predicate sees no others.
     pub(crate) fn partition_point_in(&self, range: &Range<usize>, is_before: impl Fn(&T) -> bool) -> usize {
         let is_before = |at: usize, element: &T| at < range.start || at < range.end && is_before(element);
-        let (Some(mut tree), mut skipped) = (self.0.as_ref(), 0) else {
+        let Some((leaf, start)) = self.0.leaf_by_position(is_before) else {
             return 0;
         };
-        loop {
-            match &*tree.node {
-                Node::Leaf(all) => {
-                    return skipped + (skipped..).zip(all).take_while(|(at, it)| is_before(*at, it)).count();
-                }
-                Node::Branch(children) => {
-                    tree = &children[0];
-                    for next in &children[1..] {
-                        if !is_before(skipped + tree.len, &next.first) {
-                            break;
-                        }
-                        (skipped, tree) = (skipped + tree.len, next);
-                    }
-                }
-            }
-        }
+        start + (start..).zip(leaf).take_while(|(at, it)| is_before(*at, it)).count()
     }
 
     fn last_before(&self, is_before: impl Fn(&T) -> bool) -> Option<(usize, &T)> {
-        let (mut tree, mut skipped) = (self.0.as_ref()?, 0);
-        loop {
-            match &*tree.node {
-                Node::Leaf(elements) => {
-                    let at = elements.partition_point(&is_before).checked_sub(1)?;
-                    return Some((skipped + at, &elements[at]));
-                }
-                Node::Branch(children) => {
-                    let at = children.partition_point(|child| is_before(&child.first)).checked_sub(1)?;
-                    skipped += children[..at].iter().map(|child| child.len).sum::<usize>();
-                    tree = &children[at];
-                }
-            }
-        }
+        let (leaf, start) = self.0.leaf_by(|tree| is_before(&tree.first))?;
+        let at = leaf.partition_point(&is_before).checked_sub(1)?;
+        Some((start + at, &leaf[at]))
     }
 
     /// Searches a sorted rope, like `slice::binary_search_by`. Returns the element's position and the element.
@@ -207,15 +156,7 @@ impl<T: Element> Rope<T> {
     ///
     /// If the position is higher than the length.
     pub fn insert(&mut self, at: usize, element: T) {
-        assert!(at <= self.len());
-        match &mut self.0 {
-            None => self.0 = Some(Tree::of(Node::Leaf(vec![element]))),
-            Some(root) => {
-                if let Some(right) = root.insert(at, element) {
-                    *root = Tree::of(Node::Branch(vec![root.clone(), right]));
-                }
-            }
-        }
+        self.0.insert(at, |leaf, at| insert_sparingly(leaf, at, element));
     }
 
     pub fn push(&mut self, element: T) {
@@ -228,7 +169,7 @@ impl<T: Element> Rope<T> {
     ///
     /// If the position is out of range.
     pub fn set(&mut self, at: usize, element: T) {
-        self.0.as_mut().expect("the element exists").set(at, element);
+        self.0.replace(at, |leaf, at| leaf[at] = element);
     }
 
     /// Removes the element at a position, if there is one.
@@ -238,165 +179,7 @@ impl<T: Element> Rope<T> {
 
     /// Removes the elements in a range of positions. Positions beyond the end are ignored.
     pub fn remove_range(&mut self, range: Range<usize>) {
-        self.0.take_if(|root| !root.remove(range));
-        while let Some(root) = &mut self.0
-            && let Node::Branch(children) = &*root.node
-            && let [only] = &children[..]
-        {
-            *root = only.clone();
-        }
-    }
-}
-
-/// Returns the index of the child that contains position `at`, or of the last child if `at` is beyond the end. Makes
-/// `at` relative to that child.
-fn locate<T: Element>(children: &[Tree<T>], at: &mut usize) -> usize {
-    let mut number = 0;
-    while number + 1 < children.len() && *at >= children[number].len {
-        *at -= children[number].len;
-        number += 1;
-    }
-    number
-}
-
-/// Inserts `new` at position `at`. A full vector is split first: `all` keeps the left half, and the right half is
-/// returned.
-fn insert_or_split<E>(all: &mut Vec<E>, at: usize, new: E) -> Option<Vec<E>> {
-    const HALF: usize = MAX_WIDTH / 2;
-    if all.len() < MAX_WIDTH {
-        if all.len() == all.capacity() {
-            all.reserve_exact(GROWTH - all.len() % GROWTH);
-        }
-        all.insert(at, new);
-        return None;
-    }
-    // At either end, more elements probably follow, so that half keeps the large allocation.
-    let mut right = match at {
-        0 => all.split_off(HALF),
-        _ => {
-            let left = all.drain(..HALF).collect();
-            std::mem::replace(all, left)
-        }
-    };
-    if (1..MAX_WIDTH).contains(&at) {
-        // Move the elements. Shrinking in place would leave a hole in the heap.
-        let mut smaller = Vec::with_capacity(HALF + GROWTH);
-        smaller.append(&mut right);
-        right = smaller;
-    }
-    match at > HALF {
-        true => insert_or_split(&mut right, at - HALF, new),
-        false => insert_or_split(all, at, new),
-    };
-    Some(right)
-}
-
-impl<T: Element> Node<T> {
-    fn width(&self) -> usize {
-        match self {
-            Node::Leaf(elements) => elements.len(),
-            Node::Branch(children) => children.len(),
-        }
-    }
-
-    /// The number of elements, their total payload size, and the first element.
-    fn summary(&self) -> (usize, usize, T) {
-        match self {
-            Node::Leaf(all) => (all.len(), all.iter().map(T::bytes).sum(), all[0].clone()),
-            Node::Branch(all) => {
-                (all.iter().map(|it| it.len).sum(), all.iter().map(|it| it.bytes).sum(), all[0].first.clone())
-            }
-        }
-    }
-}
-
-impl<T: Element> Tree<T> {
-    fn of(node: Node<T>) -> Tree<T> {
-        let (len, bytes, first) = node.summary();
-        Tree { node: Arc::new(node), len, bytes, first }
-    }
-
-    fn summarize(&mut self) {
-        (self.len, self.bytes, self.first) = self.node.summary();
-    }
-
-    /// Inserts an element, and returns the second half of this tree if it had to be split.
-    fn insert(&mut self, mut at: usize, element: T) -> Option<Tree<T>> {
-        self.len += 1;
-        self.bytes += element.bytes();
-        if at == 0 {
-            self.first = element.clone();
-        }
-        let right = match Arc::make_mut(&mut self.node) {
-            Node::Leaf(elements) => Node::Leaf(insert_or_split(elements, at, element)?),
-            Node::Branch(children) => {
-                let number = locate(children, &mut at);
-                let split = children[number].insert(at, element)?;
-                Node::Branch(insert_or_split(children, number + 1, split)?)
-            }
-        };
-        self.summarize();
-        Some(Tree::of(right))
-    }
-
-    fn set(&mut self, mut at: usize, element: T) -> T {
-        self.bytes += element.bytes();
-        if at == 0 {
-            self.first = element.clone();
-        }
-        let old = match Arc::make_mut(&mut self.node) {
-            Node::Leaf(elements) => std::mem::replace(&mut elements[at], element),
-            Node::Branch(children) => {
-                let number = locate(children, &mut at);
-                children[number].set(at, element)
-            }
-        };
-        self.bytes -= old.bytes();
-        old
-    }
-
-    /// Removes a range of elements, and returns `true`. If the range covers the whole tree, changes nothing and returns
-    /// `false`: a tree cannot be empty, so the caller must drop it.
-    fn remove(&mut self, range: Range<usize>) -> bool {
-        let mut range = range.start..range.end.min(self.len);
-        if range.is_empty() || range.len() == self.len {
-            return range.is_empty();
-        }
-        match Arc::make_mut(&mut self.node) {
-            Node::Leaf(elements) => drop(elements.drain(range)),
-            Node::Branch(children) => {
-                let mut start = range.start;
-                let first = locate(children, &mut start);
-                // Most ranges are within one child.
-                if start + range.len() > children[first].len {
-                    children.retain_mut(|child| {
-                        let rest = range.start.saturating_sub(child.len)..range.end.saturating_sub(child.len);
-                        child.remove(std::mem::replace(&mut range, rest))
-                    });
-                } else if !children[first].remove(start..start + range.len()) {
-                    children.remove(first);
-                }
-                (first.saturating_sub(1)..=first).rev().for_each(|left| merge_if_small(children, left));
-            }
-        }
-        self.summarize();
-        true
-    }
-}
-
-/// Merges a child with its right sibling if the result is at most three quarters full.
-fn merge_if_small<T: Element>(children: &mut Vec<Tree<T>>, left: usize) {
-    let Some([first, second]) = children.get_mut(left..left + 2) else {
-        return;
-    };
-    if first.node.width() + second.node.width() <= MAX_WIDTH * 3 / 4 {
-        match (Arc::make_mut(&mut first.node), &*second.node) {
-            (Node::Leaf(all), Node::Leaf(more)) => all.extend_from_slice(more),
-            (Node::Branch(all), Node::Branch(more)) => all.extend_from_slice(more),
-            _ => unreachable!("all leaves have the same depth"),
-        }
-        first.summarize();
-        children.remove(left + 1);
+        self.0.remove(range);
     }
 }
 

@@ -28,7 +28,6 @@ impl LogVersion {
     pub(crate) const SCRIPT_FIXES: LogVersion = LogVersion(4);
     pub(crate) const OUTCOMES: LogVersion = LogVersion(5);
     pub(crate) const REDIS_7_4: LogVersion = LogVersion(6);
-    #[expect(dead_code)]
     pub(crate) const SECOND_COUNT: LogVersion = LogVersion(7);
     #[expect(dead_code)]
     pub(crate) const KEYS_BEFORE_FIELDS: LogVersion = LogVersion(7);
@@ -70,6 +69,11 @@ impl LogVersion {
     /// Whether the log holds the cluster's configuration, so that members can change.
     pub(crate) fn has_membership(self) -> bool {
         self >= Self::MEMBERSHIP
+    }
+
+    /// Whether the limit of memory counts collections as packed. Before, a member may run a release that does not pack them.
+    pub(crate) fn has_second_count(self) -> bool {
+        self >= Self::SECOND_COUNT
     }
 
     /// Whether there are hashes, sets, sorted sets, streams and channels.

@@ -15,7 +15,7 @@ use crate::client::{Client, Value, request};
 use crate::cluster::{Addresses, Cluster, STANDALONE, wait_until};
 use crate::dumping::{PROGRAM, command, dump, run_with_input};
 use crate::operator::run_with_status;
-use crate::random_commands::random_command;
+use crate::random_commands::{Scale, random_command};
 
 const COMMITS: &str = include_str!("releases/commits.txt");
 const FIRST_RELEASE: &str = "0.1.0-early";
@@ -369,7 +369,7 @@ fn update_under_scripts_and_transactions(mut cluster: Cluster, update: fn(&mut C
 #[test]
 #[ignore = "builds the fifth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn members_of_the_fifth_release_stay_equal_under_random_commands() {
-    const KEYS: usize = 200;
+    const KEYS: u64 = 200;
     const IN_2096: u64 = 4_000_000_000_000;
     let mut cluster = old_cluster(FIFTH_RELEASE);
     (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
@@ -379,7 +379,10 @@ fn members_of_the_fifth_release_stay_equal_under_random_commands() {
         cluster.run_member(&format!("transfer {}", leader + 1));
         let mut clients = [0, 1].map(|position| cluster.standalone_client(position));
         for round in 0..200 {
-            let mut lines: Vec<_> = (0..100).map(|_| random_command(random, KEYS, IN_2096..IN_2096 + 9)).collect();
+            // The first keys become large.
+            let scale =
+                if round % 5 == 0 { Scale { keys: 5, members: 600 } } else { Scale { keys: KEYS, members: 50 } };
+            let mut lines: Vec<_> = (0..100).map(|_| random_command(random, scale, IN_2096..IN_2096 + 9)).collect();
             lines.insert(80, "multi".to_owned());
             lines.push("exec".to_owned());
             pipeline(&mut clients[round % 2], &lines);

@@ -142,11 +142,11 @@ impl Keyspace {
         if self.replicated.databases.has_journal() {
             return change(self);
         }
-        let held = self.key_bytes() + self.local.garbage.bytes();
+        let held = self.key_footprint() + self.local.garbage.bytes();
         let ((), deleted) = Garbage::collect(|| change(self));
         if !(deleted.is_empty() && self.local.garbage.is_empty()) {
             self.local.garbage.append(deleted);
-            self.local.garbage.free_down_to(held.saturating_sub(self.key_bytes()));
+            self.local.garbage.free_down_to(held.saturating_sub(self.key_footprint()));
         }
     }
 
@@ -197,7 +197,7 @@ impl Keyspace {
         self.len() == 0
     }
 
-    /// The approximate memory that the keyspace takes, in bytes.
+    /// The [nominal size](Self::key_bytes) of the keyspace, with tokens, scripts and libraries.
     pub fn bytes(&self) -> usize {
         self.key_bytes()
             + self.replicated.tokens.bytes()
@@ -205,10 +205,21 @@ impl Keyspace {
             + self.replicated.libraries.bytes()
     }
 
-    /// The approximate memory of the keys and their values, in bytes. This is what `--max-memory` limits. Tokens,
-    /// scripts and libraries have limits of their own.
+    /// The nominal size of the keys and their values, in bytes: the sum of their `MEMORY USAGE`. Collections take less
+    /// memory than that.
     pub fn key_bytes(&self) -> usize {
-        self.replicated.databases.all().map(|(_, items)| items.bytes()).sum()
+        self.replicated.databases.all().map(|(_, items)| items.size().nominal).sum()
+    }
+
+    /// The approximate memory of the keys and their values, in bytes.
+    pub(crate) fn key_footprint(&self) -> usize {
+        self.replicated.databases.all().map(|(_, items)| items.size().footprint).sum()
+    }
+
+    /// The size of the keys and their values that `--max-memory` limits. Tokens, scripts and libraries have limits of their
+    /// own. It is the nominal size as long as members may run a release whose collections take that much.
+    pub(crate) fn used_memory(&self) -> usize {
+        if self.clock().log_version().has_second_count() { self.key_footprint() } else { self.key_bytes() }
     }
 
     pub fn limits(&self) -> &RequestLimits {

@@ -3,31 +3,34 @@
 //! A deadline is a time on the clock that expires keys. A field whose deadline has come is *overdue*: it counts as
 //! missing, but stays stored until the keyspace removes it. All other fields are *living*.
 
-use std::ops::Range;
+use smallvec::SmallVec;
 
+use super::block::{NewRow, put_number, take_number};
+use super::table::{Format, Name, Place};
 use super::{Slot, SortedSet, Table, Text};
-use crate::rope::Element;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hash {
     /// All stored fields, the overdue ones too.
-    fields: Table<Field>,
+    pub(super) fields: Table<Fields>,
     /// The number that the next new field will get. Fields are numbered in the order of creation.
     pub(super) next_number: u64,
-    /// The fields that have a deadline, with it as their score. `None` instead of an empty set.
-    deadlines: Option<Box<SortedSet>>,
+    /// The fields that have a deadline, with it as their score.
+    pub(super) deadlines: SortedSet,
 }
 
-#[derive(Clone, Debug)]
-pub(crate) struct Field {
-    /// The field's sequence number, in the order of creation.
-    pub number: u64,
-    pub text: Text,
-}
+/// A row has the field's number, the length of its name, the name and the value.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Fields;
 
-impl Element for Field {
-    fn bytes(&self) -> usize {
-        self.text.len()
+impl Format for Fields {
+    const OVERHEAD_BYTES: usize = 12;
+
+    #[inline]
+    fn decode(mut row: &[u8]) -> Slot<'_> {
+        let (number, name_len) = (take_number(&mut row), take_number(&mut row));
+        let (name, value) = row.split_at(name_len as usize);
+        Slot { name, value, number, ..Slot::default() }
     }
 }
 
@@ -35,28 +38,20 @@ impl Element for Field {
 #[derive(Debug)]
 pub(crate) struct SavedField {
     name: Text,
-    /// `None` if it did not exist.
-    field: Option<Field>,
+    /// Its number and value; `None` if it did not exist.
+    field: Option<(u64, Text)>,
     deadline_ms: Option<u64>,
     next_number: u64,
 }
 
 /// The stored fields. These functions do not tell overdue fields from living ones.
 impl Hash {
-    /// Creates a hash with [few](Table::from_few) fields. `deadlines` are in any order.
-    pub(super) fn from_few(fields: Table<Field>, next_number: u64, mut deadlines: Vec<(&[u8], u64)>) -> Hash {
-        deadlines.sort_unstable_by_key(|&(name, ms)| (ms, name));
-        let ranked = deadlines.iter().map(|&(name, ms)| (name, ms as f64));
-        let deadlines = (!deadlines.is_empty()).then(|| Box::new(SortedSet::from_few(deadlines.len(), ranked)));
-        Hash { fields, next_number, deadlines }
-    }
-
-    pub(crate) fn fields(&self) -> &Table<Field> {
+    pub(crate) fn fields(&self) -> &Table<Fields> {
         &self.fields
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<&[u8]> {
-        self.fields.get(name).map(|field| &*field.text)
+        self.fields.get(name).map(|field| field.value)
     }
 
     /// Sets a field without a deadline, and returns whether it is new.
@@ -67,22 +62,30 @@ impl Hash {
 
     /// Sets a field's value, and returns whether the field is new.
     pub(crate) fn set_keeping_deadline(&mut self, name: &[u8], value: &[u8]) -> bool {
-        let is_new = self.fields.update(Text::new(name), |old| {
-            Some(Field { number: old.map_or(self.next_number, |old| old.number), text: Text::new(value) })
-        });
-        self.next_number = self.next_number.saturating_add(is_new.into());
-        is_new
+        let (place, old) = self.fields.search(Name::new(name));
+        let number = old.map(|old| old.number);
+        self.put(place, number.unwrap_or(self.next_number), name, value);
+        self.next_number = self.next_number.saturating_add(number.is_none().into());
+        number.is_none()
     }
 
-    pub(crate) fn remove(&mut self, name: &[u8]) -> Option<Field> {
+    fn put(&mut self, place: Place, number: u64, name: &[u8], value: &[u8]) {
+        let mut head = SmallVec::new();
+        put_number(number, &mut head);
+        put_number(name.len() as u64, &mut head);
+        self.fields.put(place, NewRow::Parts(&[&head, name, value]));
+    }
+
+    /// Returns whether the field was stored.
+    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         self.clear_deadline(name);
-        self.fields.remove(name)
+        self.fields.remove(name).is_some()
     }
 
     pub(crate) fn save_field(&self, name: &[u8]) -> SavedField {
         SavedField {
             name: Text::new(name),
-            field: self.fields.get(name).cloned(),
+            field: self.fields.get(name).map(|it| (it.number, Text::new(it.value))),
             deadline_ms: self.deadline_ms(name),
             next_number: self.next_number,
         }
@@ -92,7 +95,7 @@ impl Hash {
     pub(crate) fn restore_field(&mut self, SavedField { name, field, deadline_ms, next_number }: SavedField) {
         self.next_number = next_number;
         match field {
-            Some(field) => _ = self.fields.update(name.clone(), |_| Some(field)),
+            Some((number, value)) => self.put(self.fields.search(Name::new(&name)).0, number, &name, &value),
             None => _ = self.fields.remove(&name),
         }
         match deadline_ms {
@@ -107,35 +110,29 @@ impl Hash {
     /// A score holds every number up to this one exactly.
     pub(crate) const MAX_DEADLINE_MS: u64 = 1 << f64::MANTISSA_DIGITS;
 
-    pub(super) fn deadlines(&self) -> Option<&SortedSet> {
-        self.deadlines.as_deref()
-    }
-
     pub(crate) fn deadline_ms(&self, name: &[u8]) -> Option<u64> {
-        Some(self.deadlines()?.score(name)? as u64)
+        Some(self.deadlines.score(name)? as u64)
     }
 
     pub(crate) fn first_deadline_ms(&self) -> Option<u64> {
-        Some(self.deadlines()?.ranked().get(0)?.score as u64)
+        Some(self.deadlines.at(0)?.score() as u64)
     }
 
     /// The field must exist.
     pub(crate) fn set_deadline(&mut self, name: &[u8], deadline_ms: u64) {
         assert!(deadline_ms <= Hash::MAX_DEADLINE_MS);
         debug_assert!(self.fields.get(name).is_some());
-        self.deadlines.get_or_insert_default().update(Text::new(name), |_| Some(deadline_ms as f64));
+        self.deadlines.update(name, |_| Some(deadline_ms as f64));
     }
 
     /// Returns whether the field had a deadline.
     pub(crate) fn clear_deadline(&mut self, name: &[u8]) -> bool {
-        let had_one = self.deadlines.as_mut().is_some_and(|all| all.remove(name));
-        self.deadlines.take_if(|all| all.len() == 0);
-        had_one
+        self.deadlines.remove(name)
     }
 
     /// The number of fields that are overdue at `now_ms`.
     pub(crate) fn overdue_len(&self, now_ms: u64) -> usize {
-        self.deadlines().map_or(0, |all| all.ranked().partition_point(|it| it.score as u64 <= now_ms))
+        self.deadlines.partition_point(|it| it.score() as u64 <= now_ms)
     }
 
     pub(crate) fn is_overdue(&self, name: &[u8], now_ms: u64) -> bool {
@@ -144,34 +141,22 @@ impl Hash {
 
     /// When the hash ends, because all its fields are overdue. `None` if a field has no deadline.
     pub(super) fn end_ms(&self) -> Option<u64> {
-        Some(self.deadlines()?.ranked().get(self.fields.len().checked_sub(1)?)?.score as u64)
+        Some(self.deadlines.at(self.fields.len().checked_sub(1)?)?.score() as u64)
     }
 
-    pub(crate) fn living_field(&self, name: &[u8], now_ms: u64) -> Option<&Field> {
+    pub(crate) fn living_field(&self, name: &[u8], now_ms: u64) -> Option<Slot<'_>> {
         self.fields.get(name).filter(|_| !self.is_overdue(name, now_ms))
     }
 
-    /// The stored fields at these positions, each with its deadline.
-    pub(crate) fn with_deadlines(&self, positions: Range<usize>) -> impl Iterator<Item = (&Slot<Field>, Option<u64>)> {
-        // Both tables have the same order, so one pass through each is enough.
-        let (first, table) = (self.fields.slots().get(positions.start), self.deadlines().map(|it| it.scores().slots()));
-        let rest = first.zip(table).map(|(first, table)| {
-            table.range(table.partition_point(|it| (it.cursor, &*it.name) < (first.cursor, &*first.name))..usize::MAX)
-        });
-        let mut deadlines = rest.into_iter().flatten().peekable();
-        self.fields.slots().range(positions).map(move |field| {
-            let deadline = deadlines.next_if(|it| it.cursor == field.cursor && *it.name == *field.name);
-            (field, deadline.map(|it| it.value as u64))
-        })
+    /// The stored fields from position `start` on, each with its deadline.
+    pub(crate) fn with_deadlines(&self, start: usize) -> impl Iterator<Item = (Slot<'_>, Option<u64>)> {
+        let deadline_ms = |field: Slot| Some(self.deadlines.find(field.hashed_name())?.score() as u64);
+        self.fields.range(start..usize::MAX).map(move |field| (field, deadline_ms(field)))
     }
 
     /// Removes the `count` fields with the earliest deadlines. There must be so many.
     pub(crate) fn remove_earliest(&mut self, count: usize) {
-        let deadlines = self.deadlines.as_mut().expect("some fields have deadlines");
-        for field in deadlines.ranked().range(0..count) {
-            self.fields.remove(&field.name);
-        }
-        deadlines.remove_ranks(0..count);
-        self.deadlines.take_if(|all| all.len() == 0);
+        self.deadlines.range(0..count).for_each(|field| _ = self.fields.remove(field.name));
+        self.deadlines.remove_ranks(0..count);
     }
 }

@@ -1,39 +1,55 @@
-//! The collection types: lists, hashes, sets, sorted sets and streams. All are built on copy-on-write trees
-//! ([ropes](crate::rope)), which share memory with snapshots and are freed incrementally.
+//! The collection types: lists, hashes, sets, sorted sets and streams. All keep their elements as rows in blocks of
+//! bytes. The blocks of a large collection are the leaves of a copy-on-write [tree](crate::rope::tree), which shares
+//! memory with snapshots and is freed incrementally. The block of a small one is inside its item.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | this one | a [`Collection`] of any type |
-//! | `text` | the bytes of an element |
-//! | `table` | a map from names to values, and the sets and sorted sets built on it |
+//! | `block` | rows in one allocation |
+//! | `sequence` | any number of rows, in an item or in a tree |
+//! | `text` | bytes that are cheap to clone |
+//! | `list` | a list |
+//! | `table` | a map from names to values, and the sets built on it |
+//! | `sorted_set` | a sorted set |
 //! | `hash` | a hash, with the deadlines of its fields |
-//! | `stream` | a stream with its consumer groups |
-//! | `packing` | the form in which small collections are kept in memory |
+//! | `entries`, `stream` | the entries of a stream, and the stream with its consumer groups |
+//! | `size` | the counts of memory |
+//! | `packing` | small collections inside their items |
 //! | `rows` | the encoding of collections in snapshots and backups |
 
+mod block;
+mod entries;
 mod hash;
+mod list;
 mod packing;
 pub(crate) mod rows;
+mod sequence;
+mod size;
+mod sorted_set;
 pub(super) mod stream;
 mod table;
+#[cfg(test)]
+mod tests;
 mod text;
 
-use crate::rope::{ELEMENT_BYTES, Rope};
-pub(super) use hash::{Field, Hash, SavedField};
+pub(super) use entries::Entry;
+pub(super) use hash::{Fields, Hash, SavedField};
+pub(super) use list::List;
 pub(super) use packing::{Packed, Stored};
+pub(super) use sequence::Elements;
+pub(super) use size::Size;
+pub(super) use sorted_set::{Scores, SortedSet};
 pub(super) use stream::Stream;
-pub(super) use table::{ScoredMember, Set, Slot, SortedSet, Table};
+pub(super) use table::{ByCursor, Format, Members, Name, Set, Slot, Table, cursor};
 pub(super) use text::Text;
-
-pub(super) type List = Rope<Text>;
 
 /// A value of any type other than string.
 #[derive(Clone, Debug)]
 pub(crate) enum Collection {
-    List(Box<List>),
-    Hash(Box<Hash>),
-    Set(Box<Set>),
-    SortedSet(Box<SortedSet>),
+    List(List),
+    Hash(Hash),
+    Set(Set),
+    SortedSet(SortedSet),
     Stream(Box<Stream>),
 }
 
@@ -74,17 +90,19 @@ pub(crate) trait CollectionType: Clone + Default {
 }
 
 macro_rules! types {
-    ($($name:ident),*) => {$(
+    ($($name:ident $(in $unbox:tt)?),*) => {$(
         impl CollectionType for $name {
             const KIND: Kind = Kind::$name;
 
+            #[inline]
             fn from_collection(collection: Collection) -> Option<Self> {
                 match collection {
-                    Collection::$name(it) => Some(*it),
+                    Collection::$name(it) => Some($($unbox)? it),
                     _ => None,
                 }
             }
 
+            #[inline]
             fn downcast(collection: &Collection) -> Option<&Self> {
                 match collection {
                     Collection::$name(it) => Some(it),
@@ -92,6 +110,7 @@ macro_rules! types {
                 }
             }
 
+            #[inline]
             fn downcast_mut(collection: &mut Collection) -> Option<&mut Self> {
                 match collection {
                     Collection::$name(it) => Some(it),
@@ -100,15 +119,16 @@ macro_rules! types {
             }
 
             fn into_collection(self) -> Collection {
-                Collection::$name(Box::new(self))
+                Collection::$name(self.into())
             }
         }
     )*};
 }
 
-types!(List, Hash, Set, SortedSet, Stream);
+types!(List, Hash, Set, SortedSet, Stream in *);
 
 impl Collection {
+    #[inline]
     fn kind(&self) -> Kind {
         match self {
             Collection::List(_) => Kind::List,
@@ -132,34 +152,14 @@ impl Collection {
         }
     }
 
-    /// Calls [`Rope::touch_step`] for the tree with which most commands begin.
+    /// Prefetches the tree with which most commands begin: see [`touch_step`](crate::rope::tree::Tree::touch_step).
     pub(super) fn touch_step(&self, step: usize) -> Option<u64> {
         match self {
-            Collection::List(list) => list.touch_step(step),
-            Collection::Hash(hash) => hash.fields().slots().touch_step(step),
-            Collection::Set(set) => set.slots().touch_step(step),
-            Collection::SortedSet(set) => set.scores().slots().touch_step(step),
+            Collection::List(list) => list.0.touch_step(step),
+            Collection::Hash(hash) => hash.fields.0.touch_step(step),
+            Collection::Set(set) => set.0.touch_step(step),
+            Collection::SortedSet(set) => set.touch_step(step),
             Collection::Stream(_) => None,
         }
-    }
-
-    /// The collection's approximate memory use, in bytes.
-    ///
-    /// The result must not depend on the platform or compiler. Scripts run on every member, and a script that stores
-    /// the result of MEMORY USAGE must write the same data everywhere.
-    pub(super) fn memory(&self) -> usize {
-        /// The fixed memory overhead of a collection, for the root nodes of its trees.
-        const ROOT_BYTES: usize = 160;
-        let sorted = |set: &SortedSet| set.scores().slots().memory() + set.len() * ELEMENT_BYTES;
-        ROOT_BYTES
-            + match self {
-                Collection::List(list) => list.memory(),
-                Collection::Hash(hash) => {
-                    hash.fields().slots().memory() + hash.deadlines().map_or(0, |it| ROOT_BYTES + sorted(it))
-                }
-                Collection::Set(set) => set.slots().memory(),
-                Collection::SortedSet(set) => sorted(set),
-                Collection::Stream(stream) => stream.memory(),
-            }
     }
 }

@@ -12,10 +12,10 @@
 
 use std::borrow::Cow;
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::stream::{EntryId, Row};
-use super::{Collection, Hash, Text};
+use super::{Collection, Hash, List, Name, Set, SortedSet};
 
 type HashRow<'a> = (&'a [u8], &'a [u8], u64, u64);
 
@@ -25,8 +25,17 @@ fn hash_row(row: &[u8]) -> postcard::Result<(HashRow<'_>, Option<u64>)> {
     Ok((field, (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose()?))
 }
 
+/// Is serialized at once, unlike a slice.
+struct Bytes<'a>(&'a [u8]);
+
+impl Serialize for Bytes<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
+    }
+}
+
 fn encoded<'a>(row: impl Serialize) -> Cow<'a, [u8]> {
-    postcard::to_stdvec(&row).expect("writing to memory cannot fail").into()
+    postcard::to_extend(&row, Vec::with_capacity(64)).expect("writing to memory cannot fail").into()
 }
 
 impl Collection {
@@ -43,10 +52,10 @@ impl Collection {
     /// Creates an empty collection from its type tag in a snapshot, such as `l` for a list. `None` for an unknown tag.
     pub(crate) fn from_type_tag(tag: &[u8]) -> Option<Collection> {
         Some(match tag {
-            b"l" => Collection::List(Box::default()),
-            b"e" => Collection::Set(Box::default()),
-            b"h" => Collection::Hash(Box::default()),
-            b"z" => Collection::SortedSet(Box::default()),
+            b"l" => Collection::List(List::default()),
+            b"e" => Collection::Set(Set::default()),
+            b"h" => Collection::Hash(Hash::default()),
+            b"z" => Collection::SortedSet(SortedSet::default()),
             b"x" => Collection::Stream(Box::default()),
             _ => return None,
         })
@@ -56,13 +65,13 @@ impl Collection {
     pub(crate) fn rows_from(&self, start: usize) -> Box<dyn Iterator<Item = Cow<'_, [u8]>> + '_> {
         let rest = start..usize::MAX;
         match self {
-            Collection::List(list) => Box::new(list.range(rest).map(|it| Cow::from(&**it))),
-            Collection::Set(set) => Box::new(set.slots().range(rest).map(|it| Cow::from(&*it.name))),
-            Collection::Hash(hash) => Box::new(hash.with_deadlines(rest).map(|(it, deadline_ms)| {
-                let row = (&it.name, &it.value.text, it.value.number, hash.next_number);
-                deadline_ms.map_or_else(|| encoded(row), |deadline_ms| encoded((row, deadline_ms)))
+            Collection::List(list) => Box::new(list.range(rest).map(Cow::from)),
+            Collection::Set(set) => Box::new(set.range(rest).map(|it| Cow::from(it.name))),
+            Collection::Hash(hash) => Box::new(hash.with_deadlines(start).map(|(it, deadline_ms)| {
+                let row = (Bytes(it.name), Bytes(it.value), it.number, hash.next_number);
+                deadline_ms.map_or_else(|| encoded(&row), |deadline_ms| encoded((&row, deadline_ms)))
             })),
-            Collection::SortedSet(set) => Box::new(set.ranked().range(rest).map(|it| encoded((it.score, &it.name)))),
+            Collection::SortedSet(set) => Box::new(set.range(rest).map(|it| encoded((it.score(), Bytes(it.name))))),
             Collection::Stream(stream) => Box::new(stream.rows_from(start).map(encoded)),
         }
     }
@@ -70,8 +79,8 @@ impl Collection {
     /// Decodes one element (`row`) from a snapshot, and adds it to the collection. Returns `None` if it is invalid.
     pub(crate) fn add_row(&mut self, row: &[u8]) -> Option<()> {
         match self {
-            Collection::List(list) => list.push(Text::new(row)),
-            Collection::Set(set) => set.add(Text::new(row)).then_some(())?,
+            Collection::List(list) => list.push(row),
+            Collection::Set(set) => set.add(Name::new(row)).then_some(())?,
             Collection::Hash(hash) => {
                 let ((name, value, number, next_number), deadline_ms) = hash_row(row).ok()?;
                 hash.next_number = number;
@@ -82,7 +91,7 @@ impl Collection {
                 }
             }
             Collection::SortedSet(set) => {
-                let (score, name): (f64, Text) = postcard::from_bytes(row).ok()?;
+                let (score, name): (f64, &[u8]) = postcard::from_bytes(row).ok()?;
                 set.update(name, |_| (!score.is_nan()).then_some(score)).then_some(())?;
             }
             Collection::Stream(stream) => stream.add_row(postcard::from_bytes(row).ok()?)?,
@@ -137,7 +146,11 @@ pub(crate) fn restore_stream_requests(
     };
     Ok(match postcard::from_bytes(row)? {
         Row::Entry(entry) => {
-            vec![request("XADD", &[&[entry.id.to_string().as_bytes()], &entry.fields_and_values()[..]].concat(), "")]
+            vec![request(
+                "XADD",
+                &[&[entry.id.to_string().as_bytes()], &entry.words().unwrap_or_default()[..]].concat(),
+                "",
+            )]
         }
         Row::Past(past) => {
             // To create an empty stream, add a dummy entry and trim it away with `MAXLEN 0`.

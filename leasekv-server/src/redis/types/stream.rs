@@ -5,8 +5,9 @@ use std::ops::{Range, RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 
-use super::Text;
-use crate::redis::packed::{Args, unpack};
+use super::entries::Entries;
+use super::{Elements, Entry, Text};
+use crate::redis::packed::{Args, pack, packed_len, unpack};
 use crate::rope::{Element, Iter, Rope};
 
 /// The ID of an entry: a time in milliseconds, and a sequence number.
@@ -31,16 +32,26 @@ impl fmt::Display for EntryId {
     }
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Entry {
+/// An entry in a snapshot.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SavedEntry {
     pub id: EntryId,
     /// The entry's field names and values, encoded by `pack` as length-prefixed strings.
-    pub packed: Text,
+    packed: Text,
 }
 
-impl Entry {
-    pub(crate) fn fields_and_values(&self) -> Args<'_> {
-        unpack(&self.packed).map(|(words, _)| words).unwrap_or_default()
+impl SavedEntry {
+    fn of(entry: Entry) -> SavedEntry {
+        let words = entry.fields_and_values();
+        let mut packed = Vec::with_capacity(packed_len(&words));
+        pack(&words, &mut packed);
+        SavedEntry { id: entry.id, packed: Text::new(&packed) }
+    }
+
+    /// The field names and values; `None` if XADD cannot have written them.
+    pub(super) fn words(&self) -> Option<Args<'_>> {
+        let (words, _) = unpack(&self.packed).ok()?;
+        (words.len() % 2 == 0 && packed_len(&words) == self.packed.len()).then_some(words)
     }
 }
 
@@ -83,12 +94,6 @@ pub(crate) struct Pending {
     pub deliveries: i64,
 }
 
-impl Element for Entry {
-    fn bytes(&self) -> usize {
-        self.packed.len()
-    }
-}
-
 impl Element for Group {
     fn bytes(&self) -> usize {
         self.name.len()
@@ -111,7 +116,7 @@ impl Element for Pending {
 /// One part of a stream, as stored in a snapshot. The parts are stored in the order of these variants.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Row {
-    Entry(Entry),
+    Entry(SavedEntry),
     Past(Metadata),
     Group(Group),
     Consumer(Consumer),
@@ -120,7 +125,7 @@ pub(super) enum Row {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stream {
-    pub entries: Rope<Entry>,
+    pub entries: Entries,
     pub metadata: Metadata,
     /// The groups, sorted by name.
     groups: Rope<Group>,
@@ -161,8 +166,9 @@ impl Stream {
         self.entries.len() + 1 + self.groups.len() + self.consumers.len() + self.pending.len()
     }
 
-    pub(super) fn memory(&self) -> usize {
-        self.entries.memory() + self.groups.memory() + self.consumers.memory() + 2 * self.pending.memory()
+    /// The approximate memory of the groups, with their consumers and pending entries.
+    pub(super) fn group_bytes(&self) -> usize {
+        self.groups.memory() + self.consumers.memory() + 2 * self.pending.memory()
     }
 
     /// Lists the stream's parts (entries, groups and so on) for a snapshot, skipping the first `start` of them.
@@ -172,7 +178,7 @@ impl Stream {
             start -= skipped;
             skipped..len
         };
-        (self.entries.range(rest(self.entries.len())).cloned().map(Row::Entry))
+        (self.entries.range(rest(self.entries.len())).map(SavedEntry::of).map(Row::Entry))
             .chain(rest(1).map(|_| Row::Past(self.metadata)))
             .chain(self.groups.range(rest(self.groups.len())).cloned().map(Row::Group))
             .chain(self.consumers.range(rest(self.consumers.len())).cloned().map(Row::Consumer))
@@ -182,7 +188,7 @@ impl Stream {
     /// Restores the next part of the stream from a snapshot. Returns `None` if it contradicts the earlier parts.
     pub(super) fn add_row(&mut self, row: Row) -> Option<()> {
         match row {
-            Row::Entry(entry) if entry.id > self.metadata.last_id => self.add(entry),
+            Row::Entry(entry) if entry.id > self.metadata.last_id => self.add(entry.id, &entry.words()?),
             Row::Past(past) if past.last_id >= self.metadata.last_id && past.added >= 0 => self.metadata = past,
             Row::Entry(_) | Row::Past(_) => return None,
             Row::Group(group) => self.set_group(group),
@@ -196,29 +202,29 @@ impl Stream {
     }
 
     /// Appends an entry. Its ID must be higher than the stream's last ID.
-    pub(crate) fn add(&mut self, entry: Entry) {
-        assert!(entry.id > self.metadata.last_id);
-        self.metadata.last_id = entry.id;
+    pub(crate) fn add(&mut self, id: EntryId, fields_and_values: &[&[u8]]) {
+        assert!(id > self.metadata.last_id);
+        self.metadata.last_id = id;
         self.metadata.added = self.metadata.added.saturating_add(1);
-        self.entries.push(entry);
+        self.entries.push(id, fields_and_values);
     }
 
     /// Converts a range of IDs to a range of indices in `entries`.
     pub(crate) fn positions(&self, ids: RangeInclusive<EntryId>) -> Range<usize> {
-        places!(self.entries, |it| it.id, *ids.start(), *ids.end())
+        places!(self.entries, |id| id, *ids.start(), *ids.end())
     }
 
-    pub(crate) fn entry(&self, id: EntryId) -> Option<&Entry> {
-        self.entries.range(self.positions(id..=id)).next()
+    pub(crate) fn entry(&self, id: EntryId) -> Option<Entry<'_>> {
+        self.entries.range(self.entries.partition_point(|it| it < id)..usize::MAX).next().filter(|it| it.id == id)
     }
 
     /// The entries whose IDs are higher than `id`.
-    pub(crate) fn after(&self, id: EntryId) -> Iter<'_, Entry> {
-        self.entries.range(self.entries.partition_point(|it| it.id <= id)..usize::MAX)
+    pub(crate) fn after(&self, id: EntryId) -> impl Elements<Entry<'_>> {
+        self.entries.range(self.entries.partition_point(|it| it <= id)..usize::MAX)
     }
 
     pub(crate) fn first_id(&self) -> EntryId {
-        self.entries.get(0).map_or(EntryId::MIN, |entry| entry.id)
+        self.entries.iter().next().map_or(EntryId::MIN, |entry| entry.id)
     }
 
     pub(crate) fn groups(&self) -> Iter<'_, Group> {

@@ -1,205 +1,231 @@
-//! A map from names to values, and the sets and sorted sets built on it.
+//! A map from names to values, and the sets built on it.
 
+use std::cmp::Ordering;
+use std::fmt::Debug;
 use std::ops::Range;
 
 use siphasher::sip::SipHasher13;
 
-use super::Text;
-use crate::rope::{Element, Rope};
+use super::block::{Layout, NewRow, Row};
+use super::sequence::{Elements, Sequence};
 
-/// A map from names to values, sorted by the hash of the name. The hashes serve as scan cursors, and are the same on
-/// all servers.
+/// A map from names to values, sorted by the [cursor] of the name, and then by the name. A row's tag has the upper 32 bits
+/// of its cursor.
 ///
 /// The hash function needs no secret seed against hash flooding: lookups use binary search, and stay fast even if
 /// hashes collide.
-#[derive(Clone, Debug)]
-pub(crate) struct Table<V: Element>(Rope<Slot<V>>);
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Table<F: Format>(pub(super) Sequence<F>);
 
-#[derive(Clone, Debug)]
-pub(crate) struct Slot<V> {
-    pub cursor: u64,
-    pub name: Text,
-    pub value: V,
+/// How the rows of a table are encoded.
+pub(crate) trait Format: Copy + Debug + Default + Send + Sync + 'static {
+    /// See [`Layout::OVERHEAD_BYTES`].
+    const OVERHEAD_BYTES: usize;
+
+    /// Leaves the tag at 0.
+    fn decode(row: &[u8]) -> Slot<'_>;
 }
 
-impl<V: Element> Element for Slot<V> {
-    fn bytes(&self) -> usize {
-        self.name.len() + self.value.bytes()
+/// A field of a hash, or a member of a set or a sorted set.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Slot<'a> {
+    pub name: &'a [u8],
+    /// The value of a field.
+    pub value: &'a [u8],
+    /// A field's number in the order of creation, or the bits of a [score](Self::score).
+    pub number: u64,
+    pub(super) tag: u32,
+}
+
+impl<'a> Slot<'a> {
+    #[inline]
+    fn of<F: Format>(row: Row<'a>) -> Slot<'a> {
+        Slot { tag: row.tag, ..F::decode(row.bytes) }
+    }
+
+    #[inline]
+    pub(crate) fn score(&self) -> f64 {
+        f64::from_bits(self.number)
+    }
+
+    /// The name, for a lookup that need not hash it again. The slot must come from [`ByCursor`].
+    #[inline]
+    pub(crate) fn hashed_name(&self) -> Name<'a> {
+        Name { bytes: self.name, tag: self.tag }
     }
 }
 
-impl<V: Element> Default for Table<V> {
-    fn default() -> Self {
-        Table(Rope::default())
+impl<F: Format> Layout for F {
+    type Key = u32;
+
+    const HAS_TAGS: bool = true;
+    const OVERHEAD_BYTES: usize = F::OVERHEAD_BYTES;
+
+    fn key(row: Row) -> u32 {
+        row.tag
+    }
+
+    #[inline]
+    fn payload(row: &[u8]) -> usize {
+        let slot = F::decode(row);
+        slot.name.len() + slot.value.len()
     }
 }
 
-/// Hashes the name of a field or member, for use as a cursor in commands such as HSCAN. The hash has only 48 bits,
-/// because some clients parse cursors as floats and would round a 64-bit value.
-fn cursor(name: &[u8]) -> u64 {
-    SipHasher13::new().hash(name) >> 16
+/// Hashes the name of a field or member, for use as a cursor in commands such as HSCAN. It is the same on all servers.
+/// The hash has only 48 bits, because some clients parse cursors as floats and would round a 64-bit value.
+#[inline]
+pub(crate) fn cursor(name: &[u8]) -> u64 {
+    let cursor = SipHasher13::new().hash(name) >> 16;
+    #[cfg(test)]
+    let cursor = cursor & super::tests::CURSOR_MASK.get();
+    cursor
 }
 
-impl<V: Element> Table<V> {
-    /// Creates a table of up to `room` entries with different names. They must fit into [one leaf](Rope::from_leaf).
-    pub(super) fn from_few(room: usize, entries: impl Iterator<Item = (Text, V)>) -> Table<V> {
-        let mut slots = Vec::with_capacity(room);
-        slots.extend(entries.map(|(name, value)| Slot { cursor: 0, name, value }));
-        // Hashing in a pass of its own does not wait for the names to be written.
-        slots.iter_mut().for_each(|slot| slot.cursor = cursor(&slot.name));
-        slots.sort_unstable_by(|a, b| a.cursor.cmp(&b.cursor).then_with(|| (*a.name).cmp(&b.name)));
-        Table(Rope::from_leaf(slots))
+/// A name with its tag. Names are ordered as in a table.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Name<'a> {
+    pub bytes: &'a [u8],
+    pub(super) tag: u32,
+}
+
+impl<'a> Name<'a> {
+    #[inline]
+    pub(crate) fn new(bytes: &'a [u8]) -> Name<'a> {
+        Name { bytes, tag: (cursor(bytes) >> 16) as u32 }
     }
 
-    pub(crate) fn slots(&self) -> &Rope<Slot<V>> {
-        &self.0
+    #[inline]
+    pub(super) fn compare(self, other: Name) -> Ordering {
+        self.tag.cmp(&other.tag).then_with(|| match self.bytes == other.bytes {
+            true => Ordering::Equal,
+            false => (cursor(self.bytes), self.bytes).cmp(&(cursor(other.bytes), other.bytes)),
+        })
     }
+}
 
+/// Where a name is in a table, or where it belongs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Place {
+    at: usize,
+    tag: u32,
+    is_occupied: bool,
+}
+
+impl<F: Format> Table<F> {
+    #[inline]
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    fn search(&self, cursor: u64, name: &[u8]) -> Result<(usize, &Slot<V>), usize> {
-        self.0.search(|slot| slot.cursor.cmp(&cursor).then_with(|| (*slot.name).cmp(name)))
+    /// The slots at these positions. Positions beyond the end are ignored.
+    pub(crate) fn range(&self, range: Range<usize>) -> impl Elements<Slot<'_>> {
+        self.0.range(range).map(Slot::of::<F>)
     }
 
-    pub(crate) fn get(&self, name: &[u8]) -> Option<&V> {
-        self.search(cursor(name), name).ok().map(|(_, slot)| &slot.value)
+    pub(crate) fn iter(&self) -> impl Elements<Slot<'_>> {
+        self.range(0..usize::MAX)
     }
 
-    /// Adds or updates an entry. `change` gets the old value, and returns the new one or `None` for no change. Returns
-    /// whether the entry is new.
-    pub(super) fn update(&mut self, name: Text, change: impl FnOnce(Option<&V>) -> Option<V>) -> bool {
-        let cursor = cursor(&name);
-        let found = self.search(cursor, &name);
-        let Some(value) = change(found.ok().map(|(_, slot)| &slot.value)) else {
-            return false;
-        };
-        let (position, slot) = (found.map(|(at, _)| at), Slot { cursor, name, value });
-        match position {
-            Ok(at) => self.0.set(at, slot),
-            Err(at) => self.0.insert(at, slot),
+    #[inline]
+    pub(super) fn search(&self, name: Name) -> (Place, Option<Slot<'_>>) {
+        let order = |row: Row| Slot::of::<F>(row).hashed_name().compare(name);
+        let by_tag = |tag: &u32| (*tag != name.tag).then_some(*tag < name.tag);
+        let (block, start) = self.0.block_by(by_tag, |row| order(row).is_le());
+        let mut at = block.partition_point(|at| block.tag(at) < name.tag);
+        let is_tagged = |at| at < block.len() && block.tag(at) == name.tag;
+        if is_tagged(at + 1) || is_tagged(at) && order(block.row(at)).is_lt() {
+            at = block.partition_point(|at| order(block.row(at)).is_lt());
         }
-        position.is_err()
+        let found = is_tagged(at).then(|| Slot::of::<F>(block.row(at))).filter(|it| it.name == name.bytes);
+        (Place { at: start + at, tag: name.tag, is_occupied: found.is_some() }, found)
     }
 
-    pub(crate) fn remove(&mut self, name: &[u8]) -> Option<V> {
-        let (at, slot) = self.search(cursor(name), name).ok()?;
-        let value = slot.value.clone();
-        self.0.remove(at);
-        Some(value)
+    #[inline]
+    pub(crate) fn find(&self, name: Name) -> Option<Slot<'_>> {
+        self.search(name).1
+    }
+
+    pub(crate) fn get(&self, name: &[u8]) -> Option<Slot<'_>> {
+        self.find(Name::new(name))
+    }
+
+    /// Adds or replaces the row of a name. The table must not have changed since the [search](Self::search).
+    pub(super) fn put(&mut self, place: Place, row: NewRow) {
+        match place.is_occupied {
+            true => self.0.replace(place.at, place.tag, row),
+            false => self.0.insert(place.at, place.tag, row),
+        }
+    }
+
+    /// Returns the removed slot's [number](Slot::number).
+    pub(crate) fn remove(&mut self, name: &[u8]) -> Option<u64> {
+        let (Place { at, .. }, found) = self.search(Name::new(name));
+        let number = found?.number;
+        self.0.remove(at..at + 1);
+        Some(number)
+    }
+
+    /// The position of the first slot with this cursor or a higher one.
+    fn position_of(&self, first: u64) -> usize {
+        let by_tag = |tag: &u32| (u64::from(*tag) != first >> 16).then_some(u64::from(*tag) < first >> 16);
+        let is_before = |row: Row| by_tag(&row.tag).unwrap_or_else(|| cursor(F::decode(row.bytes).name) < first);
+        let (block, start) = self.0.block_by(by_tag, is_before);
+        start + block.partition_point(|at| is_before(block.row(at)))
     }
 }
 
-pub(crate) type Set = Table<()>;
+/// The members of a collection in the order of a table.
+#[derive(Debug)]
+pub(crate) enum ByCursor<'a, F: Format> {
+    Table(&'a Table<F>),
+    /// A small sorted set has no table.
+    Sorted(Vec<Slot<'a>>),
+}
 
-impl Element for () {
-    fn bytes(&self) -> usize {
-        0
+impl<'a, F: Format> ByCursor<'a, F> {
+    pub(crate) fn get(&self, at: usize) -> Option<Slot<'a>> {
+        match self {
+            ByCursor::Table(table) => table.0.get(at).map(Slot::of::<F>),
+            ByCursor::Sorted(all) => all.get(at).copied(),
+        }
+    }
+
+    /// The members with this cursor or a higher one.
+    pub(crate) fn from(self, first: u64) -> impl Iterator<Item = Slot<'a>> {
+        let (mut stored, mut sorted) = match self {
+            ByCursor::Table(table) => (Some(table.range(table.position_of(first)..usize::MAX)), Vec::new().into_iter()),
+            ByCursor::Sorted(mut all) => {
+                all.retain(|it| first == 0 || cursor(it.name) >= first);
+                (None, all.into_iter())
+            }
+        };
+        std::iter::from_fn(move || stored.as_mut().map_or_else(|| sorted.next(), Iterator::next))
+    }
+}
+
+pub(crate) type Set = Table<Members>;
+
+/// A row is a member.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Members;
+
+impl Format for Members {
+    const OVERHEAD_BYTES: usize = 8;
+
+    #[inline]
+    fn decode(name: &[u8]) -> Slot<'_> {
+        Slot { name, ..Slot::default() }
     }
 }
 
 impl Set {
     /// Adds a member, and returns whether it is new.
-    pub(crate) fn add(&mut self, name: Text) -> bool {
-        self.update(name, |old| old.is_none().then_some(()))
-    }
-}
-
-/// A Redis sorted set. A score is never NaN.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct SortedSet {
-    scores: Table<f64>,
-    /// The members in the order of their scores, and then of their names.
-    ranked: Rope<ScoredMember>,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct ScoredMember {
-    pub score: f64,
-    pub name: Text,
-}
-
-impl Element for f64 {
-    fn bytes(&self) -> usize {
-        0
-    }
-}
-
-impl Element for ScoredMember {
-    /// The name is shared with the table of scores, which counts it.
-    fn bytes(&self) -> usize {
-        0
-    }
-}
-
-fn rank(ranked: &Rope<ScoredMember>, score: f64, name: &[u8]) -> usize {
-    ranked.partition_point(|it| it.score < score || it.score == score && *it.name < *name)
-}
-
-impl SortedSet {
-    /// Like [`Table::from_few`], for members in the order of their ranks.
-    pub(super) fn from_few<'a>(room: usize, members: impl Iterator<Item = (&'a [u8], f64)>) -> SortedSet {
-        let mut ranked = Vec::with_capacity(room);
-        ranked.extend(members.map(|(name, score)| ScoredMember { score, name: Text::new(name) }));
-        let scores = Table::from_few(ranked.len(), ranked.iter().map(|it| (it.name.clone(), it.score)));
-        SortedSet { scores, ranked: Rope::from_leaf(ranked) }
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.ranked.len()
-    }
-
-    pub(crate) fn scores(&self) -> &Table<f64> {
-        &self.scores
-    }
-
-    pub(crate) fn ranked(&self) -> &Rope<ScoredMember> {
-        &self.ranked
-    }
-
-    pub(crate) fn score(&self, name: &[u8]) -> Option<f64> {
-        self.scores.get(name).copied()
-    }
-
-    pub(crate) fn rank(&self, name: &[u8]) -> Option<usize> {
-        Some(rank(&self.ranked, self.score(name)?, name))
-    }
-
-    /// Adds or updates a member. `change` gets the old score, and returns the new one or `None` for no change. Returns
-    /// whether the member is new.
-    pub(crate) fn update(&mut self, name: Text, change: impl FnOnce(Option<f64>) -> Option<f64>) -> bool {
-        let ranked = &mut self.ranked;
-        self.scores.update(name.clone(), |old| {
-            // Adding zero turns -0 into 0.
-            let score = change(old.copied()).filter(|new| old != Some(new))? + 0.0;
-            assert!(!score.is_nan());
-            if let Some(old) = old {
-                ranked.remove(rank(ranked, *old, &name));
-            }
-            ranked.insert(rank(ranked, score, &name), ScoredMember { score, name });
-            Some(score)
-        })
-    }
-
-    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
-        let score = self.scores.remove(name);
-        score.inspect(|score| self.ranked.remove(rank(&self.ranked, *score, name))).is_some()
-    }
-
-    /// Removes the members with these ranks. If most members go, the score table is rebuilt from the rest, because that
-    /// is cheaper than many single removals.
-    pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>) {
-        if ranks.len() <= self.len() / 2 {
-            for member in self.ranked.range(ranks.clone()) {
-                self.scores.remove(&member.name);
-            }
-            return self.ranked.remove_range(ranks);
+    pub(crate) fn add(&mut self, name: Name) -> bool {
+        let (place, _) = self.search(name);
+        if !place.is_occupied {
+            self.put(place, NewRow::Parts(&[name.bytes]));
         }
-        self.ranked.remove_range(ranks);
-        self.scores = Table::default();
-        for member in self.ranked.iter() {
-            self.scores.update(member.name.clone(), |_| Some(member.score));
-        }
+        !place.is_occupied
     }
 }

@@ -1,11 +1,11 @@
-//! Byte strings that are cheap to clone, for the elements of collections.
+//! Byte strings that are cheap to clone.
 
 use std::ops::Deref;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::rope::Element;
+use super::block::Row;
 
 /// The maximum length of a text that is stored inline, chosen so that a `Text` takes 24 bytes.
 const MAX_SHORT: usize = 22;
@@ -47,9 +47,9 @@ impl Deref for Text {
     }
 }
 
-impl Element for Text {
-    fn bytes(&self) -> usize {
-        self.len()
+impl From<Row<'_>> for Text {
+    fn from(row: Row) -> Text {
+        row.shared.map_or_else(|| Text::new(row.bytes), |shared| Text::Long(Arc::clone(shared)))
     }
 }
 

@@ -13,7 +13,7 @@ use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::float;
 use crate::redis::reply::Reply;
 use crate::redis::table::find;
-use crate::redis::types::{Collection, CollectionType, Set, SortedSet, Stored, Text};
+use crate::redis::types::{Collection, CollectionType, Name, Set, SortedSet, Stored};
 
 /// The time limit is checked after names of this total length have been looked up.
 const BYTES_BETWEEN_CHECKS: usize = 1 << 20;
@@ -41,17 +41,17 @@ impl Source<'_> {
     }
 
     /// The members with their weighted scores.
-    fn members(&self) -> impl Iterator<Item = (&Text, f64)> {
-        let plain = self.set().into_iter().flat_map(|set| set.slots().iter()).map(|it| (&it.name, 1.0));
-        let sorted =
-            self.sorted().into_iter().flat_map(|set| set.scores().slots().iter()).map(|it| (&it.name, it.value));
-        plain.chain(sorted).map(|(name, score)| (name, or_zero(score * self.weight)))
+    fn members(&self) -> impl Iterator<Item = (Name<'_>, f64)> {
+        let plain = self.set().into_iter().flat_map(Set::iter).map(|it| (it.hashed_name(), 1.0));
+        let sorted = self.sorted().into_iter().flat_map(|set| set.by_cursor().from(0));
+        let all = plain.chain(sorted.map(|it| (it.hashed_name(), it.score())));
+        all.map(|(name, score)| (name, or_zero(score * self.weight)))
     }
 
     /// The score of the member `name`, multiplied by this set's weight. The product may be NaN (infinity times 0).
-    fn score(&self, name: &[u8]) -> Option<f64> {
-        let plain = self.set().and_then(|set| set.get(name)).map(|()| 1.0);
-        Some(plain.or_else(|| self.sorted()?.score(name))? * self.weight)
+    fn score(&self, name: Name) -> Option<f64> {
+        let plain = self.set().and_then(|set| set.find(name)).map(|_| 1.0);
+        Some(plain.or_else(|| Some(self.sorted()?.find(name)?.score()))? * self.weight)
     }
 }
 
@@ -89,12 +89,12 @@ struct SetOperation<'a> {
 impl<'a> SetOperation<'a> {
     /// Looks up the input sets at `keys`. They may be sorted sets only if `allows_sorted`.
     fn of(items: &'a Items, operation: Operation, allows_sorted: bool, keys: &[&[u8]]) -> Result<Self, Error> {
-        // A request may name one key very often, so each is unpacked only once.
-        let mut unpacked = BTreeMap::new();
+        // A request may name one key very often, so each is opened only once.
+        let mut opened = BTreeMap::new();
         let source = |&key| {
             let sorted = items.stored::<SortedSet>(key).unwrap_or(None).filter(|_| allows_sorted);
             let stored = if sorted.is_some() { sorted } else { items.stored::<Set>(key)? };
-            let share = |it: Stored<'a>| Rc::clone(unpacked.entry(key).or_insert_with(|| Rc::new(it.unpacked())));
+            let share = |it: Stored<'a>| Rc::clone(opened.entry(key).or_insert_with(|| Rc::new(it.open())));
             Ok(Source { collection: stored.map(share), weight: 1.0 })
         };
         let sources = keys.iter().map(source).collect::<Result<_, Error>>()?;
@@ -148,7 +148,7 @@ impl<'a> SetOperation<'a> {
     ///
     /// # Errors
     /// If the request reaches its time limit. A short request can name the same large set many times.
-    fn visit(mut self, reply: &Reply, mut take: impl FnMut(&Text, f64)) -> Outcome {
+    fn visit(mut self, reply: &Reply, mut take: impl FnMut(Name, f64)) -> Outcome {
         if self.operation != Operation::Difference {
             self.sources.sort_by_key(Source::len);
         }
@@ -161,8 +161,8 @@ impl<'a> SetOperation<'a> {
                 reply.check_time()?;
             }
             let mut note_visit = || {
-                self.items.note_visit(name);
-                unchecked_bytes += VISIT_BYTES + name.len();
+                self.items.note_visit(name.bytes);
+                unchecked_bytes += VISIT_BYTES + name.bytes.len();
             };
             note_visit();
             let mut scores = others.iter().inspect(|_| note_visit()).map(|it| it.score(name));
@@ -190,7 +190,7 @@ impl<'a> SetOperation<'a> {
     fn set(self, reply: &Reply) -> Result<Set, Error> {
         let mut result = Set::default();
         self.visit(reply, |name, _| {
-            result.add(name.clone());
+            result.add(name);
         })?;
         Ok(result)
     }
@@ -198,7 +198,7 @@ impl<'a> SetOperation<'a> {
     fn sorted_set(self, reply: &Reply) -> Result<SortedSet, Error> {
         let (mut result, aggregate) = (SortedSet::default(), self.aggregate);
         self.visit(reply, |name, score| {
-            result.update(name.clone(), |old| Some(old.map_or(score, |old| aggregate(old, score))));
+            result.update(name.bytes, |old| Some(old.map_or(score, |old| aggregate(old, score))));
         })?;
         Ok(result)
     }

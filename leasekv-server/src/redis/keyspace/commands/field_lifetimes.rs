@@ -165,7 +165,7 @@ fn write_values(items: &Items, key: &[u8], names: Words, deletes: bool, reply: &
     reply.array(names.len());
     write_each(names, reply, |name, reply| {
         let field = hash.living_field(name, items.clock.ms).filter(|_| !deletes || taken.insert(name));
-        reply.bulk_or_null(field.map(|field| &*field.text));
+        reply.bulk_or_null(field.map(|field| field.value));
     })
 }
 
@@ -174,7 +174,7 @@ pub(crate) fn hgetdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
     let names = field_names(&args[2..], BAD_COUNT)?;
     write_values(items, args[1], names, true, reply)?;
     items.edit_fields(args[1], "hdel", names.iter().copied(), |hash| {
-        Ok(names.iter().filter_map(|name| hash.remove(name)).count())
+        Ok(names.iter().filter(|name| hash.remove(name)).count())
     })?;
     Ok(())
 }

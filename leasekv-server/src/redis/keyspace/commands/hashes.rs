@@ -2,50 +2,50 @@
 //! `field_lifetimes.rs`.
 
 use super::arguments::{integer, integer_or};
-use super::tables::{MAX_COMPACT_BYTES, MAX_SMALL_LEN, TableBacked, in_order};
+use super::tables::{MAX_COMPACT_BYTES, MAX_SMALL_LEN, TableBacked};
 use crate::redis::decimal;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{Outcome, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
-use crate::redis::types::{Field, Hash, Slot, Table};
+use crate::redis::types::{ByCursor, Fields, Hash, Slot};
 
 impl TableBacked for Hash {
-    type Value = Field;
+    type Format = Fields;
 
     const WITH_VALUES: Option<&str> = Some("withvalues");
 
-    fn table(&self) -> &Table<Field> {
-        self.fields()
+    fn len(&self) -> usize {
+        self.fields().len()
+    }
+
+    fn get(&self, name: &[u8]) -> Option<Slot<'_>> {
+        self.fields().get(name)
+    }
+
+    fn by_cursor(&self) -> ByCursor<'_, Fields> {
+        ByCursor::Table(self.fields())
     }
 
     fn is_compact(&self) -> bool {
-        let is_short = |field: &Slot<Field>| field.name.len().max(field.value.text.len()) <= MAX_COMPACT_BYTES;
-        self.fields().len() <= MAX_SMALL_LEN && self.fields().slots().iter().all(is_short)
+        let is_short = |field: Slot| field.name.len().max(field.value.len()) <= MAX_COMPACT_BYTES;
+        self.len() <= MAX_SMALL_LEN && self.fields().iter().all(is_short)
     }
 
-    fn sort(fields: &mut [&Slot<Field>]) {
-        fields.sort_unstable_by_key(|field| field.value.number);
+    fn sort(fields: &mut [Slot]) {
+        fields.sort_unstable_by_key(|field| field.number);
     }
 
-    fn write(field: &Field, _: bool, reply: &mut Reply) {
-        reply.bulk(&field.text);
+    fn write(field: Slot, _: bool, reply: &mut Reply) {
+        reply.bulk(field.value);
     }
 
     fn living_len(&self, now_ms: u64) -> usize {
-        self.fields().len() - self.overdue_len(now_ms)
+        self.len() - self.overdue_len(now_ms)
     }
 
-    fn living_value(&self, name: &[u8], now_ms: u64) -> Option<&Field> {
-        self.living_field(name, now_ms)
-    }
-
-    fn living_members(&self, now_ms: u64) -> Vec<&Slot<Field>> {
-        if self.overdue_len(now_ms) == 0 {
-            return self.members();
-        }
-        let living = self.with_deadlines(0..usize::MAX).filter(|(_, end_ms)| end_ms.is_none_or(|it| it > now_ms));
-        in_order::<Hash>(living.map(|(field, _)| field).collect())
+    fn has_expired(&self, name: &[u8], now_ms: u64) -> bool {
+        self.is_overdue(name, now_ms)
     }
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn hsetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
 
 pub(crate) fn hdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.count(items.edit_fields(args[1], "hdel", args[2..].iter().copied(), |hash| {
-        Ok(args[2..].iter().filter_map(|name| hash.remove(name)).count())
+        Ok(args[2..].iter().filter(|name| hash.remove(name)).count())
     })?);
     Ok(())
 }
@@ -117,8 +117,8 @@ pub(crate) fn hincrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply)
 }
 
 pub(crate) fn hstrlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let hash = items.stored::<Hash>(args[1])?;
-    reply.count(hash.and_then(|it| it.living_field(args[2], items.clock.ms)).map_or(0, <[u8]>::len));
+    let hash = items.collection_or_empty::<Hash>(args[1])?;
+    reply.count(hash.living_field(args[2], items.clock.ms).map_or(0, |field| field.value.len()));
     Ok(())
 }
 
@@ -126,19 +126,19 @@ pub(crate) fn hgetall(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outco
     let hash = items.collection_or_empty::<Hash>(args[1])?;
     reply.map(hash.living_len(items.clock.ms));
     write_each(hash.living_members(items.clock.ms), reply, |field, reply| {
-        reply.bulk(&field.name);
-        reply.bulk(&field.value.text);
+        reply.bulk(field.name);
+        reply.bulk(field.value);
     })
 }
 
 pub(crate) fn hkeys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let hash = items.collection_or_empty::<Hash>(args[1])?;
     reply.array(hash.living_len(items.clock.ms));
-    write_each(hash.living_members(items.clock.ms), reply, |field, reply| reply.bulk(&field.name))
+    write_each(hash.living_members(items.clock.ms), reply, |field, reply| reply.bulk(field.name))
 }
 
 pub(crate) fn hvals(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let hash = items.collection_or_empty::<Hash>(args[1])?;
     reply.array(hash.living_len(items.clock.ms));
-    write_each(hash.living_members(items.clock.ms), reply, |field, reply| reply.bulk(&field.value.text))
+    write_each(hash.living_members(items.clock.ms), reply, |field, reply| reply.bulk(field.value))
 }

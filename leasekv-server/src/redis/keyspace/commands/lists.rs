@@ -9,7 +9,7 @@ use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
-use crate::redis::types::{List, Text};
+use crate::redis::types::{Elements, List};
 
 const ENDS: [&str; 2] = ["left", "right"];
 
@@ -26,8 +26,9 @@ pub(in crate::redis::keyspace) fn legacy_bytes(list: &List) -> usize {
     list.bytes() + 4 * list.len()
 }
 
-fn add(list: &mut List, is_right: bool, element: Text) {
-    list.insert(if is_right { list.len() } else { 0 }, element);
+/// The position at which an element is pushed.
+fn end_of(list: &List, is_right: bool) -> usize {
+    if is_right { list.len() } else { 0 }
 }
 
 fn push_event(is_right: bool) -> &'static str {
@@ -41,7 +42,7 @@ pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: En
         if is_limited && legacy_bytes(list) + elements.iter().map(|it| it.len() + 4).sum::<usize>() > MAX_VALUE_BYTES {
             return Err(Error::new(format!("ERR a list cannot have more than {MAX_VALUE_BYTES} bytes")));
         }
-        elements.iter().for_each(|element| add(list, end == End::Right, Text::new(element)));
+        elements.iter().for_each(|element| list.insert(end_of(list, end == End::Right), element));
         reply.count(list.len());
         Ok(elements.len())
     })?;
@@ -128,14 +129,14 @@ pub(crate) fn lmove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     };
     rest.first().copied().map(timeout).transpose()?;
     let source = items.collection::<List>(args[1])?;
-    let Some(element) = source.and_then(|list| list.iter().reversed_if(from_right).next().cloned()) else {
+    let Some(element) = source.and_then(|list| list.text(if from_right { list.len() - 1 } else { 0 })) else {
         reply.null();
         return Ok(());
     };
     // Push before popping, because source and destination may be the same list. Popping its only element first would
     // delete the key and lose its expiry time.
     items.edit(args[2], push_event(to_right), |list: &mut List| {
-        add(list, to_right, element);
+        list.insert_text(end_of(list, to_right), &element);
         Ok(1)
     })?;
     pop_elements(items, args[1], from_right, None, reply)
@@ -161,7 +162,7 @@ fn position(list: &List, arg: &[u8]) -> Result<Option<usize>, Error> {
 
 pub(crate) fn lindex(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     match items.collection::<List>(args[1])? {
-        Some(list) => reply.bulk_or_null(position(&list, args[2])?.and_then(|at| list.get(at)).map(|it| &**it)),
+        Some(list) => reply.bulk_or_null(position(&list, args[2])?.and_then(|at| list.get(at))),
         None => reply.null(),
     }
     Ok(())
@@ -171,7 +172,7 @@ pub(crate) fn lset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     items.edit(args[1], "lset", |list: &mut List| {
         require(!list.is_empty(), "ERR no such key")?;
         let at = position(list, args[2])?.ok_or(Error::constant("ERR index out of range"))?;
-        list.set(at, Text::new(args[3]));
+        list.set(at, args[3]);
         Ok(1)
     })?;
     reply.ok();
@@ -206,7 +207,7 @@ fn matches(
         if at % PER_VISIT == 0 {
             items.note_visit(wanted);
         }
-        ***it == *wanted
+        *it == wanted
     });
     found.map(move |(at, _)| if from_right { list.len() - 1 - at } else { at })
 }
@@ -222,7 +223,7 @@ pub(crate) fn linsert(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
         return Ok(());
     };
     items.edit(args[1], "linsert", |list: &mut List| {
-        list.insert(at + usize::from(is_after), Text::new(args[4]));
+        list.insert(at + usize::from(is_after), args[4]);
         Ok(1)
     })?;
     llen(items, args, reply)

@@ -26,7 +26,7 @@ fn encoding_name(value: Value) -> &'static str {
         Value::String(text) if integer(text).is_some() => "int",
         Value::String(text) if text.len() <= MAX_EMBEDDED_BYTES => "embstr",
         Value::String(_) => "raw",
-        Value::Collection(collection) => match &*collection.unpacked() {
+        Value::Collection(collection) => match &*collection.open() {
             Collection::List(_) => "quicklist",
             Collection::Hash(hash) if hash.is_compact() => "listpack",
             Collection::Set(set) if set.is_compact() => "intset",

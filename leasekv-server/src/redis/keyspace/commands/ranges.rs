@@ -9,7 +9,7 @@ use crate::redis::keyspace::limits::{Outcome, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::float;
 use crate::redis::reply::Reply;
-use crate::redis::types::{ScoredMember, SortedSet};
+use crate::redis::types::{Elements, Slot, SortedSet};
 
 /// Whether a range selects members by rank, by score or by name.
 #[derive(Clone, Copy, PartialEq)]
@@ -64,18 +64,18 @@ impl<'a> Boundary<'a> {
     fn rank(self, set: &SortedSet) -> usize {
         match self {
             Boundary::Score(score, with_equal) => {
-                set.ranked().partition_point(|it| it.score < score || with_equal && it.score == score)
+                set.partition_point(|it| it.score() < score || with_equal && it.score() == score)
             }
             Boundary::Name(name, with_equal) => {
                 // Members are sorted by score first, so their names are in order only if all scores are equal.
                 // Otherwise the result of a binary search depends on which members it examines. `partition_point`
                 // chooses those by the tree's shape, which varies between servers. Search by rank instead, so that all
                 // servers get the same result.
-                let is_below = |it: &ScoredMember| *it.name < *name || with_equal && *it.name == *name;
+                let is_below = |it: Slot| it.name < name || with_equal && it.name == name;
                 let mut rest = 0..set.len();
                 while !rest.is_empty() {
                     let middle = rest.start.midpoint(rest.end);
-                    match set.ranked().get(middle).is_some_and(is_below) {
+                    match set.at(middle).is_some_and(is_below) {
                         true => rest.start = middle + 1,
                         false => rest.end = middle,
                     }
@@ -175,10 +175,10 @@ impl Selection {
     }
 
     pub(super) fn write(self, set: &SortedSet, reply: &mut Reply) -> Outcome {
-        let members = set.ranked().range(self.ranks.clone()).reversed_if(self.is_reversed);
+        let members = set.range(self.ranks.clone()).reversed_if(self.is_reversed);
         if !self.with_scores {
             reply.array(self.ranks.len());
-            return write_each(members, reply, |member, reply| reply.bulk(&member.name));
+            return write_each(members, reply, |member, reply| reply.bulk(member.name));
         }
         reply.pairs(self.ranks.len());
         write_each(members, reply, |member, reply| {
@@ -196,9 +196,9 @@ pub(crate) fn zrange(items: &Items, args: &[&[u8]], reply: &mut Reply, form: For
 pub(crate) fn zrangestore(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let ranks = Selection::parse(items, Form::Storing, &args[2..])?.ranks;
     let mut result = SortedSet::default();
-    for member in items.collection_or_empty::<SortedSet>(args[2])?.ranked().range(ranks) {
-        items.note_visit(&member.name);
-        result.update(member.name.clone(), |_| Some(member.score));
+    for member in items.collection_or_empty::<SortedSet>(args[2])?.range(ranks) {
+        items.note_visit(member.name);
+        result.update(member.name, |_| Some(member.score()));
     }
     reply.count(items.store(args[1], "zrangestore", result));
     Ok(())

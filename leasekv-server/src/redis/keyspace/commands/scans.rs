@@ -59,8 +59,8 @@ fn write_keys(keys: Vec<&[u8]>, reply: &mut Reply) -> Outcome {
 pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let cursor = parse_cursor(args[1])?;
     let scan = Scan::parse(&args[2..], Some(Extra::Type))?;
-    let (found, next) = scan.next_page(items.iter_from_cursor(cursor));
-    let wanted = found.into_iter().filter(|item| {
+    let (found, next) = scan.next_page(items.iter_from_cursor(cursor), |(cursor, _)| *cursor);
+    let wanted = found.into_iter().map(|(_, item)| item).filter(|item| {
         items.is_alive(item)
             && scan.kind.is_none_or(|kind| item.value().type_name().as_bytes().eq_ignore_ascii_case(kind))
     });
@@ -107,19 +107,18 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
-    /// Takes one page of a scan from `rest`, the remaining `(hash, value)` pairs. Returns the page and the next cursor:
+    /// Takes one page of a scan from `rest`, the remaining values. Returns the page and the next cursor:
     /// the next value's hash, or 0 at the end.
     ///
     /// A cursor cannot point between two values with equal hashes. So they stay on one page, even if it then exceeds
     /// `count`.
-    pub(super) fn next_page<T>(&self, rest: impl Iterator<Item = (u64, T)>) -> (Vec<T>, u64) {
-        let (mut found, mut last) = (Vec::new(), None);
-        for (cursor, value) in rest {
-            if found.len() as i64 >= self.count.min(MAX_SCANNED) && last != Some(cursor) {
-                return (found, cursor);
+    pub(super) fn next_page<T>(&self, rest: impl Iterator<Item = T>, hash: impl Fn(&T) -> u64) -> (Vec<T>, u64) {
+        let mut found = Vec::new();
+        for value in rest {
+            if found.len() as i64 >= self.count.min(MAX_SCANNED) && found.last().map(&hash) != Some(hash(&value)) {
+                return (found, hash(&value));
             }
             found.push(value);
-            last = Some(cursor);
         }
         (found, 0)
     }

@@ -7,32 +7,40 @@ use crate::redis::keyspace::limits::{Outcome, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::integer;
 use crate::redis::reply::Reply;
-use crate::redis::types::{Set, Slot, Text};
+use crate::redis::types::{ByCursor, Members, Name, Set, Slot, Text};
 
 impl TableBacked for Set {
-    type Value = ();
+    type Format = Members;
 
     const WITH_VALUES: Option<&str> = None;
 
-    fn table(&self) -> &Set {
-        self
+    fn len(&self) -> usize {
+        self.len()
+    }
+
+    fn get(&self, name: &[u8]) -> Option<Slot<'_>> {
+        self.get(name)
+    }
+
+    fn by_cursor(&self) -> ByCursor<'_, Members> {
+        ByCursor::Table(self)
     }
 
     fn is_compact(&self) -> bool {
-        self.len() <= tables::MAX_SMALL_LEN && self.slots().iter().all(|member| integer(&member.name).is_some())
+        self.len() <= tables::MAX_SMALL_LEN && self.iter().all(|member| integer(member.name).is_some())
     }
 
-    fn sort(members: &mut [&Slot<()>]) {
-        members.sort_by_cached_key(|member| integer(&member.name));
+    fn sort(members: &mut [Slot]) {
+        members.sort_by_cached_key(|member| integer(member.name));
     }
 
-    fn write((): &(), _: bool, _: &mut Reply) {}
+    fn write(_: Slot, _: bool, _: &mut Reply) {}
 }
 
 pub(crate) fn sadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.count(
         items.edit(args[1], "sadd", |set: &mut Set| {
-            Ok(args[2..].iter().filter(|name| set.add(Text::new(name))).count())
+            Ok(args[2..].iter().filter(|name| set.add(Name::new(name))).count())
         })?,
     );
     Ok(())
@@ -61,7 +69,7 @@ pub(crate) fn smove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     let is_there = source.is_some_and(|set| set.get(name).is_some());
     if is_there && from != to {
         remove(items, from, "srem", [name])?;
-        items.edit(to, "sadd", |set: &mut Set| Ok(set.add(Text::new(name)).into()))?;
+        items.edit(to, "sadd", |set: &mut Set| Ok(set.add(Name::new(name)).into()))?;
     }
     reply.count(is_there.into());
     Ok(())
@@ -73,7 +81,7 @@ pub(crate) fn spop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     }
     let count = args.get(2).copied().map(count).transpose()?;
     let set = items.collection_or_empty::<Set>(args[1])?;
-    let drawn: Vec<Text> = tables::sample(items, &*set, count.unwrap_or(1)).iter().map(|it| it.name.clone()).collect();
+    let drawn: Vec<Text> = tables::sample(items, &*set, count.unwrap_or(1)).map(|it| Text::new(it.name)).collect();
     match count {
         Some(_) => reply.set(drawn.len()),
         None if drawn.is_empty() => reply.null(),
@@ -95,5 +103,5 @@ pub(crate) fn smembers(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 
 pub(super) fn write(set: &Set, reply: &mut Reply) -> Outcome {
     reply.set(set.len());
-    write_each(set.members(), reply, |member, reply| reply.bulk(&member.name))
+    write_each(set.members(), reply, |member, reply| reply.bulk(member.name))
 }

@@ -12,38 +12,50 @@ use crate::redis::keyspace::limits::{Outcome, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::{float, with_float_text};
 use crate::redis::reply::Reply;
-use crate::redis::types::{ScoredMember, Slot, SortedSet, Table, Text};
+use crate::redis::types::{ByCursor, Elements, Scores, Slot, SortedSet};
 
 impl TableBacked for SortedSet {
-    type Value = f64;
+    type Format = Scores;
 
     const WITH_VALUES: Option<&str> = Some("withscores");
 
-    fn table(&self) -> &Table<f64> {
-        self.scores()
+    fn len(&self) -> usize {
+        self.len()
+    }
+
+    fn get(&self, name: &[u8]) -> Option<Slot<'_>> {
+        self.get(name)
+    }
+
+    fn by_cursor(&self) -> ByCursor<'_, Scores> {
+        self.by_cursor()
     }
 
     fn is_compact(&self) -> bool {
         const MAX_COMPACT_LEN: usize = 128;
-        self.len() <= MAX_COMPACT_LEN && self.ranked().iter().all(|member| member.name.len() <= MAX_COMPACT_BYTES)
+        self.len() <= MAX_COMPACT_LEN && self.iter().all(|member| member.name.len() <= MAX_COMPACT_BYTES)
     }
 
-    fn sort(members: &mut [&Slot<f64>]) {
-        members.sort_by(|a, b| (a.value, &*a.name).partial_cmp(&(b.value, &*b.name)).unwrap_or(Ordering::Equal));
+    fn sort(members: &mut [Slot]) {
+        members.sort_by(|a, b| (a.score(), a.name).partial_cmp(&(b.score(), b.name)).unwrap_or(Ordering::Equal));
     }
 
-    fn write(score: &f64, as_text: bool, reply: &mut Reply) {
-        with_float_text(*score, |text| match as_text {
-            true => reply.bulk(text),
-            false => reply.double(text),
-        });
+    fn write(member: Slot, as_text: bool, reply: &mut Reply) {
+        match as_text {
+            true => with_float_text(member.score(), |text| reply.bulk(text)),
+            false => write_score(member.score(), reply),
+        }
     }
 }
 
+fn write_score(score: f64, reply: &mut Reply) {
+    with_float_text(score, |text| reply.double(text));
+}
+
 /// Appends one element of a sorted set to the reply: its name, then its score.
-pub(super) fn write(member: &ScoredMember, reply: &mut Reply) {
-    reply.bulk(&member.name);
-    SortedSet::write(&member.score, false, reply);
+pub(super) fn write(member: Slot, reply: &mut Reply) {
+    reply.bulk(member.name);
+    write_score(member.score(), reply);
 }
 
 pub(crate) fn zadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
@@ -83,7 +95,7 @@ fn add(items: &mut Items, args: &[&[u8]], reply: &mut Reply, increments: bool) -
     let changed = items.edit(args[1], if incr { "zincr" } else { "zadd" }, |set: &mut SortedSet| {
         let mut changed = 0;
         for (score, [_, name]) in scores.into_iter().zip(pairs) {
-            added += usize::from(set.update(Text::new(name), |old| {
+            added += usize::from(set.update(name, |old| {
                 last = allowed(score, old);
                 last.filter(|new| !new.is_nan() && last != old).inspect(|_| changed += 1)
             }));
@@ -92,7 +104,7 @@ fn add(items: &mut Items, args: &[&[u8]], reply: &mut Reply, increments: bool) -
     })?;
     require(!last.is_some_and(f64::is_nan), "ERR resulting score is not a number (NaN)")?;
     match (incr, last) {
-        (true, Some(score)) => SortedSet::write(&score, false, reply),
+        (true, Some(score)) => write_score(score, reply),
         (true, None) => reply.null(),
         (false, _) => reply.count(if ch { changed } else { added }),
     }
@@ -122,7 +134,7 @@ pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply, order: Ord
         (Some(rank), Some(Some(score))) => {
             reply.array(2);
             reply.count(rank);
-            SortedSet::write(&score, false, reply);
+            write_score(score, reply);
         }
         (Some(rank), _) => reply.count(rank),
         (None, Some(_)) => reply.null_array(),
@@ -144,7 +156,7 @@ fn pop_members(
     items.edit(key, if is_max { "zpopmax" } else { "zpopmin" }, |set: &mut SortedSet| {
         let ranks = first_or_last(0..set.len(), count, is_max);
         begin(reply, ranks.len());
-        write_each(set.ranked().range(ranks.clone()).reversed_if(is_max), reply, |member, reply| {
+        write_each(set.range(ranks.clone()).reversed_if(is_max), reply, |member, reply| {
             before(reply);
             write(member, reply);
         })?;

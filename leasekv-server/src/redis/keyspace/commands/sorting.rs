@@ -12,7 +12,8 @@ use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::float;
 use crate::redis::reply::Reply;
 use crate::redis::request_limits::Limit;
-use crate::redis::types::{Collection, List, Text};
+use crate::redis::types::{Collection, List};
+use crate::rope::ELEMENT_BYTES;
 
 /// The cost of a comparison or a lookup, besides the length of its texts.
 const VISIT_BYTES: usize = 64;
@@ -131,15 +132,15 @@ impl<'a> Options<'a> {
         let (mut by, mut is_alphabetic, mut is_reversed) = (self.by, self.is_alphabetic, self.is_descending);
         let elements: Box<dyn DoubleEndedIterator<Item = &[u8]>> = match source {
             None => return Ok(Vec::new()),
-            Some(Collection::List(list)) => Box::new(list.iter().map(|it| &**it)),
-            Some(Collection::SortedSet(set)) => Box::new(set.ranked().iter().map(|it| &*it.name)),
+            Some(Collection::List(list)) => Box::new(list.iter()),
+            Some(Collection::SortedSet(set)) => Box::new(set.iter().map(|it| it.name)),
             Some(Collection::Set(set)) => {
                 // A set has no order to keep or to reverse. Redis sorts it anyway if the result may be stored.
                 is_reversed = false;
                 if by.is_none() && (self.destination.is_some() || reply.is_for_script) {
                     (by, is_alphabetic) = (Some(Pattern::Element), true);
                 }
-                Box::new(set.members().into_iter().map(|it| &*it.name))
+                Box::new(set.members().map(|it| it.name).collect::<Vec<_>>().into_iter())
             }
             Some(_) => return Err(Error::WRONG_TYPE),
         };
@@ -183,7 +184,7 @@ impl<'a> Options<'a> {
 }
 
 fn source<'i>(items: &'i Items, key: &[u8]) -> Result<Option<Cow<'i, Collection>>, Error> {
-    items.get(key).map(|item| Ok(item.collection().ok_or(Error::WRONG_TYPE)?.unpacked())).transpose()
+    items.get(key).map(|item| Ok(item.collection().ok_or(Error::WRONG_TYPE)?.open())).transpose()
 }
 
 fn rank<'i>(
@@ -268,10 +269,10 @@ pub(crate) fn store(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     let source = source(items, args[1])?;
     let (elements, mut list) = (options.select(items, source.as_deref(), reply)?, List::default());
     options.for_each_value(items, &elements, reply, |value, reply| {
-        list.push(Text::new(value.unwrap_or_default()));
+        list.push(value.unwrap_or_default());
         // The trial will count the list three times, so it is of no use to go on beyond a third.
-        let guard = reply.guard.as_ref();
-        guard.map_or(Ok(()), |it| it.check(Limit::WorkingMemory, 3 * list.memory() > it.limits().working_bytes()))
+        let (guard, bytes) = (reply.guard.as_ref(), list.bytes() + list.len() * ELEMENT_BYTES);
+        guard.map_or(Ok(()), |it| it.check(Limit::WorkingMemory, 3 * bytes > it.limits().working_bytes()))
     })?;
     reply.count(items.store(destination, "sortstore", list));
     Ok(())

@@ -61,7 +61,7 @@ impl Keyspace {
                         // In entries of an older log format, a command costs more steps the larger the list is. Keep
                         // that rule, so that a replayed script runs out of steps where it first did.
                         Some(all) if self.clock().version() < TYPES_VERSION => {
-                            all.typed(None).map_or(0, |list| item.bytes() - all.memory() + legacy_bytes(&list))
+                            all.typed().map_or(0, |list| item.bytes() - all.size().nominal + legacy_bytes(&list))
                         }
                         Some(_) => 0,
                     })

@@ -213,7 +213,7 @@ fn encode_key(
     let expiry = expiry.as_ref().map_or(&b""[..], |end| end);
     let collection = match item.value() {
         Value::String(value) => return add(&[b"s", expiry, item.key(), value], None),
-        Value::Collection(collection) => collection.unpacked(),
+        Value::Collection(collection) => collection.open(),
     };
     let mut rest = collection.rows_from(row);
     loop {
@@ -322,8 +322,7 @@ fn add_rows(items: &mut Items, tag: &[u8], expiry: &[u8], key: &[u8], rows: &[&[
         return add_key(items, key, 0, expiry, |expiry_ms| Item::from_collection(key, new, expiry_ms));
     }
     let added = items.change(&items.locate(key), |item| {
-        let collection = item.collection_mut().filter(|it| it.type_tag() == tag)?;
-        rows.iter().try_for_each(|row| collection.add_row(row))
+        item.change_collection(|it| (it.type_tag() == tag).then(|| rows.iter().try_for_each(|row| it.add_row(row)))?)?
     });
     added.ok_or_else(invalid)
 }

@@ -1,7 +1,7 @@
 //! A key with its value and expiry time.
 //!
 //! Most values are small strings or small collections, so these share one allocation with their key. Large values have
-//! their own allocation, in which they can grow. So has a small collection while it is being changed.
+//! their own allocation, in which they can grow.
 //!
 //! Items are copy-on-write, because snapshots share them with the keyspace.
 
@@ -9,7 +9,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::redis::types::{Collection, Hash, Packed, Stored};
+use crate::buffer::join;
+use crate::redis::types::{Collection, CollectionType, Hash, Packed, Size, Stored};
 use crate::trie;
 
 /// A key and its string value share one allocation if together they have at most this many bytes.
@@ -22,6 +23,8 @@ const OVERHEAD_BYTES: usize = 60;
 /// Do not compute this with `size_of`, which can differ between builds. Item sizes count towards a Lua script's work
 /// limit, and all members must abort a script at the same point.
 const LARGE_BYTES: usize = 80;
+/// The memory overhead of an item with a collection, in the count of its [footprint](Size::footprint).
+const COLLECTION_BYTES: usize = 80;
 /// The bit in the header of an `Item::Packed` that marks a collection.
 const COLLECTION_BIT: u32 = 1 << 31;
 const CACHE_LINE_BYTES: usize = 64;
@@ -87,24 +90,14 @@ impl Item {
         if key.len() + value.len() > MAX_PACKED_BYTES {
             return Item::large(key, OwnedValue::String(value.to_vec()), expiry_ms);
         }
-        Item::packed(0, key, value, expiry_ms)
+        Item::packed(0, key, &[value], expiry_ms)
     }
 
-    /// `type_bit` is [`COLLECTION_BIT`], or 0 for a string.
-    fn packed(type_bit: u32, key: &[u8], value: &[u8], expiry_ms: Option<u64>) -> Item {
+    /// `type_bit` is [`COLLECTION_BIT`], or 0 for a string. `value` has the parts of the value.
+    fn packed(type_bit: u32, key: &[u8], value: &[&[u8]], expiry_ms: Option<u64>) -> Item {
         let header = (type_bit | (key.len() as u32) << 1 | u32::from(expiry_ms.is_some())).to_le_bytes();
         let expiry = expiry_ms.map(u64::to_le_bytes);
-        let parts = [&header, expiry.as_slice().as_flattened(), key, value];
-        // An iterator of known length is collected with one allocation. Converting a `Vec` would take a second one.
-        let length = parts.iter().map(|part| part.len()).sum();
-        let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, length).collect();
-        let mut rest = Arc::get_mut(&mut bytes).expect("a new buffer is not shared");
-        for part in parts {
-            let (here, after) = rest.split_at_mut(part.len());
-            here.copy_from_slice(part);
-            rest = after;
-        }
-        Item::Packed(bytes)
+        Item::Packed(join(&[&[&header, expiry.as_slice().as_flattened(), key], value]))
     }
 
     /// Replaces the value by a string, and sets the expiry time. Reuses the memory if it fits exactly and is not shared.
@@ -126,8 +119,18 @@ impl Item {
     }
 
     pub(super) fn from_collection(key: &[u8], collection: Collection, expiry_ms: Option<u64>) -> Item {
-        Item::packed_collection(key, &collection, expiry_ms, next_serial())
-            .unwrap_or_else(|| Item::large(key, OwnedValue::Collection(collection), expiry_ms))
+        Item::with_serial(key, collection, expiry_ms, next_serial())
+    }
+
+    fn with_serial(key: &[u8], collection: Collection, expiry_ms: Option<u64>, serial: u64) -> Item {
+        Item::packed_collection(key, &collection, expiry_ms, serial).unwrap_or_else(|| {
+            Item::Large(Arc::new(Large {
+                key: key.into(),
+                expiry_ms,
+                value: OwnedValue::Collection(collection),
+                serial,
+            }))
+        })
     }
 
     fn packed_collection(key: &[u8], collection: &Collection, expiry_ms: Option<u64>, serial: u64) -> Option<Item> {
@@ -135,21 +138,6 @@ impl Item {
             return None;
         }
         collection.pack(serial, |value| Item::packed(COLLECTION_BIT, key, value, expiry_ms))
-    }
-
-    /// Whether [`pack`](Self::pack) is worth trying.
-    pub(super) fn may_pack(&self) -> bool {
-        self.trees().is_some_and(Collection::may_pack)
-    }
-
-    /// Packs a collection again after [changes](Self::collection_mut), if it is small enough.
-    pub(super) fn pack(&mut self) {
-        if let Item::Large(large) = self
-            && let OwnedValue::Collection(collection) = &large.value
-            && let Some(packed) = Item::packed_collection(&large.key, collection, large.expiry_ms, large.serial)
-        {
-            *self = packed;
-        }
     }
 
     fn large(key: &[u8], value: OwnedValue, expiry_ms: Option<u64>) -> Item {
@@ -171,12 +159,18 @@ impl Item {
     #[inline]
     fn as_packed_collection(&self) -> Option<Packed<'_>> {
         match self {
-            Item::Packed(bytes) if Item::type_bit(bytes) != 0 => Some(Packed(Item::unpacked(bytes).2)),
+            Item::Packed(item) if Item::type_bit(item) != 0 => Some(Item::packed_value(item)),
             _ => None,
         }
     }
 
+    #[inline]
+    fn packed_value(item: &Arc<[u8]>) -> Packed<'_> {
+        Packed { item, start: item.len() - Item::unpacked(item).2.len() }
+    }
+
     /// The expiry time, the key and the value in a packed item.
+    #[inline]
     fn unpacked(bytes: &[u8]) -> (Option<u64>, &[u8], &[u8]) {
         let (header, rest) = bytes.split_first_chunk().expect("this process packed the item");
         let header = u32::from_le_bytes(*header) & !COLLECTION_BIT;
@@ -207,7 +201,7 @@ impl Item {
 
     /// The hash; `None` if the value has another type.
     pub(in crate::redis::keyspace) fn as_hash(&self) -> Option<Cow<'_, Hash>> {
-        self.collection()?.typed(None)
+        self.collection()?.typed()
     }
 
     /// The earliest deadline of a hash's fields.
@@ -215,10 +209,11 @@ impl Item {
         self.collection()?.first_deadline_ms()
     }
 
+    #[inline]
     pub(in crate::redis::keyspace) fn value(&self) -> Value<'_> {
         match self {
             Item::Packed(bytes) if Item::type_bit(bytes) == 0 => Value::String(Item::unpacked(bytes).2),
-            Item::Packed(bytes) => Value::Collection(Stored::Packed(Packed(Item::unpacked(bytes).2))),
+            Item::Packed(bytes) => Value::Collection(Stored::Packed(Item::packed_value(bytes))),
             Item::Large(large) => match &large.value {
                 OwnedValue::String(bytes) => Value::String(bytes),
                 OwnedValue::Collection(collection) => Value::Collection(Stored::Trees(collection)),
@@ -226,30 +221,28 @@ impl Item {
         }
     }
 
-    /// The approximate memory that the item takes, in bytes. A packed collection counts as much as its trees would.
+    /// The [nominal](Size::nominal) size.
     pub(in crate::redis::keyspace) fn bytes(&self) -> usize {
-        OVERHEAD_BYTES
-            + match self {
-                Item::Packed(bytes) if Item::type_bit(bytes) == 0 => bytes.len(),
-                Item::Packed(bytes) => {
-                    let (_, key, value) = Item::unpacked(bytes);
-                    LARGE_BYTES + key.len() + Stored::Packed(Packed(value)).memory()
-                }
-                Item::Large(large) => {
-                    let value = match &large.value {
-                        OwnedValue::String(bytes) => bytes.len(),
-                        OwnedValue::Collection(collection) => collection.memory(),
-                    };
-                    LARGE_BYTES + large.key.len() + value
-                }
+        self.size().nominal
+    }
+
+    #[inline]
+    pub(super) fn size(&self) -> Size {
+        match (self, self.value()) {
+            (Item::Packed(bytes), Value::String(_)) => Size::both(OVERHEAD_BYTES + bytes.len()),
+            (_, Value::String(value)) => Size::both(OVERHEAD_BYTES + LARGE_BYTES + self.key().len() + value.len()),
+            (_, Value::Collection(collection)) => {
+                let own = Size { nominal: OVERHEAD_BYTES + LARGE_BYTES, footprint: COLLECTION_BYTES };
+                own + Size::both(self.key().len()) + collection.size()
             }
+        }
     }
 
     pub(in crate::redis::keyspace) fn set_expiry_ms(&mut self, expiry_ms: Option<u64>) {
         match self {
             Item::Packed(bytes) => {
                 let (_, key, value) = Item::unpacked(bytes);
-                *self = Item::packed(Item::type_bit(bytes), key, value, expiry_ms);
+                *self = Item::packed(Item::type_bit(bytes), key, &[value], expiry_ms);
             }
             Item::Large(large) => Arc::make_mut(large).expiry_ms = expiry_ms,
         }
@@ -293,7 +286,7 @@ impl Item {
     /// Changes the item's key to `key`, and keeps its value and expiry time.
     pub(in crate::redis::keyspace) fn renamed(self, key: &[u8]) -> Item {
         if let Some(packed) = self.as_packed_collection() {
-            return Item::from_collection(key, packed.unpack(None), self.expiry_ms());
+            return Item::from_collection(key, packed.open(), self.expiry_ms());
         }
         match self {
             Item::Packed(bytes) => {
@@ -306,6 +299,7 @@ impl Item {
                     OwnedValue::String(value) if key.len() + value.len() <= MAX_PACKED_BYTES => {
                         Item::string(key, &value, expiry_ms)
                     }
+                    OwnedValue::Collection(collection) => Item::from_collection(key, collection, expiry_ms),
                     value => Item::large(key, value, expiry_ms),
                 }
             }
@@ -329,22 +323,28 @@ impl Item {
         }
     }
 
-    /// Unpacks the collection, and returns mutable access to it; `None` if the value is a string.
-    pub(super) fn collection_mut(&mut self) -> Option<&mut Collection> {
-        if let Some(packed) = self.as_packed_collection() {
-            let (value, serial) = (OwnedValue::Collection(packed.unpack(None)), packed.serial().unwrap_or(0));
-            *self = Item::Large(Arc::new(Large { key: self.key().into(), expiry_ms: self.expiry_ms(), value, serial }));
+    /// Calls `change` on the collection, which is then packed if it is small. Returns `None` if the value is a string.
+    pub(super) fn change_collection<R>(&mut self, change: impl FnOnce(&mut Collection) -> R) -> Option<R> {
+        if let Stored::Packed(packed) = self.collection()? {
+            let mut collection = packed.open();
+            let result = change(&mut collection);
+            *self = Item::with_serial(self.key(), collection, self.expiry_ms(), packed.serial().unwrap_or(0));
+            return Some(result);
         }
-        match self {
-            Item::Packed(_) => None,
-            Item::Large(large) => match large.value {
-                OwnedValue::String(_) => None,
-                OwnedValue::Collection(_) => match &mut Arc::make_mut(large).value {
-                    OwnedValue::Collection(collection) => Some(collection),
-                    OwnedValue::String(_) => None,
-                },
-            },
+        let Item::Large(large) = self else { return None };
+        let Large { key, expiry_ms, value: OwnedValue::Collection(collection), serial } = Arc::make_mut(large) else {
+            return None;
+        };
+        let result = change(collection);
+        if let Some(packed) = Item::packed_collection(key, collection, *expiry_ms, *serial) {
+            *self = packed;
         }
+        Some(result)
+    }
+
+    /// Like [`change_collection`](Self::change_collection). The value must be a hash.
+    pub(super) fn change_hash(&mut self, change: impl FnOnce(&mut Hash)) {
+        self.change_collection(|it| Hash::downcast_mut(it).map(change)).flatten().expect("it is a hash");
     }
 }
 

@@ -15,12 +15,11 @@ use super::events::{Class, Event, Setting};
 use super::item::{Item, Value};
 use super::journal::{Journal, MAX_PATCHES, OldPart, Patch};
 use super::watched::Watched;
-use crate::budget::Budget;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::observing::{Change, Changes};
 use crate::redis::script::budget::BYTES_PER_STEP;
 use crate::redis::statistics::Counter;
-use crate::redis::types::{CollectionType, Hash, Stored, Stream};
+use crate::redis::types::{CollectionType, Hash, Size, Stored, Stream};
 use crate::rope::garbage::{self, Waste};
 use crate::trie::{Position, Trie};
 
@@ -36,9 +35,6 @@ const MIN_PREFETCHED_LEN: usize = 1_000;
 const MAX_PATCHED_FIELDS: usize = 8;
 const MAX_PATCHED_FIELD_BYTES: usize = 64;
 
-/// Up to this many small collections stay unpacked after a change, because the next one often follows soon.
-const UNPACKED: Budget = Budget { usual: 256, least: 0 };
-
 /// One database. Each *item* in it is a key with its value and expiry time.
 #[derive(Debug)]
 pub(crate) struct Items {
@@ -49,8 +45,8 @@ pub(crate) struct Items {
     pub(in crate::redis::keyspace) clock: Clock,
     /// All items, indexed by key hash. A hash uses only the top `HASH_BITS` bits of its `u64`.
     trie: Trie<Item>,
-    /// The total memory of the items, in bytes.
-    bytes: usize,
+    /// The total size of the items.
+    size: Size,
     expiries: Expiries,
     /// The keys that have not changed since a client began to `WATCH` them.
     pub(in crate::redis::keyspace) watched: Watched,
@@ -62,8 +58,6 @@ pub(crate) struct Items {
     pub(in crate::redis::keyspace) activity: Activity,
     /// The open journals, each begun after the one before it. Changes are recorded in the last one.
     journals: Vec<Journal>,
-    /// The hashes of keys whose small collections are unpacked. A hash decides its own slot.
-    unpacked: [Option<u64>; UNPACKED.usual],
 }
 
 /// What this member notes while commands run on a database. Snapshots do not hold it.
@@ -93,16 +87,16 @@ pub(in crate::redis::keyspace) struct Activity {
 pub(super) struct Contents {
     trie: Trie<Item>,
     expiries: Expiries,
-    bytes: usize,
+    size: Size,
 }
 
 impl Waste for Contents {
     fn bytes(&self) -> usize {
-        self.bytes
+        self.size.footprint
     }
 
     fn free_some(&mut self) -> bool {
-        let has_items = self.trie.free_leaf(|item| self.bytes -= item.bytes());
+        let has_items = self.trie.free_leaf(|item| self.size = self.size - item.size());
         let has_expiries = self.expiries.free_some();
         has_items || has_expiries
     }
@@ -114,14 +108,13 @@ impl Items {
             seed,
             clock: Clock::default(),
             trie: Trie::default(),
-            bytes: 0,
+            size: Size::default(),
             expiries: Expiries::default(),
             watched: Watched::default(),
             random_counter: AtomicU64::new(0),
             event_setting: Setting::default(),
             activity: Activity::default(),
             journals: Vec::new(),
-            unpacked: [None; UNPACKED.usual],
         }
     }
 
@@ -138,8 +131,8 @@ impl Items {
         self.trie.len()
     }
 
-    pub(in crate::redis::keyspace) fn bytes(&self) -> usize {
-        self.bytes
+    pub(in crate::redis::keyspace) fn size(&self) -> Size {
+        self.size
     }
 
     pub(in crate::redis::keyspace) fn hash(&self, key: &[u8]) -> u64 {
@@ -219,24 +212,10 @@ impl Items {
         self.watched.note_change(position.hash());
         self.report(|_| Some(Change::Written(item.key().into())));
         self.note_collection(item.collection().is_some(), position);
-        self.bytes += item.bytes();
-        let (times, may_pack) = (Expiries::times(&item), item.may_pack());
+        self.size = self.size + item.size();
+        let times = Expiries::times(&item);
         self.trie.insert(position, item);
         self.expiries.update(&self.trie, position.hash(), [None; 2], times);
-        if may_pack {
-            self.pack_later(position.hash());
-        }
-    }
-
-    /// Notes an unpacked small collection, and packs the one whose slot it takes. Positions stay valid.
-    fn pack_later(&mut self, hash: u64) {
-        let displaced = match (hash >> (u64::BITS - HASH_BITS)).checked_rem(UNPACKED.get() as u64) {
-            Some(slot) => self.unpacked[slot as usize].replace(hash).filter(|old| *old != hash),
-            None => Some(hash),
-        };
-        if let Some(position) = displaced.and_then(|hash| self.trie.find_by(hash, Item::may_pack)) {
-            self.trie.get_mut(&position).pack();
-        }
     }
 
     /// Like [`put`](Self::put) for a string, but may reuse the memory of the old one.
@@ -279,18 +258,14 @@ impl Items {
     fn change_unrecorded<R>(&mut self, position: &Position, change: impl FnOnce(&mut Item) -> R) -> R {
         let item = self.trie.get_mut(position);
         let was_collection = item.collection().is_some();
-        let (bytes, old_times) = (item.bytes(), Expiries::times(item));
+        let (size, old_times) = (item.size(), Expiries::times(item));
         let result = change(item);
-        let new_bytes = item.bytes();
-        self.bytes = self.bytes - bytes + new_bytes;
-        self.activity.shrinks += u64::from(new_bytes < bytes);
-        let times = Expiries::times(item);
-        let (is_collection, may_pack) = (item.collection().is_some(), item.may_pack());
+        let new_size = item.size();
+        self.size = self.size - size + new_size;
+        self.activity.shrinks += u64::from(new_size.nominal < size.nominal);
+        let (times, is_collection) = (Expiries::times(item), item.collection().is_some());
         self.note_collection(was_collection || is_collection, position);
         self.expiries.update(&self.trie, position.hash(), old_times, times);
-        if may_pack {
-            self.pack_later(position.hash());
-        }
         result
     }
 
@@ -302,7 +277,7 @@ impl Items {
             let item = self.trie.remove(&position);
             self.drop_needless_record(position.hash());
             self.activity.shrinks += 1;
-            self.bytes -= item.bytes();
+            self.size = self.size - item.size();
             self.note_collection(item.collection().is_some(), &position);
             self.expiries.update(&self.trie, position.hash(), Expiries::times(&item), [None; 2]);
             item
@@ -325,7 +300,7 @@ impl Items {
     pub(in crate::redis::keyspace) fn clear(&mut self) {
         self.watched.note_clear(|hash| self.trie.find_by(hash, |_| true).is_some());
         let contents =
-            Contents { trie: take(&mut self.trie), expiries: take(&mut self.expiries), bytes: take(&mut self.bytes) };
+            Contents { trie: take(&mut self.trie), expiries: take(&mut self.expiries), size: take(&mut self.size) };
         match self.journals.last_mut() {
             Some(journal) if journal.flushed.is_none() => journal.flushed = Some(contents),
             _ => garbage::discard(contents),
@@ -446,7 +421,7 @@ impl Items {
         let (mut journals, changes) = (take(&mut self.journals), self.activity.changes.take());
         let journal = journals.pop().expect("a journal is open");
         if let Some(flushed) = journal.flushed {
-            (self.trie, self.expiries, self.bytes) = (flushed.trie, flushed.expiries, flushed.bytes);
+            (self.trie, self.expiries, self.size) = (flushed.trie, flushed.expiries, flushed.size);
         }
         for (hash, items) in journal.items {
             while let Some(new) = self.trie.find_by(hash, |item| items.iter().all(|old| old.key() != item.key())) {
@@ -468,7 +443,7 @@ impl Items {
 
 /// Access to collections. The functions that expect a type `T` return `WRONGTYPE` if the key holds another type.
 impl Items {
-    /// A key's collection, without unpacking it.
+    /// A key's collection, in the form in which it is stored.
     pub(in crate::redis::keyspace) fn stored<T: CollectionType>(
         &self,
         key: &[u8],
@@ -482,7 +457,7 @@ impl Items {
         &self,
         key: &[u8],
     ) -> Result<Option<Cow<'_, T>>, Error> {
-        Ok(self.stored::<T>(key)?.and_then(|it| it.typed(None)))
+        Ok(self.stored::<T>(key)?.and_then(|it| it.typed()))
     }
 
     pub(in crate::redis::keyspace) fn stream(&self, key: &[u8]) -> Result<Option<&Stream>, Error> {
@@ -492,15 +467,6 @@ impl Items {
     /// The number of a key's stored elements; 0 if it is missing.
     pub(in crate::redis::keyspace) fn row_count<T: CollectionType>(&self, key: &[u8]) -> Result<usize, Error> {
         Ok(self.stored::<T>(key)?.map_or(0, Stored::row_count))
-    }
-
-    /// Like [`collection_or_empty`](Self::collection_or_empty), but members or fields other than `names` may be missing.
-    pub(in crate::redis::keyspace) fn excerpt<T: CollectionType>(
-        &self,
-        key: &[u8],
-        names: &[&[u8]],
-    ) -> Result<Cow<'_, T>, Error> {
-        Ok(self.stored::<T>(key)?.and_then(|it| it.typed(Some(names))).unwrap_or_default())
     }
 
     /// The collection of a key, or an empty one if the key is missing.
@@ -564,12 +530,12 @@ impl Items {
         }
         record(self, &position);
         let (changes, rows, class) = self.change_unrecorded(&position, |item| {
-            let collection = item.collection_mut().ok_or(Error::WRONG_TYPE)?;
-            Ok((
-                change(T::downcast_mut(collection).ok_or(Error::WRONG_TYPE)?)?,
-                collection.row_count(),
-                Class::of(collection),
-            ))
+            item.collection().filter(|it| it.kind() == T::KIND).ok_or(Error::WRONG_TYPE)?;
+            let changed = item.change_collection(|collection| {
+                let changes = change(T::downcast_mut(collection).ok_or(Error::WRONG_TYPE)?)?;
+                Ok((changes, collection.row_count(), Class::of(collection)))
+            });
+            changed.ok_or(Error::WRONG_TYPE)?
         })?;
         if changes > 0 {
             self.note_change(&position);
@@ -617,21 +583,13 @@ impl Items {
 
 #[cfg(test)]
 impl Items {
-    /// Packs or unpacks all small collections.
-    pub(in crate::redis::keyspace) fn set_packed(&mut self, is_packed: bool) {
-        for (hash, item) in self.snapshot().iter_from_hash(0) {
-            let item = self.trie.get_mut(&self.trie.find(hash, item.key()));
-            if is_packed { item.pack() } else { _ = item.collection_mut() }
-        }
-    }
-
     /// Asserts that all derived data matches the items.
     pub(in crate::redis::keyspace) fn check(&self) {
         let items = || self.trie.iter_from_hash(0);
         assert!(items().is_sorted_by(|a, b| (a.0, a.1.key()) < (b.0, b.1.key())));
         assert_eq!(self.len(), items().count());
-        let bytes: usize = items().map(|(_, item)| item.bytes()).sum();
-        assert_eq!(self.bytes, bytes);
+        assert_eq!(self.size, items().fold(Size::default(), |sum, (_, item)| sum + item.size()));
+        assert!(self.size.footprint <= self.size.nominal);
         let mut expiries = Expiries::default();
         items().for_each(|(hash, item)| expiries.update(&self.trie, hash, [None; 2], Expiries::times(item)));
         assert_eq!(self.expiries, expiries);

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::item::Item;
 use super::items::Contents;
 use super::watched::Watched;
-use crate::redis::types::{CollectionType, Hash, SavedField};
+use crate::redis::types::SavedField;
 
 /// With this many patches, a journal keeps whole items instead. A patch is larger than the words that cause it, and no
 /// other limit counts it.
@@ -58,10 +58,7 @@ impl OldPart {
                 item.truncate(len);
                 item.set_expiry_ms(expiry_ms);
             }
-            OldPart::Field(saved) => {
-                let hash = item.collection_mut().and_then(Hash::downcast_mut);
-                hash.expect("all later changes are undone").restore_field(saved);
-            }
+            OldPart::Field(saved) => item.change_hash(|hash| hash.restore_field(saved)),
         }
     }
 }

@@ -1,11 +1,10 @@
 //! The blocks in which Redis would store a stream's entries. Trimming with `~` removes only whole blocks.
 //!
-//! Streams have no blocks here, so their ends are computed from the entries. They are those of Redis as long as the
+//! The blocks of our streams differ from member to member, so these ends are computed from the entries. They are those of Redis as long as the
 //! entries have similar sizes, and only whole blocks were removed.
 
 use crate::redis::number::integer;
-use crate::redis::types::Stream;
-use crate::redis::types::stream::Entry;
+use crate::redis::types::{Entry, Stream};
 
 pub(super) const MAX_BLOCK_LEN: usize = 100;
 const MAX_BLOCK_BYTES: usize = 4096;
@@ -36,7 +35,7 @@ pub(super) fn round_by_size(stream: &Stream, position: usize) -> usize {
 }
 
 /// The number of entries in a block that begins with `entries`; `None` if it has room for all of them.
-fn block_len<'a>(entries: impl Iterator<Item = &'a Entry>) -> Option<usize> {
+fn block_len<'a>(entries: impl Iterator<Item = Entry<'a>>) -> Option<usize> {
     let mut entries = entries.peekable();
     let first = *entries.peek()?;
     let first_words = first.fields_and_values();

@@ -10,11 +10,11 @@ use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
 use crate::redis::keyspace::storage::databases::Databases;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
-use crate::redis::packed::pack;
+use crate::redis::packed::packed_len;
 use crate::redis::reply::Reply;
 use crate::redis::table::{Spec, Tag};
-use crate::redis::types::stream::{Entry, EntryId};
-use crate::redis::types::{Stream, Text};
+use crate::redis::types::Stream;
+use crate::redis::types::stream::EntryId;
 
 /// The trimming strategy for a stream: `MAXLEN` or `MINID`.
 #[derive(Clone, Copy)]
@@ -146,9 +146,8 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         reply.null();
         return Ok(());
     }
-    let (unix_ms, mut packed) = (items.clock.unix_ms(), Vec::new());
-    pack(rest, &mut packed);
-    require(packed.len() <= MAX_VALUE_BYTES, "ERR Elements are too large to be stored")?;
+    let unix_ms = items.clock.unix_ms();
+    require(packed_len(rest) <= MAX_VALUE_BYTES, "ERR Elements are too large to be stored")?;
     let changes = items.edit(args[1], "xadd", |stream: &mut Stream| {
         let lowest =
             stream.metadata.last_id.plus(1).ok_or(Error::constant(
@@ -159,7 +158,7 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
             Some(ms) => EntryId(ms, sequence.unwrap_or(if ms == lowest.0 { lowest.1 } else { 0 })),
         };
         require(id >= lowest, "ERR The ID specified in XADD is equal or smaller than the target stream top item")?;
-        stream.add(Entry { id, packed: Text::new(&packed) });
+        stream.add(id, rest);
         write_id(id, reply);
         Ok(1 + options.trim(stream))
     })?;
@@ -186,7 +185,7 @@ pub(crate) fn xdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         let before = stream.entries.len();
         for id in ids {
             if let Some(at) = stream.positions(id..=id).next() {
-                stream.entries.remove(at);
+                stream.entries.remove_range(at..at + 1);
                 stream.metadata.max_deleted = stream.metadata.max_deleted.max(id);
             }
         }

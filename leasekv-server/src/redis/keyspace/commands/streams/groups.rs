@@ -10,7 +10,7 @@ use crate::redis::keyspace::limits::Outcome;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
-use crate::redis::types::stream::{Entry, EntryId, Group, Pending};
+use crate::redis::types::stream::{EntryId, Group, Pending};
 use crate::redis::types::{Stream, Text};
 
 /// XAUTOCLAIM examines at most `COUNT` times this many pending entries.
@@ -123,7 +123,7 @@ struct Claim<'a> {
     wants_only_ids: bool,
     /// Whether the consumer counts as seen even if it claims nothing.
     is_poll: bool,
-    claimed: Vec<Entry>,
+    claimed: Vec<EntryId>,
     /// The IDs of pending entries that are no longer in the stream.
     deleted: Vec<EntryId>,
 }
@@ -155,24 +155,24 @@ impl<'a> Claim<'a> {
 
     fn try_entry(&mut self, stream: &mut Stream, id: EntryId) {
         let group = self.group.name.clone();
-        let Some(entry) = stream.entry(id) else {
+        if stream.entry(id).is_none() {
             return self.deleted.extend(stream.acknowledge(&group, id).then_some(id));
-        };
+        }
         let before = match stream.pending(&group, id..=id).next() {
             Some(old) if self.now_ms.saturating_sub(old.delivered_ms) >= self.min_idle_ms => old.deliveries,
             None if self.is_forced => 1,
             _ => return,
         };
-        self.claimed.push(entry.clone());
+        self.claimed.push(id);
         let consumer = stream.touch_consumer(&self.group, self.consumer, self.now_ms);
         let deliveries = self.deliveries.unwrap_or(before.saturating_add((!self.wants_only_ids).into()));
         stream.set_pending(Pending { group, consumer, id, delivered_ms: self.delivered_ms, deliveries });
     }
 
-    fn write(&self, reply: &mut Reply) -> Outcome {
-        write_all(self.claimed.iter(), reply, |entry, reply| match self.wants_only_ids {
-            true => write_id(entry.id, reply),
-            false => write_entry(entry, reply),
+    fn write(&self, stream: &Stream, reply: &mut Reply) -> Outcome {
+        write_all(self.claimed.iter(), reply, |&id, reply| match self.wants_only_ids {
+            true => write_id(id, reply),
+            false => write_entry(stream.entry(id).expect("a claim removes no entry"), reply),
         })
     }
 }
@@ -213,7 +213,7 @@ pub(crate) fn xclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
             check_long_names(stream, args[2], args[3], reply)?;
             claim.try_entry(stream, id);
         }
-        claim.write(reply)
+        claim.write(stream, reply)
     })
 }
 
@@ -247,7 +247,7 @@ pub(crate) fn xautoclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
         }
         reply.array(3);
         write_id(next.unwrap_or_default(), reply);
-        claim.write(reply)?;
+        claim.write(stream, reply)?;
         write_all(claim.deleted.iter().copied(), reply, write_id)
     })?;
     (0..examined).for_each(|_| items.note_visit(args[2]));

@@ -14,8 +14,8 @@ use crate::redis::keyspace::limits::{Outcome, write_each};
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
-use crate::redis::types::Stream;
-use crate::redis::types::stream::{Entry, EntryId, Group};
+use crate::redis::types::stream::{EntryId, Group};
+use crate::redis::types::{Entry, Stream};
 
 mod blocks;
 pub(crate) mod entries;
@@ -109,12 +109,12 @@ fn write_id(id: EntryId, reply: &mut Reply) {
     reply.bulk(&text);
 }
 
-fn write_entry(entry: &Entry, reply: &mut Reply) {
-    let words = entry.fields_and_values();
+fn write_entry(entry: Entry, reply: &mut Reply) {
+    let words = entry.words();
     reply.array(2);
     write_id(entry.id, reply);
     reply.array(words.len());
-    words.iter().for_each(|word| reply.bulk(word));
+    words.for_each(|word| reply.bulk(word));
 }
 
 /// Writes `all` as a RESP array, calling `write` to encode each element.

@@ -10,7 +10,7 @@ use super::Items;
 use crate::redis::keyspace::observing::Change;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::item::Item;
-use crate::redis::types::{CollectionType, Hash, Stored};
+use crate::redis::types::{Hash, Stored};
 use crate::trie::{Position, Trie};
 
 /// How many entries of each old index to free with each leaf of the trie, after FLUSHDB or FLUSHALL.
@@ -186,7 +186,7 @@ impl Items {
     /// Lets `remove` take `count` overdue fields out of a living hash. The journal must have them already.
     fn expire_fields(&mut self, position: &Position, count: usize, remove: impl FnOnce(&mut Hash)) {
         let key: Box<[u8]> = self.change_unrecorded(position, |item| {
-            remove(item.collection_mut().and_then(Hash::downcast_mut).expect("it is a hash"));
+            item.change_hash(remove);
             item.key().into()
         });
         self.watched.note_change(position.hash());

@@ -1,0 +1,192 @@
+//! A sequence of rows, of any length. All collections keep their elements in such sequences.
+//!
+//! No result may depend on the form of a sequence or on the borders of its blocks. Both differ from member to member.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::block::{Block, Layout, NewRow, Row, Span, Trailer, View};
+use crate::rope::tree::{Leaf, Tree};
+
+#[derive(Clone, Debug)]
+pub(super) enum Sequence<L: Layout> {
+    /// One block inside the bytes of a packed item. The first change copies it into a tree.
+    Packed(Arc<[u8]>, Span),
+    Tree(Tree<Block<L>>),
+}
+
+impl<L: Layout> Default for Sequence<L> {
+    fn default() -> Self {
+        Sequence::Tree(Tree::default())
+    }
+}
+
+/// The number of rows in a sequence, and their total [payload](Layout::payload).
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Totals {
+    pub len: usize,
+    pub payload: usize,
+}
+
+impl From<Span> for Totals {
+    #[inline]
+    fn from(span: Span) -> Totals {
+        Totals { len: span.len.into(), payload: span.payload.into() }
+    }
+}
+
+impl<L: Layout> Sequence<L> {
+    #[inline]
+    pub(super) fn totals(&self) -> Totals {
+        match self {
+            Sequence::Packed(_, span) => (*span).into(),
+            Sequence::Tree(tree) => Totals { len: tree.len(), payload: tree.bytes() },
+        }
+    }
+
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.totals().len
+    }
+
+    /// The sequence as part of a packed item. `None` if it is empty or too large.
+    #[inline]
+    pub(super) fn packed(&self) -> Option<(&[u8], Trailer)> {
+        match self {
+            Sequence::Packed(item, span) => Some(span.packed(item)),
+            Sequence::Tree(tree) => tree.only_leaf()?.packed(),
+        }
+    }
+
+    /// The [fill](Leaf::fill) of the only block, if a changed sequence could be packed.
+    pub(super) fn packable_fill(&self) -> Option<usize> {
+        let Sequence::Tree(tree) = self else { return None };
+        tree.only_leaf().filter(|block| block.packed().is_some()).map(Leaf::fill)
+    }
+
+    /// See [`Tree::touch_step`].
+    pub(super) fn touch_step(&self, step: usize) -> Option<u64> {
+        let Sequence::Tree(tree) = self else { return None };
+        tree.touch_step(step)
+    }
+
+    /// The block that contains position `at`, and the position of its first row. `None` beyond the end.
+    #[inline]
+    pub(super) fn block_at(&self, at: usize) -> Option<(View<'_, L>, usize)> {
+        match self {
+            Sequence::Packed(item, span) => (at < span.len.into()).then(|| (span.view(item), 0)),
+            Sequence::Tree(tree) => tree.leaf_at(at).map(|(block, start)| (block.view(), start)),
+        }
+    }
+
+    /// Searches sorted rows. Returns the last block that begins before what is sought, or else the first one, with the
+    /// position of its first row. `by_row` decides where `by_key` cannot.
+    #[inline]
+    pub(super) fn block_by(
+        &self,
+        by_key: impl Fn(&L::Key) -> Option<bool>,
+        by_row: impl Fn(Row) -> bool,
+    ) -> (View<'_, L>, usize) {
+        match self {
+            Sequence::Packed(item, span) => (span.view(item), 0),
+            Sequence::Tree(tree) => tree
+                .leaf_by(|it| by_key(&it.first).unwrap_or_else(|| by_row(it.first_leaf().view().row(0))))
+                .map_or_else(Default::default, |(block, start)| (block.view(), start)),
+        }
+    }
+
+    /// Like `slice::partition_point`. Both predicates must agree.
+    #[inline]
+    pub(super) fn partition_point(&self, by_key: impl Fn(&L::Key) -> bool, by_row: impl Fn(&[u8]) -> bool) -> usize {
+        let (block, start) = self.block_by(|key| Some(by_key(key)), |_| false);
+        start + block.partition_point(|at| by_row(block.row(at).bytes))
+    }
+
+    #[inline]
+    pub(super) fn get(&self, at: usize) -> Option<Row<'_>> {
+        self.block_at(at).map(|(block, start)| block.row(at - start))
+    }
+
+    /// The rows in a range of positions. Positions beyond the end are ignored.
+    #[inline]
+    pub(super) fn range(&self, range: Range<usize>) -> Iter<'_, L> {
+        Iter { all: self, range: range.start..range.end.min(self.len()), block: View::default(), start: 0 }
+    }
+
+    fn tree(&mut self) -> &mut Tree<Block<L>> {
+        if let Sequence::Packed(item, span) = self {
+            *self = Sequence::Tree(Tree::from_leaf(span.to_block(item)));
+        }
+        let Sequence::Tree(tree) = self else { unreachable!("it has just been copied") };
+        tree
+    }
+
+    pub(super) fn insert(&mut self, at: usize, tag: u32, row: NewRow) {
+        self.tree().insert(at, |block, at| block.splice(at..at, Some((tag, row))));
+    }
+
+    pub(super) fn replace(&mut self, at: usize, tag: u32, row: NewRow) {
+        self.tree().replace(at, |block, at| block.splice(at..at + 1, Some((tag, row))));
+    }
+
+    /// Positions beyond the end are ignored.
+    pub(super) fn remove(&mut self, range: Range<usize>) {
+        if range.start < range.end.min(self.len()) {
+            self.tree().remove(range);
+        }
+    }
+}
+
+/// The rows in a range of a sequence.
+#[derive(Clone, Debug)]
+pub(super) struct Iter<'a, L: Layout> {
+    all: &'a Sequence<L>,
+    range: Range<usize>,
+    /// The block that was read last, and the position of its first row.
+    block: View<'a, L>,
+    start: usize,
+}
+
+impl<'a, L: Layout> Iter<'a, L> {
+    #[inline]
+    fn row(&mut self, at: usize) -> Option<Row<'a>> {
+        if at.wrapping_sub(self.start) >= self.block.len() {
+            (self.block, self.start) = self.all.block_at(at)?;
+        }
+        Some(self.block.row(at - self.start))
+    }
+}
+
+impl<'a, L: Layout> Iterator for Iter<'a, L> {
+    type Item = Row<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Row<'a>> {
+        let at = self.range.next()?;
+        self.row(at)
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.range.size_hint()
+    }
+}
+
+impl<L: Layout> DoubleEndedIterator for Iter<'_, L> {
+    #[inline]
+    fn next_back(&mut self) -> Option<Self::Item> {
+        let at = self.range.next_back()?;
+        self.row(at)
+    }
+}
+
+impl<L: Layout> ExactSizeIterator for Iter<'_, L> {}
+
+/// The iterators over the elements of collections.
+pub(crate) trait Elements<T>: DoubleEndedIterator<Item = T> + ExactSizeIterator + Clone {
+    /// Iterates backwards if `is_reversed`, and forwards otherwise.
+    fn reversed_if(mut self, is_reversed: bool) -> impl Iterator<Item = T> {
+        std::iter::from_fn(move || if is_reversed { self.next_back() } else { self.next() })
+    }
+}
+
+impl<T, I: DoubleEndedIterator<Item = T> + ExactSizeIterator + Clone> Elements<T> for I {}

@@ -1,0 +1,213 @@
+//! A Redis sorted set. A row is a score, which is never NaN, and a member.
+
+use std::ops::Range;
+
+use super::Text;
+use super::block::{Layout, NewRow, Row, Trailer};
+use super::sequence::{Elements, Sequence};
+use super::table::{ByCursor, Format, Name, Slot, Table};
+use crate::buffer::join;
+use crate::rope::tree::FULL;
+
+/// Both orders of a large set have a copy of a member up to this length. They share a longer one.
+const MAX_COPIED_BYTES: usize = 48;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SortedSet {
+    /// The members in the order of their scores, and then of their names.
+    pub(super) ranked: Sequence<Ranks>,
+    /// The same rows. It is empty in a *small* set, which has one block and is searched from end to end.
+    by_name: Table<Scores>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Scores;
+
+impl Format for Scores {
+    const OVERHEAD_BYTES: usize = 8;
+
+    #[inline]
+    fn decode(row: &[u8]) -> Slot<'_> {
+        let (score, name) = row.split_first_chunk().expect("a row begins with its score");
+        Slot { name, number: u64::from_le_bytes(*score), ..Slot::default() }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Ranks;
+
+impl Layout for Ranks {
+    /// The row.
+    type Key = Text;
+
+    const OVERHEAD_BYTES: usize = 12;
+
+    fn key(row: Row) -> Text {
+        row.into()
+    }
+
+    #[inline]
+    fn payload(row: &[u8]) -> usize {
+        row.len() - size_of::<f64>()
+    }
+}
+
+impl SortedSet {
+    /// Creates a small set.
+    pub(super) fn from_block(ranked: Sequence<Ranks>) -> SortedSet {
+        SortedSet { ranked, by_name: Table::default() }
+    }
+
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.ranked.len()
+    }
+
+    #[inline]
+    fn is_small(&self) -> bool {
+        self.by_name.len() == 0
+    }
+
+    /// See [`Sequence::packed`].
+    #[inline]
+    pub(super) fn packed(&self) -> Option<(&[u8], Trailer)> {
+        self.is_small().then(|| self.ranked.packed())?
+    }
+
+    pub(super) fn touch_step(&self, step: usize) -> Option<u64> {
+        self.by_name.0.touch_step(step)
+    }
+
+    /// The members with these ranks. Ranks beyond the end are ignored.
+    pub(crate) fn range(&self, ranks: Range<usize>) -> impl Elements<Slot<'_>> {
+        self.ranked.range(ranks).map(|row| Scores::decode(row.bytes))
+    }
+
+    pub(crate) fn iter(&self) -> impl Elements<Slot<'_>> {
+        self.range(0..usize::MAX)
+    }
+
+    pub(crate) fn at(&self, rank: usize) -> Option<Slot<'_>> {
+        self.ranked.get(rank).map(|row| Scores::decode(row.bytes))
+    }
+
+    pub(crate) fn by_cursor(&self) -> ByCursor<'_, Scores> {
+        if !self.is_small() {
+            return ByCursor::Table(&self.by_name);
+        }
+        let mut all: Vec<_> = self.iter().map(|it| Slot { tag: Name::new(it.name).tag, ..it }).collect();
+        all.sort_unstable_by(|a, b| a.hashed_name().compare(b.hashed_name()));
+        ByCursor::Sorted(all)
+    }
+
+    /// The rank of the first member for which `is_before` is `false`. It must be `false` for all later ones, too.
+    #[inline]
+    pub(crate) fn partition_point(&self, is_before: impl Fn(Slot) -> bool) -> usize {
+        let is_before = |row: &[u8]| is_before(Scores::decode(row));
+        self.ranked.partition_point(|row| is_before(row), is_before)
+    }
+
+    /// The rank that a member with this score has, or would have.
+    fn rank_for(&self, score: f64, name: &[u8]) -> usize {
+        self.partition_point(|it| it.score() < score || it.score() == score && it.name < name)
+    }
+
+    /// Finds a member of a small set, with its rank.
+    fn scan(&self, name: &[u8]) -> Option<(usize, Slot<'_>)> {
+        // Names of one length often differ only at their ends.
+        let (block, _) = self.ranked.block_at(0)?;
+        let mut all = (0..block.len()).map(|rank| (rank, Scores::decode(block.row(rank).bytes)));
+        all.find(|(_, it)| it.name.len() == name.len() && it.name.last() == name.last() && it.name == name)
+    }
+
+    pub(crate) fn get(&self, name: &[u8]) -> Option<Slot<'_>> {
+        if self.is_small() { self.scan(name).map(|(_, it)| it) } else { self.by_name.get(name) }
+    }
+
+    pub(crate) fn find(&self, name: Name) -> Option<Slot<'_>> {
+        if self.is_small() { self.get(name.bytes) } else { self.by_name.find(name) }
+    }
+
+    pub(crate) fn score(&self, name: &[u8]) -> Option<f64> {
+        self.get(name).map(|it| it.score())
+    }
+
+    pub(crate) fn rank(&self, name: &[u8]) -> Option<usize> {
+        match self.is_small() {
+            true => self.scan(name).map(|(rank, _)| rank),
+            false => Some(self.rank_for(self.score(name)?, name)),
+        }
+    }
+
+    /// Adds or updates a member. `change` gets the old score, and returns the new one or `None` for no change. Returns
+    /// whether the member is new.
+    pub(crate) fn update(&mut self, name: &[u8], change: impl FnOnce(Option<f64>) -> Option<f64>) -> bool {
+        let found = (!self.is_small()).then(|| self.by_name.search(Name::new(name)));
+        let old = found.map_or_else(|| self.get(name), |(_, old)| old).map(|it| it.score());
+        let (Some(score), place) = (change(old).filter(|new| old != Some(*new)), found.map(|(place, _)| place)) else {
+            return false;
+        };
+        assert!(!score.is_nan());
+        // Adding zero turns -0 into 0.
+        let parts = [&(score + 0.0).to_le_bytes(), name];
+        let shared = (place.is_some() && name.len() > MAX_COPIED_BYTES).then(|| join(&[&parts]));
+        let row = shared.as_ref().map_or(NewRow::Parts(&parts), NewRow::Shared);
+        let rank = self.rank_for(score, name);
+        match old.map(|old| self.rank_for(old, name)) {
+            Some(old) if rank == old || rank == old + 1 => self.ranked.replace(old, 0, row),
+            Some(old) => {
+                self.ranked.remove(old..old + 1);
+                self.ranked.insert(rank - usize::from(old < rank), 0, row);
+            }
+            None => self.ranked.insert(rank, 0, row),
+        }
+        match place {
+            Some(place) => self.by_name.put(place, row),
+            None if self.ranked.packed().is_none() => self.build_table(),
+            None => {}
+        }
+        old.is_none()
+    }
+
+    fn build_table(&mut self) {
+        self.by_name = Table::default();
+        for row in self.ranked.range(0..usize::MAX) {
+            let ((place, _), parts) = (self.by_name.search(Name::new(Scores::decode(row.bytes).name)), [row.bytes]);
+            self.by_name.put(place, row.shared.map_or(NewRow::Parts(&parts), NewRow::Shared));
+        }
+    }
+
+    /// A set becomes small again only at half a block, so that it does not build its table again and again.
+    fn drop_needless_table(&mut self) {
+        if !self.is_small() && self.ranked.packable_fill().is_some_and(|fill| fill <= FULL / 2) {
+            self.by_name = Table::default();
+        }
+    }
+
+    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
+        let rank = match self.is_small() {
+            true => self.rank(name),
+            false => self.by_name.remove(name).map(|bits| self.rank_for(f64::from_bits(bits), name)),
+        };
+        let Some(rank) = rank else {
+            return false;
+        };
+        self.ranked.remove(rank..rank + 1);
+        self.drop_needless_table();
+        true
+    }
+
+    /// Removes the members with these ranks. If most members go, the table is rebuilt from the rest, because that is
+    /// cheaper than many single removals.
+    pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>) {
+        let (has_table, removes_most) = (!self.is_small(), ranks.len() > self.len() / 2);
+        if has_table && !removes_most {
+            self.ranked.range(ranks.clone()).for_each(|row| _ = self.by_name.remove(Scores::decode(row.bytes).name));
+        }
+        self.ranked.remove(ranks);
+        if has_table && removes_most {
+            self.build_table();
+        }
+        self.drop_needless_table();
+    }
+}
