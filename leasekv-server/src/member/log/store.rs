@@ -103,7 +103,7 @@ impl Store {
     ///
     /// `log_bytes` is the size to which the log is trimmed. With a large keyspace, more is kept: see `SHARE_OF_KEYS`.
     pub(crate) fn compact(&mut self, consensus: &mut Consensus<Batch>, log_bytes: usize) {
-        let limit = log_bytes.max(self.keyspace.bytes() / SHARE_OF_KEYS);
+        let limit = log_bytes.max(self.keyspace.used_memory() / SHARE_OF_KEYS);
         if self.compactor.is_needed(consensus) {
             self.take_snapshot(consensus);
         }

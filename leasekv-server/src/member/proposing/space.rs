@@ -38,7 +38,7 @@ impl Space {
             let growth = requests.proposed_growth() + load.growth;
             self.lacks_disk
                 || !self.disk_room(keyspace).is_ample_for(growth)
-                || keyspace.limits().max_memory.is_some_and(|max| keyspace.key_bytes() + growth > max)
+                || keyspace.limits().max_memory.is_some_and(|max| keyspace.used_memory() + growth > max)
         };
         core.has_trials() && (load.is_costly || load.growth > 0 && may_lack_space())
     }
@@ -70,7 +70,7 @@ impl Space {
         let max_memory = max_memory.filter(|_| needs_room(spec, args))?;
         let proposed = requests.proposed().filter_map(|id| core.consensus.log().entry(id.index)?.command());
         let bytes: usize = proposed.map(|batch| batch.requests.len()).sum();
-        (keyspace.key_bytes() + bytes + requests.unlogged_bytes() > max_memory).then_some(Error::MEMORY_FULL)
+        (keyspace.used_memory() + bytes + requests.unlogged_bytes() > max_memory).then_some(Error::MEMORY_FULL)
     }
 }
 

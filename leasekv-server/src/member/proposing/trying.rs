@@ -26,7 +26,7 @@ pub(super) fn try_group(
 ) -> VecDeque<Batch> {
     let disk_room = space.disk_room(core.keyspace());
     let keyspace = &mut core.store.keyspace;
-    let (mut clock, key_bytes) = (keyspace.clock(), keyspace.key_bytes());
+    let (mut clock, key_bytes, memory) = (keyspace.clock(), keyspace.key_bytes(), keyspace.used_memory());
     first.update_clock(&mut clock);
     let stopwatch = keyspace.limits().stopwatch.clone();
     let (started, options) = (stopwatch.read(), &core.options);
@@ -64,7 +64,9 @@ pub(super) fn try_group(
         let own_end = stopwatch.read();
         let own_work = (count > 0).then(|| own_end.saturating_sub(started));
         inbox.try_parcels(parcels, trial, options.entry_bytes, own_work, || stopwatch.read().saturating_sub(own_end));
-        growth = trial.keyspace().key_bytes().saturating_sub(key_bytes);
+        // The growth counts against both the disk and the memory.
+        let after = trial.keyspace();
+        growth = after.key_bytes().saturating_sub(key_bytes).max(after.used_memory().saturating_sub(memory));
     });
     requests.put_back(group.split_off(count));
     tried.replies.shrink();

@@ -116,7 +116,7 @@ impl Output {
         for (event, delay) in [(Event::FastCommand, fast), (Event::Command, other), (Event::Commit, longest_write)] {
             metrics.note_delay(event, delay);
         }
-        metrics.peak_bytes.set(metrics.peak_bytes.get().max(node.member.keyspace().key_bytes()));
+        metrics.peak_bytes.set(metrics.peak_bytes.get().max(node.member.keyspace().used_memory()));
         latency::complete_slow_log(&statistics, connections, None);
         for index in allowance.slow.into_iter().chain(monitor::end_turn(shared, &mut self.dirty)) {
             cut_off(index, shared);

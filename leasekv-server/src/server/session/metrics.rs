@@ -169,7 +169,7 @@ impl Metrics {
         let keyspace = node.member.keyspace();
         self.reset_statistics(connections);
         self.expired_at_reset.set(keyspace.expired_keys());
-        self.peak_bytes.set(keyspace.key_bytes());
+        self.peak_bytes.set(keyspace.used_memory());
         keyspace.statistics().reset();
     }
 
@@ -280,7 +280,7 @@ impl Metrics {
             ("connections_accepted", "The same as connections_accepted_total", connections.total as f64),
             ("commands_served", "The same as commands_served_total", self.commands as f64),
             ("keys", "Keys", member.keyspace().len() as f64),
-            ("keys_bytes", "Approximate memory for keys and values, which --max-memory limits", member.keyspace().key_bytes() as f64),
+            ("keys_bytes", "Approximate memory for keys and values, which --max-memory limits", member.keyspace().used_memory() as f64),
             ("max_memory_bytes", "The value of --max-memory; 0 if there is no limit", member.max_memory.unwrap_or(0) as f64),
             ("resident_bytes", "The memory of the process that is in RAM", resident),
             ("disk_free_bytes", "Disk space that is free for the log and the next snapshot", space.free_bytes() as f64),

@@ -180,7 +180,7 @@ fn a_transaction_at_a_follower_counts_the_subscription_before_it() {
 fn writes_in_flight_count_against_the_limit_for_memory() {
     const VALUE_BYTES: usize = 10_000;
     let mut world = quiet_world(1, Plan { members: 1, ..Plan::default() });
-    let limit = world.cluster.member(0).keyspace().key_bytes() + 5 * VALUE_BYTES;
+    let limit = world.cluster.member(0).keyspace().used_memory() + 5 * VALUE_BYTES;
     world.cluster.with_node(0, |node| node.member.max_memory = Some(limit)).expect("it is idle");
     world.cluster.set_sync(0, SECOND / 10);
     let client = world.connect(0);
@@ -192,7 +192,7 @@ fn writes_in_flight_count_against_the_limit_for_memory() {
     }
     world.await_replies(8);
     assert!(world.replies(client)[7].starts_with("-OOM"), "{:?}", world.replies(client));
-    assert!(world.cluster.member(0).keyspace().key_bytes() < limit + 2 * VALUE_BYTES);
+    assert!(world.cluster.member(0).keyspace().used_memory() < limit + 2 * VALUE_BYTES);
 }
 
 #[test]

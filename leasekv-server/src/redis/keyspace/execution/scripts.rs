@@ -256,7 +256,7 @@ impl Keyspace {
         let keys = self.stats(self.clock().unix_ms()).map(|it| format!("{it}\r\n"));
         let memory = format!(
             "used_memory:{}\r\nmaxmemory_policy:noeviction\r\nmaxmemory:{}\r\n",
-            self.key_bytes(),
+            self.used_memory(),
             self.local.limits.max_memory.unwrap_or(0)
         );
         let sections = [

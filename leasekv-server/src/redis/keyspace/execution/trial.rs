@@ -110,6 +110,8 @@ impl Keyspace {
 struct Usage {
     /// The memory of all keys before the request.
     key_bytes_before: usize,
+    /// [`Keyspace::used_memory`] before the request.
+    memory_before: usize,
     /// The same, with tokens and scripts.
     bytes_before: usize,
     /// The length of the outcome before the request.
@@ -190,8 +192,7 @@ impl Trial<'_> {
 
     /// Runs a client's request. If it reaches a limit, it changes nothing, and its reply is an error.
     pub fn request(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
-        let key_bytes = self.keyspace.key_bytes();
-        let is_full = (self.keyspace.local.limits.max_memory).is_some_and(|max| key_bytes > max);
+        let is_full = (self.keyspace.local.limits.max_memory).is_some_and(|max| self.keyspace.used_memory() > max);
         let is_costly = spec.is_costly(args);
         if !is_costly && spec.kind != Kind::Write {
             return (self.keyspace).read(spec, args, self.keyspace.time_ms(), reply);
@@ -207,7 +208,8 @@ impl Trial<'_> {
             return self.run(spec, args, reply);
         }
         self.usage = Usage {
-            key_bytes_before: key_bytes,
+            key_bytes_before: self.keyspace.key_bytes(),
+            memory_before: self.keyspace.used_memory(),
             bytes_before: self.keyspace.bytes(),
             outcome_before: self.outcome.len(),
             ..Usage::default()
@@ -243,8 +245,8 @@ impl Trial<'_> {
     /// Decides whether there is space to keep the changes of the request that has just run. If not, returns the limit.
     /// `reply_bytes` are logged as well.
     fn lacking_space(&self, reply_bytes: usize) -> Option<Limit> {
-        let (usage, key_bytes) = (self.usage, self.keyspace.key_bytes());
-        let added = key_bytes.saturating_sub(usage.key_bytes_before);
+        let usage = self.usage;
+        let added = self.keyspace.key_bytes().saturating_sub(usage.key_bytes_before);
         let logged = self.outcome.len() - usage.outcome_before + reply_bytes;
         if logged > self.keyspace.local.limits.outcome_bytes {
             return Some(Limit::Outcome);
@@ -257,14 +259,15 @@ impl Trial<'_> {
         if !room.fits(logged, sizes, usage.has_added && added > 0) {
             return Some(Limit::Disk);
         }
-        let max = self.keyspace.local.limits.max_memory?;
+        let (max, used) = (self.keyspace.local.limits.max_memory?, self.keyspace.used_memory());
+        let added = used.saturating_sub(usage.memory_before);
         // Emptying a full queue takes a little memory first: to move a job, or to note its delivery.
         let may_exceed = !usage.has_added || usage.has_freed && added <= MOVING_BYTES;
         let ceiling = match may_exceed {
             true => max.saturating_add(max.max(MAX_VALUE_BYTES)),
             false => max,
         };
-        (added > 0 && key_bytes > ceiling).then_some(Limit::KeyMemory)
+        (added > 0 && used > ceiling).then_some(Limit::KeyMemory)
     }
 
     /// Runs a request, or a command in a transaction or a script.

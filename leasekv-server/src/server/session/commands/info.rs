@@ -95,7 +95,7 @@ fn clients(shared: &Shared, to: &mut Lines) {
 }
 
 fn memory(shared: &Shared, to: &mut Lines) {
-    let used = shared.keyspace().key_bytes();
+    let used = shared.keyspace().used_memory();
     to.add_bytes("used_memory", used as u64);
     to.add_bytes("used_memory_rss", machine::resident_bytes().unwrap_or(0));
     to.add_bytes("used_memory_peak", shared.metrics.peak_bytes.get().max(used) as u64);
