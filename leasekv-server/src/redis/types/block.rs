@@ -95,8 +95,19 @@ impl<'a, L: Layout> View<'a, L> {
     #[inline]
     pub(super) fn row(self, at: usize) -> Row<'a> {
         let shared = self.shared.get(at).and_then(Option::as_ref);
-        let bytes = shared.map_or_else(|| &self.rows[self.offset(at)..self.offset(at + 1)], |it| it);
+        let bytes = match shared {
+            Some(shared) => &shared[..],
+            None => &self.rows[self.offset(at)..self.offset(at + 1)],
+        };
         Row { tag: self.tag(at), bytes, shared }
+    }
+
+    /// The position of the first row that is wanted. All rows must be inside the block.
+    #[inline]
+    pub(super) fn position(self, is_wanted: impl Fn(&[u8]) -> bool) -> Option<usize> {
+        debug_assert!(self.shared.is_empty());
+        let (mut start, mut ends) = (0, self.index.chunks_exact(entry_bytes::<L>()).map(|entry| read_u16(entry, 0)));
+        ends.position(|end| is_wanted(&self.rows[std::mem::replace(&mut start, end)..end]))
     }
 
     /// Like `slice::partition_point`, with a predicate on the rows' positions.
@@ -338,10 +349,13 @@ impl Span {
     }
 }
 
+/// A part of a row, while it is put together.
+pub(super) type Draft = smallvec::SmallVec<[u8; 128]>;
+
 /// Appends a number to a row. Each byte has seven bits of it, the lowest first. The highest bit is set in all bytes but
 /// the last.
 #[inline]
-pub(super) fn put_number(mut number: u64, to: &mut smallvec::SmallVec<[u8; 32]>) {
+pub(super) fn put_number(mut number: u64, to: &mut Draft) {
     while number >= 0x80 {
         to.push(number as u8 | 0x80);
         number >>= 7;

@@ -6,13 +6,11 @@
 
 use std::ops::Range;
 
-use smallvec::SmallVec;
-
 use super::Text;
-use super::block::{Layout, NewRow, Row, put_number, take_number};
+use super::block::{Draft, Layout, NewRow, Row, put_number, take_number};
 use super::sequence::{Elements, Sequence};
 use super::stream::EntryId;
-use crate::redis::packed::{Args, pack, packed_len};
+use crate::redis::packed::Args;
 
 /// Names are shared only up to this total length, because no count of memory includes them.
 const MAX_NAMES_BYTES: usize = 512;
@@ -20,7 +18,7 @@ const MAX_NAMES_BYTES: usize = 512;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Entries {
     pub(super) rows: Sequence<Identified>,
-    /// The packed field names of the entry that was added when the stream was last empty.
+    /// The entry that was added when the stream was last empty, packed without its values.
     names: Option<Text>,
 }
 
@@ -60,13 +58,18 @@ impl<'a> Entry<'a> {
     #[inline]
     pub(crate) fn words(self) -> impl ExactSizeIterator<Item = &'a [u8]> {
         let Entry { mut names, mut words, .. } = self;
-        let len = names.as_mut().map_or_else(|| take_number(&mut words), |names| 2 * take_number(names));
+        let len = take_number(names.as_mut().unwrap_or(&mut words));
         (0..len as usize).map(move |at| take_word(names.as_mut().filter(|_| at % 2 == 0).unwrap_or(&mut words)))
     }
 
     pub(crate) fn fields_and_values(self) -> Args<'a> {
         self.words().collect()
     }
+}
+
+fn put_word(word: &[u8], to: &mut Draft) {
+    put_number(word.len() as u64, to);
+    to.extend_from_slice(word);
 }
 
 #[inline]
@@ -103,32 +106,27 @@ impl Entries {
 
     /// Appends an entry. `words` are at least one pair of a name and a value.
     pub(super) fn push(&mut self, id: EntryId, words: &[&[u8]]) {
-        let names = || words.iter().step_by(2).copied();
-        let mut packed = Vec::new();
+        let (names, mut row) = (|| words.iter().step_by(2).copied(), Draft::new());
         if self.is_empty() {
             self.names = (names().map(|name| name.len() + 1).sum::<usize>() <= MAX_NAMES_BYTES).then(|| {
-                pack(&names().collect::<Args>(), &mut packed);
-                Text::new(&packed)
+                put_number(words.len() as u64, &mut row);
+                names().for_each(|name| put_word(name, &mut row));
+                Text::new(&row)
             });
-            packed.clear();
+            row.clear();
         }
-        let has_same_names = self.names.as_deref().is_some_and(|mut known| {
-            2 * take_number(&mut known) == words.len() as u64 && names().all(|name| name == take_word(&mut known))
+        let same_names = self.names.as_deref().filter(|&(mut known)| {
+            take_number(&mut known) == words.len() as u64 && names().all(|name| name == take_word(&mut known))
         });
-        let (mut head, whole) = (SmallVec::new(), packed_len(words));
-        packed.reserve(whole);
-        if has_same_names {
-            for value in words.iter().skip(1).step_by(2) {
-                put_number(value.len() as u64, &mut head);
-                packed.extend_from_slice(&head);
-                packed.extend_from_slice(value);
-                head.clear();
-            }
+        [id.0, id.1, same_names.map_or(0, <[u8]>::len) as u64].into_iter().for_each(|it| put_number(it, &mut row));
+        row.reserve_exact(words.iter().map(|word| word.len() + 4).sum());
+        if same_names.is_some() {
+            words.iter().skip(1).step_by(2).for_each(|value| put_word(value, &mut row));
         } else {
-            pack(words, &mut packed);
+            put_number(words.len() as u64, &mut row);
+            words.iter().for_each(|word| put_word(word, &mut row));
         }
-        [id.0, id.1, (whole - packed.len()) as u64].into_iter().for_each(|number| put_number(number, &mut head));
-        self.rows.insert(self.len(), 0, NewRow::Parts(&[&head, &packed]));
+        self.rows.insert(self.len(), 0, NewRow::Parts(&[&row]));
     }
 
     /// Positions beyond the end are ignored.

@@ -3,9 +3,7 @@
 //! A deadline is a time on the clock that expires keys. A field whose deadline has come is *overdue*: it counts as
 //! missing, but stays stored until the keyspace removes it. All other fields are *living*.
 
-use smallvec::SmallVec;
-
-use super::block::{NewRow, put_number, take_number};
+use super::block::{Draft, NewRow, put_number, take_number};
 use super::table::{Format, Name, Place};
 use super::{Slot, SortedSet, Table, Text};
 
@@ -70,7 +68,7 @@ impl Hash {
     }
 
     fn put(&mut self, place: Place, number: u64, name: &[u8], value: &[u8]) {
-        let mut head = SmallVec::new();
+        let mut head = Draft::new();
         put_number(number, &mut head);
         put_number(name.len() as u64, &mut head);
         self.fields.put(place, NewRow::Parts(&[&head, name, value]));

@@ -199,7 +199,7 @@ impl<'a> Stored<'a> {
             Stored::Packed(packed) => {
                 self.typed::<Hash>()?.living_field(name, now_ms)?;
                 let all = packed.elements().view::<Fields>(packed.item);
-                (0..all.len()).map(|at| Fields::decode(all.row(at).bytes)).find(|it| it.name == name).map(|it| it.value)
+                all.position(|row| Fields::decode(row).name == name).map(|at| Fields::decode(all.row(at).bytes).value)
             }
             Stored::Trees(trees) => Hash::downcast(trees)?.living_field(name, now_ms).map(|it| it.value),
         }

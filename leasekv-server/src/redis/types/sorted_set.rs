@@ -52,10 +52,32 @@ impl Layout for Ranks {
     }
 }
 
+/// Passes the row of a member to `store`. `is_large` tells whether the set has a table.
+fn with_row(name: &[u8], score: f64, is_large: bool, store: impl FnOnce(NewRow)) {
+    assert!(!score.is_nan());
+    // Adding zero turns -0 into 0.
+    let parts = [&(score + 0.0).to_le_bytes(), name];
+    let shared = (is_large && name.len() > MAX_COPIED_BYTES).then(|| join(&[&parts]));
+    store(shared.as_ref().map_or(NewRow::Parts(&parts), NewRow::Shared));
+}
+
 impl SortedSet {
     /// Creates a small set.
     pub(super) fn from_block(ranked: Sequence<Ranks>) -> SortedSet {
         SortedSet { ranked, by_name: Table::default() }
+    }
+
+    /// Creates a set from different members in the order of their ranks.
+    pub(crate) fn from_ranked<'a>(members: impl Iterator<Item = (&'a [u8], f64)>) -> SortedSet {
+        let mut set = SortedSet::default();
+        for (rank, (name, score)) in members.enumerate() {
+            let is_large = rank > 0 && name.len() > MAX_COPIED_BYTES && set.ranked.packed().is_none();
+            with_row(name, score, is_large, |row| set.ranked.insert(rank, 0, row));
+        }
+        if set.ranked.packed().is_none() {
+            set.build_table();
+        }
+        set
     }
 
     #[inline]
@@ -95,7 +117,13 @@ impl SortedSet {
         if !self.is_small() {
             return ByCursor::Table(&self.by_name);
         }
-        let mut all: Vec<_> = self.iter().map(|it| Slot { tag: Name::new(it.name).tag, ..it }).collect();
+        // Sorting numbers is much quicker. The second sort only orders equal tags.
+        let mut order: Vec<_> =
+            self.iter().zip(0..).map(|(it, rank)| u64::from(Name::new(it.name).tag) << 8 | rank).collect();
+        order.sort_unstable();
+        let slot =
+            |it: &u64| Slot { tag: (it >> 8) as u32, ..self.at(*it as u8 as usize).expect("a block has few rows") };
+        let mut all: Vec<_> = order.iter().map(slot).collect();
         all.sort_unstable_by(|a, b| a.hashed_name().compare(b.hashed_name()));
         ByCursor::Sorted(all)
     }
@@ -114,10 +142,11 @@ impl SortedSet {
 
     /// Finds a member of a small set, with its rank.
     fn scan(&self, name: &[u8]) -> Option<(usize, Slot<'_>)> {
-        // Names of one length often differ only at their ends.
         let (block, _) = self.ranked.block_at(0)?;
-        let mut all = (0..block.len()).map(|rank| (rank, Scores::decode(block.row(rank).bytes)));
-        all.find(|(_, it)| it.name.len() == name.len() && it.name.last() == name.last() && it.name == name)
+        // Names of one length often differ only at their ends.
+        let is_wanted = |it: &[u8]| it.len() == name.len() && it.last() == name.last() && it == name;
+        let rank = block.position(|row| is_wanted(Scores::decode(row).name))?;
+        Some((rank, Scores::decode(block.row(rank).bytes)))
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<Slot<'_>> {
@@ -147,25 +176,22 @@ impl SortedSet {
         let (Some(score), place) = (change(old).filter(|new| old != Some(*new)), found.map(|(place, _)| place)) else {
             return false;
         };
-        assert!(!score.is_nan());
-        // Adding zero turns -0 into 0.
-        let parts = [&(score + 0.0).to_le_bytes(), name];
-        let shared = (place.is_some() && name.len() > MAX_COPIED_BYTES).then(|| join(&[&parts]));
-        let row = shared.as_ref().map_or(NewRow::Parts(&parts), NewRow::Shared);
-        let rank = self.rank_for(score, name);
-        match old.map(|old| self.rank_for(old, name)) {
-            Some(old) if rank == old || rank == old + 1 => self.ranked.replace(old, 0, row),
-            Some(old) => {
-                self.ranked.remove(old..old + 1);
-                self.ranked.insert(rank - usize::from(old < rank), 0, row);
+        let (rank, old_rank) = (self.rank_for(score, name), old.map(|old| self.rank_for(old, name)));
+        with_row(name, score, place.is_some(), |row| {
+            match old_rank {
+                Some(old) if rank == old || rank == old + 1 => self.ranked.replace(old, 0, row),
+                Some(old) => {
+                    self.ranked.remove(old..old + 1);
+                    self.ranked.insert(rank - usize::from(old < rank), 0, row);
+                }
+                None => self.ranked.insert(rank, 0, row),
             }
-            None => self.ranked.insert(rank, 0, row),
-        }
-        match place {
-            Some(place) => self.by_name.put(place, row),
-            None if self.ranked.packed().is_none() => self.build_table(),
-            None => {}
-        }
+            match place {
+                Some(place) => self.by_name.put(place, row),
+                None if self.ranked.packed().is_none() => self.build_table(),
+                None => {}
+            }
+        });
         old.is_none()
     }
 

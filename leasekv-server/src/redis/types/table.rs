@@ -96,7 +96,7 @@ impl<'a> Name<'a> {
     }
 
     #[inline]
-    pub(super) fn compare(self, other: Name) -> Ordering {
+    pub(crate) fn compare(self, other: Name) -> Ordering {
         self.tag.cmp(&other.tag).then_with(|| match self.bytes == other.bytes {
             true => Ordering::Equal,
             false => (cursor(self.bytes), self.bytes).cmp(&(cursor(other.bytes), other.bytes)),
@@ -220,6 +220,13 @@ impl Format for Members {
 }
 
 impl Set {
+    /// Creates a set from different names in their [order](Name::compare).
+    pub(crate) fn from_sorted<'a>(names: impl Iterator<Item = Name<'a>>) -> Set {
+        let mut set = Set::default();
+        names.enumerate().for_each(|(at, name)| set.0.insert(at, name.tag, NewRow::Parts(&[name.bytes])));
+        set
+    }
+
     /// Adds a member, and returns whether it is new.
     pub(crate) fn add(&mut self, name: Name) -> bool {
         let (place, _) = self.search(name);

@@ -20,6 +20,9 @@ const BYTES_BETWEEN_CHECKS: usize = 1 << 20;
 /// The cost of looking up a name, besides its length.
 const VISIT_BYTES: usize = 256;
 
+/// A union drops its duplicates whenever it has doubled, from twice this length on.
+const MIN_MERGED_LEN: usize = 512;
+
 /// One input of a set operation: a plain set or a sorted set. Members of a plain set have the score 1.
 struct Source<'a> {
     /// `None` for a missing key.
@@ -148,7 +151,7 @@ impl<'a> SetOperation<'a> {
     ///
     /// # Errors
     /// If the request reaches its time limit. A short request can name the same large set many times.
-    fn visit(mut self, reply: &Reply, mut take: impl FnMut(Name, f64)) -> Outcome {
+    fn visit<'s>(&'s mut self, reply: &Reply, mut take: impl FnMut(Name<'s>, f64)) -> Outcome {
         if self.operation != Operation::Difference {
             self.sources.sort_by_key(Source::len);
         }
@@ -181,26 +184,47 @@ impl<'a> SetOperation<'a> {
         Ok(())
     }
 
-    fn count(self, reply: &Reply) -> Result<usize, Error> {
+    fn count(mut self, reply: &Reply) -> Result<usize, Error> {
         let mut count = 0;
         self.visit(reply, |_, _| count += 1)?;
         Ok(count)
     }
 
-    fn set(self, reply: &Reply) -> Result<Set, Error> {
-        let mut result = Set::default();
-        self.visit(reply, |name, _| {
-            result.add(name);
+    /// The members of the result with their scores, in the order of a table.
+    fn members(&mut self, reply: &Reply) -> Result<Vec<(Name<'_>, f64)>, Error> {
+        let (is_union, aggregate) = (self.operation == Operation::Union, self.aggregate);
+        // Each input has that order, and a stable sort merges such runs quickly. It also keeps the order of additions.
+        let merge = |all: &mut Vec<(Name, f64)>| {
+            all.sort_by(|a, b| a.0.compare(b.0));
+            all.dedup_by(|next, kept| {
+                let is_same = next.0.compare(kept.0).is_eq();
+                kept.1 = if is_same { aggregate(kept.1, next.1) } else { kept.1 };
+                is_same
+            });
+        };
+        let (mut all, mut merged_len) = (Vec::new(), MIN_MERGED_LEN);
+        self.visit(reply, |name, score| {
+            all.push((name, score));
+            if is_union && all.len() > 2 * merged_len {
+                merge(&mut all);
+                merged_len = merged_len.max(all.len());
+            }
         })?;
-        Ok(result)
+        if is_union {
+            merge(&mut all);
+        }
+        Ok(all)
     }
 
-    fn sorted_set(self, reply: &Reply) -> Result<SortedSet, Error> {
-        let (mut result, aggregate) = (SortedSet::default(), self.aggregate);
-        self.visit(reply, |name, score| {
-            result.update(name.bytes, |old| Some(old.map_or(score, |old| aggregate(old, score))));
-        })?;
-        Ok(result)
+    fn set(mut self, reply: &Reply) -> Result<Set, Error> {
+        Ok(Set::from_sorted(self.members(reply)?.into_iter().map(|(name, _)| name)))
+    }
+
+    fn sorted_set(mut self, reply: &Reply) -> Result<SortedSet, Error> {
+        let mut all = self.members(reply)?;
+        // Adding zero turns -0 into 0.
+        all.sort_unstable_by(|a, b| (a.1 + 0.0).total_cmp(&(b.1 + 0.0)).then_with(|| a.0.bytes.cmp(b.0.bytes)));
+        Ok(SortedSet::from_ranked(all.into_iter().map(|(name, score)| (name.bytes, score))))
     }
 }
 

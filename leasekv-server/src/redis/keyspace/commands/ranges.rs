@@ -195,11 +195,9 @@ pub(crate) fn zrange(items: &Items, args: &[&[u8]], reply: &mut Reply, form: For
 
 pub(crate) fn zrangestore(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let ranks = Selection::parse(items, Form::Storing, &args[2..])?.ranks;
-    let mut result = SortedSet::default();
-    for member in items.collection_or_empty::<SortedSet>(args[2])?.range(ranks) {
-        items.note_visit(member.name);
-        result.update(member.name, |_| Some(member.score()));
-    }
+    let source = items.collection_or_empty::<SortedSet>(args[2])?;
+    let members = source.range(ranks).inspect(|member| items.note_visit(member.name));
+    let result = SortedSet::from_ranked(members.map(|member| (member.name, member.score())));
     reply.count(items.store(args[1], "zrangestore", result));
     Ok(())
 }
