@@ -2,13 +2,15 @@
 
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::commands::{bitmaps, strings};
+use crate::redis::keyspace::storage::items::Items;
 use crate::redis::keyspace::{Keyspace, MAX_VALUE_BYTES};
 use crate::redis::number::integer;
 use crate::redis::request_limits::MAX_REPLY_BYTES;
 use crate::redis::sketch;
 use crate::redis::table::{Command, Kind, MAX_UNTRIED_PADDING, MAX_UNTRIED_WORDS, Spec, Tag};
 use crate::redis::transaction::commands;
-use crate::redis::types::Stored;
+use crate::redis::types::{List, Stored};
+use crate::rope::ELEMENT_BYTES;
 
 /// What each element of a PFADD counts as. Adding it may search a whole sparse sketch, so a log entry must have far fewer
 /// elements than would fit.
@@ -66,8 +68,17 @@ fn stores_first_key(spec: &Spec) -> bool {
     match spec.command {
         Command::Rename | Command::Renamenx | Command::Copy | Command::Move => true,
         Command::Sort => spec.properties.may_write,
-        _ => spec.tag == Tag::Lmove,
+        _ => false,
     }
+}
+
+/// Estimates the size of the element that LMOVE takes from the list at `key`: one at an end, or an average one.
+fn moved_bytes(items: &Items, key: &[u8]) -> usize {
+    let Some(list) = items.at(&items.locate(key)).and_then(|item| item.collection()?.typed::<List>()) else {
+        return 0;
+    };
+    let ends = [0, list.len() - 1].map(|at| list.get(at).map_or(0, <[u8]>::len));
+    ELEMENT_BYTES + (list.bytes() / list.len()).max(ends[0]).max(ends[1])
 }
 
 impl Keyspace {
@@ -102,6 +113,7 @@ impl Keyspace {
             Command::Get | Command::Getex | Command::Mget => values(Some(args.len())),
             Command::Set | Command::Getset | Command::Getdel if spec.returns_values(args) => values(Some(1)),
             Command::Lrange => values(None),
+            _ if spec.tag == Tag::Lmove => args.get(1).map_or(0, |key| moved_bytes(items, key)),
             _ if spec.tag == Tag::FunctionList => self.replicated.libraries.bytes(),
             _ if spec.returns_only_numbers() => 0,
             // Assume that a command on a collection returns the whole collection. If the command is blocking or in
@@ -142,6 +154,7 @@ impl Keyspace {
         };
         match spec.inner(args) {
             (spec, [_, key, ..]) if stores_first_key(spec) => stored_bytes(key),
+            (spec, [_, key, ..]) if spec.tag == Tag::Lmove => moved_bytes(self.replicated.databases.get(database), key),
             (spec, [_, _, _, sources @ ..]) if spec.tag == Tag::Bitop => {
                 sources.iter().map(|key| stored_bytes(key)).max().unwrap_or(0)
             }
