@@ -134,6 +134,11 @@ impl Member {
         self.clients.paused.max_turn_bytes = Some((options.max_reply_bytes / 2).min(4 * REPLY_BYTES_PER_TURN.get()));
     }
 
+    /// Whether a request of the connection has yet to run.
+    pub(crate) fn has_waiting(&self, connection: ConnectionId) -> bool {
+        self.clients.has_waiting(connection)
+    }
+
     /// Whether a connection has paused reads. The driver must hold back its later requests.
     pub(crate) fn is_paused(&self, connection: ConnectionId) -> bool {
         self.clients.paused.has(connection)
@@ -212,8 +217,8 @@ impl Member {
     /// [disconnects](Self::note_client_disconnected).
     ///
     /// The driver must [submit](Self::submit) requests only while the member is [`Open`](super::forwarding::Availability::Open). After a
-    /// [costly](crate::redis::Spec::is_costly) read, it must hold back the connection's later requests until that one is
-    /// answered.
+    /// [costly](crate::redis::Spec::is_costly) read, it must hold back the connection's later requests until that one has
+    /// run.
     pub fn open_standalone(&mut self, connection: ConnectionId) {
         self.clients.open_standalone(connection);
         self.keyspace().channels().changed.get_or_insert_default();

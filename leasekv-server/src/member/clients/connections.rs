@@ -129,6 +129,12 @@ impl Clients {
         (if is_forwarded { Route::Forwarded } else { Route::Direct }, !request.is_write() && direct + forwarded == 0)
     }
 
+    /// Whether a request of the connection has yet to run.
+    pub(crate) fn has_waiting(&self, connection: ConnectionId) -> bool {
+        let Client { direct, forwarded, .. } = self.table.get(connection);
+        direct + forwarded > 0 || self.paused.has(connection)
+    }
+
     pub(crate) fn has_direct(&self, connection: ConnectionId) -> bool {
         self.table.get(connection).direct > 0
     }

@@ -128,7 +128,6 @@ fn pass_on(
     let blocking_bytes = member::may_wait(spec, args).then_some(request_bytes);
     let pending = PendingRequest { blocking_bytes, at: now, is_write, reply_bytes };
     client.add_pending(pending, value_bytes.max(request_bytes));
-    client.must_drain = is_barrier(client, spec, args);
     let request = member::Request {
         connection: member::ConnectionId(caller.connection_id),
         protocol: client.protocol,
@@ -137,14 +136,15 @@ fn pass_on(
         arrived_at: now,
     };
     shared.node.member.submit_with(request, interest, args);
+    client.must_drain = is_barrier(client, spec, args, || shared.member().has_waiting(request.connection));
 }
 
-/// Whether the client's later requests must wait for the reply to this one.
-fn is_barrier(client: &Client, spec: &Spec, args: &[&[u8]]) -> bool {
+/// Whether the client's later requests must wait for the reply to this one. They could pass a costly read that `waits`.
+fn is_barrier(client: &Client, spec: &Spec, args: &[&[u8]], waits: impl FnOnce() -> bool) -> bool {
     match spec.command {
         // A `CONFIG GET` behind it would not wait by itself.
         Command::SetEvents => true,
         Command::Script => false,
-        _ => client.is_standalone && spec.kind != Kind::Write && spec.is_costly(args),
+        _ => client.is_standalone && spec.kind != Kind::Write && spec.is_costly(args) && waits(),
     }
 }
