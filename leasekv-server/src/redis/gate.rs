@@ -15,7 +15,7 @@ impl Spec {
     /// `args` may have the prefix of a database.
     #[inline]
     pub(crate) fn check_version(&self, args: &[&[u8]], version: LogVersion) -> Result<(), Error> {
-        match version >= LogVersion::LATEST {
+        match version.has_all_commands() {
             true => Ok(()),
             false => self.check_old_version(split_prefix(args).1, version.max(LogVersion::OUTCOMES)),
         }

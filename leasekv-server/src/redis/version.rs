@@ -29,7 +29,6 @@ impl LogVersion {
     pub(crate) const OUTCOMES: LogVersion = LogVersion(5);
     pub(crate) const REDIS_7_4: LogVersion = LogVersion(6);
     pub(crate) const SECOND_COUNT: LogVersion = LogVersion(7);
-    #[expect(dead_code)]
     pub(crate) const KEYS_BEFORE_FIELDS: LogVersion = LogVersion(7);
     pub(crate) const LATEST: LogVersion = LogVersion(6);
 
@@ -124,6 +123,21 @@ impl LogVersion {
     /// Whether an entry removes a limited number of expired keys from all databases together, and not from each.
     pub(crate) fn has_shared_expiry_limit(self) -> bool {
         self >= Self::OUTCOMES
+    }
+
+    /// Whether the cleanup removes expired keys before expired fields, and not all in the order of their times.
+    pub(crate) fn has_keys_before_fields(self) -> bool {
+        self >= Self::KEYS_BEFORE_FIELDS
+    }
+
+    /// Whether `WATCH` removes the overdue fields of its keys, so that their late removal aborts no transaction.
+    pub(crate) fn has_cleaning_watches(self) -> bool {
+        self >= Self::KEYS_BEFORE_FIELDS
+    }
+
+    /// Whether the version has all commands and options that this program knows.
+    pub(crate) fn has_all_commands(self) -> bool {
+        self >= Self::REDIS_7_4
     }
 
     /// Whether `EXPIRETIME` and `PEXPIRETIME` stop at the largest number instead of overflowing.

@@ -177,8 +177,7 @@ impl Requests {
         let is_too_new = |request: &Submitted, args: &[&[u8]]| {
             request.is_write() && request.spec.version_for(args) > version.number()
         };
-        if version == LogVersion::LATEST || !group.each(&group.writes).any(|(request, args)| is_too_new(request, &args))
-        {
+        if version.has_all_commands() || !group.each(&group.writes).any(|(request, args)| is_too_new(request, &args)) {
             return;
         }
         let gathered = take(group);

@@ -7,12 +7,18 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::observing::Change;
+use super::storage::watched::MAX_FIELDS_PER_WATCH;
 use super::tests::{check, exec, restore, run, snapshot_chunks};
 use super::{Keyspace, MAX_EXPIRED_IN_ALL};
-use crate::redis::look_up;
+use crate::redis::{LogVersion, look_up};
 
 fn keyspace_after(lines: &[&str]) -> Keyspace {
-    let mut keyspace = Keyspace::latest(1);
+    keyspace_of(LogVersion::LATEST, lines)
+}
+
+fn keyspace_of(version: LogVersion, lines: &[&str]) -> Keyspace {
+    let mut keyspace = Keyspace::new(1);
+    keyspace.replicated.databases.get_mut(0).clock.upgrade_to(version.number());
     keyspace.set_time(1_000);
     for line in lines {
         let reply = run(&mut keyspace, line);
@@ -26,6 +32,12 @@ fn delay_cleanup(keyspace: &mut Keyspace, entries: usize) {
     for number in 0..MAX_EXPIRED_IN_ALL * entries + 1_000 {
         run(keyspace, &format!("set ballast{number} x px 1"));
     }
+}
+
+/// A write that gives `count` fields of the hash `key` a lifetime of `ms`.
+fn expiring_fields(key: &str, count: usize, ms: u64) -> String {
+    let pairs: String = (0..count).map(|number| format!(" f{number} v")).collect();
+    format!("hsetex {key} px {ms} fields {count}{pairs}")
 }
 
 /// Lets time pass without an entry's cleanup.
@@ -88,12 +100,70 @@ fn a_read_waits_for_an_entry_only_if_it_could_see_an_expired_field() {
 
 #[test]
 fn an_expired_field_aborts_a_transaction_before_it_is_removed() {
-    for (ms, expected) in [(1_009, "*1 :1"), (1_010, "_")] {
-        let mut keyspace = keyspace_after(&["hset h a 1 b 2", "hpexpire h 10 fields 1 a", "watch h 12345678"]);
+    let crowd = expiring_fields("crowd", 1_000, 1);
+    let lines = ["hset h a 1 b 2", "hpexpire h 10 fields 1 a", "watch h 12345678", "hset crowd kept v", &crowd];
+    for version in [LogVersion::REDIS_7_4, LogVersion::KEYS_BEFORE_FIELDS] {
+        for (ms, expected) in [(1_009, "*1 :1"), (1_010, "_")] {
+            let mut keyspace = keyspace_of(version, &lines);
+            keyspace.set_time(ms);
+            assert_eq!(run(&mut keyspace, &exec(&["incr n"], &["watch h 12345678"])), expected);
+            assert_eq!(keyspace.replicated.databases.get(0).expiring_hashes(), 2);
+        }
+    }
+}
+
+#[test]
+fn from_version_7_a_field_that_expired_before_the_watch_aborts_nothing() {
+    let crowd = expiring_fields("crowd", 1_000, 1);
+    let lines = ["hset h a 1 b 2", "hpexpire h 10 fields 1 a", "watch h earlier1", "hset crowd kept v", &crowd];
+    for (version, expected) in [(LogVersion::REDIS_7_4, "_"), (LogVersion::KEYS_BEFORE_FIELDS, "*1 :3")] {
+        let mut keyspace = keyspace_of(version, &lines);
+        keyspace.set_time(1_010);
+        run(&mut keyspace, "watch missing h 12345678");
+        assert_eq!(run(&mut keyspace, &exec(&["incr n"], &["watch h earlier1"])), "_");
+        (0..5).for_each(|_| keyspace.set_time(1_011));
+        assert_eq!(run(&mut keyspace, &exec(&["hincrby h b 1"], &["watch missing h 12345678"])), expected);
+        assert_eq!(keyspace.next_expiry_ms(), None);
+        check(&keyspace);
+    }
+}
+
+#[test]
+fn a_watch_removes_a_limited_number_of_fields() {
+    let [a, b] = ["a", "b"].map(|key| expiring_fields(key, MAX_FIELDS_PER_WATCH / 2 + 100, 10));
+    let mut keyspace = keyspace_of(LogVersion::KEYS_BEFORE_FIELDS, &["hset a kept v", "hset b kept v", &a, &b]);
+    skip_to(&mut keyspace, 1_010);
+    for expected in ["_", "*1 :1"] {
+        run(&mut keyspace, "watch a b 12345678");
+        assert_eq!(run(&mut keyspace, &exec(&["incr n"], &["watch a b 12345678"])), expected);
+    }
+}
+
+#[test]
+fn from_version_7_keys_do_not_wait_for_fields() {
+    let crowd = expiring_fields("crowd", 1_000, 1);
+    let lines = ["hset crowd kept v", &crowd, "set near x px 5", "#3 set far x px 5", "set later x px 20"];
+    for (version, expected) in [(LogVersion::REDIS_7_4, [0, 0]), (LogVersion::KEYS_BEFORE_FIELDS, [2, 3])] {
+        let mut keyspace = keyspace_of(version, &lines);
+        keyspace.set_time(1_010);
+        let after_entry = keyspace.expired_keys();
+        assert_eq!(keyspace.statistics().expired_fields.get(), 250);
+        skip_to(&mut keyspace, 1_020);
+        run(&mut keyspace, "incr n");
+        assert_eq!([after_entry, keyspace.expired_keys()], expected);
+        check(&keyspace);
+    }
+}
+
+#[test]
+fn from_version_7_fields_do_not_wait_for_keys() {
+    let crowd = expiring_fields("crowd", 1_000, 5);
+    for (version, fields) in [(LogVersion::REDIS_7_4, 0), (LogVersion::KEYS_BEFORE_FIELDS, 250)] {
+        let mut keyspace = keyspace_of(version, &["#3 hset crowd kept v", &format!("#3 {crowd}")]);
         delay_cleanup(&mut keyspace, 1);
-        keyspace.set_time(ms);
-        assert_eq!(run(&mut keyspace, &exec(&["incr n"], &["watch h 12345678"])), expected);
-        assert_eq!(keyspace.replicated.databases.get(0).expiring_hashes(), 1);
+        keyspace.set_time(1_010);
+        assert_eq!(keyspace.expired_keys(), MAX_EXPIRED_IN_ALL as u64);
+        assert_eq!(keyspace.statistics().expired_fields.get(), fields);
     }
 }
 

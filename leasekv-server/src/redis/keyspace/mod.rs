@@ -52,6 +52,8 @@ use crate::rope::garbage::Garbage;
 const MAX_EXPIRED_PER_ENTRY: usize = 1000;
 /// From log version 5 on, this limit for all databases together applies instead.
 const MAX_EXPIRED_IN_ALL: usize = 4000;
+/// From log version 7 on, fields of hashes have this limit of their own, so neither keys nor fields wait for the others.
+const MAX_EXPIRED_FIELDS: usize = 250;
 /// The steps in which [`Keyspace::free_some`] and [`Frozen::free_some`] free garbage.
 const FREED_AT_ONCE: usize = 64;
 
@@ -119,14 +121,19 @@ impl Keyspace {
     /// expired keys, the earliest first. Use [`Keyspace::next_expiry_ms`] to find out whether any expired keys remain.
     pub fn set_clock(&mut self, clock: Clock) {
         self.writes_in_entry = 0;
-        let mut left = MAX_EXPIRED_IN_ALL;
+        let (mut left, mut fields_left) = (MAX_EXPIRED_IN_ALL, MAX_EXPIRED_FIELDS);
+        let version = clock.log_version();
         self.change(|keyspace| {
             for items in keyspace.replicated.databases.all_mut() {
                 items.clock = clock;
                 items.activity.changed.clear();
-                match clock.log_version().has_shared_expiry_limit() {
-                    true => left -= items.clean_up(left),
-                    false => _ = items.clean_up(MAX_EXPIRED_PER_ENTRY),
+                if version.has_keys_before_fields() {
+                    left -= items.clean_up_keys(left);
+                    fields_left -= items.clean_up_fields(fields_left);
+                } else if version.has_shared_expiry_limit() {
+                    left -= items.clean_up(left);
+                } else {
+                    items.clean_up(MAX_EXPIRED_PER_ENTRY);
                 }
                 keyspace.local.statistics.expired_fields.add(std::mem::take(&mut items.activity.expired_fields));
             }

@@ -19,6 +19,9 @@ use crate::rope::{Element, Rope};
 /// The limit bounds a leak: watches are replicated, so they stay behind when a leader crashes and its clients
 /// disconnect.
 const MAX_WATCHED: usize = 65_536;
+/// One `WATCH` removes at most this many overdue fields, which bounds its time. If any remain, its transaction aborts. This
+/// is part of the log's meaning.
+pub(in crate::redis::keyspace) const MAX_FIELDS_PER_WATCH: usize = 100_000;
 
 /// A watch, as (key hash, ID of the `WATCH` request).
 type Watch = (u64, u64);
@@ -77,10 +80,13 @@ impl Watched {
 /// Runs `WATCH`. The last argument is a random ID that the server has added, to tell apart watches on the same key.
 pub(in crate::redis::keyspace) fn watch(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (keys, watch_id) = keys(args).ok_or(Error::SYNTAX)?;
+    let mut fields_left = if items.clock.log_version().has_cleaning_watches() { MAX_FIELDS_PER_WATCH } else { 0 };
     for key in keys {
         // If the key has already expired, this lookup deletes it. Deleting it after the watch is added would count as a
-        // change, and abort the transaction.
-        let hash = items.locate_for_write(key).hash();
+        // change, and abort the transaction. The same goes for fields.
+        let position = items.locate_for_write(key);
+        let hash = position.hash();
+        fields_left -= items.clean_up_fields_at(position, fields_left);
         items.watched.add(hash, watch_id);
     }
     reply.ok();

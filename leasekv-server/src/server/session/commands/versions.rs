@@ -46,7 +46,7 @@ pub(crate) fn check(
 ) -> Verdict {
     let member = shared.member();
     let applied = LogVersion::new(member.version());
-    if applied >= LogVersion::LATEST || !client.is_authenticated {
+    if applied.has_all_commands() || !client.is_authenticated {
         return Verdict::Run(spec);
     }
     let checked = spec.check_version(args, applied);

@@ -140,7 +140,7 @@ pub(super) struct Fields {
     step: Option<Step>,
     /// Nothing is written during a watch.
     watch: Option<Watch>,
-    /// Such a run has no watches, because the late removal of a field aborts them, too.
+    /// Such a run has no watches, because a field's event comes late. Before log version 7, that also aborts them.
     has_crowds: bool,
 }
 

@@ -118,13 +118,14 @@ impl Items {
     }
 
     /// Removes expired keys and fields, the earliest first, with at most the work of `limit` keys. Returns that work.
+    /// From log version 7 on, keys go before fields.
     pub(in crate::redis::keyspace) fn clean_up(&mut self, limit: usize) -> usize {
-        let mut left = limit;
+        let (mut left, keys_go_first) = (limit, self.clock.log_version().has_keys_before_fields());
         while left > 0 {
             let due = |index: &Index| index.first().copied().filter(|(ms, _)| *ms <= self.clock.ms);
             let find = |time_of, entry| locate(&self.trie, time_of, entry).expect("every time belongs to a key");
             let work = match (due(&self.expiries.keys), due(&self.expiries.fields)) {
-                (Some(key), field) if field.is_none_or(|field| key.0 <= field.0) => {
+                (Some(key), field) if keys_go_first || field.is_none_or(|field| key.0 <= field.0) => {
                     self.remove_expired(find(Item::expiry_ms, key));
                     1
                 }
@@ -139,13 +140,36 @@ impl Items {
         limit - left
     }
 
-    /// Removes up to `most` overdue fields of any hashes.
-    pub(in crate::redis::keyspace) fn clean_up_fields(&mut self, mut most: usize) {
-        while most > 0
+    /// Removes up to `most` keys whose own time has come, and returns their number.
+    pub(in crate::redis::keyspace) fn clean_up_keys(&mut self, most: usize) -> usize {
+        let mut left = most;
+        while left > 0
+            && let Some(&entry) = self.expiries.keys.first().filter(|(ms, _)| *ms <= self.clock.ms)
+        {
+            self.remove_expired(locate(&self.trie, Item::expiry_ms, entry).expect("every time belongs to a key"));
+            left -= 1;
+        }
+        most - left
+    }
+
+    /// Removes up to `most` overdue fields of any hashes, and returns their number.
+    pub(in crate::redis::keyspace) fn clean_up_fields(&mut self, most: usize) -> usize {
+        let mut left = most;
+        while left > 0
             && let Some(&entry) = self.expiries.fields.first().filter(|_| self.has_overdue_fields())
         {
             let position = locate(&self.trie, Item::field_expiry_ms, entry).expect("every time belongs to a key");
-            most -= self.clean_up_hash(position, most);
+            left -= self.clean_up_hash(position, left);
+        }
+        most - left
+    }
+
+    /// Removes up to `most` overdue fields of the item at `position`, and returns their number.
+    pub(in crate::redis::keyspace) fn clean_up_fields_at(&mut self, position: Position, most: usize) -> usize {
+        let first_ms = self.at(&position).and_then(Item::field_expiry_ms);
+        match most > 0 && first_ms.is_some_and(|ms| ms <= self.clock.ms) {
+            true => self.clean_up_hash(position, most),
+            false => 0,
         }
     }
 
