@@ -10,7 +10,9 @@
 //!   measures latency with one connection, failovers, and 5 million keys. Both need `redis-benchmark`, and also measure
 //!   the leasekv-server that the variable `BENCH_RELEASE` names.
 //! - The PART `shapes` compares the memory for usual shapes of data with the same two, and `grown-shapes` adds their
-//!   elements one at a time. `flush` measures how much memory returns, and `commands` the processor time for 50 requests.
+//!   elements one at a time. `flush` measures how much memory returns, and `commands` the processor time for about 60
+//!   requests. `costs` runs these four. The variable `BENCH_ONLY` selects the shapes and requests that contain its text.
+//! - The PART `pauses` measures what a snapshot, a restart and a flush of 5 million hashes do to a cluster.
 //! - The PART `replicas` compares writes with a `valkey-server` that has two replicas. `sentinels` measures its outage
 //!   with three Sentinels.
 //! - SECONDS is the length of each measurement (default 2).
@@ -33,6 +35,7 @@ mod large;
 mod load;
 mod memory;
 mod outage;
+mod pauses;
 mod replicas;
 mod requests;
 mod resp;
@@ -46,7 +49,7 @@ use load::{Load, Measurement, Until};
 use systems::{Kind, System};
 use table::Table;
 
-const PARTS: [&str; 13] = [
+const PARTS: [&str; 15] = [
     "puts",
     "gets",
     "pipeline",
@@ -60,6 +63,8 @@ const PARTS: [&str; 13] = [
     "grown-shapes",
     "flush",
     "commands",
+    "costs",
+    "pauses",
 ];
 /// The number of measurements of each system.
 const ROUNDS: usize = 5;
@@ -122,17 +127,20 @@ fn main() {
     if names("tradeoffs") {
         println!("{}", standalone::tradeoffs(duration));
     }
-    if names("shapes") {
+    if names("costs") || names("shapes") {
         println!("{}", costs::shapes(false));
     }
-    if names("grown-shapes") {
+    if names("costs") || names("grown-shapes") {
         println!("{}", costs::shapes(true));
     }
-    if names("flush") {
+    if names("costs") || names("flush") {
         println!("{}", costs::flush());
     }
-    if names("commands") {
+    if names("costs") || names("commands") {
         println!("{}", costs::commands(duration));
+    }
+    if names("pauses") {
+        println!("{}", pauses::measure(duration));
     }
     for (name, part) in replicas::PARTS.iter().filter(|(name, _)| names(name)) {
         match Kind::ValkeySynced.is_installed() {

@@ -1,6 +1,7 @@
 //! Measures the standalone port with `redis-benchmark`, beside a Valkey that syncs every write and beside an earlier
 //! release. Each ratio is of two runs in the same round, so that a change of the machine's speed affects both.
 
+use std::io::{Seek, Write};
 use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
@@ -22,6 +23,9 @@ const JOBS_PER_SECOND: f64 = 2_000.0;
 const SCRIPT: &str = "redis.call('hincrby',KEYS[1],'n',1) redis.call('set',KEYS[2],ARGV[1]) return 1";
 /// The keys that `redis-benchmark` reads and writes. [`System::fill`] sets the same ones.
 const KEY: &str = "key:__rand_int__";
+
+/// Linux limits the length of a program's argument to about this.
+const MAX_ARGUMENT_BYTES: usize = 128_000;
 
 /// A load of `redis-benchmark`.
 #[derive(Clone, Copy)]
@@ -45,8 +49,15 @@ impl<'a> Load<'a> {
             [("-p", port), ("-c", self.connections), ("-P", self.pipeline), ("-r", self.keys), ("-n", requests)];
         let mut command = Command::new("redis-benchmark");
         command.args(options.iter().flat_map(|(name, value)| [(*name).to_owned(), value.to_string()]));
+        let mut words = self.command;
+        if let Some(last) = words.last().filter(|last| last.len() > MAX_ARGUMENT_BYTES) {
+            let mut file = tempfile::tempfile().expect("a file");
+            file.write_all(last.as_bytes()).and_then(|()| file.rewind()).expect("a file");
+            command.arg("-x").stdin(file);
+            words = &words[..words.len() - 1];
+        }
         let before = system.processor_time();
-        let output = command.arg("--csv").args(self.command).output().expect("redis-benchmark is installed");
+        let output = command.arg("--csv").args(words).output().expect("redis-benchmark is installed");
         let time = system.processor_time() - before;
         assert!(output.status.success(), "redis-benchmark: {}", String::from_utf8_lossy(&output.stderr));
         let text = String::from_utf8_lossy(&output.stdout);
@@ -125,10 +136,14 @@ impl Comparison {
         Comparison { table, release, peer }
     }
 
+    /// This leasekv-server, and that of the earlier release.
+    pub(crate) fn programs(&self) -> impl Iterator<Item = &str> {
+        [Kind::Leasekv.program()].into_iter().chain(self.release.as_deref())
+    }
+
     /// Starts the systems in the order of the columns, and gives them `keys` keys.
     pub(crate) fn start(&self, kind: Kind, keys: u64) -> Vec<System> {
-        let programs = [kind.program()].into_iter().chain(self.release.as_deref());
-        let own = programs.map(|program| System::start_with_standalone_ports(kind, program));
+        let own = self.programs().map(|program| System::start_with_standalone_ports(kind, program));
         let mut systems: Vec<System> = own.chain(self.peer.map(System::start)).collect();
         systems.iter_mut().for_each(|system| system.fill(keys));
         systems

@@ -251,6 +251,16 @@ impl System {
         term.map_or(0, |term| term.parse().expect("a number"))
     }
 
+    /// Waits until a leasekv-server has caught up with its cluster.
+    pub(crate) fn wait_until_ready(&self, position: usize) {
+        let until = Instant::now() + 10 * TIMEOUT;
+        let info = || ask(self.addresses[position], "INFO replication\r\nQUIT\r\n");
+        while !info().is_ok_and(|info| info.contains("\nready:1")) {
+            assert!(Instant::now() < until, "{} stays unready", self.kind.name());
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
     pub(crate) fn listens(&self, position: usize) -> bool {
         TcpStream::connect(self.addresses[position]).is_ok()
     }
@@ -314,17 +324,21 @@ impl System {
 
     /// The total processor time of all servers.
     pub(crate) fn processor_time(&self) -> Duration {
-        const TICKS_PER_SECOND: u64 = 100;
-        let ticks = self.processes.iter().map(|process| {
+        const TICK: Duration = Duration::from_millis(10);
+        let times = self.processes.iter().map(|process| {
             let stat = fs::read_to_string(format!("/proc/{}/stat", process.id()));
             let stat = stat.unwrap_or_default();
             // Read the user time and the kernel time. Count the fields from the `)` that ends the program's name,
             // because the name may contain spaces.
             let fields = stat.rsplit(')').next().unwrap_or_default().split(' ');
-            let ticks = fields.skip(12).take(2).filter_map(|it| it.parse::<u64>().ok());
-            ticks.sum::<u64>()
+            let ticks = fields.skip(12).take(2).filter_map(|it| it.parse::<u32>().ok());
+            // The times of the threads are exact, but lack those that have ended.
+            let threads = fs::read_dir(format!("/proc/{}/task", process.id())).into_iter().flatten().flatten();
+            let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok());
+            let nanos = stats.filter_map(|stat| stat.split(' ').next()?.parse::<u64>().ok());
+            Duration::from_nanos(nanos.sum()).max(TICK * ticks.sum())
         });
-        Duration::from_millis(ticks.sum::<u64>() * 1_000 / TICKS_PER_SECOND)
+        times.sum()
     }
 
     /// The memory that a server uses at present, in bytes.
@@ -404,7 +418,7 @@ impl System {
     /// Restarts a killed server, and waits until it accepts connections.
     pub(crate) fn restart(&mut self, position: usize) {
         self.processes[position] = self.spawn(position);
-        let until = Instant::now() + TIMEOUT;
+        let until = Instant::now() + 10 * TIMEOUT;
         while !self.listens(position) {
             assert!(Instant::now() < until, "{} stays away", self.kind.name());
             std::thread::sleep(Duration::from_millis(20));
