@@ -1,4 +1,5 @@
 //! Compiles Lua 5.1.5 from the sources in the crate `lua-src`, with security fixes and the changes that `lua/meter.h` describes.
+//! Also compiles the settings of the program's allocator.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -115,6 +116,17 @@ fn main() {
         // The linker comes to `mlua` after this library.
         .link_lib_modifier("+whole-archive")
         .compile("lua");
+    link_allocator_settings();
+}
+
+fn link_allocator_settings() {
+    println!("cargo::rerun-if-changed=src/allocator.c");
+    let headers = env::var_os("DEP_MIMALLOC_INCLUDE").expect("libmimalloc-sys names its headers");
+    for object in cc::Build::new().include(headers).file("src/allocator.c").compile_intermediates() {
+        println!("cargo::rustc-link-arg-bins={}", object.display());
+    }
+    // The object comes after all libraries, and some linkers do not look back.
+    println!("cargo::rustc-link-arg-bins=-lc");
 }
 
 /// Finds Lua's sources. `lua-src` does not tell where they are, so this has it run the preprocessor, which does.

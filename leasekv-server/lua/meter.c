@@ -5,9 +5,6 @@
 #include <pthread.h>
 #include <stdint.h>
 #include <string.h>
-#ifdef __GLIBC__
-#include <malloc.h>
-#endif
 
 #define LUA_CORE
 
@@ -159,13 +156,6 @@ size_t meter_used(lua_State *L) {
 void meter_collect(lua_State *L) {
   luaZ_freebuffer(L, &G(L)->buff);
   luaC_fullgc(L);
-}
-
-/* Returns free pages to the system. glibc would keep those of small objects. */
-void meter_trim(void) {
-#ifdef __GLIBC__
-  malloc_trim(0);
-#endif
 }
 
 /* A function for Lua that makes a table read-only. */

@@ -26,6 +26,14 @@ use leasekv_server::server::storage::replay::marker;
 use leasekv_server::server::tools::import::{self, Destination};
 use leasekv_server::server::tools::{dump, history, members, remote};
 
+/// Lua allocates through it, too. Unlike glibc's, it can return memory to the system without locking the heap.
+/// `allocator.c` has its early settings.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// How often a server returns its free memory to the system.
+const PURGE_INTERVAL: Duration = Duration::from_secs(2);
+
 fn main() -> ExitCode {
     let mut arguments: Vec<String> =
         std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect();
@@ -71,6 +79,7 @@ fn server(arguments: Arguments) -> ExitCode {
         Err(problem) => return complain(&problem, service::status_of_options(&problem)),
     };
     let _log = logging::start();
+    purge_in_background();
     if let Some(warning) = marker::warning(&settings) {
         log::warn!("{warning}");
     }
@@ -78,6 +87,20 @@ fn server(arguments: Arguments) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(event_loop::Problem::Unusable(problem)) => complain(&problem, service::status_of_start(&problem)),
         Err(event_loop::Problem::Failed(problem)) => complain(&problem, 1),
+    }
+}
+
+/// Returns free memory to the system on a thread of its own. By default, the allocator does that while it serves an
+/// allocation: never in an idle server, and in a busy one within the event loop.
+fn purge_in_background() {
+    const NEVER_MS: std::ffi::c_long = 3_600_000;
+    let purge = || loop {
+        std::thread::sleep(PURGE_INTERVAL);
+        mimalloc::collect(true);
+    };
+    match std::thread::Builder::new().name("purge".to_owned()).spawn(purge) {
+        Ok(_) => mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, NEVER_MS),
+        Err(error) => log::warn!("cannot start the thread that returns free memory: {error}"),
     }
 }
 

@@ -26,6 +26,7 @@ mod dumping;
 mod field_backups;
 mod first_start;
 mod forgetting;
+mod freeing;
 mod functions;
 mod harmful;
 mod history;

@@ -55,8 +55,6 @@ unsafe extern "C-unwind" {
     fn meter_attach(state: *mut lua_State, meter: *const Shared) -> c_int;
     fn meter_used(state: *mut lua_State) -> usize;
     fn meter_collect(state: *mut lua_State);
-    /// Returns free memory to the system.
-    pub(super) safe fn meter_trim();
     fn meter_protect(state: *mut lua_State) -> c_int;
     safe fn meter_stack_bottom() -> usize;
 }
