@@ -12,9 +12,10 @@ use crate::redis::{Error, Protocol, Reply};
 /// A reply of up to this many bytes is passed on even if the memory for replies is used up.
 pub const SHORT_REPLY_BYTES: usize = 16 << 10;
 /// A reply of this many bytes gets a buffer of its own, so that it can be passed on without a copy.
-const LONG_REPLY_BYTES: Budget = Budget { usual: 1 << 20, least: 8 };
+const LONG_REPLY_BYTES: Budget = Budget { usual: 32 << 10, least: 8 };
 /// The capacity that stays after a burst of replies or invalidations.
 const KEPT_SLOTS: usize = 1 << 16;
+const KEPT_BYTES: usize = 1 << 20;
 
 /// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,9 +78,13 @@ impl Replies {
         if length < LONG_REPLY_BYTES.get() {
             return self.slots.push((to, Slot::Reply(length)));
         }
-        // Copy the shorter part.
-        let long = match start > length {
-            true => self.shared.split_off(start),
+        // Copy the shorter part, but do not hand out a buffer that is mostly unused.
+        let long = match start > length || self.shared.capacity() > 4 * length {
+            true => {
+                let long = self.shared[start..].to_vec();
+                self.shared.truncate(start);
+                long
+            }
             false => {
                 let earlier = self.shared.drain(..start).collect();
                 std::mem::replace(&mut self.shared, earlier)
@@ -214,7 +219,7 @@ impl Replies {
             give(connection, Delivery::Outcome(outgoing));
         }
         self.shared.clear();
-        self.shared.shrink_to(LONG_REPLY_BYTES.usual);
+        self.shared.shrink_to(KEPT_BYTES);
         self.slots.shrink_to(KEPT_SLOTS);
         self.long_bytes = 0;
         self.flooded.clear();
