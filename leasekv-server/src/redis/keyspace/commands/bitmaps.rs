@@ -293,10 +293,38 @@ fn is_set(value: &[u8], at: usize) -> bool {
 
 fn count_ones(value: &[u8], bits: Range<usize>) -> usize {
     let [before, bytes, behind] = split_at_bytes(bits);
-    let (words, rest) = value[bytes].as_chunks();
-    let in_words: u32 = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones()).sum();
-    let in_rest: u32 = rest.iter().map(|byte| byte.count_ones()).sum();
-    (in_words + in_rest) as usize + before.chain(behind).filter(|at| is_set(value, *at)).count()
+    let (words, last_bytes) = value[bytes].as_chunks();
+    let (rows, last_words) = words.as_chunks();
+    let (blocks, last_rows) = rows.as_chunks();
+    let in_words = last_rows.iter().flatten().chain(last_words).map(|word| u64::from_ne_bytes(*word).count_ones());
+    let in_rest: u32 = in_words.chain(last_bytes.iter().map(|byte| byte.count_ones())).sum();
+    let in_blocks = if blocks.is_empty() { 0 } else { ones_in_blocks(blocks) };
+    in_blocks + in_rest as usize + before.chain(behind).filter(|at| is_set(value, *at)).count()
+}
+
+/// The words in a row of [`ones_in_blocks`]. The compiler processes several of them with one instruction.
+const LANES: usize = 16;
+
+/// Counts by the method of Harley and Seal: carry-save adders reduce the 16 rows of a block to one that must be counted.
+fn ones_in_blocks(blocks: &[[[[u8; 8]; LANES]; 16]]) -> usize {
+    // Adds two words to `sum` bit by bit, and returns the carries.
+    let add = |sum: &mut u64, a: u64, b: u64| {
+        let carries = a & b | (a ^ b) & *sum;
+        *sum ^= a ^ b;
+        carries
+    };
+    let [mut ones, mut twos, mut fours, mut eights, mut sixteens] = [[0_u64; LANES]; 5];
+    for block in blocks {
+        for lane in 0..LANES {
+            let word = |row: usize| u64::from_ne_bytes(block[row][lane]);
+            let mut add_two = |row| add(&mut ones[lane], word(row), word(row + 1));
+            let mut add_four = |row| add(&mut twos[lane], add_two(row), add_two(row + 2));
+            let mut add_eight = |row| add(&mut fours[lane], add_four(row), add_four(row + 4));
+            sixteens[lane] += u64::from(add(&mut eights[lane], add_eight(0), add_eight(8)).count_ones());
+        }
+    }
+    let count = |words: [u64; LANES]| words.iter().map(|word| word.count_ones() as usize).sum::<usize>();
+    16 * sixteens.iter().sum::<u64>() as usize + 8 * count(eights) + 4 * count(fours) + 2 * count(twos) + count(ones)
 }
 
 fn find_bit(value: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
@@ -378,4 +406,20 @@ pub(crate) fn bitop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     }
     reply.count(len);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn ones_are_counted_as_one_by_one(value in prop::collection::vec(any::<u8>(), 0..12_000), a: usize, b: usize) {
+            let [a, b] = [a, b].map(|at| at % (8 * value.len() + 1));
+            let bits = a.min(b)..a.max(b);
+            assert_eq!(count_ones(&value, bits.clone()), bits.filter(|at| is_set(&value, *at)).count());
+        }
+    }
 }

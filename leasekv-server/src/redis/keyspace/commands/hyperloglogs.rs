@@ -1,5 +1,7 @@
 //! The commands for strings that hold a HyperLogLog [sketch](crate::redis::sketch).
 
+use std::cell::RefCell;
+
 use super::strings::{put, string};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{Outcome, Work};
@@ -7,6 +9,17 @@ use crate::redis::keyspace::storage::item::Item;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
 use crate::redis::sketch::{DENSE_BYTES, Registers, Sketch};
+
+/// The number of estimates that are remembered, each with a copy of its sketch of about 12 KiB.
+const REMEMBERED: usize = 128;
+
+/// A sketch with its estimate.
+type Estimated = (Box<[u8]>, i64);
+
+thread_local! {
+    /// A key's hash decides the slot.
+    static ESTIMATES: RefCell<[Option<Estimated>; REMEMBERED]> = const { RefCell::new([const { None }; REMEMBERED]) };
+}
 
 fn sketch<'a>(items: &'a Items, key: &[u8]) -> Result<Option<Sketch<'a>>, Error> {
     string(items.get(key))?.map(Sketch::parse).transpose()
@@ -48,10 +61,23 @@ pub(crate) fn pfadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     Ok(())
 }
 
+/// Estimates the size of the sketch at `key`. Comparing it with a recent one is far quicker than estimating it again.
+fn estimate(items: &Items, key: &[u8]) -> Result<i64, Error> {
+    let Some(value) = string(items.get(key))? else {
+        return Ok(0);
+    };
+    // Only the high bits of a hash are used.
+    let slot = items.hash(key).reverse_bits() as usize % REMEMBERED;
+    ESTIMATES.with_borrow_mut(|estimates| match &estimates[slot] {
+        Some((known, estimate)) if **known == *value => Ok(*estimate),
+        _ => Sketch::parse(value)?.estimate().inspect(|estimate| estimates[slot] = Some((value.into(), *estimate))),
+    })
+}
+
 /// Runs PFCOUNT. Unlike in Redis, it does not cache its estimate in the value, because that would make it a write.
 pub(crate) fn pfcount(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.integer(match &args[1..] {
-        [key] => sketch(items, key)?.map_or(Ok(0), |sketch| sketch.estimate())?,
+        [key] => estimate(items, key)?,
         keys => union(items, keys, reply)?.0.estimate(),
     });
     Ok(())
