@@ -94,9 +94,8 @@ impl Parser {
             self.needed_bytes = 0;
             if !self.arg_ranges.is_empty() {
                 let source = if is_inline { &self.inline } else { rest };
-                let args = self.arg_ranges.iter().map(|arg| &source[arg.clone()]);
-                let args = args.collect();
-                self.arg_ranges.clear();
+                let mut args = Args::with_capacity(self.arg_ranges.len());
+                self.arg_ranges.drain(..).for_each(|arg| args.push(&source[arg]));
                 self.arg_ranges.shrink_to(MAX_KEPT_CAPACITY);
                 return Ok(Some(args));
             }

@@ -157,7 +157,7 @@ fn encode(args: &Arguments, host: &Host) -> Result<MultiValue> {
     if args.count() != 1 {
         return Err(args.bad_argument(1, "expected 1 argument"));
     }
-    let mut text = Vec::new();
+    let mut text = Vec::with_capacity(256);
     write(args, host, args.get(1), 0, &mut text)?;
     return_string(args, host, &text)
 }
@@ -177,7 +177,7 @@ fn write(args: &Arguments, host: &Host, value: &Value, depth: usize, to: &mut Ve
             return Ok(());
         }
         Value::Boolean(value) => {
-            to.extend_from_slice(value.to_string().as_bytes());
+            to.extend_from_slice(if *value { b"true" } else { b"false" });
             return Ok(());
         }
         Value::String(text) => {
@@ -510,9 +510,10 @@ impl Reader<'_> {
                     });
                     self.at += 2;
                 }
-                [byte, ..] => {
-                    text.push(byte);
-                    self.at += 1;
+                [_, ..] => {
+                    let len = 1 + rest[1..].iter().take_while(|byte| !matches!(byte, b'"' | b'\\' | 0)).count();
+                    text.extend_from_slice(&rest[..len]);
+                    self.at += len;
                 }
             }
         }

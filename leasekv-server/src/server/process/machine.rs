@@ -1,7 +1,7 @@
 //! Helpers that call the operating system to enable TCP keepalive, lower a thread's priority, raise the open-file
 //! limit, and stop the server when its parent process exits.
 
-use std::io;
+use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::Duration;
@@ -50,9 +50,16 @@ pub fn lower_thread_priority() {
     }
 }
 
+/// Reads a short file in `/proc`. These have no size, so `fs::read_to_string` would take many small steps.
+fn read_status(path: &str) -> Option<String> {
+    let mut text = String::with_capacity(4_096);
+    std::fs::File::open(path).ok()?.take(1 << 20).read_to_string(&mut text).ok()?;
+    Some(text)
+}
+
 /// The memory of this process that is in RAM, in bytes. `None` if the system does not tell, as only Linux does.
 pub fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let status = read_status("/proc/self/status")?;
     let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kibibytes: u64 = size.trim().strip_suffix(" kB")?.parse().ok()?;
     Some(kibibytes << 10)
@@ -62,7 +69,7 @@ pub fn resident_bytes() -> Option<u64> {
 /// tell, as only Linux does.
 pub fn processor_times(of_thread: bool) -> Option<[Duration; 2]> {
     const TICK: Duration = Duration::from_millis(10);
-    let status = std::fs::read_to_string(if of_thread { "/proc/thread-self/stat" } else { "/proc/self/stat" }).ok()?;
+    let status = read_status(if of_thread { "/proc/thread-self/stat" } else { "/proc/self/stat" })?;
     // The fields follow the program's name, which may have spaces.
     let mut fields = status.rsplit_once(") ")?.1.split(' ').skip(11);
     let mut next = || Some(TICK.mul_f64(fields.next()?.parse::<u64>().ok()? as f64));

@@ -1,6 +1,6 @@
 //! The `INFO` command. It reports those fields of Redis that have a true value here, plus some that only leasekv has.
 
-use std::fmt::{Display, Write};
+use std::fmt::{self, Display, Write};
 
 use super::{cluster, standalone, versions};
 use crate::redis::keyspace::clock::LATEST_VERSION;
@@ -14,7 +14,7 @@ use leasekv::disk::header::LATEST_FORMAT;
 const EXTRA: [&str; 2] = ["Commandstats", "Latencystats"];
 
 /// The reply so far.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Lines(String);
 
 /// The name of a section, and the function that adds its lines.
@@ -57,11 +57,11 @@ pub(super) fn text(args: &[&[u8]], mode: &str, is_standalone: bool, shared: &Sha
     ];
     let names = |name: &str| args[1..].iter().any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
     let (wants_all, wants_default) = (names("all") || names("everything"), args.len() == 1 || names("default"));
-    let mut lines = Lines::default();
+    let mut lines = Lines(String::with_capacity(4_096));
     for (name, write) in sections {
         if wants_all || wants_default && !EXTRA.contains(&name) || names(name) {
             let gap = if lines.0.is_empty() { "" } else { "\r\n" };
-            lines.0 += &format!("{gap}# {name}\r\n");
+            lines.0.extend([gap, "# ", name, "\r\n"]);
             write(&mut lines);
         }
     }
@@ -76,7 +76,7 @@ fn server(mode: &str, is_standalone: bool, shared: &Shared, to: &mut Lines) {
     to.add("os", std::env::consts::OS);
     to.add("arch_bits", usize::BITS);
     to.add("process_id", std::process::id());
-    to.add("run_id", shared.metrics.run_id.map(|byte| format!("{byte:02x}")).concat());
+    to.add("run_id", fmt::from_fn(|to| shared.metrics.run_id.iter().try_for_each(|byte| write!(to, "{byte:02x}"))));
     to.add("tcp_port", standalone::address(is_standalone, shared).port());
     to.add("server_time_usec", machine::unix_time().as_micros());
     to.add("uptime_in_seconds", uptime);
