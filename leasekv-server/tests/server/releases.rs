@@ -197,10 +197,32 @@ fn assert_contents_of_0_2_0(cluster: &Cluster, name: &str) {
     assert_eq!(ask(&mut cluster.leader_client(), &["CONFIG", "GET", "notify-keyspace-events"])[1], "xE");
 }
 
+/// Checks the keys, the lifetimes of fields and the functions.
+fn assert_contents_of_0_4_0(cluster: &Cluster) {
+    assert_keys(cluster, "0.4.0", "single", &["0", "3"]);
+    for (tag, fields) in ["snapshot", "tail"].into_iter().flat_map(|tag| [3, 40, 700].map(|fields| (tag, fields))) {
+        let request = ["HPEXPIRETIME", &format!("timed{fields}:{tag}"), "FIELDS", "2", "f0", "f1"];
+        let times = to_json(cluster.submit_with_retries(&request));
+        assert!(
+            times[0].as_i64().is_some_and(|ms| (ms - 4_102_444_800_456).abs() < 60_000) && times[1] == -1,
+            "{times}"
+        );
+        assert_eq!(cluster.submit_with_retries(&["FCALL", tag, "0"]), Value::Integer(42));
+    }
+}
+
 fn restored(backup: &[u8]) -> Cluster {
     let cluster = Cluster::start(1, &[]);
     run_with_input(PROGRAM, &format!("import - --at {}", cluster.address(0)), backup, 0);
     cluster
+}
+
+#[test]
+fn a_single_server_of_0_4_0_keeps_its_contents_also_through_a_backup() {
+    let cluster = Cluster::from_archive("0.4.0/directories.tar.xz", &["single"], &[]);
+    assert_remembers_token(&cluster);
+    assert_contents_of_0_4_0(&cluster);
+    assert_contents_of_0_4_0(&restored(&cluster.dump(0)));
 }
 
 #[test]
