@@ -1,7 +1,7 @@
 //! A block: up to about 2 KiB of *rows*, which are byte strings, in one allocation.
 //!
 //! The rows come first, without gaps. An index follows, with an entry for each row: the `u16` offset of the row's end,
-//! and in some layouts a `u32` tag by which rows are searched.
+//! and in some layouts a `u32` tag by which rows are searched. A *narrow* block keeps only the highest byte of each tag.
 //!
 //! A long row has an allocation of its own, so that copying or changing the block does not copy it.
 
@@ -40,15 +40,22 @@ pub(crate) trait Layout: Copy + Debug + Default + Send + Sync + 'static {
     fn payload(row: &[u8]) -> usize;
 }
 
-const fn entry_bytes<L: Layout>() -> usize {
-    size_of::<u16>() + if L::HAS_TAGS { size_of::<u32>() } else { 0 }
+/// The size of an entry in the index.
+#[inline]
+fn entry_bytes<L: Layout>(is_narrow: bool) -> usize {
+    match (L::HAS_TAGS, is_narrow) {
+        (false, _) => 2,
+        (true, true) => 3,
+        (true, false) => 6,
+    }
 }
 
 /// A stored row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Row<'a> {
-    /// 0 in a layout without tags.
+    /// The [stored part](View::stored_tag) of the tag; 0 in a layout without tags.
     pub tag: u32,
+    pub is_narrow: bool,
     pub bytes: &'a [u8],
     /// The allocation of `bytes`, if they have their own.
     pub shared: Option<&'a Arc<[u8]>>,
@@ -68,28 +75,48 @@ pub(super) struct View<'a, L> {
     rows: &'a [u8],
     index: &'a [u8],
     shared: &'a [Option<Arc<[u8]>>],
+    len: usize,
+    pub is_narrow: bool,
     layout: PhantomData<L>,
 }
 
 impl<'a, L: Layout> View<'a, L> {
     #[inline]
+    fn new(bytes: &'a [u8], shared: &'a [Option<Arc<[u8]>>], len: usize, is_narrow: bool) -> Self {
+        let (rows, index) = bytes.split_at(bytes.len() - len * entry_bytes::<L>(is_narrow));
+        View { rows, index, shared, len, is_narrow, layout: PhantomData }
+    }
+
+    #[inline]
     pub(super) fn len(self) -> usize {
-        self.index.len() / entry_bytes::<L>()
+        self.len
+    }
+
+    #[inline]
+    fn width(self) -> usize {
+        entry_bytes::<L>(self.is_narrow)
+    }
+
+    /// What this block keeps of a tag. The other bits are 0.
+    #[inline]
+    pub(super) fn stored_tag(self, tag: u32) -> u32 {
+        if self.is_narrow { tag & 0xFF00_0000 } else { tag }
     }
 
     /// The offset at which the row `at` begins. `at` may be the number of rows.
     #[inline]
     fn offset(self, at: usize) -> usize {
-        at.checked_sub(1).map_or(0, |before| read_u16(self.index, before * entry_bytes::<L>()))
+        at.checked_sub(1).map_or(0, |before| read_u16(self.index, before * self.width()))
     }
 
     #[inline]
     pub(super) fn tag(self, at: usize) -> u32 {
-        if !L::HAS_TAGS {
-            return 0;
+        let start = at * self.width() + size_of::<u16>();
+        match (L::HAS_TAGS, self.is_narrow) {
+            (false, _) => 0,
+            (true, true) => u32::from(self.index[start]) << 24,
+            (true, false) => u32::from_be_bytes(self.index[start..start + 4].try_into().expect("it has four bytes")),
         }
-        let start = at * entry_bytes::<L>() + size_of::<u16>();
-        u32::from_le_bytes(self.index[start..start + size_of::<u32>()].try_into().expect("it has four bytes"))
     }
 
     #[inline]
@@ -99,14 +126,14 @@ impl<'a, L: Layout> View<'a, L> {
             Some(shared) => &shared[..],
             None => &self.rows[self.offset(at)..self.offset(at + 1)],
         };
-        Row { tag: self.tag(at), bytes, shared }
+        Row { tag: self.tag(at), is_narrow: self.is_narrow, bytes, shared }
     }
 
     /// The position of the first row that is wanted. All rows must be inside the block.
     #[inline]
     pub(super) fn position(self, is_wanted: impl Fn(&[u8]) -> bool) -> Option<usize> {
         debug_assert!(self.shared.is_empty());
-        let (mut start, mut ends) = (0, self.index.chunks_exact(entry_bytes::<L>()).map(|entry| read_u16(entry, 0)));
+        let (mut start, mut ends) = (0, self.index.chunks_exact(self.width()).map(|entry| read_u16(entry, 0)));
         ends.position(|end| is_wanted(&self.rows[std::mem::replace(&mut start, end)..end]))
     }
 
@@ -129,8 +156,8 @@ fn read_u16(bytes: &[u8], at: usize) -> usize {
 
 /// Adds `distance`, which wraps around, to the offsets in some entries of an index.
 #[inline]
-fn shift_offsets<L: Layout>(entries: &mut [u8], distance: usize) {
-    for entry in entries.chunks_exact_mut(entry_bytes::<L>()) {
+fn shift_offsets(entries: &mut [u8], width: usize, distance: usize) {
+    for entry in entries.chunks_exact_mut(width) {
         let end = u16::from_le_bytes([entry[0], entry[1]]).wrapping_add(distance as u16);
         entry[..size_of::<u16>()].copy_from_slice(&end.to_le_bytes());
     }
@@ -145,19 +172,23 @@ pub(crate) struct Block<L> {
     shared: Vec<Option<Arc<[u8]>>>,
     len: usize,
     payload: usize,
+    is_narrow: bool,
     layout: PhantomData<L>,
 }
 
 impl<L: Layout> Block<L> {
+    pub(super) fn narrow() -> Block<L> {
+        Block { is_narrow: true, ..Block::default() }
+    }
+
     #[inline]
     pub(super) fn view(&self) -> View<'_, L> {
-        let (rows, index) = self.bytes.split_at(self.bytes.len() - self.len * entry_bytes::<L>());
-        View { rows, index, shared: &self.shared, layout: PhantomData }
+        View::new(&self.bytes, &self.shared, self.len, self.is_narrow)
     }
 
     /// Replaces the rows at these positions by `new`, a tag and a row.
     pub(super) fn splice(&mut self, old: Range<usize>, new: Option<(u32, NewRow)>) {
-        let (view, width) = (self.view(), entry_bytes::<L>());
+        let (view, width) = (self.view(), self.view().width());
         let (start, end, index) = (view.offset(old.start), view.offset(old.end), view.rows.len());
         self.payload -= old.clone().map(|at| L::payload(view.row(at).bytes)).sum::<usize>();
         let (parts, shared) = match new {
@@ -187,7 +218,7 @@ impl<L: Layout> Block<L> {
         }
         self.bytes.truncate(total);
         if new_end != end {
-            shift_offsets::<L>(&mut self.bytes[new_last..], new_end.wrapping_sub(end));
+            shift_offsets(&mut self.bytes[new_last..], width, new_end.wrapping_sub(end));
         }
 
         if let Some((tag, _)) = new {
@@ -196,7 +227,7 @@ impl<L: Layout> Block<L> {
                 self.bytes[at..at + part.len()].copy_from_slice(part);
                 at += part.len();
             }
-            let ([a, b], [c, d, e, f]) = ((new_end as u16).to_le_bytes(), tag.to_le_bytes());
+            let ([a, b], [c, d, e, f]) = ((new_end as u16).to_le_bytes(), tag.to_be_bytes());
             self.bytes[entry..new_last].copy_from_slice(&[a, b, c, d, e, f][..width]);
             self.payload += L::payload(shared.as_deref().unwrap_or(&self.bytes[start..new_end]));
         }
@@ -218,18 +249,19 @@ impl<L: Layout> Block<L> {
         }
     }
 
-    /// Creates a block from some rows of others.
+    /// Creates a block from some rows of others, which are all narrow or all wide.
     fn from_rows(sources: &[(View<L>, Range<usize>)]) -> Block<L> {
-        let width = entry_bytes::<L>();
+        let (width, is_narrow) = (sources[0].0.width(), sources[0].0.is_narrow);
         let span = |(view, rows): &(View<L>, Range<usize>)| view.offset(rows.start)..view.offset(rows.end);
         let total = sources.iter().map(|it| span(it).len() + it.1.len() * width).sum();
-        let mut block = Block { bytes: with_room(&[], total), ..Block::default() };
+        let mut block = Block { bytes: with_room(&[], total), is_narrow, ..Block::default() };
         sources.iter().for_each(|it| block.bytes.extend_from_slice(&it.0.rows[span(it)]));
         let mut offset = 0_usize;
         for source @ (view, rows) in sources {
+            assert_eq!(view.is_narrow, is_narrow);
             let entries = block.bytes.len();
             block.bytes.extend_from_slice(&view.index[rows.start * width..rows.end * width]);
-            shift_offsets::<L>(&mut block.bytes[entries..], offset.wrapping_sub(span(source).start));
+            shift_offsets(&mut block.bytes[entries..], width, offset.wrapping_sub(span(source).start));
             offset += span(source).len();
             block.len += rows.len();
             block.payload += rows.clone().map(|at| L::payload(view.row(at).bytes)).sum::<usize>();
@@ -247,7 +279,7 @@ impl<L: Layout> Block<L> {
     /// The block's bytes, and the trailer by which [`Span`] finds them again. `None` if it has rows outside them.
     #[inline]
     pub(super) fn packed(&self) -> Option<(&[u8], Trailer)> {
-        self.shared.is_empty().then(|| (&self.bytes[..], trailer(self.len, self.payload)))
+        Some((&self.bytes[..], trailer(self.view(), self.payload)?)).filter(|_| self.shared.is_empty())
     }
 }
 
@@ -302,12 +334,14 @@ impl<L: Layout> Leaf for Block<L> {
     }
 }
 
-/// What follows a block inside other bytes: its payload as a `u16`, and its number of rows as a `u8`.
+/// What follows a block inside other bytes: a `u16` with twice its payload, plus one if it is narrow, and its number of
+/// rows as a `u8`.
 pub(super) type Trailer = [u8; 3];
 
-fn trailer(len: usize, payload: usize) -> Trailer {
-    let [low, high] = u16::try_from(payload).expect("a block is small").to_le_bytes();
-    [low, high, u8::try_from(len).expect("a block is small")]
+#[inline]
+fn trailer<L>(block: View<L>, payload: usize) -> Option<Trailer> {
+    let [low, high] = u16::try_from(2 * payload + usize::from(block.is_narrow)).ok()?.to_le_bytes();
+    Some([low, high, u8::try_from(block.len).ok()?])
 }
 
 /// Where a block is inside other bytes, which have less than 64 KiB.
@@ -317,6 +351,7 @@ pub(super) struct Span {
     end: u16,
     pub len: u16,
     pub payload: u16,
+    is_narrow: bool,
 }
 
 impl Span {
@@ -324,28 +359,34 @@ impl Span {
     #[inline]
     pub(super) fn at_end<L: Layout>(bytes: &[u8]) -> Span {
         let (block, &[low, high, len]) = bytes.split_last_chunk().expect("this process packed it");
-        let (end, width) = (block.len(), entry_bytes::<L>());
+        let (number, end) = (u16::from_le_bytes([low, high]), block.len());
+        let (payload, is_narrow) = (number / 2, number % 2 == 1);
+        let width = entry_bytes::<L>(is_narrow);
         let start = end - usize::from(len) * width - read_u16(block, end - width);
-        Span { start: start as u16, end: end as u16, len: len.into(), payload: u16::from_le_bytes([low, high]) }
+        Span { start: start as u16, end: end as u16, len: len.into(), payload, is_narrow }
     }
 
     #[inline]
-    pub(super) fn packed(self, bytes: &[u8]) -> (&[u8], Trailer) {
-        (&bytes[self.start.into()..self.end.into()], trailer(self.len.into(), self.payload.into()))
+    fn block(self, bytes: &[u8]) -> &[u8] {
+        &bytes[self.start.into()..self.end.into()]
+    }
+
+    /// See [`Block::packed`].
+    #[inline]
+    pub(super) fn packed<L: Layout>(self, bytes: &[u8]) -> Option<(&[u8], Trailer)> {
+        Some((self.block(bytes), trailer(self.view::<L>(bytes), self.payload.into())?))
     }
 
     #[inline]
     pub(super) fn view<L: Layout>(self, bytes: &[u8]) -> View<'_, L> {
-        let block = &bytes[self.start.into()..self.end.into()];
-        let (rows, index) = block.split_at(block.len() - usize::from(self.len) * entry_bytes::<L>());
-        View { rows, index, shared: &[], layout: PhantomData }
+        View::new(self.block(bytes), &[], self.len.into(), self.is_narrow)
     }
 
     /// Copies the block, with room for a short row.
     pub(super) fn to_block<L: Layout>(self, bytes: &[u8]) -> Block<L> {
-        let (block, _) = self.packed(bytes);
+        let (block, is_narrow) = (self.block(bytes), self.is_narrow);
         let bytes = with_room(block, block.len() + GROWTH / 2);
-        Block { bytes, len: self.len.into(), payload: self.payload.into(), ..Block::default() }
+        Block { bytes, len: self.len.into(), payload: self.payload.into(), is_narrow, ..Block::default() }
     }
 }
 

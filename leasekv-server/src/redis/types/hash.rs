@@ -148,7 +148,7 @@ impl Hash {
 
     /// The stored fields from position `start` on, each with its deadline.
     pub(crate) fn with_deadlines(&self, start: usize) -> impl Iterator<Item = (Slot<'_>, Option<u64>)> {
-        let deadline_ms = |field: Slot| Some(self.deadlines.find(field.hashed_name())?.score() as u64);
+        let deadline_ms = |field: Slot| Some(self.deadlines.find_slot(field)?.score() as u64);
         self.fields.range(start..usize::MAX).map(move |field| (field, deadline_ms(field)))
     }
 

@@ -36,6 +36,13 @@ impl From<Span> for Totals {
 }
 
 impl<L: Layout> Sequence<L> {
+    /// Creates a sequence of one narrow block.
+    pub(super) fn narrow(tag: u32, row: NewRow) -> Sequence<L> {
+        let mut block = Block::narrow();
+        block.splice(0..0, Some((tag, row)));
+        Sequence::Tree(Tree::from_leaf(block))
+    }
+
     #[inline]
     pub(super) fn totals(&self) -> Totals {
         match self {
@@ -53,7 +60,7 @@ impl<L: Layout> Sequence<L> {
     #[inline]
     pub(super) fn packed(&self) -> Option<(&[u8], Trailer)> {
         match self {
-            Sequence::Packed(item, span) => Some(span.packed(item)),
+            Sequence::Packed(item, span) => span.packed::<L>(item),
             Sequence::Tree(tree) => tree.only_leaf()?.packed(),
         }
     }

@@ -121,8 +121,10 @@ impl SortedSet {
         let mut order: Vec<_> =
             self.iter().zip(0..).map(|(it, rank)| u64::from(Name::new(it.name).tag) << 8 | rank).collect();
         order.sort_unstable();
-        let slot =
-            |it: &u64| Slot { tag: (it >> 8) as u32, ..self.at(*it as u8 as usize).expect("a block has few rows") };
+        let slot = |it: &u64| Slot {
+            tag: Some((it >> 8) as u32),
+            ..self.at(*it as u8 as usize).expect("a block has few rows")
+        };
         let mut all: Vec<_> = order.iter().map(slot).collect();
         all.sort_unstable_by(|a, b| a.hashed_name().compare(b.hashed_name()));
         ByCursor::Sorted(all)
@@ -155,6 +157,11 @@ impl SortedSet {
 
     pub(crate) fn find(&self, name: Name) -> Option<Slot<'_>> {
         if self.is_small() { self.get(name.bytes) } else { self.by_name.find(name) }
+    }
+
+    /// Finds the member with the name of another collection's slot.
+    pub(super) fn find_slot(&self, slot: Slot) -> Option<Slot<'_>> {
+        if self.is_small() { self.get(slot.name) } else { self.by_name.find(slot.hashed_name()) }
     }
 
     pub(crate) fn score(&self, name: &[u8]) -> Option<f64> {

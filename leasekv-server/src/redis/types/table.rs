@@ -10,7 +10,7 @@ use super::block::{Layout, NewRow, Row};
 use super::sequence::{Elements, Sequence};
 
 /// A map from names to values, sorted by the [cursor] of the name, and then by the name. A row's tag has the upper 32 bits
-/// of its cursor.
+/// of its cursor. A new table has one narrow block, and gets whole tags once it outgrows that.
 ///
 /// The hash function needs no secret seed against hash flooding: lookups use binary search, and stay fast even if
 /// hashes collide.
@@ -22,7 +22,6 @@ pub(crate) trait Format: Copy + Debug + Default + Send + Sync + 'static {
     /// See [`Layout::OVERHEAD_BYTES`].
     const OVERHEAD_BYTES: usize;
 
-    /// Leaves the tag at 0.
     fn decode(row: &[u8]) -> Slot<'_>;
 }
 
@@ -34,13 +33,14 @@ pub(crate) struct Slot<'a> {
     pub value: &'a [u8],
     /// A field's number in the order of creation, or the bits of a [score](Self::score).
     pub number: u64,
-    pub(super) tag: u32,
+    /// `None` if it is not known.
+    pub(super) tag: Option<u32>,
 }
 
 impl<'a> Slot<'a> {
     #[inline]
     fn of<F: Format>(row: Row<'a>) -> Slot<'a> {
-        Slot { tag: row.tag, ..F::decode(row.bytes) }
+        Slot { tag: (!row.is_narrow).then_some(row.tag), ..F::decode(row.bytes) }
     }
 
     #[inline]
@@ -48,10 +48,10 @@ impl<'a> Slot<'a> {
         f64::from_bits(self.number)
     }
 
-    /// The name, for a lookup that need not hash it again. The slot must come from [`ByCursor`].
+    /// Hashes the name only if its tag is not known.
     #[inline]
     pub(crate) fn hashed_name(&self) -> Name<'a> {
-        Name { bytes: self.name, tag: self.tag }
+        self.tag.map_or_else(|| Name::new(self.name), |tag| Name { bytes: self.name, tag })
     }
 }
 
@@ -110,6 +110,8 @@ pub(super) struct Place {
     at: usize,
     tag: u32,
     is_occupied: bool,
+    /// Whether the table is narrow, or empty.
+    is_narrow: bool,
 }
 
 impl<F: Format> Table<F> {
@@ -129,16 +131,21 @@ impl<F: Format> Table<F> {
 
     #[inline]
     pub(super) fn search(&self, name: Name) -> (Place, Option<Slot<'_>>) {
-        let order = |row: Row| Slot::of::<F>(row).hashed_name().compare(name);
+        let order =
+            |row: Row, tag| Name { bytes: F::decode(row.bytes).name, tag: row.tag }.compare(Name { tag, ..name });
         let by_tag = |tag: &u32| (*tag != name.tag).then_some(*tag < name.tag);
-        let (block, start) = self.0.block_by(by_tag, |row| order(row).is_le());
-        let mut at = block.partition_point(|at| block.tag(at) < name.tag);
-        let is_tagged = |at| at < block.len() && block.tag(at) == name.tag;
-        if is_tagged(at + 1) || is_tagged(at) && order(block.row(at)).is_lt() {
-            at = block.partition_point(|at| order(block.row(at)).is_lt());
+        let (block, start) = self.0.block_by(by_tag, |row| order(row, name.tag).is_le());
+        let tag = block.stored_tag(name.tag);
+        let is_tagged = |at| at < block.len() && block.tag(at) == tag;
+        let slot = |at| is_tagged(at).then(|| Slot::of::<F>(block.row(at))).filter(|it| it.name == name.bytes);
+        let mut at = block.partition_point(|at| block.tag(at) < tag);
+        let mut found = slot(at);
+        if found.is_none() && is_tagged(at) {
+            at = block.partition_point(|at| order(block.row(at), tag).is_lt());
+            found = slot(at);
         }
-        let found = is_tagged(at).then(|| Slot::of::<F>(block.row(at))).filter(|it| it.name == name.bytes);
-        (Place { at: start + at, tag: name.tag, is_occupied: found.is_some() }, found)
+        let is_narrow = block.is_narrow || block.len() == 0;
+        (Place { at: start + at, tag: name.tag, is_occupied: found.is_some(), is_narrow }, found)
     }
 
     #[inline]
@@ -154,7 +161,15 @@ impl<F: Format> Table<F> {
     pub(super) fn put(&mut self, place: Place, row: NewRow) {
         match place.is_occupied {
             true => self.0.replace(place.at, place.tag, row),
+            false if self.len() == 0 => self.0 = Sequence::narrow(place.tag, row),
             false => self.0.insert(place.at, place.tag, row),
+        }
+        if place.is_narrow && self.0.packed().is_none() {
+            let narrow = std::mem::take(&mut self.0);
+            for (at, row) in narrow.range(0..usize::MAX).enumerate() {
+                let (tag, parts) = (Name::new(F::decode(row.bytes).name).tag, [row.bytes]);
+                self.0.insert(at, tag, row.shared.map_or(NewRow::Parts(&parts), NewRow::Shared));
+            }
         }
     }
 
@@ -169,7 +184,10 @@ impl<F: Format> Table<F> {
     /// The position of the first slot with this cursor or a higher one.
     fn position_of(&self, first: u64) -> usize {
         let by_tag = |tag: &u32| (u64::from(*tag) != first >> 16).then_some(u64::from(*tag) < first >> 16);
-        let is_before = |row: Row| by_tag(&row.tag).unwrap_or_else(|| cursor(F::decode(row.bytes).name) < first);
+        let is_before = |row: Row| {
+            let known = by_tag(&row.tag).filter(|_| !row.is_narrow);
+            first > 0 && known.unwrap_or_else(|| cursor(F::decode(row.bytes).name) < first)
+        };
         let (block, start) = self.0.block_by(by_tag, is_before);
         start + block.partition_point(|at| is_before(block.row(at)))
     }
@@ -223,7 +241,10 @@ impl Set {
     /// Creates a set from different names in their [order](Name::compare).
     pub(crate) fn from_sorted<'a>(names: impl Iterator<Item = Name<'a>>) -> Set {
         let mut set = Set::default();
-        names.enumerate().for_each(|(at, name)| set.0.insert(at, name.tag, NewRow::Parts(&[name.bytes])));
+        for (at, Name { bytes, tag }) in names.enumerate() {
+            let is_narrow = set.0.block_at(0).is_none_or(|(block, _)| block.is_narrow);
+            set.put(Place { at, tag, is_occupied: false, is_narrow }, NewRow::Parts(&[bytes]));
+        }
         set
     }
 
