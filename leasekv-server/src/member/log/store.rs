@@ -102,8 +102,12 @@ impl Store {
     /// snapshot only if a follower needs one, because writes must copy the data that they share with it.
     ///
     /// `log_bytes` is the size to which the log is trimmed. With a large keyspace, more is kept: see `SHARE_OF_KEYS`.
+    /// A single server keeps less, because nobody can fall behind it.
     pub(crate) fn compact(&mut self, consensus: &mut Consensus<Batch>, log_bytes: usize) {
-        let limit = log_bytes.max(self.keyspace.used_memory() / SHARE_OF_KEYS);
+        let limit = match consensus.members().is_sole_voter() && consensus.members().peers().is_empty() {
+            true => log_bytes / SHARE_OF_KEYS,
+            false => log_bytes.max(self.keyspace.used_memory() / SHARE_OF_KEYS),
+        };
         if self.compactor.is_needed(consensus) {
             self.take_snapshot(consensus);
         }
