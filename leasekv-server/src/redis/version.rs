@@ -30,7 +30,7 @@ impl LogVersion {
     pub(crate) const REDIS_7_4: LogVersion = LogVersion(6);
     pub(crate) const SECOND_COUNT: LogVersion = LogVersion(7);
     pub(crate) const KEYS_BEFORE_FIELDS: LogVersion = LogVersion(7);
-    pub(crate) const LATEST: LogVersion = LogVersion(6);
+    pub(crate) const LATEST: LogVersion = LogVersion(7);
 
     pub(crate) const fn new(number: u32) -> LogVersion {
         LogVersion(number)

@@ -6,6 +6,7 @@ use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::world::Plan;
+use crate::redis::LogVersion;
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION, OUTCOME_VERSION, SCRIPT_FIXES_VERSION};
 
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +21,7 @@ impl Update {
     /// Most clusters use the latest version from the beginning.
     pub(crate) fn pick(plan: &Plan, rng: &mut Xoshiro256PlusPlus) -> Update {
         let earlier_version = match rng.random::<f64>() {
+            0.55..0.65 => LogVersion::REDIS_7_4.number(),
             0.65..0.8 => OUTCOME_VERSION,
             0.8.. if !plan.has_changes && plan.has_scripts => SCRIPT_FIXES_VERSION,
             0.8.. if !plan.has_changes => FIRST_VERSION,

@@ -226,6 +226,34 @@ fn a_single_server_of_0_4_0_keeps_its_contents_also_through_a_backup() {
 }
 
 #[test]
+fn a_held_cluster_keeps_the_format_and_the_count_of_memory_of_0_4_0_until_it_switches() {
+    let used_memory = |cluster: &Cluster| {
+        let info = cluster.client(1).submit(&["INFO", "memory"]).text();
+        info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse::<u64>().ok()).expect("a number")
+    };
+    let mut cluster = Cluster::from_archive("0.4.0/directories.tar.xz", &["single"], &["--hold-version"]);
+    cluster.submit_with_retries(&["SET", "first", "kept"]);
+    // One member with the option is enough.
+    cluster.set_options(&[]);
+    let new = cluster.join();
+    cluster.run_member(&format!("add {}", cluster.address(new)));
+    assert_contents_of_0_4_0(&cluster);
+    assert_eq!([0, 1].map(|position| cluster.disk_format(position)), [7; 2]);
+    let before = used_memory(&cluster);
+
+    assert!(cluster.terminate(0).success());
+    cluster.restart(0);
+    (0..2).for_each(|position| cluster.await_log(position, "contents have version 7"));
+    assert!(used_memory(&cluster) < before);
+    assert_eq!([0, 1].map(|position| cluster.disk_format(position)), [8; 2]);
+    // Now the logs have entries of both versions.
+    (0..2).for_each(|position| cluster.kill(position));
+    (0..2).for_each(|position| cluster.restart(position));
+    assert_contents_of_0_4_0(&cluster);
+    cluster.run_member("verify");
+}
+
+#[test]
 fn a_cluster_of_0_2_0_keeps_its_contents() {
     let cluster = Cluster::from_archive("0.2.0/directories.tar.xz", &["1", "2", "", "4"], &[]);
     assert_remembers_token(&cluster);

@@ -25,9 +25,11 @@ const FOURTH_RELEASE: &str = "0.3.0";
 const FIFTH_RELEASE: &str = "0.4.0";
 /// The message that a server prints when it upgrades the log format. From then on, earlier releases cannot read the
 /// data.
-const FORMAT_UPGRADED: &str = "the log's contents have version 6";
+const FORMAT_UPGRADED: &str = "the log's contents have version 7";
 /// The same message of the third and the fourth release.
 const HAS_VERSION_5: &str = "the log's contents have version 5";
+/// That of the fifth release.
+const HAS_VERSION_6: &str = "the log's contents have version 6";
 
 /// Returns the path of a release's server binary: the one in a variable such as `LEASEKV_RELEASE_e7062f87`, or else one
 /// that is built from the Git history.
@@ -169,7 +171,7 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
     assert_eq!(cluster.await_exit(0).code(), Some(2));
     let log = cluster.log(0);
     let last = log.lines().last().unwrap_or_default();
-    assert!(last.contains("format 7"), "{last}");
+    assert!(last.contains("format 8"), "{last}");
 }
 
 /// Appends a number to a list, and counts it in a hash.
@@ -230,9 +232,9 @@ fn update_with_a_rollback(cluster: &mut Cluster) {
     (0..3).for_each(|position| restart_on_binary(cluster, position, None));
 }
 
-/// Updates all members while one of them holds version 5, goes back to the `earlier` release, and updates them for good.
-/// In each mix of releases, each member leads once, the updated ones refuse newer commands, and all have the same keys.
-fn update_from_version_5(cluster: &mut Cluster, earlier: &str) {
+/// Updates all members while one of them holds the version, goes back to the `earlier` release, and updates them for good.
+/// In each mix of releases, each member leads once, the updated ones pass `assert_is_held`, and all have the same keys.
+fn update_from(cluster: &mut Cluster, earlier: &str, assert_is_held: fn(&Cluster, usize)) {
     let mut is_updated = [false; 3];
     let steps = [(None, true), (Some(earlier), false), (None, false)];
     for (release, holds, position) in steps.into_iter().flat_map(|(it, holds)| (0..3).map(move |at| (it, holds, at))) {
@@ -242,7 +244,7 @@ fn update_from_version_5(cluster: &mut Cluster, earlier: &str) {
         let switches = !holds && is_updated == [true; 3];
         for id in (1..=3).filter(|_| !switches) {
             cluster.run_member(&format!("transfer {id}"));
-            (0..3).filter(|at| is_updated[*at]).for_each(|at| cluster.assert_has_not_switched(at));
+            (0..3).filter(|at| is_updated[*at]).for_each(|at| assert_is_held(cluster, at));
         }
         cluster.run_member("verify");
     }
@@ -253,7 +255,7 @@ fn update_from_version_5(cluster: &mut Cluster, earlier: &str) {
     select_binary(cluster, Some(earlier));
     cluster.spawn(0, &[]);
     assert_eq!(cluster.await_exit(0).code(), Some(2));
-    assert!(cluster.log(0).lines().last().is_some_and(|last| last.contains("format 7")), "{}", cluster.log(0));
+    assert!(cluster.log(0).lines().last().is_some_and(|last| last.contains("format 8")), "{}", cluster.log(0));
     select_binary(cluster, None);
     cluster.restart(0);
 }
@@ -271,7 +273,9 @@ fn an_update_from_the_second_release_loses_nothing() {
 fn an_update_from_the_third_release_loses_nothing() {
     let cluster = old_cluster(THIRD_RELEASE);
     (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_5));
-    update_under_scripts_and_transactions(cluster, |it| update_from_version_5(it, THIRD_RELEASE));
+    update_under_scripts_and_transactions(cluster, |it| {
+        update_from(it, THIRD_RELEASE, Cluster::assert_has_not_switched)
+    });
 }
 
 #[test]
@@ -279,24 +283,18 @@ fn an_update_from_the_third_release_loses_nothing() {
 fn an_update_from_the_fourth_release_loses_nothing() {
     let cluster = old_cluster(FOURTH_RELEASE);
     (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_5));
-    update_under_scripts_and_transactions(cluster, |it| update_from_version_5(it, FOURTH_RELEASE));
+    update_under_scripts_and_transactions(cluster, |it| {
+        update_from(it, FOURTH_RELEASE, Cluster::assert_has_not_switched)
+    });
 }
 
-/// Both releases have the same formats, so members can go back at any time.
 #[test]
 #[ignore = "builds the fifth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn an_update_from_the_fifth_release_loses_nothing() {
     let cluster = old_cluster(FIFTH_RELEASE);
-    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
-    update_under_scripts_and_transactions(cluster, |cluster| {
-        for release in [None, Some(FIFTH_RELEASE), None] {
-            for position in 0..3 {
-                restart_on_binary(cluster, position, release);
-                (1..=3).for_each(|id| _ = cluster.run_member(&format!("transfer {id}")));
-                cluster.run_member("verify");
-            }
-        }
-    });
+    (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_6));
+    let assert_is_held = |cluster: &Cluster, position| assert_eq!(cluster.disk_format(position), 7);
+    update_under_scripts_and_transactions(cluster, |it| update_from(it, FIFTH_RELEASE, assert_is_held));
 }
 
 #[test]
@@ -339,7 +337,7 @@ fn the_tools_of_the_third_release_work_with_these_servers_and_the_reverse() {
     assert_eq!(target.submit_with_retries(&["GET", "a"]), Value::bulk("1"));
 }
 
-fn update_under_scripts_and_transactions(mut cluster: Cluster, update: fn(&mut Cluster)) {
+fn update_under_scripts_and_transactions(mut cluster: Cluster, update: impl Fn(&mut Cluster)) {
     let (addresses, is_over) = (&cluster.addresses(), &AtomicBool::new(false));
     let names = ["one", "two", "three"];
     let (counts, acknowledged) = std::thread::scope(|scope| {
@@ -372,7 +370,7 @@ fn members_of_the_fifth_release_stay_equal_under_random_commands() {
     const KEYS: u64 = 200;
     const IN_2096: u64 = 4_000_000_000_000;
     let mut cluster = old_cluster(FIFTH_RELEASE);
-    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
+    (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_6));
     let random = &mut StdRng::seed_from_u64(1);
     for leader in [0, 1, 0, 2] {
         restart_on_binary(&mut cluster, 0, None);
