@@ -71,7 +71,9 @@ fn slow_disks_lengthen_the_lease_and_cause_no_election() {
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_distant_member_takes_over_in_one_election_while_clients_write() {
     for (seed, one_way_ms) in (0..).zip([20, 50, 50, 100, 100, 200]) {
-        let mut world = calm_world_of(seed, Plan { has_changes: true, has_standalone: true, ..Plan::default() });
+        // A snapshot in the simulation's tiny parts would take the distant member many round trips.
+        let plan = Plan { has_changes: true, has_standalone: true, keeps_log: true, ..Plan::default() };
+        let mut world = calm_world_of(seed, plan);
         let (leader, before) = (world.cluster.leader(), term(&mut world));
         let far = (leader + 1) % 3;
         let speed = Speed { bytes_a_second: 100 << 20, latency: Duration::from_millis(one_way_ms) };
