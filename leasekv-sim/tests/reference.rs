@@ -91,7 +91,7 @@ fn output_page_lists_the_causes_of_failures() {
             continue;
         }
         let text = fs::read_to_string(path).expect("a source file");
-        for call in ["Cause::new(\"", "Cause::hint(\"", "crash_cause(\""] {
+        for call in ["Diagnosis::new(\"", "Diagnosis::hint(\"", "crash_cause(\""] {
             let kinds = text.split(call).skip(1);
             code.extend(kinds.filter_map(|rest| rest.split('"').next().map(str::to_owned)));
         }

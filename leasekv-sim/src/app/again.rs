@@ -1,4 +1,4 @@
-//! Repeats failed runs of Python replicas to check that they are reproducible, and to watch those of a series.
+//! Repeats the worst runs of a series of Python replicas, to watch them and to check that they are reproducible.
 //!
 //! A seed normally determines the whole run. But a program may depend on things that the simulator does not control,
 //! such as object addresses or files.
@@ -6,12 +6,13 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 
-use super::jobs::{RunSettings, run_all_looking};
+use super::jobs::{News, RunSettings, run_all_looking};
 use super::plan::Task;
 use crate::drivers::python::run::Look;
 use crate::drivers::real::processes::RunContext;
-use crate::show::output;
 use crate::show::paint::Paint;
+use crate::show::reasons::Told;
+use crate::show::why;
 use crate::trace::{Trace, file};
 use crate::verdict::report::Report;
 use crate::verdict::samples::Sweep;
@@ -89,7 +90,8 @@ pub(super) fn repeat(
     let before: HashMap<_, u64> = failed.iter().map(|run| (key(&run.task), run.digest)).collect();
     let tasks = failed.into_iter().map(|run| run.task).collect();
     let mut text = String::new();
-    run_all_looking(tasks, settings, look, context, |_, finished| {
+    run_all_looking(tasks, settings, look, context, |_, news| {
+        let News::Finished(finished, causes) = news else { return };
         let (config, seed) = key(&finished.task);
         let now = finished.trace.as_ref().map(digest);
         if finished.report.complete && now.as_ref() != before.get(&(config.clone(), seed)) {
@@ -101,7 +103,7 @@ pub(super) fn repeat(
         } else if finished.report.complete && look == Look::Variables {
             let (found, command) = (finished.violations.first(), &finished.circumstances.command);
             text += &format!("\n{config} with seed {seed}, played again with its variables watched:");
-            text += &output::failure_explanation(&finished.report, found, command, paint);
+            text += &why::explanation((&finished.report, &causes), found, command, Told::All, paint);
         }
     })?;
     Ok(text)

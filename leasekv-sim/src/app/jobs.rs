@@ -3,6 +3,7 @@
 //! Each thread executes one run at a time, with its own sockets and replicas, and stops those replicas before its next
 //! run. Grading and displaying the results belong in other modules.
 
+use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,8 +20,8 @@ use crate::record::history;
 use crate::show::terminal::Terminal;
 use crate::trace::compile::{Invocation, compile};
 use crate::trace::{self, Trace};
-use crate::verdict::causes::Cause;
-use crate::verdict::report::Report;
+use crate::verdict::causes::Diagnosis;
+use crate::verdict::report::{Diagnosed, Report};
 use crate::verdict::seen::explain;
 use crate::verdict::violation::{Violation, violation};
 
@@ -74,6 +75,13 @@ impl FinishedRun {
     }
 }
 
+/// What becomes known of a run.
+pub(super) enum News {
+    /// A run has failed, and its replay is about to look for the cause. It has the description of its test, if any.
+    Failed(Box<Diagnosed>, Option<&'static str>),
+    Finished(Box<FinishedRun>, Vec<Diagnosis>),
+}
+
 /// Runs all tasks, and passes their results to `on_result` in task order. Stops early if a signal arrives or stdout is
 /// closed. Interrupted runs are reported as incomplete.
 ///
@@ -85,9 +93,13 @@ pub fn run_all(
     tasks: Vec<Task>,
     settings: RunSettings<'_>,
     context: &mut RunContext<'_>,
-    on_result: impl FnMut(&mut Terminal, FinishedRun),
+    mut on_result: impl FnMut(&mut Terminal, FinishedRun),
 ) -> Result<(), String> {
-    run_all_looking(tasks, settings, Look::Places, context, on_result)
+    run_all_looking(tasks, settings, Look::Places, context, |terminal, news| {
+        if let News::Finished(run, _) = news {
+            on_result(terminal, *run);
+        }
+    })
 }
 
 /// Like [`run_all`]. `look` applies to Python replicas in virtual time.
@@ -96,14 +108,14 @@ pub(super) fn run_all_looking(
     settings: RunSettings<'_>,
     look: Look,
     context: &mut RunContext<'_>,
-    mut on_result: impl FnMut(&mut Terminal, FinishedRun),
+    mut on_news: impl FnMut(&mut Terminal, News),
 ) -> Result<(), String> {
     let total = tasks.len();
     let indexed: Vec<(usize, Task)> = tasks.into_iter().enumerate().collect();
     let queue = Mutex::new(indexed.into_iter());
     let start_lock = Mutex::new(());
     // Runs finish in any order. Buffer their results by task index, so that they can be reported in task order.
-    let mut finished: Vec<Option<FinishedRun>> = (0..total).map(|_| None).collect();
+    let mut waiting: Vec<VecDeque<News>> = (0..total).map(|_| VecDeque::new()).collect();
     let mut result = Ok(());
     // A bar can follow one run after the other, but the rare lines in a log say more if they count the runs.
     let counts_runs = settings.at_a_time > 1 || total > 1 && !context.terminal.has_progress_bar();
@@ -133,15 +145,15 @@ pub(super) fn run_all_looking(
             match receiver.recv_timeout(PROGRESS_EVERY) {
                 Ok((_, Err(error))) => result = result.and(Err(error)),
                 Ok((number, Ok(one))) => {
-                    finished[number] = Some(one);
-                    done += 1;
+                    done += usize::from(matches!(one, News::Finished(..)));
+                    waiting[number].push_back(one);
                 }
                 Err(RecvTimeoutError::Timeout) => continue,
                 Err(RecvTimeoutError::Disconnected) => break,
             }
-            while let Some(one) = finished.get_mut(next).and_then(Option::take) {
-                next += 1;
-                on_result(context.terminal, one);
+            while let Some(one) = waiting.get_mut(next).and_then(VecDeque::pop_front) {
+                next += usize::from(matches!(one, News::Finished(..)));
+                on_news(context.terminal, one);
             }
         }
         if counts_runs {
@@ -149,8 +161,7 @@ pub(super) fn run_all_looking(
         }
         // After an early stop, some results may still be buffered, waiting for an earlier run that never finished.
         // Report them now.
-        let rest = finished.iter_mut().filter_map(Option::take);
-        rest.for_each(|one| on_result(context.terminal, one));
+        waiting.into_iter().flatten().for_each(|one| on_news(context.terminal, one));
         result
     })
 }
@@ -163,20 +174,21 @@ fn run_worker(
     settings: RunSettings<'_>,
     look: Look,
     context: &mut RunContext<'_>,
-    sender: &Sender<(usize, Result<FinishedRun, String>)>,
+    sender: &Sender<(usize, Result<News, String>)>,
 ) {
     while !context.signals.stop_requested() && !context.terminal.is_closed() {
         let next = queue.lock().unwrap_or_else(PoisonError::into_inner).next();
         let Some((number, task)) = next else { return };
-        let finished = run_one(task, start_lock, settings, look, context);
+        let finished = run_one(task, start_lock, settings, look, context, |news| _ = sender.send((number, Ok(news))));
         if finished.is_err() {
             // The run could not be executed. The other runs would hit the same error, so stop them.
             context.signals.cancel_all();
         }
         // Take no more tasks if this run was interrupted.
-        let is_last = finished.as_ref().is_ok_and(FinishedRun::was_interrupted);
+        let is_last = finished.as_ref().is_ok_and(|it| it.0.was_interrupted());
         // Flush the terminal, so that everything the run has printed appears above its result.
         context.terminal.text(String::new());
+        let finished = finished.map(|(run, diagnoses)| News::Finished(Box::new(run), diagnoses));
         if sender.send((number, finished)).is_err() || is_last {
             return;
         }
@@ -190,12 +202,15 @@ fn run_one(
     settings: RunSettings<'_>,
     look: Look,
     context: &mut RunContext<'_>,
-) -> Result<FinishedRun, String> {
-    let keep_recording = settings.keep_failed || task.trace_files.are_wanted();
+    on_failure: impl FnOnce(News),
+) -> Result<(FinishedRun, Vec<Diagnosis>), String> {
+    // A recording asks a replica for its state, which may change its run. So a Python replica is always recorded.
+    let is_python = matches!(settings.replicas, ReplicaMode::Python(..));
+    let keep_recording = is_python || settings.keep_failed || task.trace_files.are_wanted();
     let mut written = Written::default();
     let mut aborted = None;
     let mut sight = None;
-    let (report, recording, broken_invariant) = match settings.replicas {
+    let ((report, diagnoses), recording, broken_invariant) = match settings.replicas {
         ReplicaMode::Processes(program) => {
             let name = format!("{}.seed-{}", task.config.name, task.seed);
             let directories = settings.directories.map(|all| all.join(name));
@@ -210,7 +225,7 @@ fn run_one(
                 other_runs: settings.at_a_time - 1,
                 start_lock,
             };
-            let run = processes::run(&spec, context);
+            let run = processes::run_diagnosed(&spec, context);
             let (report, recording) = run.map_err(|error| match error {
                 RunError::Program(_) => format!("replica {}: {error}", program.display()),
                 RunError::System(_) => error.to_string(),
@@ -228,14 +243,20 @@ fn run_one(
                 show_notes: settings.show_notes,
                 show_output: settings.show_output,
             };
-            let run = python::run::run_seen(&spec, look, context);
-            let (mut report, recording, seen) = run.map_err(|error| match error {
+            let run = python::run::play(&spec, look, context);
+            let mut played = run.map_err(|error| match error {
                 python::run::Error::Refused(why) => task.refusal_message(&why, program),
                 python::run::Error::NoBreak(why) => why,
             })?;
-            explain(&mut report, &seen);
-            sight = Some(seen);
-            (report, recording, None)
+            if look == Look::Variables && played.report.main_cause().is_some() {
+                context.terminal.text(String::new());
+                let failed = Box::new((played.report.clone(), played.diagnoses.clone()));
+                on_failure(News::Failed(failed, task.test.map(|it| it.description)));
+                python::run::watch(&spec, &mut played, context);
+            }
+            explain(&mut played.report, &mut played.diagnoses, &played.sight);
+            sight = Some(played.sight);
+            ((played.report, played.diagnoses), played.recording, None)
         }
         ReplicaMode::Embedded(options) => {
             let spec = virtual_time::run_spec::RunSpec {
@@ -243,9 +264,9 @@ fn run_one(
                 keep_recording,
                 ..virtual_time::run_spec::RunSpec::new(Arc::clone(&task.config), task.seed)
             };
-            let run = virtual_time::run::run_catching_panics(&spec);
+            let (run, diagnoses) = virtual_time::run::run_diagnosed(&spec);
             aborted = run.aborted();
-            (run.report, run.recording, run.violation)
+            ((run.report, diagnoses), run.recording, run.violation)
         }
     };
     let violations = trace::compile::violations(&report, broken_invariant.as_ref());
@@ -257,11 +278,12 @@ fn run_one(
     let keep = settings.keep_failed && went_wrong;
     let mut trace = None;
     if keep || task.trace_files.are_wanted() {
-        let compiled = compile(&report, recording, violations.clone(), &circumstances);
-        let moment_ns = report.causes.first().and_then(Cause::seen_ns);
+        let mut compiled = compile(&report, recording, violations.clone(), &circumstances);
+        compiled.end.results["causes"] = serde_json::json!(diagnoses);
+        let moment_ns = diagnoses.first().and_then(Diagnosis::seen_ns);
         let code = sight.as_ref().map(|sight| Code { sight, moment_ns });
         std::mem::take(&mut task.trace_files).save_with_code(&compiled, code, &mut written);
         trace = keep.then_some(compiled);
     }
-    Ok(FinishedRun { task, report, broken_invariant, aborted, violations, circumstances, written, trace })
+    Ok((FinishedRun { task, report, broken_invariant, aborted, violations, circumstances, written, trace }, diagnoses))
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::again;
 use super::batch_outputs::Summary;
-use super::jobs::{FinishedRun, RunSettings, run_all_looking};
+use super::jobs::{FinishedRun, News, RunSettings, run_all_looking};
 use super::narrator;
 use super::output_files::{IncrementalFile, Written};
 use super::plan::{Plan, ReplicaMode, Task};
@@ -18,9 +18,11 @@ use crate::drivers::real::processes::RunContext;
 use crate::drivers::real::signals::Signals;
 use crate::drivers::real::watchdog::Watchdog;
 use crate::show::paint::Paint;
+use crate::show::reasons::Told;
 use crate::show::terminal::Terminal;
-use crate::show::{output, strip, summary, table};
+use crate::show::{output, strip, summary, table, why};
 use crate::trace::{results, without_source};
+use crate::verdict::causes::Diagnosis;
 use crate::verdict::report::Report;
 use crate::verdict::samples::{RunMode, Sample, Sweep};
 use leasekv::text::excerpt;
@@ -119,7 +121,7 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
         at_a_time: plan.jobs.clamp(1, total.max(1)),
         show_notes: !plan.is_suite && !plan.is_repeated,
         show_output: plan.show_output,
-        keep_failed: plan.is_repeated || is_python,
+        keep_failed: plan.is_repeated,
         directories: plan.directories.as_deref(),
     };
     let mut collector = ResultCollector {
@@ -139,6 +141,7 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
         keeps_source,
         failed: Vec::new(),
         complete: 0,
+        told: None,
         all_good: true,
         reports: Vec::new(),
         sweeps: Vec::new(),
@@ -149,11 +152,12 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
     }
     collector.print_next_heading(context.terminal);
     let is_debugged = matches!(look, Look::Break(_));
-    run_all_looking(plan.tasks, settings, look, context, |terminal, made| {
-        match is_debugged && made.was_interrupted() {
-            true => terminal.text("The run was ended in the debugger, without a verdict.\n".to_owned()),
-            false => collector.record(made, terminal),
+    run_all_looking(plan.tasks, settings, look, context, |terminal, news| match news {
+        News::Failed(run, description) => collector.show_verdict((&run.0, &run.1), description, Told::Facts, terminal),
+        News::Finished(run, _) if is_debugged && run.was_interrupted() => {
+            terminal.text("The run was ended in the debugger, without a verdict.\n".to_owned());
         }
+        News::Finished(run, causes) => collector.record(*run, &causes, terminal),
     })?;
     let ResultCollector {
         paint,
@@ -191,9 +195,8 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
         context.terminal.text(format!("{}{}", plan.outputs.caveat, batch.last_line()));
         failed.retain(|run| worst_runs.is_worst(&run.task.config.name, run.task.seed));
     }
-    if is_python && complete == total && !is_debugged {
-        let look = if plan.is_repeated { Look::Variables } else { Look::Places };
-        let text = again::repeat(failed, settings, look, context)?;
+    if is_python && complete == total && plan.is_repeated {
+        let text = again::repeat(failed, settings, Look::Variables, context)?;
         context.terminal.text(text);
     }
     if let Some(target) = plan.outputs.report {
@@ -261,10 +264,12 @@ struct ResultCollector<'p> {
     worst_runs: WorstRuns,
     /// Whether the traces of the worst runs may quote the program.
     keeps_source: bool,
-    /// Failed runs of Python replicas. They are rerun later, to check that the failures are reproducible.
+    /// Failed runs of Python replicas in a series. The worst ones are rerun later.
     failed: Vec<again::FailedRun>,
     /// The number of runs that have a result, that is, were not interrupted.
     complete: usize,
+    /// What stands above the verdict of the present run; `None` until that is printed.
+    told: Option<Told>,
     /// Whether all runs so far have passed or are excused, without a violation.
     all_good: bool,
     /// The reports for the table at the end of a suite.
@@ -288,10 +293,10 @@ impl ResultCollector<'_> {
     }
 
     /// Prints a finished run, and records its results for the summary and the output files.
-    fn record(&mut self, finished: FinishedRun, terminal: &mut Terminal) {
+    fn record(&mut self, finished: FinishedRun, causes: &[Diagnosis], terminal: &mut Terminal) {
         let violation = finished.violation();
         let was_interrupted = finished.was_interrupted();
-        self.show(&finished, terminal);
+        self.show(&finished, causes, terminal);
         let FinishedRun { task, report, broken_invariant, violations, circumstances, written, trace, aborted } =
             finished;
         self.written.merge(written);
@@ -305,6 +310,7 @@ impl ResultCollector<'_> {
         if let Some(json) = &mut self.json {
             let command = &circumstances.command;
             let mut object = results::json_object(&report, self.way.is_virtual, command, violation.as_deref());
+            object["causes"] = serde_json::json!(causes);
             if !json.allows_source() {
                 without_source::results(&mut object);
             }
@@ -343,7 +349,7 @@ impl ResultCollector<'_> {
         &mut self.sweeps[position]
     }
 
-    fn show(&self, finished: &FinishedRun, terminal: &mut Terminal) {
+    fn show(&mut self, finished: &FinishedRun, causes: &[Diagnosis], terminal: &mut Terminal) {
         let (report, paint) = (&finished.report, self.paint);
         if let Some(what) = &finished.broken_invariant {
             terminal.text(format!("VIOLATION {what}\n"));
@@ -352,22 +358,47 @@ impl ResultCollector<'_> {
             terminal.text(output::interrupted_line(report));
             return;
         }
-        let purpose = report.config.purpose.as_deref().filter(|_| self.is_suite).unwrap_or_default();
-        let description = finished.task.test.map_or_else(|| excerpt(purpose, MAX_PURPOSE), |it| it.description.into());
-        terminal.text(match finished.aborted {
-            Some(why) if self.is_suite => output::aborted_line(report, why, paint),
-            Some(why) => output::aborted_report(report, why, paint),
-            None if (self.is_suite || self.is_repeated) && report.complete => {
-                output::test_line(&description, report, paint)
+        match finished.aborted {
+            Some(why) if self.is_suite => terminal.text(output::aborted_line(report, why, paint)),
+            Some(why) => terminal.text(output::aborted_report(report, why, paint) + &self.chart(report, terminal)),
+            None if self.told.is_some() => {}
+            None => {
+                self.show_verdict((report, causes), finished.task.test.map(|it| it.description), Told::All, terminal)
             }
-            _ => output::report(report, self.shows_output, paint),
-        });
-        if !self.is_suite && !self.is_repeated {
-            terminal.text(self.caveat.to_owned());
-            let look = strip::ChartStyle { columns: terminal.columns(), unicode: strip::supports_unicode(), paint };
-            terminal.text(strip::chart(report, look));
         }
-        let command = &finished.circumstances.command;
-        terminal.text(output::failure_explanation(report, finished.violations.first(), command, paint));
+        let (found, told) = (finished.violations.first(), self.told.take().unwrap_or(Told::All));
+        terminal.text(why::explanation((report, causes), found, &finished.circumstances.command, told, paint));
+    }
+
+    fn show_verdict(
+        &mut self,
+        run: (&Report, &[Diagnosis]),
+        description: Option<&str>,
+        told: Told,
+        terminal: &mut Terminal,
+    ) {
+        let (report, paint) = (run.0, self.paint);
+        self.told = Some(told);
+        if (self.is_suite || self.is_repeated) && report.complete {
+            let purpose = report.config.purpose.as_deref().filter(|_| self.is_suite).unwrap_or_default();
+            let description = description.map_or_else(|| excerpt(purpose, MAX_PURPOSE), str::to_owned);
+            return terminal.text(output::line_of_test(&description, run, told, paint));
+        }
+        let mut end = [output::verdict(run, paint), self.chart(report, terminal)];
+        // A failed run ends with what matters.
+        if report.main_cause().is_some() {
+            end.reverse();
+        }
+        terminal.text(output::checks(run, told, self.shows_output, paint) + &end.concat());
+    }
+
+    /// The caveat and the chart of a single run.
+    fn chart(&self, report: &Report, terminal: &Terminal) -> String {
+        if self.is_suite || self.is_repeated {
+            return String::new();
+        }
+        let style =
+            strip::ChartStyle { columns: terminal.columns(), unicode: strip::supports_unicode(), paint: self.paint };
+        format!("{}{}", self.caveat, strip::chart(report, style))
     }
 }

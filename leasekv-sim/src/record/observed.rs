@@ -15,6 +15,9 @@ use leasekv::id::Id;
 pub const MAX_EXAMPLES: usize = 1_000;
 /// The number of redirects that are kept for each request. Only the latest ones are kept.
 pub const MAX_HOPS: usize = 6;
+/// Two of the clients' complaints about an answer.
+pub(crate) const ANSWERED_BEFORE: &str = "answer to an attempt that was redirected or failed before";
+pub(crate) const WITHOUT_VALUE: &str = "without a string as `value`";
 
 /// The observations of a run.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Serialize;
+
 use super::exchange::Exchange;
 use super::journal::MessageNumber;
 use leasekv::id::Id;
@@ -64,6 +66,8 @@ pub(crate) enum Gap {
     Differs,
     /// A replica could not be watched from this time on.
     Lost(Duration),
+    /// The user ended the replay at this time of the run.
+    Interrupted(Duration),
 }
 
 /// What one replica did, across its restarts. Each list is in the order in which things happened.
@@ -85,6 +89,40 @@ pub(crate) struct Replica {
     pub changes: Vec<Change>,
     /// The branches whose condition was tested, in the order of the first test.
     pub branches: Vec<Branch>,
+    /// Between two sends, reads or changes, only the last probe of each statement is kept.
+    pub probes: Vec<Probe>,
+}
+
+/// What a condition, or a statement that raised an exception, named when it ran.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Probe {
+    pub time: Duration,
+    /// The order of the replica's next send or read, and the number of its changes so far.
+    pub order: Order,
+    pub changes: usize,
+    /// A stack of one place.
+    pub stack: StackNumber,
+    pub is_raised: bool,
+    /// The expression that decided, and then those behind it in the same file, such as the assignment of its local.
+    pub expressions: Vec<Expression>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Expression {
+    pub span: Span,
+    /// `None` if it is no condition, or its outcome is not known.
+    pub outcome: Option<bool>,
+    /// Its parts and their values, as Python writes them.
+    pub values: Vec<(String, String)>,
+}
+
+/// A part of a source file. Lines count from 1, and columns are bytes of UTF-8 from 0. The last column is excluded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct Span {
+    pub line: u32,
+    pub column: usize,
+    pub end_line: u32,
+    pub end_column: usize,
 }
 
 /// A datagram that a replica sent.
@@ -223,6 +261,13 @@ pub(crate) struct Branch {
     pub reads_before: usize,
 }
 
+impl Place {
+    /// Whether it is in a function or a module. Comprehensions and lambdas count as part of their statement.
+    pub(crate) fn is_traced(&self) -> bool {
+        &*self.function == "<module>" || !self.function.starts_with('<')
+    }
+}
+
 impl Sight {
     pub(crate) fn replica(&self, id: Id) -> Option<&Replica> {
         self.replicas.get(usize::from(id.0))
@@ -322,8 +367,13 @@ impl fmt::Display for Gap {
             Gap::Time(time) => ("Variables", time, "watching them took too long"),
             Gap::Size(time) => ("Variables", time, "they changed too much"),
             Gap::Lost(time) => ("Variables", time, "the program could no longer be traced"),
+            Gap::Interrupted(time) => ("Variables", time, "the search for the cause was interrupted"),
             Gap::Differs => {
-                return f.write_str("Variables are missing: the program sent other messages when it was run again.");
+                return f.write_str(
+                    "Variables are missing: the program sent other messages when it was run again. It behaved \
+                     differently because of something that the seed does not decide, such as the order of a set of \
+                     objects, or a file.",
+                );
             }
         };
         write!(f, "{what} are missing after {:.3} s: {why}.", time.as_secs_f64())

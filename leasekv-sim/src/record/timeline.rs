@@ -14,6 +14,8 @@ use leasekv::id::Id;
 const MAX_LEADERS: usize = 10_000;
 /// The timeline stores at most this many of the simulator's messages to the user. A typical run has a few dozen.
 const MAX_NOTES: usize = 1_000;
+/// Begins the note about an incorrect message or value.
+pub(crate) const INCORRECT: &str = "INCORRECT: ";
 
 /// The timeline of a run. Each list is in the order of time.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -264,6 +266,11 @@ impl TryFrom<RawFault> for Fault {
 }
 
 impl Timeline {
+    /// The times and descriptions of the first incorrect messages and values.
+    pub(crate) fn incorrect(&self) -> impl Iterator<Item = (Duration, &str)> {
+        self.notes.iter().filter_map(|it| Some((it.time, it.text.strip_prefix(INCORRECT)?)))
+    }
+
     /// Records a leader change. If the list is full, the change is only counted.
     pub fn note_leader(&mut self, time: Duration, leader: Id) {
         if self.leaders.len() < MAX_LEADERS {

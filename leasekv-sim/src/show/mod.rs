@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`output`] | a run as text |
 //! | `reasons` | the causes of a run's result |
+//! | `why`, `excerpt` | the explanation of a failure, and the source in it |
 //! | [`strip`] | a chart of a run: leaders, faults, waiting requests |
 //! | [`table`] | the table that the command `all` prints after its last test |
 //! | [`summary`] | tables for many runs |
@@ -17,15 +18,17 @@
 //! and `progress` print anything. The other files just build strings.
 
 pub mod changes;
+mod excerpt;
 pub mod failure_kinds;
 pub mod output;
 pub mod paint;
 pub mod progress;
-mod reasons;
+pub(crate) mod reasons;
 pub mod strip;
 pub mod summary;
 pub mod table;
 pub mod terminal;
+pub(crate) mod why;
 
 /// A test fixture: a sample report. All its numbers differ, so that tests notice swapped fields.
 #[cfg(test)]

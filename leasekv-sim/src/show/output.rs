@@ -8,19 +8,18 @@ use std::time::Duration;
 use console::Style;
 
 use super::paint::Paint;
-use super::reasons;
+use super::reasons::{self, Told};
+use super::why;
 use crate::config::Config;
 use crate::config::Metric;
-use crate::fault::FaultKind;
 use crate::record::host_delays::{HostDelays, Waiter};
 use crate::record::stats::{Counters, mean, median, percentile};
-use crate::record::time::nanoseconds;
 use crate::trace::Violation;
-use crate::verdict::causes::{Cause, GUESS};
+use crate::verdict::causes::Diagnosis;
 use crate::verdict::history_check::Linearizability;
 use crate::verdict::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
 use crate::verdict::report::Report;
-use crate::verdict::scoring::UNPASSABLE;
+use crate::verdict::scoring::{UNPASSABLE, percent};
 use leasekv::text::printable;
 
 /// Formats a duration like `1.250 ms`. `None` gives `-`.
@@ -52,9 +51,24 @@ pub fn purpose(config: &Config) -> String {
 /// Returns the complete report of a single run. `output_shown` tells whether the replicas' output was already shown
 /// above.
 pub fn report(report: &Report, output_shown: bool, paint: Paint) -> String {
+    let causes = report.read_diagnoses();
+    checks((report, &causes), Told::All, output_shown, paint) + &verdict((report, &causes), paint)
+}
+
+/// The part of a [`report`] above its verdict.
+pub(crate) fn checks(run: (&Report, &[Diagnosis]), told: Told, output_shown: bool, paint: Paint) -> String {
     let mut text = String::new();
     // Writing to a `String` cannot fail.
-    let _ = write_report(&mut text, report, output_shown, paint);
+    let _ = write_checks(&mut text, run, told, output_shown, paint);
+    text
+}
+
+/// The end of a [`report`]. An interrupted run has none.
+pub(crate) fn verdict((report, causes): (&Report, &[Diagnosis]), paint: Paint) -> String {
+    let mut text = String::new();
+    if report.complete {
+        let _ = write_verdict(&mut text, report, causes.first(), paint);
+    }
     text
 }
 
@@ -68,7 +82,13 @@ pub fn aborted_report(report: &Report, why: &str, paint: Paint) -> String {
     format!("{text}\n{verdict} (seed {seed}): aborted after {after:.1} s, {why}\n")
 }
 
-fn write_report(text: &mut String, report: &Report, output_shown: bool, paint: Paint) -> std::fmt::Result {
+fn write_checks(
+    text: &mut String,
+    (report, causes): (&Report, &[Diagnosis]),
+    told: Told,
+    output_shown: bool,
+    paint: Paint,
+) -> std::fmt::Result {
     let title = if report.complete { "# Simulation Finished" } else { "# Simulation Interrupted" };
     writeln!(text, "\n{}\n", paint.heading(title))?;
     write_statistics(text, report, paint)?;
@@ -77,7 +97,7 @@ fn write_report(text: &mut String, report: &Report, output_shown: bool, paint: P
         return writeln!(text, "\nInterrupted after {after:.1} s: not judged.");
     }
     writeln!(text, "\n{}", paint.heading("## Correctness Checks"))?;
-    write_errors(text, report, "", !output_shown, paint)?;
+    write_errors(text, (report, causes), "", (told, !output_shown), paint)?;
     if report.passed_without_violation() {
         writeln!(text, "{}", correctness(report))?;
     } else if report.is_excused() {
@@ -105,8 +125,10 @@ fn write_report(text: &mut String, report: &Report, output_shown: bool, paint: P
     } else {
         writeln!(text, "Not judged, because the run was not correct.")?;
     }
-    reasons::write_hints(text, report, "", paint)?;
-    write_verdict(text, report, paint)
+    if told == Told::All {
+        reasons::write_hints(text, (report, causes), paint)?;
+    }
+    write_violation(text, report, paint)
 }
 
 /// Sums up the checks of a run that has passed. The course's rules overlook some problems.
@@ -156,8 +178,8 @@ fn write_tiers(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Re
     Ok(())
 }
 
-/// Writes the `PASSED`, `EXCUSED` or `FAILED` line. For a failure, adds the cause and any linearizability violation.
-fn write_verdict(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Result {
+/// Writes the `PASSED`, `EXCUSED` or `FAILED` line. `first` is the first of the causes.
+fn write_verdict(text: &mut String, report: &Report, first: Option<&Diagnosis>, paint: Paint) -> std::fmt::Result {
     let name = &report.config.name;
     let good = report.passed_without_violation();
     let verdict = match good {
@@ -165,8 +187,8 @@ fn write_verdict(text: &mut String, report: &Report, paint: Paint) -> std::fmt::
         false if report.is_excused() => paint.apply(Style::new().yellow().bold(), &format!("EXCUSED {name}")),
         false => paint.bad(&format!("FAILED {name}")),
     };
-    let why = match report.main_cause() {
-        Some(cause) => format!(": {}", reasons::sentence(cause)),
+    let why = match report.main_cause().and(first) {
+        Some(cause) => headline(report, cause).map_or_else(String::new, |it| format!(": {}", reasons::sanitize(&it))),
         None if report.is_excused() => format!(": the course would fail this run, but {UNPASSABLE}. Try another seed"),
         None => String::new(),
     };
@@ -182,7 +204,35 @@ fn write_verdict(text: &mut String, report: &Report, paint: Paint) -> std::fmt::
     if report.passed() && report.violates_linearizability() {
         writeln!(text, "The course's program, which does not look at histories, would pass it.")?;
     }
-    write_violation(text, report, paint)
+    Ok(())
+}
+
+/// Says in a few words what has failed a run. `None` if `Why:` says no more than that.
+fn headline(report: &Report, cause: &Diagnosis) -> Option<String> {
+    let Report { config, counters, evidence, .. } = report;
+    let mut unanswered = [
+        ("puts", evidence.unanswered_put, counters.generated_put, config.maximum_put_fail_fraction),
+        ("gets", evidence.unanswered_get, counters.generated_get, config.maximum_get_fail_fraction),
+    ]
+    .into_iter()
+    .filter(|&(_, left, made, limit)| left <= made && left as f64 > made as f64 * limit);
+    Some(match cause.kind {
+        "rule" => return None,
+        "hang" => "a replica hangs".to_owned(),
+        "crash" | "crash_at_start" => "a replica died".to_owned(),
+        "message_storm" if !cause.hint => "too many messages".to_owned(),
+        _ if report.observed.wrong_value.as_ref().is_some_and(|it| it.is_first) => {
+            "a get returned a wrong value".to_owned()
+        }
+        _ if counters.incorrect > 0 => "a replica sent an incorrect message".to_owned(),
+        _ if report.violates_linearizability() => "the history is not linearizable".to_owned(),
+        _ => match unanswered.next() {
+            Some((kind, left, made, limit)) => {
+                format!("{left} of {made} {kind} unanswered; the limit is {}", percent(limit))
+            }
+            None => report.verdict.errors.first()?.lines().next()?.to_owned(),
+        },
+    })
 }
 
 /// Writes the proof that the history is not linearizable.
@@ -332,26 +382,40 @@ fn by_type(report: &Report) -> String {
     }
 }
 
-fn write_errors(text: &mut String, report: &Report, indent: &str, quote: bool, paint: Paint) -> std::fmt::Result {
+fn write_errors(
+    text: &mut String,
+    (report, causes): (&Report, &[Diagnosis]),
+    indent: &str,
+    detail: (Told, bool),
+    paint: Paint,
+) -> std::fmt::Result {
     for warning in &report.warnings {
         writeln!(text, "{indent}{}", paint.apply(Style::new().yellow(), warning))?;
     }
-    reasons::write_causes(text, report, indent, quote, paint)?;
-    // The causes printed above already cover some of the errors. Print only the remaining errors.
+    let has_failed = report.main_cause().is_some();
+    if !has_failed {
+        reasons::write_causes(text, (report, causes), indent, detail, paint)?;
+    }
+    // The causes cover some of the errors, and the first death stands for all.
     let incorrect = |error: &String| {
         let texts = report.evidence.incorrect.iter();
         error == "  and more like these" || texts.clone().any(|text| error.trim_start() == text)
     };
     let is_shown = |error: &&String| {
-        report.evidence.deaths.contains(error) || report.causes.iter().any(|it| it.text == **error) || incorrect(error)
+        report.evidence.deaths.iter().skip(1).any(|it| it == *error)
+            || report.causes.iter().any(|it| it.text == **error)
+            || incorrect(error)
     };
     for error in report.verdict.errors.iter().filter(|error| !is_shown(error)) {
         // The list that such a heading announces is among the causes.
         let error =
             error.strip_suffix("or values:").map_or_else(|| error.clone(), |it| format!("{it}or values in all"));
-        let error = error.replace('\n', &format!("\n{indent}"));
+        let error = error.split('\n').map(printable).collect::<Vec<_>>().join(&format!("\n{indent}"));
         let style = if error.starts_with(UNPASSABLE) { Style::new().yellow() } else { Style::new().red() };
         writeln!(text, "{indent}{}", paint.apply(style, &error))?;
+    }
+    if has_failed {
+        reasons::write_causes(text, (report, causes), indent, detail, paint)?;
     }
     Ok(())
 }
@@ -364,7 +428,9 @@ pub fn cause(report: &Report, found: Option<&Violation>) -> String {
         (Some(found), _, _) | (None, None, Some(found)) => {
             format!("{}: {}", found.name, found.text)
         }
-        (None, Some(cause), _) => reasons::sentence(cause),
+        (None, Some(cause), _) => {
+            format!("{}{}", if cause.hint { "probably: " } else { "" }, reasons::sanitize(&cause.text))
+        }
         (None, None, None) => "the run was not correct".to_owned(),
     };
     reasons::sanitize(said.lines().next().unwrap_or_default().trim())
@@ -373,54 +439,7 @@ pub fn cause(report: &Report, found: Option<&Violation>) -> String {
 /// Explains a failed run: why it failed, when, and which commands show its HTML page and open a debugger. `found` is the
 /// run's first violation, if any. Returns an empty string if the run has not failed.
 pub fn failure_explanation(report: &Report, found: Option<&Violation>, command: &str, paint: Paint) -> String {
-    if found.is_none() && (report.passed() || report.is_excused() || !report.complete) {
-        return String::new();
-    }
-    let promise = found.filter(|found| found.kind == "invariant");
-    let said = cause(report, found);
-    let time_ns = match promise {
-        Some(found) => Some(found.time_ns),
-        None => (report.main_cause().and_then(Cause::seen_ns)).or(found.map(|found| found.time_ns)),
-    };
-    let when = match time_ns {
-        None => "by the end of the run".to_owned(),
-        Some(time_ns) => {
-            let before = report.timeline.faults.iter().rev();
-            let mut before = before.filter(|fault| {
-                // Find the last fault up to the moment when the run failed, to name it in the `When:` line. Skip a
-                // replica's death at exactly that moment: that death is the failure itself.
-                let at = nanoseconds(fault.time);
-                at < time_ns || at == time_ns && !matches!(fault.kind, FaultKind::Died { .. })
-            });
-            let at = format!("at {:.6} s", time_ns as f64 / 1e9);
-            match before.next() {
-                Some(fault) => {
-                    let ago = (time_ns - nanoseconds(fault.time)) as f64 / 1e9;
-                    let who = match fault.kind {
-                        // Other faults' texts begin with a verb, so they need a subject. A death's text has one.
-                        FaultKind::Died { .. } => "",
-                        _ => "the bench ",
-                    };
-                    format!("{at}, {ago:.3} s after {who}{}", fault.text)
-                }
-                None => at,
-            }
-        }
-    };
-    let seen = report.main_cause().map_or_else(String::new, |it| reasons::seen(it, "      "));
-    // What was seen comes before what is guessed.
-    let (said, seen) = match said.split_once(&format!(". {GUESS}")).filter(|_| !seen.is_empty()) {
-        Some((fact, guesses)) => (fact, format!("{seen}      {GUESS}{guesses}\n")),
-        None => (&*said, seen),
-    };
-    let debug = report.main_cause().and_then(Cause::break_option);
-    let debug = debug.map_or_else(String::new, |option| format!("{} {command} {option}\n", paint.bad("Debug:")));
-    format!(
-        "\n{} {said}\n{seen}{} {when}\n{} {command} --report report.html\n{debug}",
-        paint.bad("Why: "),
-        paint.bad("When:"),
-        paint.bad("See: "),
-    )
+    why::explanation((report, &report.read_diagnoses()), found, command, Told::All, paint)
 }
 
 /// Formats the result line for an interrupted run in a series.
@@ -438,8 +457,17 @@ pub fn aborted_line(report: &Report, why: &str, paint: Paint) -> String {
 }
 
 /// Formats one run of a series as a `[PASS]`, `[EXCUSED]` or `[FAIL]` line with the test's `description`. Unless the
-/// run has passed, the cause follows.
+/// run has passed, its errors follow.
 pub fn test_line(description: &str, report: &Report, paint: Paint) -> String {
+    line_of_test(description, (report, &report.read_diagnoses()), Told::All, paint)
+}
+
+pub(crate) fn line_of_test(
+    description: &str,
+    (report, causes): (&Report, &[Diagnosis]),
+    told: Told,
+    paint: Paint,
+) -> String {
     let mark = match report.passed_without_violation() {
         true => paint.good("[PASS]"),
         false if report.is_excused() => paint.apply(Style::new().yellow().bold(), "[EXCUSED]"),
@@ -456,7 +484,7 @@ pub fn test_line(description: &str, report: &Report, paint: Paint) -> String {
         report.seed,
         if report.ended_early() { ", incomplete" } else { "" },
     );
-    let _ = write_errors(&mut text, report, "         ", true, paint);
+    let _ = write_errors(&mut text, (report, causes), "         ", (told, true), paint);
     if let Some(late) = late(&report.host_delays) {
         let _ = writeln!(text, "         Bench late: {late}");
     }

@@ -7,10 +7,9 @@ use console::Style;
 
 use super::paint::Paint;
 use crate::config::Metric;
-use crate::verdict::causes::{Cause, Evidence};
+use crate::verdict::causes::{Diagnosis, Evidence, Finding};
 use crate::verdict::costs;
 use crate::verdict::report::Report;
-use crate::verdict::seen::VALUES;
 
 /// The terminal shows at most this many pieces of evidence for each cause of a failure. The HTML and JSON reports show
 /// them all.
@@ -20,30 +19,50 @@ const MAX_CAUSES: usize = 4;
 /// Longer texts are truncated to this many characters for display.
 const MAX_CHARACTERS: usize = 2_000;
 
+/// How much of the causes stands above a verdict. The main cause of a failure follows under `Why:`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Told {
+    /// With evidence, guesses and hints.
+    All,
+    /// Only the facts: a watched replay follows, which may disprove a guess, and usually finds an excerpt.
+    Facts,
+}
+
 /// Writes the causes of a failure with their evidence, the root cause first. If `quote` is set, also quotes the last
 /// lines that a dead replica printed. Pass `false` if the user has already seen them.
 pub(super) fn write_causes(
     text: &mut String,
-    report: &Report,
+    (report, causes): (&Report, &[Diagnosis]),
     indent: &str,
-    quote: bool,
+    (told, quote): (Told, bool),
     paint: Paint,
 ) -> std::fmt::Result {
-    for (position, cause) in report.causes.iter().take(MAX_CAUSES).enumerate() {
-        if position >= hints_begin(report) {
-            break;
-        }
-        let said = match position {
-            0 => sentence(cause),
-            _ => format!("and {}", sentence(cause)),
+    let has_failed = report.main_cause().is_some();
+    for (position, cause) in causes.iter().take(MAX_CAUSES.min(hints_begin(report))).enumerate() {
+        let is_main = has_failed && position == 0;
+        let said = match told {
+            _ if is_main => None,
+            Told::All => Some(sentence(cause)),
+            Told::Facts => Some(sanitize(&cause.fact)).filter(|_| !cause.hint),
         };
-        writeln!(text, "{indent}{}", paint.apply(Style::new().red(), &said))?;
-        write_evidence(text, cause, indent)?;
-        // What was seen of the main cause stands under `Why:`.
-        if position > 0 || report.main_cause().is_none() {
-            text.push_str(&seen(cause, &format!("{indent}  ")));
+        if let Some(said) = said {
+            let start = if has_failed {
+                "Also: "
+            } else if position > 0 {
+                "and "
+            } else {
+                ""
+            };
+            writeln!(text, "{indent}{}", paint.apply(Style::new().red(), &format!("{start}{said}")))?;
         }
-        if quote {
+        if told == Told::All {
+            write_evidence(text, cause, indent, is_main)?;
+            text.extend(cause.seen.iter().filter(|_| !is_main).map(|it| seen(it, &format!("{indent}  "))));
+        }
+        if quote && !cause.quote.is_empty() {
+            if is_main {
+                writeln!(text, "{indent}The last output of the replica that ended first:")?;
+            }
             for line in &cause.quote {
                 writeln!(text, "{indent}    {}", sanitize(line))?;
             }
@@ -52,13 +71,33 @@ pub(super) fn write_causes(
     Ok(())
 }
 
+/// Writes what [`Told::Facts`] has left out, for a failure without an excerpt.
+pub(super) fn write_rest(
+    text: &mut String,
+    (report, causes): (&Report, &[Diagnosis]),
+    paint: Paint,
+) -> std::fmt::Result {
+    write_causes(text, (report, causes), "", (Told::All, false), paint)?;
+    write_hints(text, (report, causes), paint)
+}
+
+/// Writes the first hint that was seen in the variables.
+pub(super) fn write_broken_rule(text: &mut String, causes: &[Diagnosis], paint: Paint) -> std::fmt::Result {
+    causes.iter().find(|it| it.kind == "raft_rule").map_or(Ok(()), |it| write_hint(text, it, paint))
+}
+
 /// Writes a "Hint:" line for each problem that the simulator suspects in a run, but cannot prove.
-pub(super) fn write_hints(text: &mut String, report: &Report, indent: &str, paint: Paint) -> std::fmt::Result {
-    for cause in report.causes.iter().skip(hints_begin(report)).filter(|cause| cause.hint) {
-        let said = format!("Hint: {}", sanitize(&cause.text));
-        writeln!(text, "{indent}{}", paint.apply(Style::new().yellow(), &said))?;
-        text.push_str(&seen(cause, &format!("{indent}      ")));
-    }
+pub(super) fn write_hints(
+    text: &mut String,
+    (report, causes): (&Report, &[Diagnosis]),
+    paint: Paint,
+) -> std::fmt::Result {
+    causes.iter().skip(hints_begin(report)).filter(|it| it.hint).try_for_each(|it| write_hint(text, it, paint))
+}
+
+fn write_hint(text: &mut String, hint: &Diagnosis, paint: Paint) -> std::fmt::Result {
+    writeln!(text, "{}", paint.apply(Style::new().yellow(), &format!("Hint: {}", sanitize(&hint.text()))))?;
+    text.extend(hint.seen.iter().map(|it| seen(it, "      ")));
     Ok(())
 }
 
@@ -72,30 +111,33 @@ fn hints_begin(report: &Report) -> usize {
 }
 
 /// Formats the cause of a failure. A guess gets the prefix "probably:".
-pub(super) fn sentence(cause: &Cause) -> String {
-    let said = sanitize(&cause.text);
+pub(super) fn sentence(cause: &Diagnosis) -> String {
+    let said = sanitize(&cause.text());
     match cause.hint {
         true => format!("probably: {said}"),
         false => said,
     }
 }
 
-/// Lists what was seen of a cause inside Python replicas.
-pub(super) fn seen(cause: &Cause, indent: &str) -> String {
-    let mark = |line: &str| if line.starts_with(VALUES) { "    " } else { "- " };
-    cause.seen().map(|it| format!("{indent}{}{}\n", mark(it), sanitize(it))).collect()
+/// Tells in words what was seen inside a Python replica.
+pub(super) fn seen(finding: &Finding, indent: &str) -> String {
+    let states: String = finding.state_lines().map(|it| format!("{indent}    {}\n", sanitize(&it))).collect();
+    format!("{indent}- {}\n{states}", sanitize(&finding.text))
 }
 
-fn write_evidence(text: &mut String, cause: &Cause, indent: &str) -> std::fmt::Result {
-    // A single piece of evidence would only repeat the cause's description, which is already printed.
-    let all: Vec<&Evidence> = cause.evidence.iter().filter(|it| !it.is_seen()).collect();
+fn write_evidence(text: &mut String, cause: &Diagnosis, indent: &str, is_main: bool) -> std::fmt::Result {
+    // A single piece of evidence would only repeat the cause's description.
+    let all = &cause.evidence;
     if all.len() < 2 {
         return Ok(());
+    }
+    if is_main {
+        writeln!(text, "{indent}Evidence:")?;
     }
     // The evidence for a wrong value is its story, which is short and is shown in full.
     let shown = if cause.is_story() { all.len() } else { MAX_EVIDENCE };
     for evidence in all.iter().take(shown) {
-        let Evidence { time_ns, text: said, .. } = evidence;
+        let Evidence { time_ns, text: said, .. } = &evidence.to_evidence();
         let at = time_ns.map_or(String::new(), |time| format!("at {:.3} s: ", time as f64 / 1e9));
         writeln!(text, "{indent}  {at}{}", sanitize(said))?;
     }

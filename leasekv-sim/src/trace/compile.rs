@@ -113,16 +113,12 @@ pub fn violations(report: &Report, broken: Option<&violation::Violation>) -> Vec
             operations: violation.operations.iter().map(operation).collect(),
         });
     }
-    let incorrect = "INCORRECT: ";
-    let notes = report.timeline.notes.iter();
-    found.extend(notes.filter_map(|note| {
-        Some(Violation {
-            time_ns: nanoseconds(note.time),
-            kind: "incorrect".to_owned(),
-            name: "incorrect answer or message".to_owned(),
-            text: note.text.strip_prefix(incorrect)?.to_owned(),
-            operations: Vec::new(),
-        })
+    found.extend(report.timeline.incorrect().map(|(time, text)| Violation {
+        time_ns: nanoseconds(time),
+        kind: "incorrect".to_owned(),
+        name: "incorrect answer or message".to_owned(),
+        text: text.to_owned(),
+        operations: Vec::new(),
     }));
     found.sort_by_key(|violation| violation.time_ns);
     found

@@ -8,11 +8,9 @@ use std::collections::HashMap;
 use serde_json::{Value, json};
 
 use super::record::Trace;
-use crate::verdict::causes::Cause;
+use crate::verdict::causes::{SEEN, fact_of};
 use crate::verdict::samples::{ALSO, Sample, Sweep};
 
-/// Begins the evidence that quotes the program. Behind `; `, it begins that part of a cause's fact.
-const SEEN: &str = "seen: ";
 /// The kind of the causes that consist of variables.
 const RAFT_RULE: &str = "raft_rule";
 const LEFT_OUT: &str = "    (source left out)";
@@ -63,8 +61,7 @@ fn text_of(value: &mut Value) -> Option<&mut String> {
 }
 
 fn clear_cause(text: &mut String) {
-    let cause = Cause { text: text.clone(), ..Cause::new("", String::new()) };
-    let fact = cause.fact();
+    let fact = fact_of(text);
     if let Some(start) = fact.find(&format!("; {SEEN}")) {
         text.replace_range(start..fact.len(), "");
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::causes::{Cause, Evidence, RuleInput, plural, seconds};
+use super::causes::{Diagnosis, Finding, RuleInput, plural, seconds};
 use crate::fault::{FaultKind, Partition};
 use crate::protocol::message::Op;
 use crate::record::timeline::Fault;
@@ -63,7 +63,7 @@ impl<'a> Damage<'a> {
 }
 
 /// Adds the cause `no_recovery` to `causes` if it is missing, and removes it if the replicas had no chance.
-pub(super) fn review(input: &RuleInput<'_>, faults: &[Fault], causes: &mut Vec<Cause>) {
+pub(super) fn review(input: &RuleInput<'_>, faults: &[Fault], causes: &mut Vec<Diagnosis>) {
     let (replicas, last_put) = (input.config.replicas, input.observed.last_put.unwrap_or_default());
     let (mut damage, mut chance) = (Damage::default(), Duration::ZERO);
     for (position, fault) in faults.iter().enumerate() {
@@ -85,7 +85,7 @@ pub(super) fn review(input: &RuleInput<'_>, faults: &[Fault], causes: &mut Vec<C
     }
 }
 
-fn standstill_after(input: &RuleInput<'_>, fault: &Fault) -> Option<Cause> {
+fn standstill_after(input: &RuleInput<'_>, fault: &Fault) -> Option<Diagnosis> {
     let observed = input.observed;
     let last_put = observed.last_put.filter(|time| *time <= fault.time && input.config.faults.client_drops == 0.0)?;
     let puts: BTreeSet<(u32, Duration)> = match &observed.exchange {
@@ -101,7 +101,7 @@ fn standstill_after(input: &RuleInput<'_>, fault: &Fault) -> Option<Cause> {
             seconds(fault.time),
             plural(waited as u64, "put"),
         );
-        let evidence = Evidence::at(fault.time, None, None, format!("the bench {}", fault.text));
-        Cause::new(NO_RECOVERY, text).with_evidence(std::iter::once(evidence), 0)
+        let evidence = Finding::at(fault.time, None, None, format!("the bench {}", fault.text));
+        Diagnosis::new(NO_RECOVERY, text).with_evidence(std::iter::once(evidence), 0)
     })
 }

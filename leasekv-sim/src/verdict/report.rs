@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::causes::{self, Cause, RuleInput};
+use super::causes::{self, Cause, Diagnosis, RuleInput};
 use super::draw::Draw;
 use super::history_check::Linearizability;
 use super::recovery;
@@ -53,9 +53,16 @@ pub struct Report {
     pub timeline: Timeline,
 }
 
+/// A report, and the data from which its `causes` are made.
+pub(crate) type Diagnosed = (Report, Vec<Diagnosis>);
+
 impl Report {
     /// Evaluates a finished run: computes its verdict, checks linearizability, and diagnoses any failure.
-    pub fn of(mut run: RunData) -> Report {
+    pub fn of(run: RunData) -> Report {
+        Report::with_diagnoses(run).0
+    }
+
+    pub(crate) fn with_diagnoses(mut run: RunData) -> Diagnosed {
         // The history is not checked if the run was interrupted, or if no request was completed.
         let (linearizability, explanation) = match &run.history {
             Some(history) if run.complete && run.counters.completed > 0 => Linearizability::with_explanation(history),
@@ -78,7 +85,7 @@ impl Report {
             verdict: if draw.is_unpassable() { &other_rules } else { &verdict },
             linearizability: &linearizability,
         };
-        let mut causes = causes::causes(&input);
+        let mut causes = causes::diagnose(&input, run.timeline.incorrect().next().map(|it| it.0));
         if is_otherwise_correct && input.verdict.passed() {
             recovery::review(&input, &run.timeline.faults, &mut causes);
         }
@@ -86,9 +93,9 @@ impl Report {
             causes::blame_late_puts(&input, run.seed, &run.timeline.requests, &mut causes);
         }
         run.observed.exchange = None;
-        Report {
+        let report = Report {
             verdict,
-            causes,
+            causes: causes.iter().map(Diagnosis::to_cause).collect(),
             observed: run.observed,
             config: run.config,
             seed: run.seed,
@@ -102,7 +109,13 @@ impl Report {
             history: run.history,
             host_delays: run.host_delays,
             timeline: run.timeline,
-        }
+        };
+        (report, causes)
+    }
+
+    /// For the public functions, which get nothing but a report.
+    pub(crate) fn read_diagnoses(&self) -> Vec<Diagnosis> {
+        self.causes.iter().map(Cause::to_diagnosis).collect()
     }
 
     /// Whether the simulation ended the run before its time, for example in a storm or a hang. Such a run is judged,

@@ -17,6 +17,7 @@ use crate::protocol::roster::Roster;
 use crate::record::history::{HistoryEvent, HistoryKind};
 use crate::record::journal::Effect;
 use crate::record::observed::Origin;
+use crate::record::observed::{ANSWERED_BEFORE, WITHOUT_VALUE};
 use crate::record::stats::Counters;
 use leasekv::id::Id;
 
@@ -298,8 +299,7 @@ impl Clients {
                 return Reaction::Duplicate;
             }
             AttemptState::Abandoned => {
-                let why = "answer to an attempt that was redirected or failed before";
-                return Reaction::Unexpected(format!("{why}, MID {mid}"));
+                return Reaction::Unexpected(format!("{ANSWERED_BEFORE}, MID {mid}"));
             }
         }
         attempt.state = match answer.kind {
@@ -449,7 +449,7 @@ impl Clients {
                 Reaction::Wrong(text, details)
             }
             None => {
-                let text = format!("ok to a get of {} without a string as `value`", request.key);
+                let text = format!("ok to a get of {} {WITHOUT_VALUE}", request.key);
                 Reaction::Wrong(text, None)
             }
         }

@@ -18,7 +18,7 @@ use crate::protocol::roster::Roster;
 use crate::record::journal::{Data, Fate, Journal, Message, MessageNumber};
 use crate::record::stats::Counters;
 use crate::record::time::nanoseconds;
-use crate::record::timeline::{Fault, Timeline};
+use crate::record::timeline::{Fault, INCORRECT, Timeline};
 use leasekv::id::Id;
 
 /// How many incorrect messages or values are described to the user. Further ones are only counted.
@@ -95,11 +95,14 @@ impl<P: Clone> Output<P> {
         self.note(text);
     }
 
-    /// Records that a replica sent an incorrect message or value. Only the first few cases are shown to the user.
+    /// Records that a replica sent an incorrect message or value. The first few cases are noted, and the first is shown.
     pub(super) fn note_incorrect(&mut self, text: String) {
         self.counters.incorrect += 1;
         if self.incorrect.len() < MAX_INCORRECT_TEXTS {
-            self.note(format!("INCORRECT: {text}"));
+            match self.incorrect.is_empty() {
+                true => self.note(format!("{INCORRECT}{text}")),
+                false => self.timeline.note(self.now, &format!("{INCORRECT}{text}")),
+            }
             self.incorrect.push(text);
         }
     }

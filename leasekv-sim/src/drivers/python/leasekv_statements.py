@@ -1,4 +1,4 @@
-"""Reads from a source file what each statement may change, and which branches there are."""
+"""Reads from a source file what each statement may change, and which branches there are, and what to probe."""
 
 from __future__ import annotations
 
@@ -21,6 +21,8 @@ _JUMPS = (ast.Return, ast.Continue, ast.Break, ast.Raise)
 _SILENT: tuple[type, ...] = (ast.Global, ast.Nonlocal)
 if sys.version_info < (3, 10):
     _SILENT += (ast.Pass, ast.Continue, ast.Break)
+# Why a statement is probed: it has a condition, begins a `for`, assigns a local that is tested, or returns a value.
+TEST, LOOP, ASSIGNMENT, RETURN = "test", "loop", "assignment", "return"
 
 
 class Target(NamedTuple):
@@ -39,8 +41,16 @@ class Target(NamedTuple):
 class Statement:
     """A simple statement, or the head of a compound one. It also counts how often it has run."""
 
-    def __init__(self, line: int, function: str, is_in_loop: bool) -> None:
-        self.line, self.function, self.is_in_loop = line, function, is_in_loop
+    def __init__(self, line: int, scope: _Scope) -> None:
+        self.line, self.function, self.is_in_loop, self.scope = line, scope.function, scope.is_in_loop, scope
+        self.lines = range(line, line + 1)
+        self.is_silent = False
+        # Its expressions. `probed` is the one whose values are recorded whenever it runs, for the reason `role`.
+        self.expressions: list[ast.AST] = []
+        self.probed: ast.AST | None = None
+        self.role = ""
+        # The lines of its block. `None` if lines cannot tell whether that block runs.
+        self.block: range | None = None
         # The names that it binds, by their scope.
         self.locals: list[str] = []
         self.nonlocals: list[str] = []
@@ -50,6 +60,9 @@ class Statement:
         self.runs = self.last_run = 0
         # When it first ran: the number of statements that had run before, and of datagrams that had been read.
         self.first_run = (0, 0)
+
+    def mangled(self, name: str) -> str:
+        return _mangled(name, self.scope)
 
 
 class Branch(NamedTuple):
@@ -66,6 +79,8 @@ class _Scope(NamedTuple):
     globals: frozenset[str] = frozenset()
     nonlocals: frozenset[str] = frozenset()
     is_in_loop: bool = False
+    # The locals on which the function's conditions depend.
+    tested: frozenset[str] = frozenset()
 
 
 def _is_block(value: object) -> bool:
@@ -143,6 +158,43 @@ def _add_effects(statement: Statement, nodes: Iterable[ast.AST], scope: _Scope) 
     statement.may_change = bool(statement.locals or statement.nonlocals or statement.globals or statement.targets)
 
 
+def _assigned_name(node: ast.AST) -> str | None:
+    targets = node.targets if isinstance(node, ast.Assign) else [node.target] if isinstance(node, ast.AnnAssign) else []
+    return targets[0].id if len(targets) == 1 and isinstance(targets[0], ast.Name) else None
+
+
+def _bare_names(node: ast.AST) -> set[str]:
+    """The names in an expression that stand for themselves, unlike `message` in `message["term"]`."""
+    nodes = list(ast.walk(node))
+    bases = {it.value for it in nodes if isinstance(it, (ast.Attribute, ast.Subscript))}
+    return {it.id for it in nodes if isinstance(it, ast.Name) and it not in bases}
+
+
+def _tested(function: ast.AST) -> frozenset[str]:
+    nodes: list[Any] = list(ast.walk(function))
+    names = {name for it in nodes if isinstance(it, (ast.If, ast.While)) for name in _bare_names(it.test)}
+    sources = [it.value for it in nodes if _assigned_name(it) in names and it.value]
+    return frozenset(names.union(*map(_bare_names, sources)))
+
+
+def _add_probe(statement: Statement, node: Any) -> None:
+    value = getattr(node, "value", None)
+    # A mere copy, such as `term = message["term"]`, explains nothing.
+    is_computed = value and not isinstance(value, (ast.Constant, ast.Name, ast.Attribute))
+    is_computed = is_computed and not (isinstance(value, ast.Subscript) and _key(value))
+    if isinstance(node, (ast.If, ast.While)) and not isinstance(node.test, ast.Constant):
+        statement.probed, statement.role = node.test, TEST
+    elif isinstance(node, (ast.For, ast.AsyncFor)):
+        statement.probed, statement.role = node.iter, LOOP
+    elif is_computed and _assigned_name(node) in statement.scope.tested:
+        statement.probed, statement.role = value, ASSIGNMENT
+    elif is_computed and isinstance(node, ast.Return):
+        statement.probed, statement.role = value, RETURN
+    if statement.role in (TEST, LOOP) and node.body[0].lineno not in statement.lines:
+        first = min(it.lineno for it in [node.body[0], *getattr(node.body[0], "decorator_list", [])])
+        statement.block = None if all(map(_is_silent, node.body)) else range(first, node.body[-1].end_lineno + 1)
+
+
 class Outline:
     """The statements of a file by line, and its branches. Statements on one line count as one."""
 
@@ -164,19 +216,28 @@ class Outline:
                 self.add_branch(node.lineno, block[at + 1 :])
 
     def add_head(self, node: ast.AST, line: int, scope: _Scope) -> None:
-        statement = self.statements.get(line) or Statement(line, scope.function, scope.is_in_loop)
+        is_first = line not in self.statements
+        statement = Statement(line, scope) if is_first else self.statements[line]
         nodes = list(_head(node))
         own = nodes[1:] if _has_blocks(node) else nodes
         last = max((getattr(it, "end_lineno", None) or line for it in own), default=line)
         for each in range(line, last + 1):
             self.statements.setdefault(each, statement)
         _add_effects(statement, nodes, scope)
+        if is_first:
+            statement.lines = range(line, last + 1)
+            statement.is_silent = isinstance(node, ast.stmt) and _is_silent(node)
+            _add_probe(statement, node)
+        if not isinstance(node, (*_FUNCTION_DEFINITIONS, ast.ClassDef)):
+            parts = [getattr(it, "context_expr", it) for it in ast.iter_child_nodes(node)]
+            statement.expressions += [it for it in parts if isinstance(it, ast.expr)]
 
     def add(self, node: Any, scope: _Scope) -> None:
         self.add_head(node, node.lineno, scope._replace(is_in_loop=scope.is_in_loop or isinstance(node, _LOOPS)))
         inner = scope
         if isinstance(node, _FUNCTION_DEFINITIONS):
-            inner = _Scope(node.name, scope.owner, _declared(node, ast.Global), _declared(node, ast.Nonlocal))
+            declared = _declared(node, ast.Global), _declared(node, ast.Nonlocal)
+            inner = _Scope(node.name, scope.owner, *declared, tested=_tested(node).difference(*declared))
         elif isinstance(node, ast.ClassDef):
             inner = _Scope(node.name, node.name)
         elif isinstance(node, _LOOPS):

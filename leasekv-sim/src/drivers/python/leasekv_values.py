@@ -28,6 +28,8 @@ MAX_NEW = 50_000
 CUT = ("...",)
 # As the `changed` of a comparison: any container in the value may have changed.
 ANY = object()
+# In place of a value that does not exist, or cannot be read.
+MISSING = object()
 
 _DateTime = datetime.datetime
 # The library's containers that keep their items in an attribute.
@@ -73,14 +75,20 @@ def _whole_number(value: int) -> tuple[str]:
     return (int.__repr__(value),) if int.bit_length(value) < 1_000 else CUT
 
 
+def dict_reader(kind: type) -> Callable[[Any], Any] | None:
+    """What gives the `__dict__` of the instances of a class. `None` if they have none."""
+    built_in = (types.GetSetDescriptorType, types.MemberDescriptorType)
+    found = (members_of(base).get("__dict__") for base in bases_of(kind))
+    return next((it.__get__ for it in found if any(type(it) is each for each in built_in)), None)
+
+
 def _attributes_reader(kind: type) -> Callable[[Any], dict[str, Any]]:
     members = [item for base in bases_of(kind) for item in members_of(base).items()]
-    built_in = (types.GetSetDescriptorType, types.MemberDescriptorType)
-    dicts = [it for name, it in members if name == "__dict__" and any(type(it) is each for each in built_in)]
+    own = dict_reader(kind)
     slots = [(name, it) for name, it in members if type(it) is types.MemberDescriptorType and name[:2] != "__"]
 
     def read(value: Any) -> dict[str, Any]:
-        found = {name: it for name, it in dict.items(dicts[0].__get__(value)) if type(name) is str} if dicts else {}
+        found = {name: it for name, it in dict.items(own(value)) if type(name) is str} if own else {}
         for name, slot in slots:
             try:
                 found[name] = slot.__get__(value)
@@ -100,6 +108,24 @@ def is_own_class(kind: type) -> bool:
     module = sys.modules.get(_origin(kind)[0])
     path = vars(module).get("__file__") if type(module) is types.ModuleType else None
     return type(path) is str and is_program(path)
+
+
+def inheriting_reader(kind: type, own: Callable[[Any], dict[str, Any]]) -> Callable[[Any], dict[str, Any]]:
+    """Adds to the attributes of an object the variables of its classes, which `self.name` finds as well."""
+    shared = {
+        name: members_of(base)
+        for base in bases_of(kind)[::-1]
+        if is_own_class(base)
+        for name, it in members_of(base).items()
+        if type(name) is str and name[:1] != "_" and not name.isupper() and not _is_code(it)
+    }
+    if not shared:
+        return own
+    return lambda value: {**{name: it[name] for name, it in shared.items() if name in it}, **own(value)}
+
+
+def _is_code(value: object) -> bool:
+    return issubclass(type(value), type) or any("__get__" in members_of(it) for it in bases_of(type(value)))
 
 
 def _plain_reader(kind: type) -> Callable[[Any], Any] | None:

@@ -15,7 +15,7 @@ from typing import Any, Protocol
 
 from leasekv_places import Places, encode, members_of, name_of
 from leasekv_queues import Queues
-from leasekv_values import ANY, MAX_DEPTH, Copier, Copy, edit, is_own_class, kind_of, new_items
+from leasekv_values import ANY, MAX_DEPTH, MISSING, Copier, Copy, edit, inheriting_reader, is_own_class, kind_of, new_items
 
 MAX_VARIABLES = 2_000
 # Objects are named down to this depth, as in `self.state.log.entries`. Deeper ones are values.
@@ -28,7 +28,6 @@ RESTLESS = 4
 BULKY = 200_000
 # An object gets its name from the root of the lowest rank that leads to it.
 SELF, GLOBAL, LOCAL = range(3)
-MISSING = object()
 # A name that a person has chosen, unlike the clients' random keys and MIDs.
 _NAME = re.compile(r"[a-z_]+([A-Z][a-z]+)*|[A-Z_]+")
 
@@ -95,8 +94,8 @@ def _is_record(value: Any) -> bool:
 
 
 class Variables:
-    def __init__(self, places: Places) -> None:
-        self.places = places
+    def __init__(self, places: Places, before_change: Callable[[], None]) -> None:
+        self.places, self.before_change = places, before_change
         self.queues = Queues()
         self.roots: list[Namespace] = []
         # The namespaces of objects and classes, by their address.
@@ -137,7 +136,7 @@ class Variables:
         self.named.pop(id(space.value), None)
         self.named[id(value)] = space
         space.value = value
-        read = members_of if issubclass(type(value), type) else kind_of(value).read
+        read = members_of if issubclass(type(value), type) else inheriting_reader(type(value), kind_of(value).read)
         space.read = (lambda: value) if type(value) is dict else lambda: read(value)
         space.early = self.early_stacks(value)
         self.compare_space(space, None, blame)
@@ -210,6 +209,10 @@ class Variables:
         space = self.named.get(address)
         if space and attribute:
             self.compare_key(space, attribute, blame)
+            # The objects of a class find its variable, too.
+            for other in list(self.named.values()) if issubclass(type(value), type) else ():
+                if attribute in other.variables:
+                    self.compare_key(other, attribute, blame)
         elif space:
             self.compare_space(space, ANY if is_inside else None, blame)
         elif attribute and kind_of(value).shape == "object" and len(self.early) < MAX_VARIABLES:
@@ -302,6 +305,7 @@ class Variables:
         if variable.changes > RESTLESS and (type(new.value) is float or type(new.value) is int):
             self.deferred[variable] = note
             return
+        self.before_change()
         if variable in self.deferred:
             self.places.notes.append(self.deferred.pop(variable))
         self.places.notes.append(note)

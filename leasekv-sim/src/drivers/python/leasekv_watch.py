@@ -1,4 +1,4 @@
-"""Watches the program's variables, branches and exceptions while a failed run is replayed.
+"""Watches the program's variables, conditions and exceptions while a failed run is replayed.
 
 `sys.settrace` reports each line. After a statement, only the variables that it may have changed are compared, and it
 gets the blame. All variables are compared when the program waits; a change that is found then has no line.
@@ -15,9 +15,10 @@ from types import FrameType, ModuleType
 from typing import Any
 
 from leasekv_places import Places, describe, is_idle, is_program, members_of, name_of, read_source
-from leasekv_statements import Outline, Statement, Target
-from leasekv_values import ANY, kind_of
-from leasekv_variables import GLOBAL, LOCAL, MISSING, Blame, Namespace, Variables
+from leasekv_probes import Probe, Probes
+from leasekv_statements import ASSIGNMENT, LOOP, RETURN, TEST, Outline, Statement, Target
+from leasekv_values import ANY, MISSING, kind_of
+from leasekv_variables import GLOBAL, LOCAL, Blame, Namespace, Variables
 
 # Tracing stops this many calls before the recursion limit, so that the program reaches the limit where it would.
 HEADROOM = 120
@@ -53,30 +54,78 @@ class _Call:
         self.space: Namespace | None = None
         self.bound: dict[str, int] = {}
         self.is_unwinding = False
+        # The probe of the present statement, the last finished one, and those of the assignments of its locals.
+        self.probe: Probe | None = None
+        self.last_probe: Probe | None = None
+        self.origins: dict[str, Probe] = {}
+        # The probe of the statement that has called this function.
+        self.asker: Probe | None = None
 
     def trace(self, frame: FrameType, event: str, argument: Any) -> Any:
         try:
             if event == "line":
                 self.is_unwinding = False
                 statement, last = self.statements.get(frame.f_lineno), self.statement
-                if statement is not last:
+                # In a loop of one statement, only the offset shows that it begins again.
+                if statement is not last or self.probe and frame.f_lasti <= self.probe.offset:
                     if last and last.may_change:
                         self.settle()
+                        for name in last.locals if self.origins else ():
+                            self.origins.pop(name, None)
+                    if last and self.probe:
+                        self.end_probe(self.probe, last, statement, frame.f_lineno)
                     self.statement = statement
                     if statement:
                         if not statement.runs:
                             self.watch.runs_first(statement)
                         statement.runs += 1
                         statement.last_run = self.watch.bench.now
+                        if statement.role and self.is_probed(statement, last):
+                            self.probe = self.watch.probes.take(statement, frame, self.origins)
             elif event == "return":
                 self.settle()
+                if (self.probe or self.asker) and not self.is_unwinding and not self.is_suspended():
+                    self.returns(argument)
                 self.leave()
             elif event == "exception":
                 self.is_unwinding = name_of(argument[0]) != "StopIteration"
-                self.watch.raises(frame, argument[1], argument[2])
+                if self.is_unwinding or not self.flags & (_GENERATOR | _COROUTINE):
+                    self.probe = None
+                self.watch.raises(self, argument[1], argument[2])
         except Exception as error:  # noqa: BLE001
             self.watch.give_up(error)
         return frame.f_trace
+
+    def is_probed(self, statement: Statement, last: Statement | None) -> bool:
+        if statement.role is LOOP:
+            return not (last and statement.block and last.line in statement.block)
+        return statement.role is not RETURN or self.asker is not None
+
+    def end_probe(self, probe: Probe, statement: Statement, following: Statement | None, line: int) -> None:
+        """Ends the probe of a statement, after which `line` runs."""
+        self.probe, self.last_probe = None, probe
+        if statement.role is ASSIGNMENT:
+            if len(statement.locals) == 1:
+                self.origins[statement.locals[0]] = probe.shortened()
+        elif statement.role is not RETURN:
+            # Before Python 3.10, the jump at the end of a block may have the line of its `pass`.
+            is_unclear = following and following.is_silent and line in (statement.block or ())
+            if statement.role is TEST and statement.block and not is_unclear:
+                probe.outcome = line in statement.block
+            self.watch.probes.add(probe)
+
+    def returns(self, value: object) -> None:
+        statement, probe = self.statement, self.probe
+        if statement and probe:
+            self.end_probe(probe, statement, None, 0)
+            if statement.role is RETURN and type(value) is bool:
+                probe.outcome = value
+        if self.asker:
+            self.asker.returned = self.last_probe and self.last_probe.shortened()
+
+    def is_suspended(self) -> bool:
+        frame = self.frame
+        return bool(self.flags & (_GENERATOR | _COROUTINE)) and frame.f_code.co_code[frame.f_lasti] not in _LEAVES
 
     def settle(self) -> None:
         """Compares what the present statement may have changed so far."""
@@ -122,11 +171,9 @@ class _Call:
                 watch.variables.note_appended(value, blame)
 
     def leave(self) -> None:
-        if self.flags & (_GENERATOR | _COROUTINE) and (self.space or self.flags & _COROUTINE):
-            frame = self.frame
-            if not self.is_unwinding and frame.f_code.co_code[frame.f_lasti] not in _LEAVES:
-                self.watch.suspended[self] = None
-                return
+        if (self.space or self.flags & _COROUTINE) and not self.is_unwinding and self.is_suspended():
+            self.watch.suspended[self] = None
+            return
         self.watch.suspended.pop(self, None)
         if self.space:
             self.watch.watched.remove(self)
@@ -167,7 +214,8 @@ class Watch(Places):
 
     def __init__(self, bench: Any) -> None:
         super().__init__(bench)
-        self.variables = Variables(self)
+        self.probes = Probes(self)
+        self.variables = Variables(self, self.probes.flush)
         # `None` for the files of libraries.
         self.outlines: dict[str, Outline | None] = {}
         self.modules: dict[int, Namespace] = {}
@@ -219,6 +267,9 @@ class Watch(Places):
         if caller:
             caller.settle()
         call = _call_of(frame) or _Call(self, frame, outline.statements, code.co_flags)
+        # Only the function that a condition or an assignment calls may explain its value.
+        if caller and caller.statement and caller.statement.role is not LOOP:
+            call.asker = caller.probe
         if name in ("connection_made", "datagram_received"):
             self.protocol = call.own_object()
         return call.trace
@@ -247,8 +298,8 @@ class Watch(Places):
         self.statements_run += 1
         statement.first_run = self.statements_run, self.reads
 
-    def raises(self, frame: FrameType, error: BaseException, traceback: Any) -> None:
-        kind = type(error)
+    def raises(self, call: _Call, error: BaseException, traceback: Any) -> None:
+        frame, kind = call.frame, type(error)
         if name_of(kind) in _SIGNALS or is_idle(kind):
             return
         # An exception is reported in each frame that it passes. Only the innermost one counts.
@@ -264,6 +315,8 @@ class Watch(Places):
         stack = self.stack_of_error(traceback)
         if stack in self.exceptions or len(self.exceptions) < MAX_EXCEPTIONS:
             self.exceptions[stack] = self.now(), describe(error), self.exceptions.get(stack, (0, "", 0))[2] + 1
+            if call.statement and frame.f_lineno in call.statement.lines:
+                self.probes.add_raised(call.statement, frame, call.origins)
 
     def calls(self, frame: FrameType | None) -> list[_Call]:
         """The calls on the stack, the outermost first."""
@@ -295,6 +348,7 @@ class Watch(Places):
         for call in self.calls(frame)[-1:]:
             call.settle()
         self.variables.before_event()
+        self.probes.flush()
 
     def sent(self, frame: FrameType, datagram: bytes, queued: int = 0) -> None:
         self.untraced(self.before_event, frame)

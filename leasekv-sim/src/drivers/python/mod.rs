@@ -12,10 +12,13 @@
 //! | `leasekv_places.py` | notes the lines that send, read, wait and crash |
 //! | `leasekv_watch.py` | traces the program in a watched replay |
 //! | `leasekv_statements.py` | what each statement of a file may change, and its branches |
+//! | `leasekv_probes.py` | the outcome of a condition, and the values of a statement |
+//! | `leasekv_terms.py` | reads what an expression names without running the program's code |
 //! | `leasekv_variables.py` | the variables by name, and their changes |
 //! | `leasekv_values.py` | copies and compares values without running the program's code |
 //! | `leasekv_queues.py` | the line that queued a message |
 //! | `leasekv_debugger.py`, `debugger` | `--break`, in the replica and in the bench |
+//! | `line_editor` | edits what the user types into the debugger |
 //! | `notes` | the format of the notes |
 //! | `recorder` | makes a `Sight` of the notes |
 //! | `replay` | the end and the limits of a watched replay |
@@ -25,6 +28,7 @@
 //! | [`run`] | makes one run: the main loop in virtual time |
 
 pub(crate) mod debugger;
+mod line_editor;
 mod notes;
 mod process;
 mod raw_output;

@@ -14,6 +14,9 @@ use crate::record::sight::{self, Value};
 /// A file's number, a line, and a function.
 pub(super) type Place = (usize, u32, String);
 
+/// A span, an outcome, and names with their values.
+pub(super) type Expression = ((u32, usize, u32, usize), Option<bool>, Vec<(String, String)>);
+
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Note {
@@ -41,6 +44,8 @@ pub(super) enum Note {
     Caught(u64, String, usize, u64),
     /// The test, the first and last line, the number of tests, the reads before the first, the last test and last run.
     Branch(Place, u32, u32, u64, usize, u64, Option<u64>),
+    /// A time, a stack, whether an exception was raised, and expressions.
+    Probe(u64, usize, bool, Vec<Expression>),
     /// The process has stopped watching, because there is too much.
     Full,
     /// The process has stopped watching for another reason.

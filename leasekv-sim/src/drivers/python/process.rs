@@ -23,12 +23,14 @@ use leasekv::course::state;
 use leasekv::id::Id;
 
 /// The names and sources of the modules that Python loads into each replica's process to put it on virtual time.
-pub(super) const MODULES: [(&str, &str); 9] = [
+pub(super) const MODULES: [(&str, &str); 11] = [
     ("sitecustomize.py", include_str!("sitecustomize.py")),
     ("leasekv_virtual_time.py", include_str!("leasekv_virtual_time.py")),
     ("leasekv_places.py", include_str!("leasekv_places.py")),
     ("leasekv_watch.py", include_str!("leasekv_watch.py")),
     ("leasekv_statements.py", include_str!("leasekv_statements.py")),
+    ("leasekv_probes.py", include_str!("leasekv_probes.py")),
+    ("leasekv_terms.py", include_str!("leasekv_terms.py")),
     ("leasekv_variables.py", include_str!("leasekv_variables.py")),
     ("leasekv_values.py", include_str!("leasekv_values.py")),
     ("leasekv_queues.py", include_str!("leasekv_queues.py")),

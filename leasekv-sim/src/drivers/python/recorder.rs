@@ -9,7 +9,8 @@ use std::time::Duration;
 use super::notes::{self, Note};
 use crate::record::journal::MessageNumber;
 use crate::record::sight::{
-    Branch, Change, Edit, Exception, Gap, Order, Place, Read, Replica, Sent, Sight, Source, StackNumber, Variable, Wait,
+    Branch, Change, Edit, Exception, Expression, Gap, Order, Place, Probe, Read, Replica, Sent, Sight, Source, Span,
+    StackNumber, Variable, Wait,
 };
 use leasekv::id::Id;
 
@@ -240,6 +241,12 @@ impl Recorder {
                     let later = replica.changes.iter().rev().take_while(|it| it.order == order && it.time > time);
                     let position = replica.changes.len() - later.count();
                     replica.changes.insert(position, Change { order, time, variable, stack, edit: edit.into() });
+                    replica
+                        .probes
+                        .iter_mut()
+                        .rev()
+                        .take_while(|it| it.changes > position)
+                        .for_each(|it| it.changes += 1);
                 }
             }
             Note::Branch(test, line, end, tests, reads, last_test, last_run) => {
@@ -248,6 +255,18 @@ impl Recorder {
                     let (last_test, last_run) = (at(last_test), last_run.map(at));
                     self.add_branch(index, Branch { test, line, end, tests, last_test, last_run, reads_before });
                 }
+            }
+            Note::Probe(time, stack, is_raised, expressions) => {
+                let stack = self.stack(index, stack);
+                let expressions =
+                    expressions.into_iter().map(|((line, column, end_line, end_column), outcome, values)| Expression {
+                        span: Span { line, column, end_line, end_column },
+                        outcome,
+                        values,
+                    });
+                let replica = &mut self.sight.replicas[index];
+                let (order, changes, expressions) = (next_order(replica), replica.changes.len(), expressions.collect());
+                replica.probes.push(Probe { time: at(time), order, changes, stack, is_raised, expressions });
             }
             Note::Full => self.sight.gaps.push(Gap::Size(start)),
             Note::Lost => self.sight.gaps.push(Gap::Lost(start)),
@@ -298,6 +317,7 @@ mod tests {
 {"change":[1,0,1,{"set":["list","list",[]]}]}
 {"read":[2,10,1]}
 {"change":[3,0,1,{"splice":[0,0,[["dict","dict",["term",["1"]]],["object","Entry",["key","a"]]]]}]}
+{"probe":[3,1,false,[[[7,3,7,9],false,[["index","5"]]]]]}
 {"send":[1,1,0]}
 {"caught":[4,"KeyError: 1",1,3]}
 {"branch":[[0,9,"run"],10,11,5,1,4,null]}

@@ -4,16 +4,23 @@ use std::time::Duration;
 
 use super::recorder::Recorder;
 use crate::record::sight::{Gap, Replica, Sight};
+use crate::verdict::causes::Diagnosis;
 use crate::verdict::report::Report;
 
 /// The replay goes on for this long after a failure that has a moment.
 const AFTER_FAILURE: Duration = Duration::from_millis(100);
+/// A failure that lasts is watched for this long, or to the end of the run if that is at most [`REST`] later.
+const LASTING: Duration = Duration::from_secs(5);
+const REST: Duration = Duration::from_secs(4);
+/// It is watched for fewer seconds if the replicas send more messages than this, but at least for [`LEAST`].
+const LASTING_SENDS: usize = 2_000;
+const LEAST: Duration = Duration::from_secs(2);
 /// The replicas may use this much processor time in a replay, and [`SLOWDOWN`] times that of the first play.
 const BASE_TIME: Duration = Duration::from_secs(15);
 const SLOWDOWN: u32 = 5;
 const MAX_TIME: Duration = Duration::from_secs(120);
 /// The most bytes of notes in a replay.
-const MAX_BYTES: usize = 32 << 20;
+const MAX_BYTES: usize = 48 << 20;
 
 /// Follows a watched replay.
 #[derive(Debug)]
@@ -30,18 +37,27 @@ pub(super) struct Replay<'s> {
 }
 
 /// Up to when a failed run is watched.
-pub(super) fn failure_time(report: &Report) -> Duration {
+pub(super) fn end(report: &Report, cause: Option<&Diagnosis>, sight: &Sight) -> Duration {
+    let Some(cause) = cause else { return Duration::MAX };
+    let (seen, incorrect) = (cause.seen_ns().map(Duration::from_nanos), report.timeline.incorrect().next());
     let wrong_value = report.observed.wrong_value.as_ref().map(|it| it.time);
-    let moment = report.main_cause().and_then(|cause| {
-        let seen = cause.seen_ns().map(Duration::from_nanos);
-        match cause.kind {
-            "crash" | "crash_at_start" => seen,
-            "incorrect" | "not_linearizable" => seen.max(wrong_value),
-            "early_answer" => wrong_value,
-            _ => None,
-        }
-    });
+    let moment = match cause.kind {
+        "crash" | "crash_at_start" => seen,
+        "incorrect" => seen.or(incorrect.map(|it| it.0)),
+        "not_linearizable" => seen.max(wrong_value),
+        "early_answer" if wrong_value.is_some() => wrong_value,
+        "message_storm" => return seen.map_or(Duration::MAX, |it| end_of_lasting(report, sight, it, AFTER_FAILURE)),
+        _ => return seen.map_or(Duration::MAX, |it| end_of_lasting(report, sight, it, LEAST)),
+    };
     moment.map_or(Duration::MAX, |time| time + AFTER_FAILURE)
+}
+
+fn end_of_lasting(report: &Report, sight: &Sight, since: Duration, least: Duration) -> Duration {
+    let sends = sight.replicas.iter().flat_map(|it| &it.sends);
+    let mut times: Vec<Duration> = sends.map(|it| it.time).filter(|it| *it >= since).collect();
+    times.sort_unstable();
+    let by_time = if since + LASTING + REST < report.duration { since + LASTING } else { Duration::MAX };
+    times.get(LASTING_SENDS).map_or(by_time, |it| by_time.min(*it).max(since + least))
 }
 
 impl<'s> Replay<'s> {
@@ -129,6 +145,7 @@ impl Watched {
             first.exceptions = again.exceptions.iter().cloned().chain(later).collect();
             first.exit = first.exit.or(again.exit);
             (first.variables, first.changes, first.branches) = (again.variables, again.changes, again.branches);
+            first.probes = again.probes;
         }
     }
 }

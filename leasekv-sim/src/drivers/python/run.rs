@@ -39,6 +39,7 @@ use crate::record::run_data::RunData;
 use crate::record::sight::{Gap, Sight};
 use crate::trace::Recording;
 use crate::trace::recording::to_raw_json;
+use crate::verdict::causes::Diagnosis;
 use crate::verdict::report::Report;
 use crate::world::interface::{Action, Input};
 use crate::world::random::{Stream, StreamRng};
@@ -78,8 +79,8 @@ pub struct RunSpec<'o> {
 ///
 /// A one-line message if the program cannot run in virtual time, or the run cannot be set up.
 pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, Option<Recording>), String> {
-    match run_seen(spec, Look::Places, context) {
-        Ok((report, recording, _)) => Ok((report, recording)),
+    match play(spec, Look::Places, context) {
+        Ok(played) => Ok((played.report, played.recording)),
         Err(Error::Refused(why) | Error::NoBreak(why)) => Err(why),
     }
 }
@@ -110,29 +111,36 @@ pub(crate) enum Look {
     Break(Breakpoint),
 }
 
-/// Like [`run`], and also returns what was seen inside the replicas.
-pub(crate) fn run_seen(
-    spec: &RunSpec<'_>,
-    look: Look,
-    context: &mut RunContext<'_>,
-) -> Result<(Report, Option<Recording>, Sight), Error> {
+/// Like [`run`], and also returns what was seen inside the replicas, and the diagnoses.
+pub(crate) fn play(spec: &RunSpec<'_>, look: Look, context: &mut RunContext<'_>) -> Result<Played, Error> {
     let console = match look {
         Look::Break(breakpoint) => Some(Console::new(breakpoint, context).map_err(|error| error.to_string())?),
         _ => None,
     };
     let console = console.map(|it| Rc::new(RefCell::new(it)));
-    let played = drive(spec, None, console.clone(), context, Driver::finish)?;
-    let Played { mut report, recording, mut sight, used, repeatable_until } = played;
+    let mut played = drive(spec, None, console.clone(), context, Driver::finish)?;
     // If the user pressed Ctrl-C, mark the run as interrupted. The signal may have killed a replica during its startup,
     // and that must not count as a failed run.
-    report.complete &= !context.signals.stop_requested() && !console.is_some_and(|it| it.borrow().has_quit);
-    let until = replay::failure_time(&report).min(repeatable_until);
-    if look == Look::Variables && report.complete && !report.earns_credit() && !until.is_zero() {
-        let silent = RunSpec { show_notes: false, show_output: false, ..spec.clone() };
-        let watched = drive(&silent, Some(Replay::new(&sight, until, used)), None, context, Driver::finish_replay);
-        watched.unwrap_or(Watched::Nothing(Gap::Lost(Duration::ZERO))).add_to(&mut sight);
+    played.report.complete &= !context.signals.stop_requested() && !console.is_some_and(|it| it.borrow().has_quit);
+    Ok(played)
+}
+
+/// Replays a failed run with its variables watched, and adds what is seen to its sight.
+pub(crate) fn watch(spec: &RunSpec<'_>, played: &mut Played, context: &mut RunContext<'_>) {
+    let until = replay::end(&played.report, played.diagnoses.first(), &played.sight).min(played.repeatable_until);
+    if until.is_zero() {
+        return;
     }
-    Ok((report, recording, sight))
+    let silent = RunSpec { show_notes: false, show_output: false, ..spec.clone() };
+    let replay = Replay::new(&played.sight, until, played.used);
+    let watched = match drive(&silent, Some(replay), None, context, Driver::finish_replay) {
+        // Ctrl-C ends a replica that is still starting.
+        Ok(Watched::Nothing(_)) | Err(_) if context.signals.stop_requested() => {
+            Watched::Nothing(Gap::Interrupted(Duration::ZERO))
+        }
+        watched => watched.unwrap_or(Watched::Nothing(Gap::Lost(Duration::ZERO))),
+    };
+    watched.add_to(&mut played.sight);
 }
 
 /// Plays a run or a replay in a directory of its own, and returns what `finish` makes of it.
@@ -165,10 +173,11 @@ fn drive<'o, T>(
 }
 
 /// The first play of a run.
-struct Played {
-    report: Report,
-    recording: Option<Recording>,
-    sight: Sight,
+pub(crate) struct Played {
+    pub report: Report,
+    pub diagnoses: Vec<Diagnosis>,
+    pub recording: Option<Recording>,
+    pub sight: Sight,
     /// The replicas' processor time.
     used: Duration,
     repeatable_until: Duration,
@@ -309,6 +318,7 @@ impl<'o> Driver<'o> {
             if looked.elapsed() >= POLL_INTERVAL {
                 looked = Instant::now();
                 if context.signals.stop_requested() || context.terminal.is_closed() {
+                    self.replay.iter_mut().for_each(|it| it.end(Gap::Interrupted(self.now)));
                     return Ok(());
                 }
                 self.show_progress(context);
@@ -356,8 +366,9 @@ impl<'o> Driver<'o> {
 
     fn show_progress(&self, context: &mut RunContext<'_>) {
         let mut status = self.simulation.status();
-        if self.replay.is_some() {
-            status.config += " (watched replay)";
+        if let Some(replay) = &self.replay {
+            status.config += ": looking for the cause,";
+            status.total = status.total.min(replay.until);
         }
         context.terminal.progress(status);
     }
@@ -705,6 +716,7 @@ impl<'o> Driver<'o> {
         }
         let used = self.recorder.used;
         let sight = Sight { exchange: ended.observed.exchange.clone(), ..self.recorder.finish() };
-        Played { report: Report::of(ended), recording, sight, used, repeatable_until: self.repeatable_until }
+        let (report, diagnoses) = Report::with_diagnoses(ended);
+        Played { report, diagnoses, recording, sight, used, repeatable_until: self.repeatable_until }
     }
 }

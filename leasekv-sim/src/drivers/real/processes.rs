@@ -31,7 +31,7 @@ use crate::record::run_data::RunData;
 use crate::show::terminal::Terminal;
 use crate::trace::Recording;
 use crate::trace::recording::to_raw_json;
-use crate::verdict::report::Report;
+use crate::verdict::report::{Diagnosed, Report};
 use crate::world::interface::{Action, Input};
 use crate::world::simulation::Simulation;
 
@@ -117,6 +117,14 @@ impl std::error::Error for RunError {}
 ///
 /// If the replicas cannot be started, or the sockets cannot be created.
 pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, Option<Recording>), RunError> {
+    run_diagnosed(spec, context).map(|((report, _), recording)| (report, recording))
+}
+
+/// Like [`run`], and also returns the diagnoses.
+pub(crate) fn run_diagnosed(
+    spec: &RunSpec<'_>,
+    context: &mut RunContext<'_>,
+) -> Result<(Diagnosed, Option<Recording>), RunError> {
     let roster = spec.config.roster();
     let sockets = Sockets::bind(roster.replicas()).map_err(RunError::System)?;
     let ports: Vec<u16> = (0..roster.replicas()).map(|at| sockets.port(at)).collect();
@@ -199,7 +207,7 @@ pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, 
     for (replica, printed) in ended.observed.replicas.iter_mut().zip(printed) {
         replica.printed = printed;
     }
-    Ok((Report::of(ended), recording))
+    Ok((Report::with_diagnoses(ended), recording))
 }
 
 /// The planned restart of a replica.

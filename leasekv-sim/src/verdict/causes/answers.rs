@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use super::cause::{Cause, Evidence, RuleInput, join_with_and, plural, seconds};
+use super::cause::{RuleInput, join_with_and, plural, seconds};
+use super::diagnosis::{Diagnosis, Finding};
 use super::reading::{REPLY_TIME, Reading, in_term, senders};
 use super::trail::Trail;
 use super::wrong_value;
-use crate::record::observed::{DEATH_GRACE_PERIOD, WrongValue};
+use crate::record::observed::{ANSWERED_BEFORE, DEATH_GRACE_PERIOD, WITHOUT_VALUE, WrongValue};
 use leasekv::id::Id;
 
 /// The report of a failed run mentions redirects to dead replicas if there were at least this many.
@@ -25,13 +26,13 @@ const COMMIT_TIME: Duration = Duration::from_millis(300);
 
 /// Parts of the clients' complaints about an answer, and the rule behind each.
 const ADVICE: [(&str, &str); 2] = [
-    ("redirected or failed before", "each MID gets one answer, so nothing may follow after a `fail` or `redirect`"),
-    ("without a string as `value`", "the key `value` is missing or is no string; for an unknown key it must be \"\""),
+    (ANSWERED_BEFORE, "each MID gets one answer, so nothing may follow after a `fail` or `redirect`"),
+    (WITHOUT_VALUE, "the key `value` is missing or is no string; for an unknown key it must be \"\""),
 ];
 
 /// Reports puts that were acknowledged to the client before a quorum could have confirmed them. This is always a bug,
 /// but the report lists it only as a hint unless it explains why the run failed.
-pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
+pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Diagnosis> {
     let early = &input.observed.early_answers;
     let first = early.examples.first()?;
     let (count, replicas) = (early.count, input.config.replicas);
@@ -55,9 +56,9 @@ pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>)
             0 | 1 => format!("{} acknowledged #{} alone", it.by, it.request),
             had => format!("{} acknowledged #{} with at most {had} of {replicas} replicas", it.by, it.request),
         };
-        Evidence::at(it.time, Some(it.by), Some(it.request), text)
+        Finding::at(it.time, Some(it.by), Some(it.request), text)
     });
-    let cause = Cause::new("early_answer", text).with_evidence(evidence, count);
+    let cause = Diagnosis::new("early_answer", text).with_evidence(evidence, count);
     // Decide whether the prematurely acknowledged puts explain why the run failed. If a get returned a wrong value,
     // blame these puts only if one of them wrote the value that the get should have returned.
     let stale = || {
@@ -72,7 +73,7 @@ pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>)
         }
         None => input.linearizability.is_linearizable() == Some(false) || input.has_too_few_messages(),
     };
-    Some(Cause { hint: !explains, ..cause })
+    Some(Diagnosis { hint: !explains, ..cause })
 }
 
 /// Whether a get would have missed its put even if the leader had waited for a majority's replies.
@@ -95,7 +96,7 @@ fn waiting_is_no_help(reading: &Reading<'_>, wrong: &WrongValue) -> bool {
 }
 
 /// Reports invalid messages, and answers that no client expected.
-pub(super) fn incorrect(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn incorrect(input: &RuleInput<'_>) -> Option<Diagnosis> {
     if (input.observed.wrong_value.as_ref()).is_some_and(|it| it.is_first) {
         return None;
     }
@@ -108,11 +109,11 @@ pub(super) fn incorrect(input: &RuleInput<'_>) -> Option<Cause> {
     let advice = ADVICE.iter().find(|(sign, _)| first.contains(sign));
     let text = advice.map_or_else(|| text.clone(), |(_, advice)| format!("{text}: {advice}"));
     let all = input.evidence.incorrect.iter().cloned();
-    Some(Cause::new("incorrect", text).with_evidence(all.map(Evidence::without_time), count))
+    Some(Diagnosis::new("incorrect", text).with_evidence(all.map(Finding::without_time), count))
 }
 
 /// Finds living replicas that redirect clients to a dead one.
-pub(super) fn redirects_to_the_dead(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn redirects_to_the_dead(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let redirects = input.observed.redirects.iter();
     let dead = redirects.filter(|(_, redirects)| redirects.to_dead > 0);
     let dead: Vec<_> = dead.collect();
@@ -142,9 +143,9 @@ pub(super) fn redirects_to_the_dead(input: &RuleInput<'_>) -> Option<Cause> {
     let evidence = dead.iter().filter_map(|((from, to), it)| {
         let (time, request) = it.first_to_dead?;
         let text = format!("{from} redirects #{request} to {to}, {} times", it.to_dead);
-        Some(Evidence::at(time, Some(*from), Some(request), text))
+        Some(Finding::at(time, Some(*from), Some(request), text))
     });
-    let cause = Cause::new("redirects_to_the_dead", text);
+    let cause = Diagnosis::new("redirects_to_the_dead", text);
     let count = dead.len() as u64;
     let mut cause = cause.with_evidence(evidence, count);
     cause.evidence.sort_by_key(|it| it.time_ns);
@@ -153,7 +154,7 @@ pub(super) fn redirects_to_the_dead(input: &RuleInput<'_>) -> Option<Cause> {
 }
 
 /// Reports a replica that sends clients back to itself, if that kept requests from being answered.
-pub(super) fn redirects_to_itself(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
+pub(super) fn redirects_to_itself(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Diagnosis> {
     let all = &input.observed.redirects;
     let own = all.iter().filter(|((from, to), _)| from == to);
     let count: u64 = own.clone().map(|(_, it)| it.count).sum();
@@ -198,13 +199,13 @@ pub(super) fn redirects_to_itself(input: &RuleInput<'_>, reading: Option<&Readin
         seconds(most.first),
     );
     let evidence = format!("#{} is redirected, the first of {} times", most.request, most.count);
-    let evidence = Evidence::at(most.first, Some(id), Some(most.request), evidence);
-    let cause = Cause::new("redirects_in_a_circle", text).with_guess(reading.guess(why));
+    let evidence = Finding::at(most.first, Some(id), Some(most.request), evidence);
+    let cause = Diagnosis::new("redirects_in_a_circle", text).with_guess(reading.guess(why));
     Some(cause.with_evidence([evidence].into_iter(), 0))
 }
 
 /// Finds a request that was redirected again and again among living replicas.
-pub(super) fn redirect_loop(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn redirect_loop(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let most = input.observed.most_redirected.as_ref()?;
     let dead = |id: Id| {
         let all = input.observed.replicas.iter();
@@ -245,10 +246,10 @@ pub(super) fn redirect_loop(input: &RuleInput<'_>) -> Option<Cause> {
     );
     let evidence = [(most.first, "is redirected first"), (most.last, "is redirected last")].map(|(time, what)| {
         let text = format!("#{} {what}", most.request);
-        Evidence::at(time, None, Some(most.request), text)
+        Finding::at(time, None, Some(most.request), text)
     });
-    let cause = Cause::new("redirects_in_a_circle", text).with_evidence(evidence.into_iter(), 0);
-    Some(Cause { hint: !redirects_did_harm(input), ..cause })
+    let cause = Diagnosis::new("redirects_in_a_circle", text).with_evidence(evidence.into_iter(), 0);
+    Some(Diagnosis { hint: !redirects_did_harm(input), ..cause })
 }
 
 /// Whether redirects can explain a failure. They do not if even the most redirected request got its `ok`.

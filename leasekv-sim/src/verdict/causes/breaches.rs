@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::cause::{RuleInput, list, seconds};
 use super::elections::votes_for;
 use super::fields::has_part;
+use super::guess::{Claim, Guess};
 use super::reading::{Election, Message, Reading, Reign, Role, in_term, senders};
 use leasekv::id::Id;
 
@@ -32,7 +33,7 @@ pub(super) enum Rule {
 #[derive(Debug)]
 pub(super) struct Breach {
     pub rule: Rule,
-    pub text: String,
+    pub guess: Guess,
     /// The time in which it was in effect.
     pub since: Duration,
     until: Duration,
@@ -87,7 +88,8 @@ pub(super) fn without_majority(reading: &Reading<'_>, reign: &Reign) -> Option<B
         reading.majority,
     );
     let rule = outcome(reading, election, reign);
-    Some(Breach { rule, text, since: reign.since, until: reign.until, replicas: [reign.leader; 2] })
+    let guess = Claim::Unelected.says(text).claiming(Claim::Led(reign.leader));
+    Some(Breach { rule, guess, since: reign.since, until: reign.until, replicas: [reign.leader; 2] })
 }
 
 /// Finds out how the others took a leader that had not waited for a majority.
@@ -140,7 +142,7 @@ fn same_term(reading: &Reading<'_>, first: &Reign, second: &Reign) -> Breach {
     let replicas = [first.leader, second.leader];
     Breach {
         rule: Rule::SameTerm,
-        text,
+        guess: Claim::TwoLeadersInTerm.says(text),
         since: second.since,
         until: first.until.min(second.until).max(second.since),
         replicas,
@@ -163,7 +165,13 @@ pub(super) fn ignores_term(reading: &Reading<'_>, reign: &Reign) -> Option<Breac
             seconds(told.time),
             seconds(reign.until),
         );
-        Breach { rule: Rule::IgnoredTerm, text, since: told.time, until: reign.until, replicas: [reign.leader; 2] }
+        Breach {
+            rule: Rule::IgnoredTerm,
+            guess: Claim::IgnoresHigherTerm.says(text),
+            since: told.time,
+            until: reign.until,
+            replicas: [reign.leader; 2],
+        }
     })
 }
 
@@ -188,7 +196,13 @@ fn follows_old_term(input: &RuleInput<'_>, reading: &Reading<'_>) -> Vec<Breach>
                 message.quoted(),
             );
             let (since, replicas) = (message.time, [from, to]);
-            found.push(Breach { rule: Rule::FollowedOldTerm, text, since, until: since, replicas });
+            found.push(Breach {
+                rule: Rule::FollowedOldTerm,
+                guess: Claim::FollowsOldTerm.says(text),
+                since,
+                until: since,
+                replicas,
+            });
         }
         match message.role {
             Role::Leads => leads.insert(from, message),

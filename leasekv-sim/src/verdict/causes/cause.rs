@@ -1,94 +1,17 @@
-//! Shared code for the rules that diagnose a failed run: their input (`RuleInput`), their output (`Cause`), and text
-//! helpers.
+//! Shared code for the rules that diagnose a failed run: their input (`RuleInput`), and text helpers.
 
 use std::time::Duration;
 
-use super::guess::defused;
 use crate::config::Config;
 use crate::record::observed::Observed;
-use crate::record::run_data::Evidence as Found;
+use crate::record::run_data::Evidence;
 use crate::record::stats::Counters;
 use crate::verdict::history_check::Linearizability;
 use crate::verdict::scoring::{Verdict, min_messages};
 use leasekv::id::Id;
 
-const MAX_EVIDENCE: usize = 50;
 /// If a run ends early, requests younger than this had no time to be answered.
 const IN_FLIGHT: Duration = Duration::from_secs(1);
-
-/// A reason why something is wrong with a run.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Cause {
-    /// A machine-readable name, such as `crash_at_start`.
-    pub kind: &'static str,
-    /// What the run proves, and then each guess as a sentence `Guess, assuming that ...`. It has no final full stop.
-    pub text: String,
-    /// Whether this is only a hint: a problem that is not known to explain a failure.
-    pub hint: bool,
-    /// The observations that support this diagnosis.
-    pub evidence: Vec<Evidence>,
-    /// The number of items omitted from `evidence` to keep that list short.
-    pub left_out: u64,
-    /// The relevant lines of a replica's output, such as its last lines before a crash.
-    pub quote: Vec<String>,
-}
-
-/// A piece of evidence for a cause.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Evidence {
-    /// The time in nanoseconds since the start of the run, if the evidence belongs to a point in time.
-    pub time_ns: Option<u64>,
-    /// The replica involved, if any.
-    pub replica: Option<Id>,
-    /// The sequence number of the client request involved, if any.
-    pub request: Option<u32>,
-    /// A description in one sentence.
-    pub text: String,
-}
-
-impl Cause {
-    pub(crate) fn new(kind: &'static str, text: String) -> Cause {
-        Cause { kind, text: defused(&text), hint: false, evidence: Vec::new(), left_out: 0, quote: Vec::new() }
-    }
-
-    pub(crate) fn hint(kind: &'static str, text: String) -> Cause {
-        Cause { hint: true, ..Cause::new(kind, text) }
-    }
-
-    /// Attaches up to `MAX_EVIDENCE` pieces of evidence. `count` is how many exist in total, so that the report can say
-    /// how many were left out.
-    pub(crate) fn with_evidence(mut self, evidence: impl Iterator<Item = Evidence>, count: u64) -> Cause {
-        self.evidence = evidence.take(MAX_EVIDENCE).collect();
-        self.left_out = count.saturating_sub(self.evidence.len() as u64);
-        self
-    }
-
-    /// Returns the time of the earliest evidence, in nanoseconds since the start of the run.
-    pub fn time_ns(&self) -> Option<u64> {
-        self.evidence.iter().filter_map(|it| it.time_ns).min()
-    }
-
-    /// Whether the evidence is the story of a wrong value, which ends with the wrong answer.
-    pub(crate) fn is_story(&self) -> bool {
-        matches!(self.kind, "incorrect" | "not_linearizable") && self.time_ns().is_some()
-    }
-
-    /// Returns the time at which the problem was seen: that of the earliest evidence, or the end of a story.
-    pub(crate) fn seen_ns(&self) -> Option<u64> {
-        let times = self.evidence.iter().filter_map(|it| it.time_ns);
-        if self.is_story() { times.max() } else { times.min() }
-    }
-}
-
-impl Evidence {
-    pub(crate) fn at(time: Duration, replica: Option<Id>, request: Option<u32>, text: String) -> Evidence {
-        Evidence { time_ns: Some(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)), replica, request, text }
-    }
-
-    pub(crate) fn without_time(text: String) -> Evidence {
-        Evidence { time_ns: None, replica: None, request: None, text }
-    }
-}
 
 /// The input of the diagnostic rules: a finished run's config, records and verdict.
 #[derive(Clone, Copy, Debug)]
@@ -98,7 +21,7 @@ pub struct RuleInput<'a> {
     /// The run's statistics, such as message counts and latencies.
     pub counters: &'a Counters,
     /// Facts collected at the end of the run, such as the number of unanswered requests.
-    pub evidence: &'a Found,
+    pub evidence: &'a Evidence,
     /// Details for diagnosing the run, such as which replica redirected clients where.
     pub observed: &'a Observed,
     /// The verdict by the university course's rules.

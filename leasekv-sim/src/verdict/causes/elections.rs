@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::cause::{RuleInput, interval, list, milliseconds, plural, seconds};
+use super::guess::{Claim, Guess};
 use super::reading::{Election, Message, Reading, Reign, Role, in_term, senders};
 use leasekv::id::Id;
 
@@ -24,7 +25,7 @@ pub(super) fn nobody_leads(
     reading: &Reading<'_>,
     since: Duration,
     old: Option<Id>,
-) -> Option<String> {
+) -> Option<Guess> {
     let claims = reading.during(since, Duration::MAX).iter().filter(|it| it.names_itself && Some(it.from) != old);
     let (asking, other): (Vec<_>, Vec<_>) = claims.partition(|it| matches!(it.role, Role::Asks | Role::Polls));
     // A candidate that names itself does so in its replies to rivals, too.
@@ -38,11 +39,15 @@ pub(super) fn nobody_leads(
         true => "has claimed the leadership",
         false => "has sent heartbeats as a leader",
     };
-    Some(format!("{who} {what}; {}", why_no_leader(input, reading, since)))
+    Some(why_no_leader(input, reading, since).after(&format!("{who} {what}; ")))
 }
 
 /// Explains why nobody became the leader after `since`.
-pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since: Duration) -> String {
+pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since: Duration) -> Guess {
+    impatient(reading, since).unwrap_or_else(|| why_no_winner(input, reading, since).into())
+}
+
+fn why_no_winner(input: &RuleInput<'_>, reading: &Reading<'_>, since: Duration) -> String {
     let sent = reading.during(since, Duration::MAX);
     let elections = elections_since(reading, since);
     let Some(last) = elections.last() else {
@@ -59,9 +64,6 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
         };
     };
     let kind = reading.request_kind(last);
-    if let Some(why) = impatient(reading, since) {
-        return why;
-    }
     let votes = |election: &Election| {
         reading.answers(election).into_iter().filter(|it| it.grants(election.term)).collect::<Vec<_>>()
     };
@@ -180,13 +182,13 @@ fn elections_since<'a>(reading: &'a Reading<'a>, since: Duration) -> Vec<&'a Ele
 
 /// Describes candidates that start their next election before the votes can arrive, if most elections after `since`
 /// end so.
-pub(super) fn impatient(reading: &Reading<'_>, since: Duration) -> Option<String> {
+pub(super) fn impatient(reading: &Reading<'_>, since: Duration) -> Option<Guess> {
     let elections = elections_since(reading, since);
     let mut last = BTreeMap::new();
     let pairs = elections.iter().filter_map(|next| Some((last.insert(next.candidate, next)?, next)));
     let hasty: Vec<_> = pairs.filter(|(first, next)| next.time < first.time + TOGETHER).collect();
     let (first, next) = hasty.first().filter(|_| 2 * hasty.len() > elections.len())?;
-    Some(format!(
+    Some(Claim::ImpatientCandidates.says(format!(
         "{} sent `{}`{} at {}, and asked again{} {} later, as in most elections: a candidate must reset its timer \
          when it starts an election, and wait for the votes",
         first.candidate,
@@ -195,12 +197,12 @@ pub(super) fn impatient(reading: &Reading<'_>, since: Duration) -> Option<String
         seconds(first.time),
         in_term(next.term),
         interval(next.time.saturating_sub(first.time)),
-    ))
+    )))
 }
 
 /// Describes elections that were started although the leader's last message had arrived, if there were many after
 /// `since`.
-pub(super) fn needless(input: &RuleInput<'_>, reading: &Reading<'_>, since: Duration) -> Option<String> {
+pub(super) fn needless(input: &RuleInput<'_>, reading: &Reading<'_>, since: Duration) -> Option<Guess> {
     let mut found = Vec::new();
     for reign in &reading.reigns {
         let later = &reading.elections[reading.elections.partition_point(|it| it.time <= reign.since)..];
@@ -243,12 +245,12 @@ pub(super) fn needless(input: &RuleInput<'_>, reading: &Reading<'_>, since: Dura
             milliseconds(gap)
         ),
     };
-    Some(format!(
+    Some(Claim::NeedlessElections.says(format!(
         "{} elections were started against a living leader; {candidate} sent `{}` at {}, {what}",
         found.len(),
         reading.request_kind(election),
         seconds(election.time),
-    ))
+    )))
 }
 
 /// The answers that read as votes for the leader of `reign`.

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::cause::{Cause, Evidence, RuleInput, join_with_and, milliseconds, seconds};
+use super::cause::{RuleInput, join_with_and, milliseconds, seconds};
+use super::diagnosis::{Diagnosis, Finding};
 use crate::verdict::costs::last_seen;
 use crate::verdict::draw::Draw;
 use crate::world::client::{PlannedRequest, planned_requests};
@@ -35,7 +36,7 @@ pub(in crate::verdict) fn blame_late_puts(
     input: &RuleInput<'_>,
     seed: u64,
     requests: &[Times],
-    causes: &mut Vec<Cause>,
+    causes: &mut Vec<Diagnosis>,
 ) {
     let late = late_puts(planned_requests(input.config, seed), requests);
     if !late.is_empty() {
@@ -63,7 +64,7 @@ fn late_puts(planned: impl Iterator<Item = PlannedRequest>, requests: &[Times]) 
     late.into_values().collect()
 }
 
-fn cause(input: &RuleInput<'_>, late: &[LatePut], allowed: u64) -> Cause {
+fn cause(input: &RuleInput<'_>, late: &[LatePut], allowed: u64) -> Diagnosis {
     let roster = input.config.roster();
     let name = |put: &LatePut| {
         let (made, done) = put.times;
@@ -96,9 +97,9 @@ fn cause(input: &RuleInput<'_>, late: &[LatePut], allowed: u64) -> Cause {
         };
         let (client, after) = (roster.client(put.client), milliseconds(due - made));
         let text = format!("{client}'s first put #{} {fate}, but its get #{get} was due after {after}", put.request);
-        Evidence::at(made, None, Some(put.request), text)
+        Finding::at(made, None, Some(put.request), text)
     });
-    Cause::new("late_puts", text).with_evidence(evidence, late.len() as u64)
+    Diagnosis::new("late_puts", text).with_evidence(evidence, late.len() as u64)
 }
 
 #[cfg(test)]

@@ -7,8 +7,9 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `cause` | causes, and the data that rules evaluate; no rules |
-//! | `guess` | how a cause keeps guesses apart from facts, in its text and in JSON; no rules |
+//! | `cause` | the data that rules evaluate; no rules |
+//! | `diagnosis`, `guess` | the data that they give; no rules |
+//! | `text` | that data as text and as JSON; no rules |
 //! | `starting` | rules about crashes, hellos and restarts |
 //! | `hanging` | the rule about a replica that hangs |
 //! | `answers` | rules about invalid and early answers, and repeated redirects |
@@ -27,6 +28,7 @@
 mod answers;
 mod breaches;
 mod cause;
+mod diagnosis;
 mod elections;
 mod entries;
 mod fields;
@@ -38,19 +40,24 @@ mod replication;
 mod silence;
 mod standstill;
 mod starting;
+mod text;
 mod traffic;
 mod trail;
 mod wrong_value;
 
 use std::time::Duration;
 
+use crate::record::time::nanoseconds;
 use reading::Reading;
 
-pub(crate) use cause::plural;
-pub use cause::{Cause, Evidence, RuleInput};
-pub(super) use cause::{join_with_and, milliseconds, seconds};
-pub(crate) use guess::GUESS;
+pub use cause::RuleInput;
+pub(super) use cause::{join_with_and, milliseconds};
+pub(crate) use cause::{plural, seconds};
+pub(crate) use diagnosis::{Diagnosis, Excerpt, Finding, Mark, State};
+pub(crate) use guess::{Claim, Guess};
 pub(super) use late_puts::blame_late_puts;
+pub use text::{Cause, Evidence};
+pub(crate) use text::{SEEN, fact_of};
 pub(super) use traffic::by_count;
 
 /// Diagnoses a run. Returns the definite causes, root cause first, and then the hints (causes that are only likely).
@@ -58,6 +65,11 @@ pub(super) use traffic::by_count;
 /// For a failed run the list is never empty, and its first item is the best explanation. If no rule finds a definite
 /// cause of the failure, the list has the hints that may explain it, the verdict's first error, and the other hints.
 pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
+    diagnose(input, None).iter().map(Diagnosis::to_cause).collect()
+}
+
+/// Like [`causes`]. `first_incorrect` is the time of the first incorrect message or value.
+pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>) -> Vec<Diagnosis> {
     // Only a failure or a standstill is worth the time to read the messages.
     let is_amiss = input.failed() || standstill::standstill(input, None).is_some();
     let exchange = input.observed.exchange.as_ref().filter(|_| is_amiss);
@@ -80,7 +92,7 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
     // A successor may commit a put that the deaf replica has left open. Then a get sees it too early.
     let wrong = wrong_value::wrong_value(input, reading);
     let (deaf_first, deaf) = match deaf {
-        Some(it) if silence::left_open(input, &it, wrong.as_ref()) => (Some(Cause { hint: false, ..it }), None),
+        Some(it) if silence::left_open(input, &it, wrong.as_ref()) => (Some(Diagnosis { hint: false, ..it }), None),
         other => (None, other),
     };
     let to_itself = answers::redirects_to_itself(input, reading);
@@ -119,12 +131,11 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
         traffic::silent_leader(input).filter(|_| names_tell_leaders && !is_deaf),
         starting::ignores_sigterm(input),
     ];
-    let mut found: Vec<Cause> = found.into_iter().flatten().collect();
+    let mut found: Vec<Diagnosis> = found.into_iter().flatten().collect();
     let mut mistakes = reading.map_or_else(Vec::new, |reading| other_mistakes(input, reading, has_no_role));
-    // Two texts about one mistake end with the same advice.
-    mistakes.retain(|it| {
-        !found.iter().any(|cause| it.text.rsplit(": ").next().is_some_and(|end| cause.text.contains(end)))
-    });
+    let claims = |cause: &Diagnosis| cause.guesses.iter().flat_map(|it| it.claims.clone()).collect::<Vec<_>>();
+    let told: Vec<Claim> = found.iter().flat_map(claims).collect();
+    mistakes.retain(|it| claims(it).first().is_none_or(|claim| !told.contains(claim)));
     let first_hint = found.iter().position(|cause| cause.hint).unwrap_or(found.len());
     found.splice(first_hint..first_hint, mistakes);
     found.retain(|cause| !hanging::explains(input, cause));
@@ -135,12 +146,13 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
     }
     // Definite causes come before those that are only likely.
     found.sort_by_key(|cause| cause.hint);
+    put_earliest_first(&mut found, first_incorrect);
     if !input.verdict.passed() && found.iter().all(|cause| cause.hint) {
         // The run failed, but no rule found a definite cause. Fall back to the first error message in the verdict.
         let errors = input.verdict.errors.iter();
         let mut said = errors.filter(|text| !text.ends_with(':')).map(|it| it.trim());
         let said = said.next().unwrap_or("the run was not correct");
-        found.push(Cause::new("rule", said.to_owned()));
+        found.push(Diagnosis::new("rule", said.to_owned()));
         // These hints are known not to explain the failure, so none of them may become its probable cause.
         const UNRELATED: [&str; 4] = ["election_rule", "not_replicated", "early_answer", "ignores_sigterm"];
         found.sort_by_key(|cause| UNRELATED.contains(&cause.kind));
@@ -148,10 +160,17 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
     found
 }
 
+/// Moves crashes and hangs behind a wrong answer that came before them.
+fn put_earliest_first(found: &mut [Diagnosis], first_incorrect: Option<Duration>) {
+    let Some(wrong) = found.iter().position(|it| it.kind == "incorrect" || it.is_story()) else { return };
+    let time = found[wrong].seen_ns().or(first_incorrect.map(nanoseconds));
+    found[..=wrong].sort_by_key(|it| matches!(it.kind, "crash" | "hang") && time.is_some() && it.time_ns() > time);
+}
+
 /// Returns a hint for each kind of mistake that the messages suggest, whether or not the run failed because of it.
 /// `has_no_role` is whether a winner does not act as the leader, which makes it start further elections.
-fn other_mistakes(input: &RuleInput<'_>, reading: &Reading<'_>, has_no_role: bool) -> Vec<Cause> {
-    let mut texts: Vec<String> = Vec::new();
+fn other_mistakes(input: &RuleInput<'_>, reading: &Reading<'_>, has_no_role: bool) -> Vec<Diagnosis> {
+    let mut texts: Vec<Guess> = Vec::new();
     let mut rules = Vec::new();
     for breach in breaches::find(input, reading) {
         let rule = match breach.rule {
@@ -160,19 +179,19 @@ fn other_mistakes(input: &RuleInput<'_>, reading: &Reading<'_>, has_no_role: boo
         };
         if !rules.contains(&rule) {
             rules.push(rule);
-            texts.push(breach.text);
+            texts.push(breach.guess);
         }
     }
     texts.extend(elections::impatient(reading, Duration::ZERO));
     texts.extend(elections::needless(input, reading, Duration::ZERO).filter(|_| !has_no_role));
-    let mut hints: Vec<Cause> = texts
+    let mut hints: Vec<Diagnosis> = texts
         .into_iter()
-        .map(|text| Cause::hint("election_rule", String::new()).with_guess(reading.guess(text)))
+        .map(|text| Diagnosis::hint("election_rule", String::new()).with_guess(reading.guess(text)))
         .collect();
     let put = reading.requests.iter().find(|it| it.value.is_some() && it.ok.is_some());
     let trail = put.filter(|_| input.config.replicas > 1).map(|put| trail::Trail::new(reading, put, Duration::MAX));
     let unstored = trail.and_then(|it| replication::not_stored(input, &it));
-    hints.extend(unstored.map(|text| Cause::hint("not_replicated", String::new()).with_guess(reading.guess(text))));
+    hints.extend(unstored.map(|text| Diagnosis::hint("not_replicated", String::new()).with_guess(reading.guess(text))));
     hints
 }
 

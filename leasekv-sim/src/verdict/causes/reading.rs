@@ -123,8 +123,8 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Words `text` as a guess that names the roles which the types were given, so that a wrong one is obvious.
-    pub(super) fn guess(&self, text: impl AsRef<str>) -> Guess {
+    /// Lets a guess name the roles which the types were given, so that a wrong one is obvious.
+    pub(super) fn guess(&self, guess: impl Into<Guess>) -> Guess {
         let kinds = |role| {
             let kinds: BTreeSet<&str> = self.messages.iter().filter(|it| it.role == role).map(|it| &*it.kind).collect();
             let quoted: Vec<String> = kinds.iter().take(MAX_KINDS).map(|kind| format!("`{kind}`")).collect();
@@ -134,7 +134,7 @@ impl<'a> Reading<'a> {
         assumed.extend(kinds(Role::Asks).map(|kind| format!("{kind} asks for votes")));
         assumed.extend(kinds(Role::Leads).map(|kinds| format!("only a leader sends {kinds}")));
         assumed.push("the messages work as in Raft".to_owned());
-        Guess::new(&join_with_and(&assumed), text)
+        guess.into().assuming(&join_with_and(&assumed))
     }
 
     /// Whether a replica's own ID in `leader` tells that it leads. Some put it into each request for votes.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::cause::{RuleInput, interval, list, seconds};
+use super::guess::{Claim, Guess};
 use super::reading::{Message, Reading, Role, senders};
 use super::standstill::BEFORE_KILL;
 use super::trail::Trail;
@@ -19,7 +20,7 @@ const AT_ONCE: Duration = Duration::from_millis(2);
 const MAX_REIGNS: usize = 4;
 
 /// Explains why the leader that got `put` from its client did not acknowledge it.
-pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request) -> Option<String> {
+pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request) -> Option<Guess> {
     let (time, leader) = put.received?;
     let reign = reading.reign_of(leader, time)?;
     let number = put.number;
@@ -41,22 +42,23 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
         return None;
     }
     if let Some(why) = trail.committed().is_none().then(|| not_stored(input, &trail)).flatten() {
-        return Some(format!("{got}; {why}"));
+        return Some(why.after(&format!("{got}; ")));
     }
     if has_majority && confirmed.len() + 1 >= reading.majority && !confirmed.is_empty() {
         let went = trail.index().and(trail.summary()).map_or_else(String::new, |it| format!("; {it}"));
-        return Some(format!(
-            "{}, which makes a majority with the leader, but it never acknowledged the put{went}: {}",
-            replied(&confirmed),
-            match trail.committed() {
-                Some((commit, _)) if commit.from == leader =>
-                    "a leader must answer the client of each put that it commits",
-                _ => advice_on_commits(input, reading, leader, time),
-            },
-        ));
+        let is_committed = trail.committed().is_some_and(|(commit, _)| commit.from == leader);
+        let advice = match is_committed {
+            true => "a leader must answer the client of each put that it commits",
+            false => advice_on_commits(input, reading, leader, time),
+        };
+        let who = replied(&confirmed);
+        let text =
+            format!("{who}, which makes a majority with the leader, but it never acknowledged the put{went}: {advice}");
+        let claims = Vec::from_iter(is_committed.then_some(Claim::CommitUnanswered));
+        return Some(Guess { claims, gist: Some(advice), ..text.into() });
     }
     if let Some(why) = endless_refusals(reading, leader, time) {
-        return Some(format!("{got}; {why}"));
+        return Some(why.after(&format!("{got}; ")));
     }
     if has_majority {
         return Some(format!(
@@ -64,16 +66,16 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
              not, the leader must go back in its log, and send the missing entries",
             replied(&replies),
             advice_on_commits(input, reading, leader, time),
-        ));
+        ).into());
     }
     let Some(first) = sent.first() else {
         let is_proven = reign.until >= time && (reading.shows_puts() || input.observed.last_put.is_none());
-        return is_proven.then(|| format!("{got}, and none of its messages to other replicas shows that put"));
+        return is_proven.then(|| format!("{got}, and none of its messages to other replicas shows that put").into());
     };
     let kind = &first.kind;
     if !later.iter().any(|it| it.to == leader && it.role == Role::Other) && sent.iter().any(|it| it.passed) {
         let why = reading.sent_to_itself(first).unwrap_or_else(|| "followers must confirm entries".to_owned());
-        return Some(format!("{got}, and sent it on, but nobody answered its `{kind}`: {why}"));
+        return Some(format!("{got}, and sent it on, but nobody answered its `{kind}`: {why}").into());
     }
     let reached = |to: Id| sent.iter().any(|it| it.to == to && it.passed);
     let lost = sent.iter().rfind(|it| !reached(it.to) && !input.was_down(it.to, Duration::MAX))?;
@@ -85,13 +87,16 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
             lost.to,
             seconds(lost.time),
         )
+        .into()
     })
 }
 
 /// Explains why a put did not get into the followers' logs, if the fault is not in which entries were sent.
-pub(super) fn not_stored(input: &RuleInput<'_>, trail: &Trail<'_>) -> Option<String> {
+pub(super) fn not_stored(input: &RuleInput<'_>, trail: &Trail<'_>) -> Option<Guess> {
     let mut steady = input.observed.replicas.iter().filter(|it| it.started.is_zero());
-    trail.uncarried().filter(|_| trail.is_never_shown()).or_else(|| steady.find_map(|it| trail.unkept(it.id)))
+    let text =
+        trail.uncarried().filter(|_| trail.is_never_shown()).or_else(|| steady.find_map(|it| trail.unkept(it.id)));
+    text.map(|it| Claim::NotReplicated.says(it))
 }
 
 /// Advises a leader that got a put at `time`, and did not acknowledge it although a majority had it.
@@ -108,7 +113,7 @@ fn advice_on_commits(input: &RuleInput<'_>, reading: &Reading<'_>, leader: Id, t
 }
 
 /// Describes a follower whose last replies to `leader` after `since` were all refusals.
-fn endless_refusals(reading: &Reading<'_>, leader: Id, since: Duration) -> Option<String> {
+fn endless_refusals(reading: &Reading<'_>, leader: Id, since: Duration) -> Option<Guess> {
     let mut refusals: BTreeMap<Id, Vec<&Message<'_>>> = BTreeMap::new();
     let later = reading.during(since, Duration::MAX);
     for reply in later.iter().filter(|it| it.to == leader && it.role == Role::Other) {
@@ -129,26 +134,28 @@ fn endless_refusals(reading: &Reading<'_>, leader: Id, since: Duration) -> Optio
         let put = acknowledged.rfind(|it| it.ok.is_some_and(|(time, _)| time < reign.since))?;
         wrong_value::led_without(reading, put, reign)
     });
-    let advice = match (last.term > refused.term && refused.term.is_some(), &lacking) {
-        (true, _) => "the refusals have a higher term, and a leader that sees a higher term must step down",
+    let advice = match (last.term > refused.term && refused.term.is_some(), lacking) {
+        (true, _) => Claim::IgnoresHigherTerm
+            .says("the refusals have a higher term, and a leader that sees a higher term must step down".to_owned()),
         (false, Some(why)) => why,
-        (false, None) => {
+        (false, None) => Guess::from(
             "the logs never came to match. After a refusal the leader must go back in its log (the next index), and \
              the missing entries must be sent again; the follower must accept them where the previous entry matches"
-        }
+                .to_owned(),
+        ),
     };
-    Some(format!(
-        "from {} on, {} refused `{}` of {leader} {} times in a row ({}): {advice}",
+    Some(advice.after(&format!(
+        "from {} on, {} refused `{}` of {leader} {} times in a row ({}): ",
         seconds(first.time),
         last.from,
         refused.kind,
         row.len(),
         last.quoted(),
-    ))
+    )))
 }
 
 /// Explains what the last leader did in a storm, if it sent much of it.
-pub(super) fn why_storm(input: &RuleInput<'_>, reading: &Reading<'_>, recent: &[Message<'_>]) -> Option<String> {
+pub(super) fn why_storm(input: &RuleInput<'_>, reading: &Reading<'_>, recent: &[Message<'_>]) -> Option<Guess> {
     let mut links: BTreeMap<(Id, Id), Vec<&Message<'_>>> = BTreeMap::new();
     for message in recent.iter().filter(|it| it.role == Role::Leads) {
         links.entry((message.from, message.to)).or_default().push(message);
@@ -177,11 +184,11 @@ pub(super) fn why_storm(input: &RuleInput<'_>, reading: &Reading<'_>, recent: &[
     let repeated = sent.windows(2).filter(|it| it[0].text == it[1].text).count();
     let (count, span) = (sent.len(), interval(last.time.saturating_sub(sent[0].time)));
     let seen = format!("in the end, {leader} sent {follower} {count} `{}` within {span}", last.kind);
-    Some(match 2 * repeated > sent.len() {
+    Some(Guess::from(match 2 * repeated > sent.len() {
         true if gap < AT_ONCE => format!(
             "{seen}, mostly the same message: send heartbeats by a timer, and answer a reply only if entries are missing"
         ),
         true => format!("{seen}, mostly the same message: heartbeats this frequent use up the limit"),
         false => seen,
-    })
+    }))
 }

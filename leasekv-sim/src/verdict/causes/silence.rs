@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use super::cause::{Cause, Evidence, RuleInput, format_replicas, plural, seconds};
-use super::guess::Guess;
+use super::cause::{RuleInput, format_replicas, plural, seconds};
+use super::diagnosis::{Diagnosis, Finding};
+use super::guess::{Claim, Guess};
 use super::reading::{Message, REPLY_TIME, Reading, Role, in_term};
 use super::standstill::{BEFORE_KILL, NEAR};
 use super::{elections, replication};
@@ -21,7 +22,7 @@ const STILL_ACTIVE_AFTER: Duration = Duration::from_secs(1);
 const MAX_FOLLOWED: usize = 20;
 
 /// Reports answers that a replica sent to itself instead of to clients.
-pub(super) fn misdirected(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn misdirected(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let first = input.observed.misdirected.as_ref()?;
     let all = &input.observed.replicas;
     // The message need not be meant for a client: replicas may also use types such as `ok` among themselves. So
@@ -34,8 +35,8 @@ pub(super) fn misdirected(input: &RuleInput<'_>) -> Option<Cause> {
     let text = format!("replica {by} sent a `{kind}` to itself at {time}, and answered no client");
     let guess = Guess::new("it was meant for a client", "the `dst` of an answer must be the `src` of the request");
     let evidence = format!("{} sends a `{}` to itself", first.by, first.kind);
-    let evidence = Evidence::at(first.time, Some(first.by), None, evidence);
-    Some(Cause::new("misdirected_answer", text).with_guess(guess).with_evidence([evidence].into_iter(), 1))
+    let evidence = Finding::at(first.time, Some(first.by), None, evidence);
+    Some(Diagnosis::new("misdirected_answer", text).with_guess(guess).with_evidence([evidence].into_iter(), 1))
 }
 
 /// The requests that reached `replica` well before its end, and that it never answered.
@@ -47,7 +48,7 @@ fn left<'a>(input: &RuleInput<'a>, replica: &ObservedReplica) -> Vec<&'a Unanswe
 
 /// Reports a replica that stopped reacting to anything, if most unanswered requests wait for it or a standstill
 /// began with it. This is a hint if the run failed for another reason.
-pub(super) fn deaf(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
+pub(super) fn deaf(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Diagnosis> {
     let reading = reading.filter(|_| input.failed())?;
     let all = input.observed.replicas.iter().map(|it| (it, left(input, it)));
     let total: usize = all.clone().map(|(_, left)| left.len()).sum();
@@ -76,13 +77,13 @@ pub(super) fn deaf(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Opti
         last.kind,
         seconds(last.time),
     );
-    let cause = Cause::new("unanswered", text).with_guess(guess).with_evidence(evidence(id, &waiting), count);
+    let cause = Diagnosis::new("unanswered", text).with_guess(guess).with_evidence(evidence(id, &waiting), count);
     let explains = input.has_too_many_unanswered() || begins_standstill;
-    Some(Cause { hint: !explains, ..cause })
+    Some(Diagnosis { hint: !explains, ..cause })
 }
 
 /// Whether the `wrong` value is that of a put which waits for the `deaf` replica.
-pub(super) fn left_open(input: &RuleInput<'_>, deaf: &Cause, wrong: Option<&Cause>) -> bool {
+pub(super) fn left_open(input: &RuleInput<'_>, deaf: &Diagnosis, wrong: Option<&Diagnosis>) -> bool {
     let is_pending = input.observed.wrong_value.as_ref().is_some_and(|it| matches!(it.origin, Origin::Pending(_)));
     let mut story = wrong.iter().flat_map(|it| &it.evidence);
     is_pending && story.any(|told| deaf.evidence.iter().any(|it| it.request == told.request))
@@ -119,20 +120,20 @@ fn inactivity<'a>(
     (reading.shows_puts() && reading.is_led(id, began, BEFORE_KILL) && !reacts && !may_wait).then(|| {
         let text = "it went on leading, but never sent the later puts: it does not handle them, or they wait behind a \
                     request that is never finished";
-        (last, Some(reading.guess(text)))
+        (last, Some(reading.guess(text.to_owned())))
     })
 }
 
-fn evidence(id: Id, waiting: &[&Unanswered]) -> impl Iterator<Item = Evidence> {
+fn evidence(id: Id, waiting: &[&Unanswered]) -> impl Iterator<Item = Finding> {
     waiting.iter().map(move |it| {
         let text = format!("{id} gets #{}, and never answers it", it.request);
-        Evidence::at(it.time, Some(id), Some(it.request), text)
+        Finding::at(it.time, Some(id), Some(it.request), text)
     })
 }
 
 /// If too many requests went unanswered, reports the replica with the most unanswered requests. A replica is not blamed
 /// if it is cut off from the majority, nor for the requests of its last moments.
-pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
+pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Diagnosis> {
     if !input.has_too_many_unanswered() {
         return None;
     }
@@ -152,7 +153,7 @@ pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
         let ids: Vec<Id> = mute.iter().map(|(it, _)| it.id).collect();
         if worst.last_leader_claim.is_none() && all_replicas.iter().any(|it| it.answers > 0) {
             let text = "a non-leader must answer, too, with `redirect` and the leader's ID";
-            advice = Some(Guess::new(&format!("{id} did not lead"), text));
+            advice = Some(Guess::new(&format!("{id} did not lead"), text).claiming(Claim::FollowerIgnoresClients));
         }
         let requests = mute.iter().map(|(it, _)| it.requests).sum();
         format!(
@@ -188,11 +189,11 @@ pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
         )
     };
     let why = reading.filter(|_| worst.answers > 0).and_then(|it| Some(it.guess(explain(input, it, id, waiting)?)));
-    Some(Cause::new("unanswered", text).with_guess(why.or(advice)).with_evidence(evidence(id, waiting), count))
+    Some(Diagnosis::new("unanswered", text).with_guess(why.or(advice)).with_evidence(evidence(id, waiting), count))
 }
 
 /// Says what the requests that `id` left unanswered have in common, if the messages show it.
-fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, id: Id, waiting: &[&Unanswered]) -> Option<String> {
+fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, id: Id, waiting: &[&Unanswered]) -> Option<Guess> {
     let led = |it: &Unanswered| reading.reign_of(id, it.time).filter(|reign| reign.until >= it.time);
     let (as_leader, as_other): (Vec<&Unanswered>, Vec<&Unanswered>) = waiting.iter().partition(|it| led(it).is_some());
     // Elections explain only the requests that came shortly before or during one.
@@ -211,6 +212,7 @@ fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, id: Id, waiting: &[&Una
                  `redirect`, or keep the request until a leader is known",
                 as_other.len()
             )
+            .into()
         });
     }
     let replaced = |it: &&&Unanswered| {
@@ -228,7 +230,7 @@ fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, id: Id, waiting: &[&Una
             orphans.len(),
             in_term(reign.term),
             seconds(reign.until),
-        ));
+        ).into());
     }
     let put = as_leader.iter().find(|it| it.op == Op::Put)?;
     replication::why_stuck(input, reading, reading.requests.get(put.request as usize)?)

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::breaches;
-use super::cause::{Cause, Evidence, RuleInput, plural, seconds};
+use super::cause::{RuleInput, plural, seconds};
+use super::diagnosis::{Diagnosis, Finding};
+use super::guess::{Claim, Guess};
 use super::reading::Reading;
 use super::{elections, replication};
 use crate::protocol::message::Op;
@@ -24,7 +26,7 @@ const MAX_FOLLOWED: usize = 10;
 
 /// A standstill, and how much is known about it.
 pub(super) struct Standstill {
-    pub cause: Cause,
+    pub cause: Diagnosis,
     /// Whether the cause says or guesses where the cluster is stuck.
     pub is_explained: bool,
 }
@@ -44,23 +46,23 @@ pub(super) fn standstill(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
     let kill = fatal_kill(input, first_time);
     let puts = plural(waiting.len() as u64, "put");
     let mut evidence =
-        vec![Evidence::at(first_time, None, Some(first), format!("put #{first} is made, and never acknowledged"))];
+        vec![Finding::at(first_time, None, Some(first), format!("put #{first} is made, and never acknowledged"))];
     let mut cause = if !input.evidence.any_put_acknowledged {
-        Cause::new("no_answers", never_acknowledged(input, first_time)?)
+        Diagnosis::new("no_answers", never_acknowledged(input, first_time)?)
     } else if let Some((time, id)) = kill {
         let led = input.observed.unended_outages.contains(&(time, id)) && was_last_to_serve(input, id);
         let killed = format!("{} {id}", if led { "the leader" } else { "replica" });
-        evidence.insert(0, Evidence::at(time, Some(id), None, format!("the bench kills {killed}")));
+        evidence.insert(0, Finding::at(time, Some(id), None, format!("the bench kills {killed}")));
         let text = format!(
             "the cluster did not recover: after the kill of {killed} at {} no put was acknowledged any more, for {} to \
              the end",
             seconds(time),
             seconds(input.duration.saturating_sub(time)),
         );
-        Cause::new("no_recovery", text)
+        Diagnosis::new("no_recovery", text)
     } else if waiting.len() >= MIN_WAITING && input.failed() {
         let text = format!("no put was acknowledged since {}, though clients made {puts} more", seconds(last_put?));
-        Cause::new("unanswered", text)
+        Diagnosis::new("unanswered", text)
     } else {
         return None;
     };
@@ -86,7 +88,7 @@ fn lacks_majority(input: &RuleInput<'_>) -> bool {
 }
 
 /// Reports a run without requests that failed because no leader was named at its end.
-pub(super) fn no_leader(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
+pub(super) fn no_leader(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Diagnosis> {
     let reading = reading.filter(|_| input.config.requests == 0 && !input.evidence.has_leader)?;
     let why = match reading.reigns[..] {
         [] => elections::why_no_leader(input, reading, Duration::ZERO),
@@ -99,7 +101,7 @@ pub(super) fn no_leader(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) ->
         }
     };
     let text = format!("no leader is named when the run ends at {}", seconds(input.duration));
-    Some(Cause::new("no_leader", text).with_guess(reading.guess(why)))
+    Some(Diagnosis::new("no_leader", text).with_guess(reading.guess(why)))
 }
 
 /// The kill with which the standstill began, if it began with one. `first` is the time of the first waiting put.
@@ -131,12 +133,12 @@ pub(super) fn obstruction(
     reading: &Reading<'_>,
     (since, until): (Duration, Duration),
     replicas: &[Id],
-) -> Option<String> {
+) -> Option<Guess> {
     let mut all = breaches::find(input, reading).into_iter();
-    all.find(|it| it.obstructs() && it.concerns(since, until, replicas)).map(|it| it.text)
+    all.find(|it| it.obstructs() && it.concerns(since, until, replicas)).map(|it| it.guess)
 }
 
-fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, waiting: &[(Duration, u32)]) -> Option<String> {
+fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, waiting: &[(Duration, u32)]) -> Option<Guess> {
     let all = &input.observed.replicas;
     let began = waiting.first()?.0;
     let acknowledged = input.observed.last_put.unwrap_or_default();
@@ -183,7 +185,9 @@ fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, waiting: &[(Duration, u
     let leaderless = || {
         let end = reading.reigns.iter().map(|it| it.until).max().filter(|end| *end <= began + NEAR)?;
         let is_over = reading.elections.iter().filter(|it| it.time > end).count() >= MIN_WAITING;
-        is_over.then(|| format!("nobody led after {}; {}", seconds(end), elections::why_no_leader(input, reading, end)))
+        is_over.then(|| {
+            elections::why_no_leader(input, reading, end).after(&format!("nobody led after {}; ", seconds(end)))
+        })
     };
     let since = began.saturating_sub(NEAR);
     obstruction()
@@ -201,23 +205,23 @@ fn is_stormy(reading: &Reading<'_>, time: Duration) -> bool {
 }
 
 /// Describes a put that a living follower left without any answer, although another replica led all the time.
-fn ignored(input: &RuleInput<'_>, reading: &Reading<'_>, number: u32) -> Option<String> {
+fn ignored(input: &RuleInput<'_>, reading: &Reading<'_>, number: u32) -> Option<Guess> {
     let (time, id) = reading.requests.get(number as usize)?.received?;
     let reign = reading.reigns.iter().rfind(|it| it.since <= time)?;
     let is_mute = input.observed.replicas.iter().any(|it| it.id == id && it.last_answer < Some(time) && !it.cut_off);
     let had_time = reign.until > time + BEFORE_KILL && !input.was_down(id, input.duration);
     (reign.leader != id && is_mute && had_time).then(|| {
-        format!(
+        Claim::FollowerIgnoresClients.says(format!(
             "{id} got put #{number} at {} while {} led, and never answered it: a non-leader must answer, too, with \
              `redirect` and the leader's ID",
             seconds(time),
             reign.leader,
-        )
+        ))
     })
 }
 
 /// Reports requests that got `fail` again and again and never `ok`, and what they have in common.
-pub(super) fn repeated_fails(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn repeated_fails(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let requests = &input.observed.exchange.as_ref()?.requests;
     let refused: Vec<&Request> = requests.iter().filter(|it| it.fails >= MIN_FAILS && it.ok.is_none()).collect();
     let (first, (time, by)) = refused.iter().filter_map(|it| Some((it, it.first_fail?))).min_by_key(|it| it.1)?;
@@ -250,8 +254,8 @@ pub(super) fn repeated_fails(input: &RuleInput<'_>) -> Option<Cause> {
     let evidence = refused.iter().filter_map(|it| {
         let (time, by) = it.first_fail?;
         let text = format!("{by} answers {} #{} with `fail`, the first of {}", it.op.name(), it.number, it.fails);
-        Some(Evidence::at(time, Some(by), Some(it.number), text))
+        Some(Finding::at(time, Some(by), Some(it.number), text))
     });
-    let cause = Cause::new("repeated_fails", text).with_evidence(evidence, refused.len() as u64);
-    Some(Cause { hint: !input.failed(), ..cause })
+    let cause = Diagnosis::new("repeated_fails", text).with_evidence(evidence, refused.len() as u64);
+    Some(Diagnosis { hint: !input.failed(), ..cause })
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::cause::{Cause, Evidence, RuleInput, format_replicas, plural, seconds};
+use super::cause::{RuleInput, format_replicas, plural, seconds};
+use super::diagnosis::{Diagnosis, Finding};
 use super::guess::Guess;
 use crate::protocol::stderr;
 use crate::record::observed::{Death, ObservedReplica};
@@ -12,7 +13,7 @@ use leasekv::id::Id;
 const SLOW_START: Duration = Duration::from_secs(1);
 
 /// Finds replicas that died before sending their startup message (`hello`).
-pub(super) fn crash_at_start(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn crash_at_start(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let crashed = dead(input, |replica| replica.hello.is_none());
     let (first, death) = crashed.first()?;
     let others = match crashed.len() {
@@ -34,7 +35,7 @@ pub(super) fn crash_at_start(input: &RuleInput<'_>) -> Option<Cause> {
 
 /// Finds replicas that died after sending `hello`. This includes replicas that the simulator killed for sending a
 /// datagram that was empty or not UTF-8.
-pub(super) fn crash(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn crash(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let crashed = dead(input, |replica| replica.hello.is_some());
     let (first, death) = crashed.first()?;
     let at = seconds(death.time);
@@ -57,7 +58,7 @@ pub(super) fn crash(input: &RuleInput<'_>) -> Option<Cause> {
 }
 
 /// Finds replicas that are alive but never send `hello`. Without a `hello`, the simulator delivers nothing to them.
-pub(super) fn no_hello(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn no_hello(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let silent =
         |replica: &&ObservedReplica| replica.hello.is_none() && replica.death.is_none() && !was_restarted(replica);
     let silent: Vec<&ObservedReplica> = input.observed.replicas.iter().filter(silent).collect();
@@ -83,13 +84,13 @@ pub(super) fn no_hello(input: &RuleInput<'_>) -> Option<Cause> {
     let evidence = silent.iter().filter_map(|replica| {
         let (time, by) = replica.contacted_before_hello?;
         let text = format!("{by} sent {} a message, which was not delivered", replica.id);
-        Some(Evidence::at(time, Some(replica.id), None, text))
+        Some(Finding::at(time, Some(replica.id), None, text))
     });
-    Some(Cause::new("no_hello", text).with_evidence(evidence, 0))
+    Some(Diagnosis::new("no_hello", text).with_evidence(evidence, 0))
 }
 
 /// Finds replicas that send no `hello` after a restart. If the run passed anyway, the diagnosis is only a hint.
-pub(super) fn no_second_hello(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn no_second_hello(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let silent = |replica: &&ObservedReplica| {
         let lives = replica.death.is_none() && replica.killed.is_none();
         let had_time = input.duration >= replica.started + input.config.start_wait;
@@ -105,14 +106,14 @@ pub(super) fn no_second_hello(input: &RuleInput<'_>) -> Option<Cause> {
     );
     let evidence = silent.iter().map(|replica| {
         let text = format!("{} is restarted, and sends no hello", replica.id);
-        Evidence::at(replica.started, Some(replica.id), None, text)
+        Finding::at(replica.started, Some(replica.id), None, text)
     });
-    let cause = Cause::new("no_second_hello", text).with_evidence(evidence, silent.len() as u64);
-    Some(Cause { hint: !input.failed(), ..cause })
+    let cause = Diagnosis::new("no_second_hello", text).with_evidence(evidence, silent.len() as u64);
+    Some(Diagnosis { hint: !input.failed(), ..cause })
 }
 
 /// Finds replicas that do not exit after a SIGTERM.
-pub(super) fn ignores_sigterm(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn ignores_sigterm(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let all = input.observed.replicas.iter();
     let stubborn: Vec<_> = all.filter_map(|it| Some((it.id, it.ignored_sigterm?))).collect();
     let (_, first) = stubborn.iter().min_by_key(|(_, time)| *time)?;
@@ -124,9 +125,9 @@ pub(super) fn ignores_sigterm(input: &RuleInput<'_>) -> Option<Cause> {
     );
     let evidence = stubborn.iter().map(|(id, time)| {
         let text = format!("{id} is killed, because it does not exit");
-        Evidence::at(*time, Some(*id), None, text)
+        Finding::at(*time, Some(*id), None, text)
     });
-    Some(Cause::hint("ignores_sigterm", text).with_evidence(evidence, stubborn.len() as u64))
+    Some(Diagnosis::hint("ignores_sigterm", text).with_evidence(evidence, stubborn.len() as u64))
 }
 
 /// Whether a replica has been restarted.
@@ -138,7 +139,7 @@ fn was_restarted(replica: &ObservedReplica) -> bool {
 /// rules count such a replica as dead.
 ///
 /// The diagnosis says either that the replica started too slowly, or that a peer did not give it enough time to start.
-pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let late = input.observed.replicas.iter().filter_map(|replica| {
         let (early, by) = replica.contacted_before_hello?;
         Some((replica, replica.hello?, early, by))
@@ -173,10 +174,10 @@ pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Cause> {
     let evidence = late.iter().map(|(replica, hello, early, by)| {
         let text =
             format!("{by} sent {} a message {} before its hello", replica.id, seconds(hello.saturating_sub(*early)));
-        Evidence::at(*early, Some(replica.id), None, text)
+        Finding::at(*early, Some(replica.id), None, text)
     });
     let count = late.len() as u64;
-    Some(Cause::new("late_hello", text).with_guess(guess).with_evidence(evidence, count))
+    Some(Diagnosis::new("late_hello", text).with_guess(guess).with_evidence(evidence, count))
 }
 
 /// Returns the replicas that died unexpectedly and pass the filter `which`, earliest death first.
@@ -209,15 +210,18 @@ fn last_words(death: &Death) -> String {
 }
 
 /// Builds the diagnosis for crashed replicas. It lists each crash, and quotes the first crashed replica's last output.
-fn crash_cause(kind: &'static str, text: String, crashed: &[(&ObservedReplica, &Death)]) -> Cause {
+fn crash_cause(kind: &'static str, text: String, crashed: &[(&ObservedReplica, &Death)]) -> Diagnosis {
     let evidence = crashed.iter().map(|(replica, death)| {
         let said = match stderr::split(&death.stderr_tail).0.len() {
             0 => "nothing on stderr".to_owned(),
             count => format!("{} on stderr", plural(count as u64, "last line")),
         };
         let text = format!("{} exited: {}; {said}", replica.id, death.reason);
-        Evidence::at(death.time, Some(replica.id), None, text)
+        Finding::at(death.time, Some(replica.id), None, text)
     });
     let words = crashed.first().map(|(_, death)| last_output(death).to_vec());
-    Cause { quote: words.unwrap_or_default(), ..Cause::new(kind, text).with_evidence(evidence, crashed.len() as u64) }
+    Diagnosis {
+        quote: words.unwrap_or_default(),
+        ..Diagnosis::new(kind, text).with_evidence(evidence, crashed.len() as u64)
+    }
 }

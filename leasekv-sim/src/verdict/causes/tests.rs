@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Cause, RuleInput, causes};
+use super::{Claim, Diagnosis, RuleInput};
 use crate::config::tests::config;
 use crate::protocol::message::{Mid, Op};
 use crate::record::exchange::{Exchange, Request};
@@ -26,11 +26,12 @@ struct Scene {
     evidence: Evidence,
     observed: Observed,
     linearizability: Linearizability,
+    first_incorrect: Option<Duration>,
 }
 
 /// Builds a flawless run, lets `change` add a problem, and returns the diagnosis. The run lasts 30 s, and all 5
 /// replicas start up in 3 ms.
-fn diagnose(change: impl Fn(&mut Scene)) -> Vec<Cause> {
+fn diagnose(change: impl Fn(&mut Scene)) -> Vec<Diagnosis> {
     let mut scene = Scene {
         counters: Counters { total_msgs: 1_000, generated_get: 5, generated_put: 5, ..Counters::default() },
         evidence: Evidence { any_put_acknowledged: true, ..Evidence::default() },
@@ -44,24 +45,28 @@ fn diagnose(change: impl Fn(&mut Scene)) -> Vec<Cause> {
             ..Observed::default()
         },
         linearizability: Linearizability::Holds,
+        first_incorrect: None,
     };
     change(&mut scene);
     let config = config(json!({"max_packets": 20_000}));
     let verdict = judge(&config, &scene.counters, &scene.evidence);
-    causes(&RuleInput {
-        config: &config,
-        duration: Duration::from_secs(30),
-        counters: &scene.counters,
-        evidence: &scene.evidence,
-        observed: &scene.observed,
-        verdict: &verdict,
-        linearizability: &scene.linearizability,
-    })
+    super::diagnose(
+        &RuleInput {
+            config: &config,
+            duration: Duration::from_secs(30),
+            counters: &scene.counters,
+            evidence: &scene.evidence,
+            observed: &scene.observed,
+            verdict: &verdict,
+            linearizability: &scene.linearizability,
+        },
+        scene.first_incorrect,
+    )
 }
 
 /// Returns the `kind` of each diagnosed cause, with `?` appended if the diagnosis is uncertain.
-fn kinds(causes: &[Cause]) -> Vec<String> {
-    let name = |cause: &Cause| format!("{}{}", cause.kind, if cause.hint { "?" } else { "" });
+fn kinds(causes: &[Diagnosis]) -> Vec<String> {
+    let name = |cause: &Diagnosis| format!("{}{}", cause.kind, if cause.hint { "?" } else { "" });
     causes.iter().map(name).collect()
 }
 
@@ -92,7 +97,7 @@ fn where_all_is_well_nothing_is_said() {
 fn a_failure_that_no_rule_explains_has_the_broken_rule_as_its_cause() {
     let found = diagnose(fails);
     assert_eq!(kinds(&found), ["rule"]);
-    assert!(found[0].text.starts_with("4 puts unanswered"), "{found:?}");
+    assert!(found[0].text().starts_with("4 puts unanswered"), "{found:?}");
 }
 
 #[test]
@@ -108,7 +113,7 @@ fn a_script_whose_interpreter_is_missing_is_named_by_the_first_line() {
             Some(Death { reason: "exit status 127".to_owned(), exit_code: Some(127), ..death(s(1), &words) });
         scene.evidence.deaths = vec!["replica 0000 died before its hello: exit status 127".to_owned()];
     });
-    assert!(found[0].text.ends_with(words[0]), "{found:?}");
+    assert!(found[0].text().ends_with(words[0]), "{found:?}");
 }
 
 #[test]
@@ -125,7 +130,7 @@ fn a_crash_is_named_by_the_last_line_and_quoted_in_whole() {
     });
     assert_eq!(found[0].kind, "crash_at_start");
     assert_eq!(
-        found[0].text,
+        found[0].text(),
         "replica 0001 and 1 more crashed at startup, before sending a hello (exit status 1): KeyError: 'x'"
     );
     assert_eq!(found[0].quote, traceback);
@@ -135,7 +140,7 @@ fn a_crash_is_named_by_the_last_line_and_quoted_in_whole() {
         scene.evidence.deaths = vec!["replica 0002 died on its own: exit status 1".to_owned()];
     });
     assert_eq!(kinds(&later), ["crash"]);
-    assert_eq!(later[0].text, "replica 0002 crashed at 12.000 s (exit status 1): nothing on stderr");
+    assert_eq!(later[0].text(), "replica 0002 crashed at 12.000 s (exit status 1): nothing on stderr");
 }
 
 #[test]
@@ -148,7 +153,7 @@ fn a_missing_or_late_hello_is_reported_before_its_consequences() {
         scene.evidence.deaths = vec!["replica 0004 counts as dead".to_owned()];
     });
     assert_eq!(kinds(&silent), ["no_hello"], "nothing is guessed at");
-    assert!(silent[0].text.starts_with("replica 0004 never sent a hello"));
+    assert!(silent[0].text().starts_with("replica 0004 never sent a hello"));
     assert_eq!(silent[0].evidence[0].text, "0017 sent 0004 a message, which was not delivered");
     let late = diagnose(|scene| {
         let replica = &mut scene.observed.replicas[4];
@@ -157,7 +162,7 @@ fn a_missing_or_late_hello_is_reported_before_its_consequences() {
         scene.evidence.deaths = vec!["replica 0004 counts as dead".to_owned()];
     });
     assert_eq!(kinds(&late), ["late_hello"]);
-    assert!(late[0].text.contains("0017 sent 0004 a message at 5.000 s, its hello came at 6.000 s"));
+    assert!(late[0].text().contains("0017 sent 0004 a message at 5.000 s, its hello came at 6.000 s"));
 }
 
 #[test]
@@ -169,7 +174,7 @@ fn a_replica_that_does_not_come_back_is_named_if_it_had_the_time() {
         })
     };
     assert_eq!(kinds(&silent(9)), ["no_second_hello?"]);
-    assert!(silent(9)[0].text.contains("(the first at 9.000 s)"));
+    assert!(silent(9)[0].text().contains("(the first at 9.000 s)"));
     // A replica must send `hello` after each start. This one restarts only 2 s before the run ends, which is too little
     // time to blame it for staying silent.
     assert_eq!(silent(28), []);
@@ -179,14 +184,14 @@ fn a_replica_that_does_not_come_back_is_named_if_it_had_the_time() {
         replica.death = Some(death(s(10), &["no memory"]));
     });
     let text = "replica 0001 crashed when it was restarted, before sending a hello (exit status 1): no memory";
-    assert_eq!(crashed[0].text, text);
+    assert_eq!(crashed[0].text(), text);
 }
 
 #[test]
 fn a_replica_that_has_to_be_killed_is_named() {
     let found = diagnose(|scene| scene.observed.replicas[3].ignored_sigterm = Some(s(7)));
     assert_eq!(kinds(&found), ["ignores_sigterm?"]);
-    assert!(found[0].text.starts_with("replica 0003 did not exit on SIGTERM"));
+    assert!(found[0].text().starts_with("replica 0003 did not exit on SIGTERM"));
 }
 
 #[test]
@@ -197,7 +202,7 @@ fn where_replicas_have_started_again_they_may_have_forgotten_something() {
             scene.observed.history_violation = Some("get returned \"\" although".to_owned());
             scene.observed.replicas[3].started = s(started);
         });
-        found[0].text.clone()
+        found[0].text()
     };
     let said = "what the clients saw is not linearizable: get returned \"\" although";
     assert_eq!(violated(0), said);
@@ -218,7 +223,7 @@ fn an_answer_before_the_quorum_is_the_cause_of_what_is_not_linearizable() {
         scene.observed.history_violation = Some("get returned \"\" although 1 was put".to_owned());
     });
     assert_eq!(kinds(&found), ["early_answer", "not_linearizable"]);
-    assert_eq!(found[1].text, "what the clients saw is not linearizable: get returned \"\" although 1 was put");
+    assert_eq!(found[1].text(), "what the clients saw is not linearizable: get returned \"\" although 1 was put");
     assert!(
         found[0]
             .text
@@ -238,7 +243,7 @@ fn redirects_to_the_dead_and_in_circles_are_told_apart() {
             Some(Redirected { request: 5, count: 800, first: s(11), last: s(29), hops: vec![(Id(1), Id(0)); 6] });
     });
     assert_eq!(kinds(&to_the_dead), ["redirects_to_the_dead"]);
-    assert!(to_the_dead[0].text.starts_with("0001 redirects clients to 0000, which is dead: 800"));
+    assert!(to_the_dead[0].text().starts_with("0001 redirects clients to 0000, which is dead: 800"));
     let round = |hops: Vec<(Id, Id)>| {
         diagnose(|scene| {
             fails(scene);
@@ -248,10 +253,10 @@ fn redirects_to_the_dead_and_in_circles_are_told_apart() {
     };
     let circle = round(vec![(Id(1), Id(2)), (Id(2), Id(1)), (Id(1), Id(2))]);
     assert_eq!(circle[0].kind, "redirects_in_a_circle");
-    assert!(circle[0].text.ends_with("in the end 0001 → 0002 → 0001 → 0002"), "{circle:?}");
-    assert!(round(vec![(Id(1), Id(1)); 3])[0].text.ends_with("by 0001 to itself"));
+    assert!(circle[0].text().ends_with("in the end 0001 → 0002 → 0001 → 0002"), "{circle:?}");
+    assert!(round(vec![(Id(1), Id(1)); 3])[0].text().ends_with("by 0001 to itself"));
     let nobody = round(vec![(Id(1), Id::UNKNOWN); 3]);
-    assert!(nobody[0].text.ends_with("without naming a leader"));
+    assert!(nobody[0].text().ends_with("without naming a leader"));
 }
 
 #[test]
@@ -269,7 +274,7 @@ fn a_cluster_that_does_not_recover_is_named_with_the_kill() {
         }];
     });
     assert_eq!(found[0].kind, "no_recovery");
-    assert!(found[0].text.contains("the leader 0002 at 10.000 s no put was acknowledged any more, for 20.000 s"));
+    assert!(found[0].text().contains("the leader 0002 at 10.000 s no put was acknowledged any more, for 20.000 s"));
 }
 
 #[test]
@@ -296,7 +301,7 @@ fn a_storm_says_what_it_is_made_of() {
     assert_eq!(kinds(&storm(9_000)), ["message_storm?"]);
     let ended = storm(20_000);
     assert_eq!(ended[0].kind, "message_storm");
-    assert!(ended[0].text.ends_with("90 % `echo\u{FFFD}` by all and 10 % `beat` mostly by 0001"), "{ended:?}");
+    assert!(ended[0].text().ends_with("90 % `echo\u{FFFD}` by all and 10 % `beat` mostly by 0001"), "{ended:?}");
 }
 
 #[test]
@@ -309,9 +314,9 @@ fn what_is_only_likely_says_so_and_comes_first_if_nothing_is_sure() {
         scene.observed.replicas[3].printed = Printed { lines: 1_000_000, bytes: 507_000_000 };
     });
     assert_eq!(kinds(&found), ["prints_without_end?", "silent_leader?", "rule"]);
-    assert!(found[1].fact().contains("to any replica for 310.0 ms, then 0002 named itself"));
-    assert!(found[1].fact().ends_with("that was seen once"));
-    assert!(found[0].text.contains("507 MB in 1000000 lines"));
+    assert!(found[1].fact.contains("to any replica for 310.0 ms, then 0002 named itself"));
+    assert!(found[1].fact.ends_with("that was seen once"));
+    assert!(found[0].text().contains("507 MB in 1000000 lines"));
 }
 
 #[test]
@@ -330,7 +335,7 @@ fn an_unknown_value_is_unknown_only_to_the_client_that_asked() {
             is_first: true,
         });
     });
-    let text = &found[0].text;
+    let text = &found[0].text();
     assert!(text.contains("this client has never put"), "{text}");
 }
 
@@ -389,7 +394,7 @@ impl Script {
     }
 
     /// Diagnoses a wrong answer of 0001 at 9 s, which should have had the value of put #0.
-    fn read_wrongly(&self, origin: Origin) -> Cause {
+    fn read_wrongly(&self, origin: Origin) -> Diagnosis {
         let mut found = diagnose(|scene| {
             scene.counters.incorrect = 1;
             scene.observed.last_put = Some(s(8));
@@ -410,12 +415,12 @@ impl Script {
     }
 }
 
-fn guessed_story(cause: &Cause) -> Vec<&str> {
-    cause.evidence.iter().filter(|it| it.is_guess()).filter_map(|it| Some(it.text.split_once(": ")?.1)).collect()
+fn guessed_story(cause: &Diagnosis) -> Vec<&str> {
+    cause.evidence.iter().filter(|it| it.is_guess).map(|it| &*it.text).collect()
 }
 
 /// 0000 sends put #1 at index 2 only to 0001. Then 0002 leads, and at last 0001.
-fn after_a_partition(is_replaced: bool) -> Cause {
+fn after_a_partition(is_replaced: bool) -> Diagnosis {
     let mut script = Script::default();
     script.elect(1_000, 0, 1, &[1, 2, 3, 4]);
     let entry = script.put(2_000, 0, true);
@@ -441,10 +446,10 @@ fn a_put_whose_index_went_to_another_entry_was_applied_without_being_committed()
         "`Commit: 2` of 0002 first covered it at 6.000 s",
         "a follower must check that its log matches",
     ];
-    assert!(parts.iter().all(|it| cause.text.contains(it)), "{}", cause.text);
-    assert!(!cause.fact().contains(['`']) && !cause.fact().contains("index"), "{}", cause.fact());
+    assert!(parts.iter().all(|it| cause.text().contains(it)), "{}", cause.text());
+    assert!(!cause.fact.contains(['`']) && !cause.fact.contains("index"), "{}", cause.fact);
     let assumes = "`vote` asks for votes, only a leader sends `ae` and the messages work as in Raft";
-    assert_eq!(cause.guesses()[0].assumes, assumes);
+    assert_eq!(cause.guesses[0].assumes, assumes);
     let story = guessed_story(&cause);
     assert!(story.contains(&"`ae` of 0000 in term 1 carries its value at index 2 to 0001"), "{story:?}");
     assert!(story.contains(&"`ae` of 0002 in term 2 has another entry at index 2"), "{story:?}");
@@ -452,7 +457,7 @@ fn a_put_whose_index_went_to_another_entry_was_applied_without_being_committed()
 
 #[test]
 fn a_put_that_a_successor_seems_to_commit_may_also_be_in_a_wrong_log() {
-    let text = after_a_partition(false).text;
+    let text = after_a_partition(false).text();
     assert!(text.contains("`Commit: 2` of 0001 first covered that at 7.100 s"), "{text}");
     assert!(text.contains("as happens if logs differ, or it was committed and its client was not told"), "{text}");
 }
@@ -466,7 +471,7 @@ fn a_value_is_said_to_be_missing_only_if_no_message_can_hide_it() {
         script.append(2_000, 0, &[1, 2, 3, 4], [1, 0, 0], &entries);
         script.elect(7_000, 1, 2, &[2, 3, 4]);
         script.append(7_100, 1, &[2, 3, 4], [2, 1, 1], &json!([]));
-        script.read_wrongly(Origin::Empty).text
+        script.read_wrongly(Origin::Empty).text()
     };
     let empty = why(json!([{}]));
     assert!(empty.contains("no message between replicas carried this value") && empty.contains("`{}`"), "{empty}");
@@ -476,7 +481,7 @@ fn a_value_is_said_to_be_missing_only_if_no_message_can_hide_it() {
 }
 
 /// 0000 acknowledges put #0, and 0001 succeeds it and answers a get without it. `between` adds messages before that.
-fn after_a_succession(between: impl Fn(&mut Script, &Value)) -> Cause {
+fn after_a_succession(between: impl Fn(&mut Script, &Value)) -> Diagnosis {
     let mut script = Script::default();
     script.elect(1_000, 0, 1, &[1, 2, 3, 4]);
     let entry = script.put(2_000, 0, true);
@@ -494,8 +499,9 @@ fn a_message_with_a_value_need_not_deliver_the_put() {
     let cause = after_a_succession(|script, entry| {
         script.send(3_000, 0, &[1, 2, 3, 4], 0, &json!({"type": "news", "Term": 1, "Done": entry}));
     });
-    let guess = &cause.guesses()[0].text;
+    let guess = &cause.guesses[0].text;
     assert!(guess.contains("in `news` at 3.000 s") && guess.contains("do not show whether it stored"), "{guess}");
+    assert_eq!(cause.guesses[0].claims, [Claim::MayLackPut]);
 }
 
 #[test]
@@ -528,7 +534,7 @@ fn a_crash_has_its_place_or_else_what_was_printed_on_stdout() {
         let found = diagnose(|scene| {
             scene.observed.replicas[2].death = Some(Death { exit_code: code, ..death(s(12), words) });
         });
-        found[0].fact().split_once("12.000 s").unwrap().1.to_owned()
+        found[0].fact.split_once("12.000 s").unwrap().1.to_owned()
     };
     let traceback = ["Traceback:", "  File \"/app/raft.py\", line 3, in f", "KeyError: 'x'"];
     assert_eq!(why(Some(1), &traceback), " (exit status 1), at line 3 of raft.py: KeyError: 'x'");
@@ -539,4 +545,18 @@ fn a_crash_has_its_place_or_else_what_was_printed_on_stdout() {
     assert!(why(None, &["(stdout)", "up"]).ends_with("nothing on stderr"));
     let printed = why(Some(0), &[&["(stdout)"], &traceback[..], &["bye"]].concat());
     assert!(printed.ends_with("it printed on stdout an error at line 3 of raft.py: KeyError: 'x'"), "{printed}");
+}
+
+#[test]
+fn of_a_crash_and_an_incorrect_answer_the_earlier_one_comes_first() {
+    let first = |incorrect: u64| {
+        let found = diagnose(|scene| {
+            scene.observed.replicas[2].death = Some(death(s(7), &[]));
+            scene.evidence.incorrect = vec!["malformed message".to_owned()];
+            (scene.counters.incorrect, scene.first_incorrect) = (1, Some(s(incorrect)));
+        });
+        kinds(&found)
+    };
+    assert_eq!(first(3), ["incorrect", "crash"]);
+    assert_eq!(first(7), ["crash", "incorrect"]);
 }

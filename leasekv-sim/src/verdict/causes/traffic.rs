@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::cause::{Cause, Evidence, RuleInput, join_with_and, milliseconds, plural, seconds};
+use super::cause::{RuleInput, join_with_and, milliseconds, plural, seconds};
+use super::diagnosis::{Diagnosis, Finding};
 use super::guess::Guess;
 use super::reading::{Reading, Role, senders};
 use super::{elections, replication, standstill};
@@ -29,7 +30,7 @@ const STORM_GAP: Duration = Duration::from_millis(100);
 const ONLY_LEADERS: &str = "only a leader puts its own ID into `leader`";
 
 /// Reports a run that ended because the replicas had sent more messages than the config allows.
-pub(super) fn storm(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
+pub(super) fn storm(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Diagnosis> {
     let total = input.counters.total_msgs;
     if total < input.config.max_packets {
         return None;
@@ -40,11 +41,11 @@ pub(super) fn storm(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Opt
         seconds(input.duration),
         describe_types(input),
     );
-    let mut cause = with_storm_evidence(Cause::new("message_storm", text).with_guess(why), input);
+    let mut cause = with_storm_evidence(Diagnosis::new("message_storm", text).with_guess(why), input);
     if let Some((busiest, time)) = cause.evidence.first_mut().zip(reading.and_then(|it| storm_start(input, it))) {
-        *busiest = Evidence::at(time, None, None, std::mem::take(&mut busiest.text));
+        *busiest = Finding::at(time, None, None, std::mem::take(&mut busiest.text));
     }
-    Some(Cause { hint: !input.failed(), ..cause })
+    Some(Diagnosis { hint: !input.failed(), ..cause })
 }
 
 /// The most frequent type between replicas, if the course's protocol has it for refusing a client.
@@ -66,7 +67,7 @@ fn storm_start(input: &RuleInput<'_>, reading: &Reading<'_>) -> Option<Duration>
 }
 
 /// Explains a storm by what its last messages were for.
-fn explain_storm(input: &RuleInput<'_>, reading: &Reading<'_>) -> Option<String> {
+fn explain_storm(input: &RuleInput<'_>, reading: &Reading<'_>) -> Option<Guess> {
     let recent = &reading.messages[reading.messages.len() * 3 / 4..];
     let since = recent.first()?.time;
     if reading.reigns.is_empty() && !reading.elections.is_empty() {
@@ -90,7 +91,7 @@ fn explain_storm(input: &RuleInput<'_>, reading: &Reading<'_>) -> Option<String>
 
 /// Reports a traffic spike: one second with far more messages than the client load justifies. Skips runs that hit the
 /// message limit, because `storm` reports those.
-pub(super) fn traffic_spike(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn traffic_spike(input: &RuleInput<'_>) -> Option<Diagnosis> {
     if storm(input, None).is_some() {
         return None;
     }
@@ -105,7 +106,7 @@ pub(super) fn traffic_spike(input: &RuleInput<'_>) -> Option<Cause> {
          a second were made; {}",
         describe_types(input),
     );
-    Some(with_storm_evidence(Cause::hint("message_storm", text).with_guess(misplaced_answers(input)), input))
+    Some(with_storm_evidence(Diagnosis::hint("message_storm", text).with_guess(misplaced_answers(input)), input))
 }
 
 /// Returns the run's busiest second, as (seconds since the start, message count).
@@ -132,13 +133,13 @@ fn describe_types(input: &RuleInput<'_>) -> String {
 }
 
 /// Adds evidence to the report of a message storm: the busiest second, and the message count per type.
-fn with_storm_evidence(cause: Cause, input: &RuleInput<'_>) -> Cause {
+fn with_storm_evidence(cause: Diagnosis, input: &RuleInput<'_>) -> Diagnosis {
     let types = by_count(&input.observed.types);
-    let types = types.iter().map(|it| Evidence::without_time(format!("{} `{}`", it.count(), printable(&it.kind))));
+    let types = types.iter().map(|it| Finding::without_time(format!("{} `{}`", it.count(), printable(&it.kind))));
     let busiest = busiest_second(input).map(|(second, count)| {
         let text = format!("the busiest second: {}", plural(count, "message"));
         let time = Duration::from_secs(second as u64);
-        Evidence::at(time, None, None, text)
+        Finding::at(time, None, None, text)
     });
     cause.with_evidence(busiest.into_iter().chain(types), 0)
 }
@@ -166,7 +167,7 @@ pub(crate) fn by_count(types: &[MessageTypeCounts]) -> Vec<&MessageTypeCounts> {
 }
 
 /// Detects two replicas that take turns claiming to be the leader while the network is not partitioned.
-pub(super) fn two_leaders(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn two_leaders(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let two = &input.observed.two_leaders;
     let first = two.examples.first()?;
     // During a normal election, two replicas may briefly both claim to lead. So tolerate one or two such cases.
@@ -181,14 +182,14 @@ pub(super) fn two_leaders(input: &RuleInput<'_>) -> Option<Cause> {
     );
     let evidence = two.examples.iter().map(|it| {
         let text = format!("{} names itself, as did {} just before", it.one, it.other);
-        Evidence::at(it.time, Some(it.one), None, text)
+        Finding::at(it.time, Some(it.one), None, text)
     });
     let guess = Guess::new(ONLY_LEADERS, "there are two leaders");
-    Some(Cause::hint("two_leaders", text).with_guess(guess).with_evidence(evidence, two.count))
+    Some(Diagnosis::hint("two_leaders", text).with_guess(guess).with_evidence(evidence, two.count))
 }
 
 /// Finds healthy leaders that were replaced because they sent nothing for too long.
-pub(super) fn silent_leader(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn silent_leader(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let deposed = &input.observed.deposed;
     let silent = deposed.examples.iter();
     let silent = silent.filter(|it| it.silence.as_millis() >= SILENT_MS);
@@ -211,15 +212,15 @@ pub(super) fn silent_leader(input: &RuleInput<'_>) -> Option<Cause> {
     let evidence = silent.iter().map(|it| {
         let silence = milliseconds(it.silence);
         let text = format!("{} names itself {silence} after {} last did", it.to, it.from);
-        Evidence::at(it.time, Some(it.to), None, text)
+        Finding::at(it.time, Some(it.to), None, text)
     });
     let guess = Guess::new(ONLY_LEADERS, "leaders send too few heartbeats");
-    Some(Cause::hint("silent_leader", text).with_guess(guess).with_evidence(evidence, silent.len() as u64))
+    Some(Diagnosis::hint("silent_leader", text).with_guess(guess).with_evidence(evidence, silent.len() as u64))
 }
 
 /// Reports replicas that print so much that it may slow them down. If the run failed and such a replica left requests
 /// unanswered, the printing is reported as a cause of the failure; otherwise only as a hint.
-pub(super) fn excessive_output(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn excessive_output(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let loud = input.observed.replicas.iter();
     let loud = loud.filter(|it| it.printed.bytes >= MUCH_PRINTED_BYTES);
     let loud: Vec<_> = loud.collect();
@@ -230,15 +231,15 @@ pub(super) fn excessive_output(input: &RuleInput<'_>) -> Option<Cause> {
         most.printed.bytes as f64 / 1e6,
         plural(most.printed.lines, "line"),
     );
-    let evidence = loud.iter().map(|it| Evidence {
+    let evidence = loud.iter().map(|it| Finding {
         replica: Some(it.id),
-        ..Evidence::without_time(format!("{} printed {:.0} MB", it.id, it.printed.bytes as f64 / 1e6))
+        ..Finding::without_time(format!("{} printed {:.0} MB", it.id, it.printed.bytes as f64 / 1e6))
     });
     let mut unanswered = input.observed.unanswered.iter();
     let explains = input.failed() && unanswered.any(|it| loud.iter().any(|loud| it.to == Some(loud.id)));
     let guess = Guess::new("printing is slow", "that is what it spends its time on");
-    let cause = Cause::new("prints_without_end", text).with_guess(guess).with_evidence(evidence, loud.len() as u64);
-    Some(Cause { hint: !explains, ..cause })
+    let cause = Diagnosis::new("prints_without_end", text).with_guess(guess).with_evidence(evidence, loud.len() as u64);
+    Some(Diagnosis { hint: !explains, ..cause })
 }
 
 /// Formats a count as "once", "2 times", and so on.

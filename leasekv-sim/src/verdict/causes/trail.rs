@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::cause::{Evidence, list, seconds};
+use super::cause::{list, seconds};
+use super::diagnosis::Finding;
 use super::entries::{applied_of, commit_of, first_index, has_value, reach_of};
 use super::reading::{Message, REPLY_TIME, Reading, Role, in_term, senders};
 use crate::record::exchange::Request;
@@ -263,10 +264,10 @@ impl<'a> Trail<'a> {
     }
 
     /// Tells where the put went. `reader` is the replica that answered a get wrongly.
-    pub(super) fn story(&self, reader: Id) -> Vec<Evidence> {
+    pub(super) fn story(&self, reader: Id) -> Vec<Finding> {
         let (reading, put) = (self.reading, self.put);
         let mut story = Vec::new();
-        let mut tell = |time, id, text| story.push(Evidence::at(time, Some(id), Some(put.number), text).guessed());
+        let mut tell = |time, id, text| story.push(Finding::at(time, Some(id), Some(put.number), text).guessed());
         for Leg { first, index, missed, reached } in &self.legs {
             let (at_once, later): (Vec<(&Id, &Duration)>, _) =
                 reached.iter().partition(|(id, time)| !missed.contains(id) && **time <= first.time + REPLY_TIME);
@@ -315,7 +316,7 @@ impl<'a> Trail<'a> {
             let saw_it = get.result.as_ref().is_some_and(|it| Some(&*it.1) == put.value.as_deref());
             if let Some((time, id)) = get.ok.filter(|it| saw_it && it.0 < self.until && readers.insert(it.1)) {
                 let text = format!("{id} answers get #{} with its value", get.number);
-                story.push(Evidence::at(time, Some(id), Some(put.number), text));
+                story.push(Finding::at(time, Some(id), Some(put.number), text));
             }
         }
         story

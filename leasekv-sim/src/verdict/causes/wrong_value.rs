@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::breaches::{self, Rule};
-use super::cause::{Cause, Evidence, RuleInput, format_replicas, list, seconds};
+use super::cause::{RuleInput, format_replicas, list, seconds};
+use super::diagnosis::{Diagnosis, Finding};
 use super::elections;
-use super::guess::Guess;
+use super::guess::{Claim, Guess};
 use super::reading::{Message, REPLY_TIME, Reading, Reign, Role, in_term, senders};
 use super::trail::Trail;
 use crate::record::exchange::Request;
@@ -16,12 +17,12 @@ use leasekv::id::Id;
 const MAX_REIGNS: usize = 4;
 
 /// Reports a get that returned a wrong value. The evidence is the story, in the order of time.
-pub(super) fn wrong_value(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
+pub(super) fn wrong_value(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Diagnosis> {
     let wrong = input.observed.wrong_value.as_ref().filter(|it| it.is_first)?;
     let wrong = WrongValue { origin: proven_origin(reading, wrong), ..wrong.clone() };
     let (text, guess, story) = describe(input, reading, &wrong);
     let count = story.len() as u64 + input.counters.incorrect.saturating_sub(1);
-    Some(Cause::new("incorrect", text).with_guess(guess).with_evidence(story.into_iter(), count))
+    Some(Diagnosis::new("incorrect", text).with_guess(guess).with_evidence(story.into_iter(), count))
 }
 
 /// Finds the put whose value a get saw too early, and whether a refused attempt at it took effect. The clients cannot
@@ -52,7 +53,7 @@ fn proven_origin(reading: Option<&Reading<'_>>, wrong: &WrongValue) -> Origin {
 }
 
 /// Reports a history that is not linearizable. If a get missed an acknowledged put, explains that get.
-pub(super) fn not_linearizable(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
+pub(super) fn not_linearizable(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Diagnosis> {
     let said = input.observed.history_violation.as_ref()?;
     let stale = reading.filter(|_| input.observed.wrong_value.is_none()).and_then(|it| stale_get(it.requests));
     let restarted = input.observed.replicas.iter().filter(|it| !it.started.is_zero());
@@ -63,7 +64,7 @@ pub(super) fn not_linearizable(input: &RuleInput<'_>, reading: Option<&Reading<'
         None => (format!("{said}; {} had restarted", format_replicas(&restarted)), Some(lost_in_restart()), Vec::new()),
     };
     let text = format!("what the clients saw is not linearizable: {said}");
-    Some(Cause::new("not_linearizable", text).with_guess(guess).with_evidence(story.into_iter(), 0))
+    Some(Diagnosis::new("not_linearizable", text).with_guess(guess).with_evidence(story.into_iter(), 0))
 }
 
 fn lost_in_restart() -> Guess {
@@ -106,7 +107,7 @@ fn describe(
     input: &RuleInput<'_>,
     reading: Option<&Reading<'_>>,
     wrong: &WrongValue,
-) -> (String, Option<Guess>, Vec<Evidence>) {
+) -> (String, Option<Guess>, Vec<Finding>) {
     let (by, get, current) = (wrong.by, wrong.request, wrong.expected_put);
     let value = match wrong.origin {
         Origin::Empty => "an empty value".to_owned(),
@@ -128,25 +129,25 @@ fn describe(
     let text = format!("at {} replica {by} answered get #{get} with {value}{though}{why}", seconds(wrong.time));
     let mut story = put.map_or_else(Vec::new, |(reading, put)| story(reading, put, wrong));
     if let Some((time, id)) = wrong.acknowledged.filter(|_| subject == current) {
-        story.push(Evidence::at(time, Some(id), Some(current), format!("{id} acknowledges put #{current}")));
+        story.push(Finding::at(time, Some(id), Some(current), format!("{id} acknowledges put #{current}")));
     }
-    story.push(Evidence::at(wrong.time, Some(by), Some(get), format!("{by} answers get #{get} with {value}")));
+    story.push(Finding::at(wrong.time, Some(by), Some(get), format!("{by} answers get #{get} with {value}")));
     story.sort_by_key(|it| it.time_ns);
     (text, guess, story)
 }
 
 /// Tells who received `put`, where it went, who confirmed it, and who led until the wrong answer.
-fn story(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> Vec<Evidence> {
+fn story(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> Vec<Finding> {
     let number = put.number;
     let mut story = Vec::new();
     let received = put.received.filter(|(time, _)| *time <= wrong.time);
     if let Some((time, id)) = received {
         let text = format!("{id} receives put #{number} from its client");
-        story.push(Evidence::at(time, Some(id), Some(number), text));
+        story.push(Finding::at(time, Some(id), Some(number), text));
     }
     let deliveries = reading.deliveries(put, wrong.time);
     story.extend(Trail::new(reading, put, wrong.time).story(wrong.by));
-    let mut tell = |time, id, text| story.push(Evidence::at(time, Some(id), Some(number), text).guessed());
+    let mut tell = |time, id, text| story.push(Finding::at(time, Some(id), Some(number), text).guessed());
     let until = put.ok.map_or(wrong.time, |(time, _)| time.min(wrong.time));
     let replies: Vec<_> = deliveries.iter().filter_map(|it| it.1).filter(|it| it.passed && it.time <= until).collect();
     if let Some(last) = replies.iter().max_by_key(|it| it.time) {
@@ -162,7 +163,7 @@ fn story(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> Vec<Eviden
             ref voters => format!(", with votes of {}", list(voters)),
         };
         let text = format!("{} begins to lead{}{votes}", reign.leader, in_term(reign.term));
-        story.push(Evidence::at(reign.since, Some(reign.leader), None, text).guessed());
+        story.push(Finding::at(reign.since, Some(reign.leader), None, text).guessed());
     }
     story
 }
@@ -203,7 +204,8 @@ fn explain(
         }
         _ if wrong.named_leader != wrong.by => {
             let advice = "only the leader may answer a get; others must redirect";
-            let guess = Guess::new(&format!("{} was not the leader", wrong.by), advice);
+            let guess =
+                Guess::new(&format!("{} was not the leader", wrong.by), advice).claiming(Claim::FollowerAnswersGets);
             (format!("; that answer has {} as `leader`", wrong.named_leader), Some(guess))
         }
         _ => (String::new(), put.and_then(|(reading, put)| Some(reading.guess(missed(input, reading, put, wrong)?)))),
@@ -220,24 +222,26 @@ fn unacknowledged(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> G
     let trail = Trail::new(reading, put, wrong.time);
     let went = trail.index().filter(|_| !trail.is_moved).and(trail.summary());
     let went = went.map_or_else(String::new, |it| format!("{it}; "));
-    let inherited = match (put.received, reading.reign_of(wrong.by, wrong.time)) {
-        (Some((time, id)), Some(reign)) if reign.since > time => format!(
+    let guess = Guess::from(
+        "either the put was applied without being committed, as happens if logs differ, or it was committed and its \
+         client was not told"
+            .to_owned(),
+    );
+    let guess = match (put.received, reading.reign_of(wrong.by, wrong.time)) {
+        (Some((time, id)), Some(reign)) if reign.since > time => guess.claiming(Claim::Led(wrong.by)).after(&format!(
             "{id} got it at {}, and {} began to lead{} at {}; ",
             seconds(time),
             wrong.by,
             in_term(reign.term),
             seconds(reign.since),
-        ),
-        _ => String::new(),
+        )),
+        _ => guess,
     };
-    reading.guess(format!(
-        "{went}{inherited}either the put was applied without being committed, as happens if logs differ, or it was \
-         committed and its client was not told"
-    ))
+    reading.guess(guess.after(&went))
 }
 
 /// Explains a leader's answer that lacks an acknowledged put.
-fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> Option<String> {
+fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> Option<Guess> {
     let by = wrong.by;
     let (acknowledged, acknowledged_by) = put.ok?;
     let trail = Trail::new(reading, put, wrong.time);
@@ -245,10 +249,10 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
     // A deposed leader would have missed the put even if it had been sent.
     let is_deposed = reading.reign_of(by, wrong.time).is_some_and(|it| it.since < acknowledged);
     if let Some(why) = trail.uncarried().filter(|_| is_other && !is_deposed) {
-        return Some(why);
+        return Some(Claim::NotReplicated.says(why));
     }
     if let Some(why) = Trail::new(reading, put, acknowledged + REPLY_TIME).displaced(acknowledged_by) {
-        return Some(why);
+        return Some(why.into());
     }
     let reign = reading.reign_of(by, wrong.time)?;
     let mut breaches = breaches::find(input, reading);
@@ -257,32 +261,32 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
         matches!(it.rule, Rule::SameTerm | Rule::FollowedOldTerm)
             && it.concerns(put.time, wrong.time, &[by, acknowledged_by])
     });
-    let broken = breaches.into_iter().next().map(|it| it.text);
+    let broken = breaches.into_iter().next().map(|it| it.guess);
     let is_newer = |it: &&Reign| it.leader != by && (it.term, it.since) > (reign.term, reign.since);
     if let Some(newer) = reading.reigns.iter().filter(|it| it.since <= wrong.time).rfind(is_newer) {
         let mut heard = reading.during(newer.since, wrong.time).iter();
         let told = heard.find(|it| it.to == by && it.passed && it.term > reign.term);
-        let ignored = breaches::ignores_term(reading, reign).filter(|it| it.since <= wrong.time).map(|it| it.text);
+        let ignored = breaches::ignores_term(reading, reign).filter(|it| it.since <= wrong.time).map(|it| it.guess);
         let unelected =
             [reign, newer].into_iter().find_map(|it| unelected(reading, it)).filter(|_| newer.term == reign.term);
         let why = match (ignored.or(unelected).or(broken), told) {
             (Some(broken), _) => broken,
-            (None, Some(told)) => format!(
+            (None, Some(told)) => Claim::IgnoresHigherTerm.says(format!(
                 "{} sent it `{}`{} at {}, and a leader that sees a higher term must step down",
                 told.from,
                 told.kind,
                 in_term(told.term),
                 seconds(told.time)
-            ),
-            (None, None) => "a deposed leader may not know that it is, so a leader must hear from a majority before it answers a get".to_owned(),
+            )),
+            (None, None) => "a deposed leader may not know that it is, so a leader must hear from a majority before it answers a get".to_owned().into(),
         };
-        return Some(format!(
-            "{by} still leads{}, though {} has led{} since {}; {why}",
+        return Some(why.after(&format!(
+            "{by} still leads{}, though {} has led{} since {}; ",
             in_term(reign.term),
             newer.leader,
             in_term(newer.term),
             seconds(newer.since),
-        ));
+        )));
     }
     if acknowledged_by == by && reign.since <= acknowledged {
         let asked = reading.requests.get(wrong.request as usize).and_then(|get| get.received);
@@ -291,13 +295,16 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
                 "it got the get at {}, before it acknowledged that put; a get must return what the store holds when \
                  its answer is sent, and a put must be applied before it is acknowledged",
                 seconds(time)
-            ));
+            ).into());
         }
-        return Some(format!(
-            "it led{} all that time, so it did not apply that put to its store, applied an old put again, or looks \
+        return Some(
+            format!(
+                "it led{} all that time, so it did not apply that put to its store, applied an old put again, or looks \
              up something else for a get",
-            in_term(reign.term)
-        ));
+                in_term(reign.term)
+            )
+            .into(),
+        );
     }
     let leads = format!("began to lead{} at {}", in_term(reign.term), seconds(reign.since));
     // A leader in between that lacked the put may have removed it from the others' logs.
@@ -311,32 +318,35 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
     let asked =
         put.received.filter(|it| it.1 == by).map(|it| format!("got that put from its client at {}", seconds(it.0)));
     if let Some(got) = sent.or(asked) {
-        if let Some(why) = trail.unkept(by).or_else(|| trail.blocked(by)) {
+        if let Some(why) =
+            trail.unkept(by).map(|it| Claim::NotReplicated.says(it)).or_else(|| Some(trail.blocked(by)?.into()))
+        {
             return Some(why);
         }
         let went = trail.index().and(trail.summary()).map_or_else(String::new, |it| format!("{it}; "));
         let seen = format!("{went}{by} {got}, and {leads}");
         return Some(match broken {
-            Some(broken) => format!("{seen}; {broken}"),
-            None => format!(
+            Some(broken) => broken.after(&format!("{seen}; ")),
+            None => Claim::MayLackPut.says(format!(
                 "{seen}. The messages do not show whether it stored the put. If not, it should have lost the election \
                  for its incomplete log. If so, it dropped the entry, or had not applied it when it answered"
-            ),
+            )),
         });
     }
     if !reading.shows_puts() {
         return broken;
     }
     let why = unelected(reading, reign).or(broken).or_else(|| elected_without(reading, put, reign));
-    Some(match why {
-        Some(why) if why.contains(&leads) => format!("{by} did not have that put; {why}"),
-        Some(why) => format!("{by} {leads} without that put; {why}"),
-        None => format!("{by} {leads} without that put"),
-    })
+    let guess = match why {
+        Some(why) if why.claims.contains(&Claim::Led(by)) => why.after(&format!("{by} did not have that put; ")),
+        Some(why) => why.after(&format!("{by} {leads} without that put; ")),
+        None => format!("{by} {leads} without that put").into(),
+    };
+    Some(guess.claiming(Claim::LacksPut).claiming(Claim::Led(by)))
 }
 
 /// Describes the leader of `reign`, if the messages show that it lacked the acknowledged `put`.
-pub(super) fn led_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Option<String> {
+pub(super) fn led_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Option<Guess> {
     let (leader, number) = (reign.leader, put.number);
     let has_put = put.ok?.1 == leader
         || reading.deliveries(put, reign.since).iter().any(|(sent, _)| sent.to == leader)
@@ -344,21 +354,19 @@ pub(super) fn led_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -
     if has_put || !reading.shows_puts() {
         return None;
     }
-    Some(format!(
-        "{leader} had begun to lead{} at {} without the acknowledged put #{number}{}",
-        in_term(reign.term),
-        seconds(reign.since),
-        elected_without(reading, put, reign).map_or_else(String::new, |why| format!("; {why}")),
-    ))
+    let (term, since) = (in_term(reign.term), seconds(reign.since));
+    let why = elected_without(reading, put, reign).map(|it| it.after("; ")).unwrap_or_default();
+    let start = format!("{leader} had begun to lead{term} at {since} without the acknowledged put #{number}");
+    Some(why.after(&start).claiming(Claim::Led(leader)))
 }
 
 /// Describes the leader of `reign`, if no majority ever voted for it.
-fn unelected(reading: &Reading<'_>, reign: &Reign) -> Option<String> {
-    breaches::without_majority(reading, reign).filter(|it| it.rule != Rule::LedEarly).map(|it| it.text)
+fn unelected(reading: &Reading<'_>, reign: &Reign) -> Option<Guess> {
+    breaches::without_majority(reading, reign).filter(|it| it.rule != Rule::LedEarly).map(|it| it.guess)
 }
 
 /// Explains how a replica that never took `put` could win its election.
-fn elected_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Option<String> {
+fn elected_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Option<Guess> {
     let (acknowledged, by) = put.ok?;
     if let Some(why) = unelected(reading, reign) {
         return Some(why);
@@ -368,10 +376,13 @@ fn elected_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Optio
         others.filter(|id| *id != by).chain([by]).collect()
     };
     if holders(reign.since.max(acknowledged)).len() < reading.majority {
-        return Some(format!(
-            "only {} can have had it when it was acknowledged: a majority must have a put before it is committed",
-            list(&holders(acknowledged))
-        ));
+        return Some(
+            format!(
+                "only {} can have had it when it was acknowledged: a majority must have a put before it is committed",
+                list(&holders(acknowledged))
+            )
+            .into(),
+        );
     }
     // A replica that accepts what follows a put, without the put, has a gap in its log.
     let is_next = |it: &&Request| it.value.is_some() && it.time > acknowledged && it.time < reign.since;
@@ -379,14 +390,17 @@ fn elected_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Optio
         let deliveries = reading.deliveries(later, reign.since);
         let taken = deliveries.iter().find(|(it, _)| it.to == reign.leader && it.role == Role::Leads);
         if let Some((sent, Some(reply))) = taken.filter(|(_, reply)| reply.is_some_and(Message::confirms)) {
-            return Some(format!(
-                "at {} it accepted `{}` with the later put #{} ({}): a follower must refuse entries unless its log \
+            return Some(
+                format!(
+                    "at {} it accepted `{}` with the later put #{} ({}): a follower must refuse entries unless its log \
                  matches at the previous index and term",
-                seconds(sent.time),
-                sent.kind,
-                later.number,
-                reply.quoted(),
-            ));
+                    seconds(sent.time),
+                    sent.kind,
+                    later.number,
+                    reply.quoted(),
+                )
+                .into(),
+            );
         }
     }
     let replies = reading.deliveries(put, reign.since).into_iter().filter_map(|it| it.1);
@@ -399,5 +413,5 @@ fn elected_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Optio
          to date, by the last entry's term and then the length",
         list(&senders(votes.iter().copied())),
         votes.first()?.quoted(),
-    ))
+    ).into())
 }

@@ -6,10 +6,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
-use super::Notes;
 use super::code::{contains, origin};
 use super::roles::has_any;
-use super::view::View;
+use super::steps::tested;
+use super::view::{STEP, View};
+use super::{Notes, excerpts};
 use crate::record::sight::{Branch, Place};
 use crate::verdict::causes::seconds;
 use leasekv::id::Id;
@@ -150,24 +151,27 @@ pub(super) fn explain(
         if at > 0 && (!rank.0 || !way.is_empty()) {
             break;
         }
-        let point = view.after(*id, branch.last_test);
-        let until = seconds(view.watched_until.unwrap_or_default());
-        let condition = match view.code.quote(&branch.test) {
-            Some(it) if view.code.is_otherwise(branch) => format!("the condition {it}, which skips it if true,"),
-            Some(it) => format!("its condition {it}"),
-            None => "its condition".to_owned(),
-        };
-        let text = format!(
-            "{} {}, though {condition} was tested, in {id} last at {}",
-            view.code.place(&Place { line: branch.line, ..branch.test.clone() }),
-            match last_run {
-                Some(time) =>
-                    format!("ran in no replica from {} to {until}", seconds(*time + Duration::from_millis(1))),
-                None => format!("never ran in any replica by {until}"),
-            },
-            seconds(branch.last_test),
-        );
-        notes.add_with(view, point, text, &view.mentioned(point, &[&branch.test]));
-        notes.tests.push(branch.test.clone());
+        tell(view, (*id, branch), *last_run, notes);
     }
+}
+
+/// Tells of a branch that last ran at `last_run`, and of the last test of its condition in a replica.
+fn tell(view: &View<'_>, (id, branch): (Id, &Branch), last_run: Option<Duration>, notes: &mut Notes) {
+    let probe = view.replica(id).probes.iter().rfind(|it| !it.is_raised && view.place_of(it) == Some(&branch.test));
+    let probe = probe.filter(|it| branch.last_test <= it.time + STEP);
+    let point = probe.map_or_else(|| view.after(id, branch.last_test), |it| view.at_probe(id, it));
+    let (first, until) = (Place { line: branch.line, ..branch.test.clone() }, view.watched_until.unwrap_or_default());
+    let ran = last_run.map_or_else(|| "never ran".to_owned(), |it| format!("last ran at {}", seconds(it)));
+    let limit = if until + GRACE < view.report.duration {
+        format!(" (watched until {})", seconds(until))
+    } else {
+        String::new()
+    };
+    let text = format!(
+        "{} {ran} in any replica{limit}, though {id} {} at {}",
+        view.code.place(&first),
+        tested(view, &branch.test, probe),
+        seconds(point.time),
+    );
+    notes.add_captioned(point, text, excerpts::skipped(view, point, [&branch.test, &first], probe, ran + &limit));
 }

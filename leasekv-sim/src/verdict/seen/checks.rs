@@ -7,7 +7,7 @@ use super::puts::{MIN_PUTS, Puts, is_named_log};
 use super::roles::{Reign, Roles};
 use super::view::{Header, Point, STEP, View, list, shown};
 use crate::record::exchange::Request;
-use crate::record::sight::{Edit, Scope, StackNumber, Value};
+use crate::record::sight::{Edit, Place, Scope, Value};
 use crate::verdict::causes::{join_with_and, seconds};
 use leasekv::id::Id;
 
@@ -26,16 +26,16 @@ pub(super) enum Rule {
 
 /// A broken rule.
 #[derive(Clone, Debug)]
-pub(super) struct Finding {
+pub(super) struct Broken {
     pub rule: Rule,
     pub point: Point,
     pub text: String,
-    /// Where it was broken, if the conditions on the way there matter.
-    pub stack: Option<StackNumber>,
+    /// Where it was broken, the innermost place first.
+    pub places: Vec<Place>,
 }
 
 /// Checks a reign. Every message counts as a vote, so that a finding holds whatever the messages mean.
-pub(super) fn votes(view: &View<'_>, roles: &Roles<'_>, reign: &Reign) -> Option<Finding> {
+pub(super) fn votes(view: &View<'_>, roles: &Roles<'_>, reign: &Reign) -> Option<Broken> {
     let (point, id) = (reign.start, reign.start.id);
     let began = view.before_change(id, roles.election(view, reign)?);
     // A change that follows another replica's message need not begin the election. Some programs raise their term only
@@ -63,7 +63,7 @@ pub(super) fn votes(view: &View<'_>, roles: &Roles<'_>, reign: &Reign) -> Option
             view.majority(),
             view.report.config.replicas,
         );
-        Finding { rule: Rule::Votes, point, text, stack: view.change(id, point.changes).stack }
+        Broken { rule: Rule::Votes, point, text, places: view.changers(point).to_vec() }
     })
 }
 
@@ -82,7 +82,7 @@ pub(super) fn lead(view: &View<'_>, reign: &Reign) -> String {
 
 /// A time in which a follower's log differed from the logs that were sent to it.
 pub(super) struct Difference<'a> {
-    pub finding: Finding,
+    pub broken: Broken,
     pub sender: Id,
     pub until: Duration,
     /// The values of the puts at the first index that differs.
@@ -196,10 +196,11 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> V
                     entry(own),
                     entry(&other.slots),
                 );
-                let finding = Finding { rule: Rule::Logs, point: view.before_change(id, step[0]), text, stack: None };
+                let point = view.before_change(id, step[0]);
+                let broken = Broken { rule: Rule::Logs, point, text, places: view.changers(point).to_vec() };
                 let values = [own[at], other.slots.get(at).copied().flatten()];
                 open.insert(id, found.len());
-                found.push(Difference { finding, sender, until: Duration::MAX, values });
+                found.push(Difference { broken, sender, until: Duration::MAX, values });
             }
         }
     }
@@ -221,7 +222,7 @@ fn put_with(view: &View<'_>, value: Option<&str>) -> String {
 }
 
 /// Checks a put. A replica counts as having logged it if any of its attributes or globals has had it.
-pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<Finding> {
+pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<Broken> {
     let (log, value) = (puts.log?, put.value.as_deref()?);
     let holders = |time: Duration| {
         view.ids().filter(move |&id| {
@@ -238,7 +239,7 @@ pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<
     let acknowledged = view.ok_of(put).filter(|(id, sent)| is_early(&view.before_send(*id, sent))).map(|(id, sent)| {
         (
             view.before_send(id, sent),
-            Some(super::code::origin(sent)),
+            view.code.makers(sent),
             format!("acknowledged put #{}", put.number),
             view.code.sent_at(sent),
         )
@@ -249,13 +250,14 @@ pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<
             view.ids().filter_map(|id| Some(view.before_change(id, puts.holds(view, id, store, put).first()?.gained)));
         let point = holds.min_by_key(|it| it.time).filter(is_early)?;
         let stack = view.change(point.id, point.changes).stack;
-        Some((point, stack, format!("wrote {} to `{store}`", view.put_name(put)), view.code.at(stack)))
+        Some((point, view.changers(point), format!("wrote {} to `{store}`", view.put_name(put)), view.code.at(stack)))
     };
-    let (point, stack, what, at) = acknowledged.or_else(applied)?;
-    let logged = view.ids().filter(|&id| {
-        let then = if id == point.id { point } else { view.after(id, point.time) };
-        puts.holds(view, id, log, put).iter().any(|it| it.gained < then.changes)
-    });
+    let (point, places, what, at) = acknowledged.or_else(applied)?;
+    let then = |id: Id| if id == point.id { point } else { view.after(id, point.time) };
+    if !view.ids().all(|id| view.knows(then(id), log)) {
+        return None;
+    }
+    let logged = view.ids().filter(|&id| puts.holds(view, id, log, put).iter().any(|it| it.gained < then(id).changes));
     let logged = match list(logged) {
         nobody if nobody.is_empty() => "no replica".to_owned(),
         some => format!("only {some}"),
@@ -267,5 +269,5 @@ pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<
         view.majority(),
         view.report.config.replicas,
     );
-    Some(Finding { rule: Rule::Commits, point, text, stack })
+    Some(Broken { rule: Rule::Commits, point, text, places: places.to_vec() })
 }

@@ -1,4 +1,4 @@
-//! The program's source: places in words, the conditions around a line, and the names that lines mention.
+//! The program's source: places in words, the conditions around a line, and what a branch leads to.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::RangeInclusive;
@@ -14,10 +14,6 @@ const MAX_QUOTED: usize = 90;
 const MAX_STATEMENT_LINES: u32 = 4;
 /// A function that leads to this many types of messages only passes them on, like a main loop.
 const HUB_TYPES: usize = 3;
-/// The names in a called function count as mentioned if it has at most this many lines.
-const SHORT_FUNCTION: usize = 8;
-/// The assignment of a local variable is looked for this many lines above its use.
-const LOCAL_RANGE: u32 = 15;
 
 /// Lines of one source file.
 pub(super) type Span = (usize, RangeInclusive<u32>);
@@ -96,7 +92,8 @@ impl<'a> Code<'a> {
         self.made_at(sent, true)
     }
 
-    fn made_at(&self, sent: &Sent, is_brief: bool) -> String {
+    /// The places at which a message was made, without the helpers that send every message.
+    pub(super) fn makers(&self, sent: &Sent) -> &'a [Place] {
         let (places, kinds) = (self.places(origin(sent)), self.senders.get(&origin(sent)));
         let is_helper = |&depth: &usize| {
             self.senders.iter().any(|(&other, other_kinds)| {
@@ -106,14 +103,18 @@ impl<'a> Code<'a> {
                     && other.get(depth).is_some_and(|caller| *caller != places[depth])
             })
         };
-        let places = &places[(1..places.len()).take_while(is_helper).count()..];
+        &places[(1..places.len()).take_while(is_helper).count()..]
+    }
+
+    fn made_at(&self, sent: &Sent, is_brief: bool) -> String {
+        let places = self.makers(sent);
         let is_enough = is_brief && places.get(1).is_some_and(|it| self.is_hub(it)) && !self.is_hub(&places[0]);
         let at = self.at_places(if is_enough { &places[..1] } else { places });
         if sent.queued.is_some() && !at.is_empty() { format!(" through a queue,{at}") } else { at }
     }
 
     fn at_places(&self, places: &[Place]) -> String {
-        let places = places.iter().filter(|it| &*it.function == "<module>" || !it.function.starts_with('<'));
+        let places = places.iter().filter(|it| it.is_traced());
         // The call that starts the program says nothing.
         let is_start = |place: &Place| {
             let mut reads = self.sight.replicas.iter().filter_map(|it| it.reads.first());
@@ -127,7 +128,7 @@ impl<'a> Code<'a> {
         told.map(|(depth, it)| format!("{}{}", [" at ", ", called from ", ", from "][depth], self.place(it))).collect()
     }
 
-    fn line(&self, source: usize, line: u32) -> &'a str {
+    pub(super) fn line(&self, source: usize, line: u32) -> &'a str {
         let lines = self.lines.get(source).map_or(&[][..], |it| it);
         (line as usize).checked_sub(1).and_then(|at| lines.get(at)).map_or("", |it| it)
     }
@@ -165,8 +166,8 @@ impl<'a> Code<'a> {
         (!text.is_empty()).then(|| format!("`{}`", excerpt(text.trim_end_matches(':'), MAX_QUOTED)))
     }
 
-    /// The conditions that the program has tested on its way to a stack's innermost place, the last one first.
-    pub(super) fn conditions(&self, stack: StackNumber) -> Vec<&'a Place> {
+    /// The conditions that the program has tested on its way to the innermost place, the last one first.
+    pub(super) fn conditions(&self, places: &[Place]) -> Vec<&'a Place> {
         let around = |place: &Place| {
             let mut around: Vec<_> = self.branches.iter().filter(|it| contains(it, place)).collect();
             around.sort_by_key(|it| std::cmp::Reverse(it.line));
@@ -176,54 +177,12 @@ impl<'a> Code<'a> {
             let text = self.text(test);
             !["for ", "while True", "if __name__"].iter().any(|it| text.starts_with(it)) && !text.contains("select(")
         };
-        self.places(stack).iter().flat_map(around).filter(is_telling).collect()
-    }
-
-    /// The names in the statement at a place, and those behind its local variables and short functions.
-    pub(super) fn mentions(&self, place: &Place) -> Vec<String> {
-        let mut found = names(&self.text(place));
-        let mut next = 0;
-        for _ in 0..2 {
-            let level = found[next..].to_vec();
-            next = found.len();
-            for name in level.iter().flat_map(|it| self.behind(it, place)) {
-                if !found.contains(&name) {
-                    found.push(name);
-                }
-            }
-        }
-        found
-    }
-
-    fn behind(&self, name: &str, place: &Place) -> Vec<String> {
-        if let [(source, lines)] = self.definitions(name)
-            && lines.clone().count() <= SHORT_FUNCTION
-        {
-            return lines.clone().skip(1).flat_map(|it| names(self.line(*source, it))).collect();
-        }
-        let above = (place.line.saturating_sub(LOCAL_RANGE)..place.line).rev();
-        let mut above = above.take_while(|it| defined_name(self.line(place.source, *it)).is_none());
-        let assigns = |line: &u32| {
-            let rest = self.line(place.source, *line).trim_start().strip_prefix(name).unwrap_or_default();
-            !name.contains('.') && rest.trim_start().starts_with('=')
-        };
-        above.find(assigns).map_or_else(Vec::new, |line| names(&self.statement(place.source, line)))
+        places.iter().flat_map(around).filter(is_telling).collect()
     }
 
     /// The functions that have the last part of a dotted name as their name.
     fn definitions(&self, name: &str) -> &[Span] {
         self.functions.get(last_part(name)).map_or(&[], |it| it)
-    }
-
-    /// Whether a branch runs if its condition is false, like an `else`, or the lines after an early `return`.
-    pub(super) fn is_otherwise(&self, branch: &Branch) -> bool {
-        let indent =
-            |line: u32| self.line(branch.test.source, line).chars().take_while(|it| it.is_whitespace()).count();
-        let is_else = |line: u32| {
-            indent(line) <= indent(branch.test.line)
-                && self.line(branch.test.source, line).trim_start().starts_with("else")
-        };
-        indent(branch.line) <= indent(branch.test.line) || (branch.test.line..=branch.line).any(is_else)
     }
 
     /// Whether a line of a branch assigns a variable that the statement at `place` names.
@@ -338,16 +297,9 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_mentions_what_is_behind_its_locals_and_short_functions() {
-        let sight = sight(
-            "def is_late(self):\n    return now() > self.deadline\n\n\
-             def f(self):\n    free = self.vote is None\n    if (free and 'it # \\'s' and  # self.term\n      self.is_late()):\n",
-        );
-        let code = Code::new(&sight);
-        assert_eq!(code.quote(&place(6)).unwrap(), "`if (free and 'it # \\'s' and self.is_late())`");
-        let mut attributes = code.mentions(&place(6));
-        attributes.retain(|it| it.starts_with("self."));
-        assert_eq!(attributes, ["self.is_late", "self.vote", "self.deadline"]);
+    fn a_condition_is_quoted_in_one_line_without_comments() {
+        let sight = sight("def f(self):\n    if (free and 'it # \\'s' and  # self.term\n      self.is_late()):\n");
+        assert_eq!(Code::new(&sight).quote(&place(2)).unwrap(), "`if (free and 'it # \\'s' and self.is_late())`");
     }
 
     proptest! {
@@ -357,7 +309,6 @@ mod tests {
         fn any_source_is_quoted_in_one_printable_line(text in "(def |if |[a.é=:()'\"#\\\\ \t\n\x1b]){0,60}", line in 0..9u32) {
             let sight = sight(&text);
             let code = Code::new(&sight);
-            code.mentions(&place(line));
             prop_assert!(!code.quote(&place(line)).unwrap_or_default().contains(char::is_control));
         }
     }

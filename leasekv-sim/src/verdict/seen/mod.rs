@@ -1,12 +1,13 @@
 //! Adds to the causes of a run what was seen inside its Python replicas: lines, variables and broken rules.
 //!
 //! Every sentence is true whatever the program's names mean. Names and behaviour only decide which sentences are told.
-//! A sentence becomes evidence that begins with `seen: `, because it may quote source and values.
+//! What was not seen is unknown, and no sentence states it.
 //!
 //! | file | contents |
 //! | --- | --- |
 //! | `code`, `view`, `steps` | the source, the variables and the handling of one message, in words |
-//! | `notes` | the sentences about one cause |
+//! | `excerpts` | lines of the source, with the outcomes and values of one moment |
+//! | `notes` | the findings about one cause |
 //! | `puts`, `roles` | which variables are the log, the store, the role and the term |
 //! | `checks` | three rules of Raft |
 //! | `places` | the lines behind the messages and crashes that a cause names |
@@ -16,6 +17,7 @@
 mod branches;
 mod checks;
 mod code;
+mod excerpts;
 mod notes;
 mod places;
 mod puts;
@@ -28,20 +30,16 @@ mod wrong_get;
 
 use std::time::Duration;
 
-use super::causes::{Cause, Evidence};
+use super::causes::{Claim, Diagnosis, SEEN};
 use super::report::Report;
 use crate::record::sight::Sight;
-use checks::{Difference, Finding, Rule};
+use checks::{Broken, Difference, Rule};
 use leasekv::id::Id;
 use leasekv::text::printable;
 use notes::Notes;
-pub(crate) use notes::VALUES;
 use puts::Puts;
 use roles::Roles;
-use view::{STEP, View};
-
-const SEEN: &str = "seen: ";
-const STOP: &str = "seen: the debugger stops there with ";
+use view::{Point, STEP, View};
 
 /// What the variables of a watched replay show. Without one, all of it is empty.
 struct Watched<'a> {
@@ -51,14 +49,14 @@ struct Watched<'a> {
 }
 
 /// Adds what was seen to the causes of a report, and a hint for each broken rule that does not concern its failure.
-pub(crate) fn explain(report: &mut Report, sight: &Sight) {
-    if report.causes.is_empty() || !report.complete {
+pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &Sight) {
+    if causes.is_empty() || !report.complete {
         return;
     }
     let view = View::new(report, sight);
     let (puts, roles) = (Puts::new(&view), Roles::new(&view));
     let watched = Watched { differences: checks::logs(&view, &puts, &roles), roles, puts };
-    let (mut causes, mut told) = (report.causes.clone(), Vec::new());
+    let mut told = Vec::new();
     for (position, cause) in causes.iter_mut().enumerate() {
         let is_main = position == 0 && report.main_cause().is_some();
         let mut notes = Notes::default();
@@ -68,32 +66,25 @@ pub(crate) fn explain(report: &mut Report, sight: &Sight) {
         {
             cause.add_fact(&printable(&more));
         }
-        let never_led = view.ids().filter(|id| watched.roles.reigns.iter().all(|it| it.start.id != *id));
-        for id in never_led.filter(|_| watched.roles.role.is_some() && cause.is_story() && sight.gaps.is_empty()) {
-            notes.contradict(&[&format!("{id} had begun to lead"), &format!("{id} began to lead")]);
+        if watched.roles.role.is_some() && cause.is_story() && sight.gaps.is_empty() {
+            let never_led = view.ids().filter(|id| watched.roles.reigns.iter().all(|it| it.start.id != *id));
+            notes.settled.extend(never_led.map(Claim::Led));
         }
-        let is_contradicted = |text: &str| notes.contradicted.iter().any(|it| text.contains(it));
-        if cause.guesses().iter().any(|it| is_contradicted(&it.text)) {
-            cause.retain_guesses(|it| !is_contradicted(&it.text));
-        }
-        cause.evidence.extend(notes.lines.iter().map(|(point, text)| seen(Some(point.id), SEEN, text)));
+        cause.retain_guesses(|it| !it.claims.iter().any(|claim| notes.settled.contains(claim)));
+        let points: Vec<Point>;
+        (points, cause.seen) = notes.found.into_iter().unzip();
         if is_main {
-            let gaps = sight.gaps.iter().map(|it| seen(None, SEEN, it.to_string().trim_end_matches('.')));
-            cause.evidence.extend(gaps);
-            cause.evidence.extend(stop(&view, cause, &notes));
+            cause.gaps = sight.gaps.iter().map(|it| it.to_string().trim_end_matches('.').to_owned()).collect();
+            cause.stop = stop(&view, cause, points.get(cause.main_excerpt().unwrap_or(0)).copied());
         }
         told.extend(notes.rules);
     }
     causes.extend(hints(&view, &watched, &told));
-    report.causes = causes;
-}
-
-fn seen(replica: Option<Id>, prefix: &str, text: &str) -> Evidence {
-    Evidence { replica, ..Evidence::without_time(format!("{prefix}{}", printable(text))) }
+    report.causes = causes.iter().map(Diagnosis::to_cause).collect();
 }
 
 /// Collects what was seen of a cause. Only the main one gets more than the lines of the messages that it names.
-fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, is_main: bool, notes: &mut Notes) -> Option<()> {
+fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: bool, notes: &mut Notes) -> Option<()> {
     let since = cause.time_ns().map_or(Duration::ZERO, Duration::from_nanos);
     if is_main {
         places::cut(view, notes);
@@ -102,10 +93,12 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, is_main: bool,
         "crash" | "crash_at_start" | "hang" => {
             places::last_step(view, cause, notes);
             // A log that differs concerns the crash if the last statement uses it.
-            let (id, log) = (places::subject(view, cause)?.0, format!("`{}` = ", watched.puts.log?));
-            let mut open = watched.differences.iter().filter(|it| it.finding.point.id == id && it.until > since);
-            let difference = open.next().filter(|_| notes.lines.iter().any(|it| it.1.contains(&log)));
-            notes.broke(view, difference.map(|it| it.finding.clone()));
+            let (id, log) = (places::subject(view, cause)?.0, watched.puts.log?);
+            let mut open = watched.differences.iter().filter(|it| it.broken.point.id == id && it.until > since);
+            let marks = notes.found.iter().flat_map(|it| &it.1.excerpt).flat_map(|it| &it.marks);
+            let mut names = marks.flat_map(|it| &it.values).flat_map(|it| it.0.split(['(', ')', '[']));
+            let difference = open.next().filter(|_| names.any(|it| it == log));
+            notes.broke(view, difference.map(|it| it.broken.clone()));
             return Some(());
         }
         "no_hello" | "no_second_hello" | "late_hello" => return places::start(view, cause, notes),
@@ -118,13 +111,13 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, is_main: bool,
             let (id, sent) = view.ok_of(put)?;
             match checks::commit(view, &watched.puts, put) {
                 None => places::sent(view, id, sent, &format!("the `ok` for put #{}", put.number), notes),
-                finding => notes.broke(view, finding),
+                broken => notes.broke(view, broken),
             }
             return Some(());
         }
         "message_storm" => places::storm(view, notes),
-        "redirects_in_a_circle" | "redirects_to_the_dead" => _ = places::refusals(view, "redirect", since, notes),
-        "repeated_fails" => _ = places::refusals(view, "fail", since, notes),
+        "redirects_in_a_circle" | "redirects_to_the_dead" => _ = places::refusals(view, cause, "redirect", notes),
+        "repeated_fails" => _ = places::refusals(view, cause, "fail", notes),
         _ => {}
     }
     if is_main {
@@ -133,47 +126,33 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, is_main: bool,
     Some(())
 }
 
-/// The option that stops a replica at the beginning of the step that matters most.
-fn stop(view: &View<'_>, cause: &Cause, notes: &Notes) -> Option<Evidence> {
-    let subject = || places::subject(view, cause).map(|(id, time)| view.after(id, time));
+/// Where the debugger should stop: at a crash, or else at the beginning of the step that has `point`.
+fn stop(view: &View<'_>, cause: &Diagnosis, point: Option<Point>) -> Option<(Id, Duration)> {
+    let subject = places::subject(view, cause);
+    let has_traceback = |id: Id| view.replica(id).exceptions.iter().any(|it| it.is_last && !it.is_caught);
+    match cause.kind {
+        // A replica that has never waited cannot be stopped.
+        "crash_at_start" => return None,
+        "crash" if subject.is_some_and(|it| has_traceback(it.0)) => return subject,
+        _ => {}
+    }
     let first_read = || view.ids().find_map(|id| Some(view.after_read(id, view.replica(id).reads.first()?)));
-    let point = notes.moment.or(notes.lines.first().map(|it| it.0)).or_else(subject).or_else(first_read)?;
+    let point = point.or(subject.map(|(id, time)| view.after(id, time))).or_else(first_read)?;
     let last_read = view.reads_before(point).last().map(|it| it.time + Duration::from_micros(1));
     let after_timer = || point.time.saturating_sub(STEP / 20).max(last_read.unwrap_or_default());
-    let time = view.trigger(point).map_or_else(after_timer, |it| it.time);
-    let option = format!("--break {}@{}.{:06}", point.id, time.as_secs(), time.subsec_micros());
-    // A replica that has never waited cannot be stopped.
-    (cause.kind != "crash_at_start").then(|| seen(Some(point.id), STOP, &option))
+    Some((point.id, view.trigger(point).map_or_else(after_timer, |it| it.time)))
 }
 
 /// Returns a hint for the first breach of each rule that is not `told` already.
-fn hints(view: &View<'_>, watched: &Watched<'_>, told: &[Rule]) -> Vec<Cause> {
+fn hints(view: &View<'_>, watched: &Watched<'_>, told: &[Rule]) -> Vec<Diagnosis> {
     let Watched { puts, roles, differences } = watched;
     let votes = roles.reigns.iter().find_map(|it| checks::votes(view, roles, it));
-    let logs = differences.first().map(|it| it.finding.clone());
+    let logs = differences.first().map(|it| it.broken.clone());
     let commits = view.requests().iter().find_map(|it| checks::commit(view, puts, it));
     let found = [votes, logs, commits].into_iter().flatten().filter(|it| !told.contains(&it.rule));
-    let hint = |it: Finding| {
+    let hint = |it: Broken| {
         let text = format!("a rule of Raft is broken, which may not concern this failure; {SEEN}{}", it.text);
-        Cause::hint("raft_rule", printable(&text))
+        Diagnosis::hint("raft_rule", printable(&text))
     };
     found.map(hint).collect()
-}
-
-impl Evidence {
-    pub(crate) fn is_seen(&self) -> bool {
-        self.text.starts_with(SEEN)
-    }
-}
-
-impl Cause {
-    /// What was seen inside the replicas, in sentences.
-    pub(crate) fn seen(&self) -> impl Iterator<Item = &str> {
-        self.evidence.iter().filter(|it| !it.text.starts_with(STOP)).filter_map(|it| it.text.strip_prefix(SEEN))
-    }
-
-    /// The option that opens the debugger at the moment that matters, such as `--break 0004@10.190000`.
-    pub(crate) fn break_option(&self) -> Option<&str> {
-        self.evidence.iter().find_map(|it| it.text.strip_prefix(STOP))
-    }
 }

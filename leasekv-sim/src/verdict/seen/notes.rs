@@ -1,96 +1,68 @@
-//! Collects the sentences about one cause, without repeating anything.
+//! Collects the findings about one cause, without repeating anything.
 
-use super::checks::{Finding, Rule};
+use super::checks::{Broken, Rule};
+use super::excerpts;
 use super::view::{Point, View};
-use crate::record::sight::{Place, StackNumber};
-use crate::verdict::causes::{join_with_and, seconds};
+use crate::record::sight::Place;
+use crate::verdict::causes::{Claim, Excerpt, Finding};
+use leasekv::text::printable;
 
-/// A line with the values of variables begins with this. It belongs to the sentence before it.
-pub(crate) const VALUES: &str = "values in ";
-/// A cause gets at most this many sentences, besides values and gaps.
-const MAX_SENTENCES: usize = 4;
-/// A line gives the values of at most this many variables.
-const MAX_VARIABLES: usize = 4;
+/// A cause gets at most this many findings.
+const MAX_FINDINGS: usize = 4;
+/// A finding gives the values of at most this many variables.
+const MAX_STATES: usize = 4;
 
 /// What was seen of one cause, the most important first.
 #[derive(Default)]
 pub(super) struct Notes {
-    pub lines: Vec<(Point, String)>,
-    /// The rules that `lines` name as broken.
+    /// Each with the point at which the debugger shows it.
+    pub found: Vec<(Point, Finding)>,
+    /// The rules that were found broken.
     pub rules: Vec<Rule>,
-    /// Phrases by which the guesses are known that `lines` contradict or settle.
-    pub contradicted: Vec<String>,
-    /// The conditions that `lines` quote.
-    pub tests: Vec<Place>,
-    /// Where the debugger should stop, if not at the first line's point.
-    pub moment: Option<Point>,
-    sentences: usize,
-    /// Whether the last sentence was left out.
+    /// What the findings contradict or settle.
+    pub settled: Vec<Claim>,
+    /// How many findings may exceed the limit.
+    pub room: usize,
+    /// Whether the last finding was left out.
     is_closed: bool,
 }
 
 impl Notes {
     pub(super) fn add(&mut self, point: Point, text: String) {
-        let is_added = self.sentences < MAX_SENTENCES && self.lines.iter().all(|it| it.1 != text);
-        self.is_closed = !is_added;
-        if is_added {
-            self.sentences += 1;
-            self.lines.push((point, text));
+        self.add_captioned(point, text, None);
+    }
+
+    /// Adds a sentence, and an excerpt that stands beside it.
+    pub(super) fn add_shown(&mut self, point: Point, text: String, excerpt: Option<Excerpt>) {
+        let excerpt = excerpt.map(|it| Excerpt { caption: Some(text.clone()), ..it });
+        self.add_captioned(point, text, excerpt);
+    }
+
+    /// Adds a sentence, and an excerpt that replaces it, with its own caption if it has one.
+    pub(super) fn add_captioned(&mut self, point: Point, text: String, excerpt: Option<Excerpt>) {
+        let finding = Finding { excerpt, ..Finding::at(point.time, Some(point.id), None, printable(&text)) };
+        self.is_closed = self.found.len() >= MAX_FINDINGS + self.room || self.found.iter().any(|it| it.1 == finding);
+        if !self.is_closed {
+            self.found.push((point, finding));
         }
     }
 
-    /// Removes the last sentence, if it says no more than `text`.
-    pub(super) fn take_back(&mut self, text: &str) {
-        self.sentences -= usize::from(self.lines.pop_if(|it| it.1 == text).is_some());
+    /// Adds a sentence about the innermost of `places`, and the conditions on the way there.
+    pub(super) fn add_tested(&mut self, view: &View<'_>, point: Point, text: String, places: &[Place]) {
+        self.add_shown(point, text, excerpts::way(view, point, places));
     }
 
-    /// Lets one more sentence in, if the limit is reached.
-    pub(super) fn make_room(&mut self) {
-        self.sentences = self.sentences.min(MAX_SENTENCES - 1);
-    }
-
-    /// Adds a sentence, and the values that `variables` have at `point`.
-    pub(super) fn add_with(&mut self, view: &View<'_>, point: Point, text: String, variables: &[usize]) {
-        self.add(point, text);
-        self.values(view, point, variables);
-    }
-
-    /// Adds the values that `variables` have at `point` to the last sentence.
+    /// Adds the values that `variables` have at `point` to the last finding.
     pub(super) fn values(&mut self, view: &View<'_>, point: Point, variables: &[usize]) {
-        let start = format!("{VALUES}{}", point.id);
-        let is_told = |state: &String| self.lines.iter().any(|it| it.1.starts_with(&start) && it.1.contains(state));
-        let states = variables.iter().filter_map(|it| view.state(point, *it)).filter(|it| !is_told(it));
-        let states: Vec<String> = states.take(MAX_VARIABLES).collect();
-        let (start, states) = (format!("{start} at {}: ", seconds(point.time)), states.join(", "));
-        match self.lines.last_mut() {
-            _ if states.is_empty() || self.is_closed => {}
-            Some((_, last)) if last.starts_with(&start) => *last += &format!(", {states}"),
-            _ => self.lines.push((point, start + &states)),
+        if let Some((_, last)) = self.found.last_mut().filter(|_| !self.is_closed) {
+            last.states.extend(variables.iter().filter_map(|it| view.state(point, *it)).take(MAX_STATES));
         }
     }
 
-    /// Adds a sentence about `stack`, the last conditions on the way there, and the values that these mention.
-    pub(super) fn add_tested(&mut self, view: &View<'_>, point: Point, text: &str, stack: Option<StackNumber>) {
-        let all = stack.map_or_else(Vec::new, |it| view.code.conditions(it));
-        let first = all.iter().position(|it| !view.mentioned(point, &[it]).is_empty()).unwrap_or(0);
-        let tests: Vec<&Place> = all.into_iter().skip(first).take(2).collect();
-        let quoted: Vec<_> = tests.iter().rev().filter_map(|it| view.code.quote(it)).collect();
-        let text = match quoted.is_empty() {
-            true => text.to_owned(),
-            false => format!("{text}. On the way there {} tested {}", point.id, join_with_and(&quoted)),
-        };
-        self.add_with(view, point, text, &view.mentioned(point, &tests));
-        self.tests.extend(tests.into_iter().cloned());
-    }
-
-    pub(super) fn broke(&mut self, view: &View<'_>, finding: Option<Finding>) {
-        if let Some(Finding { rule, point, text, stack }) = finding {
+    pub(super) fn broke(&mut self, view: &View<'_>, broken: Option<Broken>) {
+        if let Some(Broken { rule, point, text, places }) = broken {
             self.rules.push(rule);
-            self.add_tested(view, point, &text, stack);
+            self.add_tested(view, point, text, &places);
         }
-    }
-
-    pub(super) fn contradict(&mut self, phrases: &[&str]) {
-        self.contradicted.extend(phrases.iter().map(|it| (*it).to_owned()));
     }
 }

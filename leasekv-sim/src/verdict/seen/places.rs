@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Notes;
 use super::code::origin;
 use super::roles::has_any;
 use super::steps::{arrival, kind, message};
-use super::view::{Header, View};
+use super::view::{Header, STEP, View};
+use super::{Notes, excerpts};
+use crate::protocol::stderr;
 use crate::record::sight::{Exception, Sent, StackNumber, Value};
-use crate::verdict::causes::{Cause, plural, seconds};
+use crate::verdict::causes::{Diagnosis, Excerpt, plural, seconds};
 use leasekv::id::Id;
 use leasekv::text::excerpt;
 
@@ -31,8 +32,8 @@ const ORDINARY: [&str; 9] = [
 const STORM_LINES: usize = 2;
 
 /// The replica and the time of a cause's first evidence that has both.
-pub(super) fn subject(view: &View<'_>, cause: &Cause) -> Option<(Id, Duration)> {
-    let mut evidence = cause.evidence.iter().filter(|it| !it.is_guess());
+pub(super) fn subject(view: &View<'_>, cause: &Diagnosis) -> Option<(Id, Duration)> {
+    let mut evidence = cause.evidence.iter().filter(|it| !it.is_guess);
     evidence.find_map(|it| Some((it.replica.filter(|id| view.is_replica(*id))?, Duration::from_nanos(it.time_ns?))))
 }
 
@@ -43,14 +44,15 @@ fn all_sends<'a>(view: &View<'a>) -> impl Iterator<Item = (Id, &'a Sent)> {
 /// Tells where a message was sent, and after which tests.
 pub(super) fn sent(view: &View<'_>, id: Id, sent: &Sent, what: &str, notes: &mut Notes) {
     let text = format!("at {}, {id} sent {what}{}", seconds(sent.time), view.code.sent_at(sent));
-    notes.add_tested(view, view.before_send(id, sent), &text, Some(origin(sent)));
+    notes.add_tested(view, view.before_send(id, sent), text, view.code.makers(sent));
 }
 
 /// Tells where a message was sent whose form is wrong. That may be the fault of a helper.
 fn malformed(view: &View<'_>, id: Id, sent: &Sent, what: &str, notes: &mut Notes) {
     let queued =
         sent.queued.map_or_else(String::new, |it| format!(", from a queue that was filled{}", view.code.at(it)));
-    notes.add(view.before_send(id, sent), format!("{id} sent {what}{}{queued}", view.code.at(sent.stack)));
+    let text = format!("{id} sent {what}{}{queued}", view.code.at(sent.stack));
+    notes.add_tested(view, view.before_send(id, sent), text, view.code.makers(sent));
 }
 
 /// Tells where the first incorrect message was sent, and an earlier `ok` or `fail` with its MID.
@@ -68,7 +70,7 @@ pub(super) fn incorrect(view: &View<'_>, notes: &mut Notes) -> Option<()> {
 }
 
 /// Tells where the messages of a failed start came from, or where a replica waits instead of sending its hello.
-pub(super) fn start(view: &View<'_>, cause: &Cause, notes: &mut Notes) -> Option<()> {
+pub(super) fn start(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
     let replicas = view.report.observed.replicas.iter().filter(|it| view.is_replica(it.id));
     if cause.kind == "late_hello" {
         let (time, by) =
@@ -82,10 +84,8 @@ pub(super) fn start(view: &View<'_>, cause: &Cause, notes: &mut Notes) -> Option
         Some(first) => malformed(view, mute.id, first, "its first message", notes),
         None => {
             let wait = view.replica(mute.id).wait?;
-            notes.add(
-                view.after(mute.id, wait.time),
-                format!("in the end, {} waits{}", mute.id, view.code.at(wait.stack)),
-            );
+            let text = format!("in the end, {} waits{}", mute.id, view.code.at(wait.stack));
+            notes.add_tested(view, view.after(mute.id, wait.time), text, view.code.places(wait.stack));
         }
     }
     Some(())
@@ -104,13 +104,13 @@ fn lines_known_until(view: &View<'_>) -> Duration {
     view.watched_until.filter(|_| has_queue).unwrap_or(view.known_until)
 }
 
-/// Groups messages by their type and the lines that are told of them. Returns the last of each and their number, the most
+/// Groups the messages between replicas by their type and the lines that are told of them. Returns the last of each and their number, the most
 /// frequent first.
-fn by_line<'a>(view: &View<'a>, wanted: impl Fn(Id, &Sent) -> bool) -> Vec<(Id, &'a Sent, usize)> {
+fn by_line<'a>(view: &View<'a>) -> Vec<(Id, &'a Sent, usize)> {
     let mut groups: BTreeMap<(String, &str), (Id, &Sent, usize)> = BTreeMap::new();
     let mut lines: BTreeMap<StackNumber, String> = BTreeMap::new();
     let until = lines_known_until(view);
-    for (id, it) in all_sends(view).filter(|(id, it)| wanted(*id, it) && it.time <= until) {
+    for (id, it) in all_sends(view).filter(|(_, it)| view.is_for_replicas(it) && it.time <= until) {
         let kind = it.header.as_ref().map_or("", |it| &it.1);
         let line = lines.entry(origin(it)).or_insert_with(|| view.code.sent_at(it));
         let group = groups.entry((line.clone(), kind)).or_insert((id, it, 0));
@@ -127,11 +127,11 @@ fn by_line<'a>(view: &View<'a>, wanted: impl Fn(Id, &Sent) -> bool) -> Vec<(Id, 
 
 /// Tells which lines sent most of the messages between replicas, and in reaction to what.
 pub(super) fn storm(view: &View<'_>, notes: &mut Notes) {
-    let groups = by_line(view, |_, it| view.is_for_replicas(it));
+    let groups = by_line(view);
     let total: usize = groups.iter().map(|it| it.2).sum();
     let until = Some(lines_known_until(view)).filter(|it| *it < view.report.duration);
     let until = until.map_or_else(String::new, |it| format!(" until {}", seconds(it)));
-    for (rank, &(id, it, count)) in
+    for (_, &(id, it, count)) in
         groups.iter().enumerate().take(STORM_LINES).filter(|(at, it)| *at == 0 || 10 * it.2 >= total)
     {
         let point = view.before_send(id, it);
@@ -144,14 +144,30 @@ pub(super) fn storm(view: &View<'_>, notes: &mut Notes) {
             message(&it.text),
             seconds(it.time),
         );
-        notes.add_tested(view, point, &text, Some(origin(it)).filter(|_| rank == 0 || !read.is_empty()));
+        notes.add_tested(view, point, text, view.code.makers(it));
     }
 }
 
-/// Tells which line sent most of the `redirect`s or `fail`s since a time, and which variables have the named leader.
-pub(super) fn refusals(view: &View<'_>, answer: &str, since: Duration, notes: &mut Notes) -> Option<()> {
-    let &(id, it, _) =
-        by_line(view, |_, it| it.time + super::view::STEP >= since && view.is_answer(it, answer)).first()?;
+/// The `redirect` or `fail` that a cause's evidence names, or else the last one of a circle of redirects.
+fn refusal<'a>(view: &View<'a>, cause: &Diagnosis, answer: &str) -> Option<(Id, &'a Sent)> {
+    let blamed = subject(view, cause);
+    let answers = all_sends(view).filter(|(id, it)| view.is_answer(it, answer) && blamed.is_none_or(|it| it.0 == *id));
+    if cause.kind != "redirects_in_a_circle" {
+        return answers.into_iter().find(|(_, it)| it.handled == blamed.map(|it| it.1));
+    }
+    let most = view.report.observed.most_redirected.as_ref()?;
+    let is_hop = |(id, sent): &(Id, &Sent)| {
+        let to = Header::of(&sent.text).leader.filter(|it| view.is_replica(*it)).unwrap_or(Id::UNKNOWN);
+        if blamed.is_some() { to == *id } else { most.hops.contains(&(*id, to)) }
+    };
+    let mut answers: Vec<_> = answers.filter(|(_, it)| it.time + STEP >= most.first && it.time <= most.last).collect();
+    answers.sort_by_key(|(_, it)| (view.is_watched(it.time), it.time));
+    answers.into_iter().rfind(is_hop)
+}
+
+/// Tells which line sent a `redirect` or `fail` of a cause, and which variables have the named leader.
+pub(super) fn refusals(view: &View<'_>, cause: &Diagnosis, answer: &str, notes: &mut Notes) -> Option<()> {
+    let (id, it) = refusal(view, cause, answer)?;
     let leader: serde_json::Value = serde_json::from_str(&it.text).unwrap_or_default();
     let leader = leader["leader"].as_str().filter(|_| answer == "redirect");
     let point = view.before_send(id, it);
@@ -166,13 +182,13 @@ pub(super) fn refusals(view: &View<'_>, answer: &str, since: Duration, notes: &m
         leader.map_or_else(String::new, |it| format!(" with the leader {}", excerpt(it, 10))),
         view.code.sent_at(it),
     );
-    notes.add_tested(view, point, &text, Some(origin(it)));
+    notes.add_tested(view, point, text, view.code.makers(it));
     notes.values(view, point, &variables);
     Some(())
 }
 
 /// Returns what a crash's own text lacks: the exception that was caught before the exit, or the line of the exit.
-pub(super) fn ending(view: &View<'_>, cause: &Cause) -> Option<String> {
+pub(super) fn ending(view: &View<'_>, cause: &Diagnosis) -> Option<String> {
     let (id, _) = subject(view, cause)?;
     let replica = view.replica(id);
     let line = |stack| view.code.places(stack).first().map(|it| format!("line {} of {}", it.line, view.code.file(it)));
@@ -186,15 +202,16 @@ pub(super) fn ending(view: &View<'_>, cause: &Cause) -> Option<String> {
         )),
         Some(it) => {
             let number = view.code.places(it.stack).first()?.line;
+            let printed: [_; 2] = stderr::split(&cause.quote).into();
             Some(format!("; it was raised at {}", line(it.stack)?))
-                .filter(|_| !cause.fact().contains(&format!("line {number} ")))
+                .filter(|_| !printed.into_iter().any(|it| stderr::place(it).is_some_and(|it| it.line == number)))
         }
         None => exit.map(|it| format!("; it exited at {it}")),
     }
 }
 
 /// Tells of the last statement of a replica that crashed or hangs, and of the message that it was handling.
-pub(super) fn last_step(view: &View<'_>, cause: &Cause, notes: &mut Notes) -> Option<()> {
+pub(super) fn last_step(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
     let (id, time) = subject(view, cause)?;
     let replica = view.replica(id);
     let death = view.report.observed.replicas.iter().find(|it| it.id == id)?.death.as_ref();
@@ -203,16 +220,19 @@ pub(super) fn last_step(view: &View<'_>, cause: &Cause, notes: &mut Notes) -> Op
         malformed(view, id, it, "that datagram", notes);
         return Some(());
     }
-    let raised = replica.exceptions.iter().rfind(|it| it.is_last).map(|it| (it.time, it.stack));
-    let last = if cause.kind == "hang" { replica.hang.map(|it| (time, it)) } else { raised.or(replica.exit) };
+    let raised = replica.exceptions.iter().rfind(|it| it.is_last).filter(|_| cause.kind != "hang");
+    let ended = raised.map(|it| (it.time, it.stack)).or(replica.exit);
+    let last = if cause.kind == "hang" { replica.hang.map(|it| (time, it)) } else { ended };
     let point = view.after(id, last.map_or(time, |it| it.0));
     if let Some((stack, place)) = last.and_then(|(_, stack)| Some((stack, view.code.places(stack).first()?))) {
         let statement = view.code.quote(place).map_or_else(|| "was".to_owned(), |it| format!("ran {it}"));
+        let excerpt = raised
+            .map_or_else(|| excerpts::way(view, point, view.code.places(stack)), |it| excerpts::raised(view, id, it));
+        // Only a traceback has shown the callers already.
+        let has_callers = raised.is_some_and(|it| !it.is_caught);
+        let caption = (!has_callers).then(|| format!("{id} was{}", view.code.at(stack)));
         let text = format!("{id} {statement}{}", view.code.at(stack));
-        match &view.mentioned(point, &[place])[..] {
-            [] => notes.add_tested(view, point, &text, Some(stack)),
-            variables => notes.add_with(view, point, text, variables),
-        }
+        notes.add_captioned(point, text, excerpt.map(|it| Excerpt { caption, ..it }));
     }
     let read = view.trigger(point).filter(|_| point.time <= view.known_until)?;
     notes.add(point, format!("{id} had just read {}", arrival(view, read)));
@@ -229,17 +249,16 @@ pub(super) fn swallowed(view: &View<'_>, since: Duration, notes: &mut Notes) -> 
     let is_ordinary = |it: &Exception| has_any(it.text.split(':').next().unwrap_or_default(), &ORDINARY);
     let caught = all.filter(|(_, it)| it.is_caught && !it.is_last && it.time >= since && !is_ordinary(it));
     let (id, it) = caught.max_by_key(|(_, it)| it.count)?;
-    let (point, place) = (view.after(id, it.time), view.code.places(it.stack).first()?);
+    let point = view.after(id, it.time);
     let text = format!(
-        "{id} caught {} that {} raised{}{}, and went on. At {} it was {}",
+        "{id} caught {} that {} raised{}, and went on. At {} it was {}",
         plural(it.count, "exception"),
         if it.count == 1 { "was" } else { "were" },
-        view.code.quote(place).map_or_else(String::new, |it| format!(" by {it}")),
         view.code.at(it.stack),
         seconds(it.time),
         quoted(it),
     );
-    notes.add_with(view, point, text, &view.mentioned(point, &[place]));
+    notes.add_shown(point, text, excerpts::raised(view, id, it));
     // The fault may be in the message.
     if let Some(read) = view.trigger(point).filter(|it| view.send_of(it).is_some()) {
         notes.add(point, format!("{id} had just read {}", arrival(view, read)));
@@ -262,6 +281,6 @@ pub(super) fn cut(view: &View<'_>, notes: &mut Notes) -> Option<()> {
         kind(&first.text),
         view.code.at(first.stack),
     );
-    notes.add(view.after_read(id, first), text);
+    notes.add_tested(view, view.after_read(id, first), text, view.code.places(first.stack));
     Some(())
 }

@@ -206,8 +206,15 @@ impl<'a> Puts<'a> {
     }
 
     /// Whether all that the variable with this name has held was seen.
-    pub(super) fn is_whole(&self, view: &View<'_>, id: Id, name: &str) -> bool {
+    fn is_whole(&self, view: &View<'_>, id: Id, name: &str) -> bool {
         self.of(id).partial.iter().all(|it| view.name(id, *it) != name)
+    }
+
+    /// Whether the variable with this name is known to have never had a put by a point.
+    pub(super) fn never_had(&self, view: &View<'_>, point: Point, name: &str, put: &Request) -> bool {
+        view.knows(point, name)
+            && self.is_whole(view, point.id, name)
+            && self.holds(view, point.id, name, put).iter().all(|it| it.gained >= point.changes)
     }
 
     /// The value of the put in an entry of a log.
@@ -237,5 +244,7 @@ pub(super) fn whereabouts(view: &View<'_>, point: Point, holds: &[Hold]) -> Vec<
             None => got,
         }
     };
-    holds.iter().take(3).map(tell).collect()
+    // `Replica.log` and `self.log` may be one list.
+    let key = |it: &Hold| (last_part(view.name(point.id, it.variable)), view.change(point.id, it.gained).time);
+    holds.chunk_by(|a, b| key(a) == key(b)).filter_map(<[Hold]>::last).take(3).map(tell).collect()
 }

@@ -99,7 +99,17 @@ fn role<'a>(view: &View<'a>, values: &BTreeMap<&'a str, Vec<&'a Value>>) -> Opti
     let mut found = Vec::new();
     for (&name, values) in values.iter().filter(|it| (2..=MAX_ROLES).contains(&it.1.len())) {
         let is_named = has_any(last_part(name), &["role", "state", "status", "mode", "lead"]);
-        for &value in &values[1..] {
+        // A role is something that a replica takes: a value that it has from its start, such as a timeout, is none.
+        let is_taken = |value: &&Value| {
+            view.ids().any(|id| {
+                let history = view.variable(id, name).map_or(&[][..], |it| view.history(id, it));
+                let edits: Vec<&Edit> = history.iter().map(|it| &view.change(id, *it).edit).collect();
+                edits.windows(2).any(|it| matches!(it, [Edit::Set(old), Edit::Set(new)] if new == *value && old != new))
+            })
+        };
+        let is_amount = |value: &Value| value.to_string().parse().is_ok_and(|it: f64| it.fract() != 0.0 || it > 9.0);
+        let is_timer = has_any(last_part(name), &["time", "deadline", "beat", "commit", "index", "term"]);
+        for value in values.iter().copied().filter(|it| !is_timer && !is_amount(it)).filter(is_taken) {
             let text = value.to_string();
             let has = |point: Point| {
                 view.variable(point.id, name).and_then(|it| view.value(point, it)).as_ref() == Some(value)

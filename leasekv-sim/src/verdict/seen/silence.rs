@@ -60,7 +60,14 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
         }),
     };
     let point = last.map_or_else(|| view.after(id, since), |it| view.before_send(id, it));
-    notes.add(point, format!("{said} until {}{reads}", seconds(end_of(id))));
+    let text = format!("{said} until {}{reads}", seconds(end_of(id)));
+    // Where a replica is blocked tells more than any condition that it has tested before.
+    let wait = replica.wait.filter(|it| it.time + SILENCE / 2 < end_of(id));
+    let wait = wait.map(|it| (view.after(id, it.time), view.code.places(it.stack)));
+    match wait {
+        Some((point, places)) => notes.add_tested(view, point, text, places),
+        None => notes.add(point, text),
+    }
     if let Some(until) = view.watched_until.filter(|it| *it > since) {
         let end = view.after(id, until.min(end_of(id)));
         match roles.role {

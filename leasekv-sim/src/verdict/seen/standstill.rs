@@ -12,7 +12,7 @@ use super::{Notes, Watched, checks, places, silence};
 use crate::record::exchange::Request;
 use crate::record::journal::Fate;
 use crate::record::sight::{Edit, Read, Sent};
-use crate::verdict::causes::{Cause, seconds};
+use crate::verdict::causes::{Claim, Diagnosis, seconds};
 use leasekv::id::Id;
 
 /// What happened this long before a failure may explain it.
@@ -22,7 +22,7 @@ const MANY_ELECTIONS: usize = 5;
 /// A message and its reply are looked for among this many reads.
 const MAX_READS_BACK: usize = 500;
 
-pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, notes: &mut Notes) {
+pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, notes: &mut Notes) {
     let roles = &watched.roles;
     let since = cause.time_ns().map_or(Duration::ZERO, Duration::from_nanos);
     let suspect = places::subject(view, cause).map(|it| it.0).filter(|_| cause.kind == "unanswered");
@@ -36,7 +36,7 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, not
         return;
     };
     let request =
-        cause.evidence.iter().filter(|it| !it.is_guess()).find_map(|it| view.requests().get(it.request? as usize));
+        cause.evidence.iter().filter(|it| !it.is_guess).find_map(|it| view.requests().get(it.request? as usize));
     // The leader that lasted longest in that time.
     let lasted = |it: &&super::roles::Reign| it.until.min(until).saturating_sub(it.start.time.max(since));
     let reign = roles.reigns.iter().max_by_key(lasted).filter(|it| 4 * lasted(it) > until - since || lasted(it) > NEAR);
@@ -53,12 +53,11 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, not
             .filter(|_| roles.reigns.iter().filter(|it| !lasted(it).is_zero() && it.until >= until).count() > 1),
     );
     let leader = reign.map(|it| it.start.id);
-    let is_involved = |id: Id| Some(id) == leader || notes.lines.iter().any(|it| it.0.id == id);
+    let is_involved = |id: Id| Some(id) == leader || notes.found.iter().any(|it| it.0.id == id);
     let mut lasting = watched.differences.iter().filter(|it| it.until > until);
-    let difference = lasting.find(|it| is_involved(it.sender) || is_involved(it.finding.point.id));
-    notes.broke(view, difference.map(|it| it.finding.clone()));
+    let difference = lasting.find(|it| is_involved(it.sender) || is_involved(it.broken.point.id));
+    notes.broke(view, difference.map(|it| it.broken.clone()));
 
-    let is_first = notes.lines.is_empty();
     let stuck = waiting(view, request, leader, suspect, since);
     let is_kept = stuck.and_then(|(id, request, read)| follow(view, watched, (id, request, read), notes)) == Some(true);
     let goal = if leader.is_some() || roles.role.is_none() && is_kept && view.report.evidence.any_put_acknowledged {
@@ -79,10 +78,7 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, not
     // If requests are still answered, nothing has stalled.
     let has_stalled = view.report.observed.last_put.is_none_or(|it| it <= since + NEAR) || success.is_none();
     if has_stalled && !is_restless {
-        let next = notes.lines.len();
         branches::explain(view, (goal, &way), since, leader.or(stuck.map(|it| it.0)), notes);
-        // A request that was kept waits for that branch.
-        notes.moment = notes.lines.get(next).map(|it| it.0).filter(|_| is_first && is_kept);
     }
     if has_stalled && wants_trip {
         let lacks = |id: &Id| {
@@ -152,24 +148,24 @@ fn follow(
         Some(it) => {
             let to = it.header.as_ref().map_or_else(String::new, |it| format!(" to {}", it.0));
             let text = format!("{what}, and sent {} with its MID{to}{}", kind(&it.text), view.code.sent_at(it));
-            notes.add(view.before_send(id, it), text);
-            notes.contradict(&["must answer the client", "a non-leader must answer"]);
+            notes.add_tested(view, view.before_send(id, it), text, view.code.makers(it));
+            notes.settled.extend([Claim::CommitUnanswered, Claim::FollowerIgnoresClients]);
             return Some(false);
         }
     }
     if holds.is_empty() {
-        add_reaction(view, id, read, &what, notes);
+        add_reaction(view, id, read, (&what, true), notes);
     } else {
         let logged = watched.puts.log.filter(|_| request.value.is_some()).and_then(|log| {
             let living = view.ids().filter(|it| view.is_up(*it, end.time, end.time));
             let holders = list(living.filter(|it| watched.puts.has(view, view.after(*it, end.time), log, request)));
             (!holders.is_empty()).then(|| format!(". At {}, `{log}` had its value in {holders}", seconds(end.time)))
         });
-        let places = whereabouts(view, end, &holds).join("; ");
-        notes.add(point, format!("{what}: {places}{}", logged.unwrap_or_default()));
+        let kept = logged.unwrap_or_else(|| format!(": {}", whereabouts(view, end, &holds).join("; ")));
+        notes.add(point, what + &kept);
     }
     if watched.roles.reign_at(point).is_some() {
-        notes.contradict(&["a non-leader must answer"]);
+        notes.settled.push(Claim::FollowerIgnoresClients);
     }
     // Its role matters unless it kept both the request and the lead.
     let role = watched.roles.variables(view, id);
@@ -216,9 +212,6 @@ fn elections(view: &View<'_>, watched: &Watched<'_>, rises: &[(Point, i64)], not
     let (&(first, low), &(last, high)) = (rises.first()?, rises.last()?);
     let point = against.map_or(last, |it| it.0);
     let stack = view.change(point.id, point.changes).stack;
-    // The timer is of interest as it was before this step.
-    let earlier = view.replica(point.id).changes[..point.changes].iter().rev();
-    let step = earlier.take_while(|it| it.order == point.order && it.time + STEP / 4 > point.time).count();
     let text = format!(
         "from {} to {}, the highest `{name}` rose from {low} to {high}. {} raised it at {}{}",
         seconds(first.time),
@@ -227,12 +220,12 @@ fn elections(view: &View<'_>, watched: &Watched<'_>, rises: &[(Point, i64)], not
         seconds(point.time),
         view.code.at(stack),
     );
-    notes.add_tested(view, Point { changes: point.changes - step, ..point }, &text, stack);
+    notes.add_tested(view, point, text, view.changers(point));
     let leader = against?.1.start.id;
     let mut reads = view.reads_before(point).iter().rev().take(MAX_READS_BACK);
     let heard = reads.find(|it| view.sender(it) == Some(leader))?;
     let start = format!("its last message from {leader} before that: {}", reading(view, point.id, heard, true));
-    add_reaction(view, point.id, heard, &start, notes);
+    add_reaction(view, point.id, heard, (&start, true), notes);
     Some(())
 }
 

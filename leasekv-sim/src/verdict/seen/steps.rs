@@ -1,12 +1,11 @@
 //! Tells what a replica did with one message.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
-use super::Notes;
 use super::view::{Header, Point, STEP, View};
-use crate::record::sight::{Branch, Change, Place, Read, Scope, Sent};
-use crate::verdict::causes::{join_with_and, seconds};
+use super::{Notes, excerpts};
+use crate::record::sight::{Change, Place, Probe, Read, Scope, Sent};
+use crate::verdict::causes::{Excerpt, join_with_and, seconds};
 use leasekv::id::Id;
 use leasekv::text::excerpt;
 
@@ -77,33 +76,54 @@ fn changed(view: &View<'_>, start: Point, end: Point, sends: &[Sent]) -> Option<
     (!names.is_empty()).then(|| format!("changed {}", join_with_and(&names)))
 }
 
-/// A condition that was tested from `since` to `end`. That is known only of those that were not tested again.
-/// Functions with a condition that is `told` already are left out.
-fn last_test<'a>(view: &View<'a>, end: Point, since: Duration, told: &[Place]) -> Option<&'a Branch> {
-    let branches = view.replica(end.id).branches.iter().filter(|it| (since..end.time).contains(&it.last_test));
-    let branches = branches.filter(|it| told.iter().all(|known| known.function != it.test.function));
-    let last = branches.max_by_key(|it| (!view.code.is_hub(&it.test), it.last_test, it.reads_before, it.test.line));
-    // A main loop's own conditions say nothing about the message.
-    last.filter(|it| !view.code.is_hub(&it.test) || it.tests < view.replica(end.id).reads.len() as u64)
+/// Such as "found `if granted` false".
+pub(super) fn tested(view: &View<'_>, place: &Place, probe: Option<&Probe>) -> String {
+    let condition = view.code.quote(place).unwrap_or_else(|| "a condition".to_owned());
+    match probe.and_then(|it| it.expressions.first()?.outcome) {
+        Some(outcome) => format!("found {condition} {outcome}"),
+        None => format!("reached {condition}"),
+    }
 }
 
-/// Completes `start`, which tells of a read, with what the replica then did, and adds it to the notes.
-pub(super) fn add_reaction(view: &View<'_>, id: Id, read: &Read, start: &str, notes: &mut Notes) {
+/// The last condition that was tested from `start` to `end`, outside of the functions that `notes` show already.
+fn last_test<'a>(view: &View<'a>, start: Point, end: Point, notes: &Notes) -> Option<(&'a Probe, &'a Place)> {
+    let replica = view.replica(end.id);
+    let probes = view.probes_before(end).take_while(|it| it.order >= start.order).filter(|it| !it.is_raised);
+    let shown = || notes.found.iter().filter_map(|it| it.1.excerpt.as_ref());
+    let tests = probes.filter_map(|it| Some((it, view.place_of(it)?))).filter(|(probe, place)| {
+        // A main loop's own conditions say nothing about the message.
+        let is_rare = || replica.branches.iter().any(|it| it.test == **place && it.tests < replica.reads.len() as u64);
+        probe.time >= start.time
+            && shown().all(|it| it.function != *place.function)
+            && (!view.code.is_hub(place) || is_rare())
+    });
+    tests.min_by_key(|it| view.code.is_hub(it.1))
+}
+
+/// Completes `start`, which tells of a read, with what the replica then did, and adds it to the notes. Unless
+/// `is_needed`, nothing is added if it did nothing.
+pub(super) fn add_reaction(view: &View<'_>, id: Id, read: &Read, (start, is_needed): (&str, bool), notes: &mut Notes) {
     let (point, (sends, end)) = (view.after_read(id, read), step(view, id, read));
     let sent = sends.first().map(|it| {
         let to = it.header.as_ref().map(|it| it.0).filter(|to| Some(*to) != Header::of(&read.text).src);
         let to = to.map_or_else(String::new, |it| format!(" to {it}"));
         format!("sent {}{to}{}", message(&it.text), view.code.briefly_sent_at(it))
     });
-    let test = last_test(view, end, read.time, &notes.tests).filter(|_| sent.is_none());
-    let tested =
-        test.and_then(|it| Some(format!("tested {} at {}", view.code.quote(&it.test)?, view.code.place(&it.test))));
-    let parts: Vec<String> = [changed(view, point, end, sends), sent, tested].into_iter().flatten().collect();
-    let then = if parts.is_empty() { String::new() } else { format!("; then it {}", parts.join(", and ")) };
-    notes.add(point, format!("{start}{then}"));
-    if let Some(branch) = test {
-        let then = view.after(id, branch.last_test);
-        notes.values(view, then, &view.mentioned(then, &[&branch.test]));
+    let mut parts: Vec<String> = [changed(view, point, end, sends), sent].into_iter().flatten().collect();
+    let sentence = |parts: &[String]| match parts {
+        [] => start.to_owned(),
+        _ => format!("{start}; then it {}", parts.join(", and ")),
+    };
+    let caption = Some(sentence(&parts));
+    let way = sends.first().and_then(|it| excerpts::way(view, view.before_send(id, it), view.code.makers(it)));
+    let until = sends.first().map_or(end, |it| view.before_send(id, it));
+    let test = last_test(view, point, until, notes).filter(|_| way.as_ref().is_none_or(|it| it.marks.len() < 2));
+    if let Some((probe, place)) = test.filter(|_| sends.is_empty()) {
+        parts.push(format!("{} at {}", tested(view, place, Some(probe)), view.code.place(place)));
+    }
+    if is_needed || !parts.is_empty() {
+        let excerpt = test.and_then(|it| excerpts::test(view, id, it.0)).or(way);
+        notes.add_captioned(point, sentence(&parts), excerpt.map(|it| Excerpt { caption, ..it }));
     }
 }
 
@@ -119,9 +139,5 @@ pub(super) fn reading(view: &View<'_>, id: Id, read: &Read, with_origin: bool) -
 
 /// Adds a read and the reaction to it.
 pub(super) fn add_handling(view: &View<'_>, id: Id, read: &Read, with_origin: bool, notes: &mut Notes) {
-    let start = reading(view, id, read, with_origin);
-    add_reaction(view, id, read, &start, notes);
-    if !with_origin {
-        notes.take_back(&start);
-    }
+    add_reaction(view, id, read, (&reading(view, id, read, with_origin), with_origin), notes);
 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::code::{Code, last_part};
+use super::code::Code;
 use crate::record::exchange::Request;
-use crate::record::sight::{Change, Edit, Gap, Order, Place, Read, Replica, Sent, Sight, Value};
-use crate::verdict::causes::{join_with_and, plural, seconds};
+use crate::record::sight::{Change, Edit, Gap, Order, Place, Probe, Read, Replica, Sent, Sight, Value};
+use crate::record::time::nanoseconds;
+use crate::verdict::causes::{State, join_with_and, plural, seconds};
 use crate::verdict::report::Report;
 use leasekv::id::Id;
 use leasekv::text::excerpt;
@@ -35,6 +36,7 @@ pub(super) struct Point {
 #[derive(Debug, Default)]
 pub(super) struct Header {
     pub src: Option<Id>,
+    pub leader: Option<Id>,
     pub kind: String,
     pub mid: String,
     pub value: Option<String>,
@@ -46,6 +48,7 @@ impl Header {
         #[serde(default)]
         struct Keys {
             src: serde_json::Value,
+            leader: serde_json::Value,
             r#type: serde_json::Value,
             #[serde(rename = "MID")]
             mid: serde_json::Value,
@@ -55,6 +58,7 @@ impl Header {
         let text = |it: serde_json::Value| it.as_str().map(str::to_owned);
         Header {
             src: text(keys.src).and_then(|it| it.parse().ok()),
+            leader: text(keys.leader).and_then(|it| it.parse().ok()),
             kind: text(keys.r#type).unwrap_or_default(),
             mid: text(keys.mid).unwrap_or_default(),
             value: text(keys.value),
@@ -161,6 +165,24 @@ impl<'a> View<'a> {
         Point { id, time, order: sent.max(read).unwrap_or(0), changes }
     }
 
+    // Probes.
+
+    pub(super) fn at_probe(&self, id: Id, probe: &Probe) -> Point {
+        Point { id, time: probe.time, order: probe.order, changes: probe.changes }
+    }
+
+    /// The probes up to a point, the last one first.
+    pub(super) fn probes_before(&self, point: Point) -> impl Iterator<Item = &'a Probe> + use<'a> {
+        let probes = &self.replica(point.id).probes;
+        let end = probes.partition_point(|it| it.order <= point.order && it.changes <= point.changes);
+        let end = if self.is_watched(point.time) { end } else { 0 };
+        probes[..end].iter().rev().filter(move |it| it.time <= point.time)
+    }
+
+    pub(super) fn place_of(&self, probe: &Probe) -> Option<&'a Place> {
+        self.code.places(probe.stack).first()
+    }
+
     // Messages.
 
     pub(super) fn reads_before(&self, point: Point) -> &'a [Read] {
@@ -220,6 +242,11 @@ impl<'a> View<'a> {
         self.replica(id).variables.iter().position(|it| it.name == name)
     }
 
+    /// Whether a replica has had a variable of this name by a point. If not, what it holds is unknown.
+    pub(super) fn knows(&self, point: Point, name: &str) -> bool {
+        self.variable(point.id, name).is_some_and(|it| !self.history_before(point, it).is_empty())
+    }
+
     /// The indices of a variable's changes.
     pub(super) fn history(&self, id: Id, variable: usize) -> &[usize] {
         &self.histories[usize::from(id.0)][variable]
@@ -232,6 +259,11 @@ impl<'a> View<'a> {
 
     pub(super) fn change(&self, id: Id, at: usize) -> &'a Change {
         &self.replica(id).changes[at]
+    }
+
+    /// The places that made the change after a point.
+    pub(super) fn changers(&self, point: Point) -> &'a [Place] {
+        self.change(point.id, point.changes).stack.map_or(&[], |it| self.code.places(it))
     }
 
     /// `None` if the variable does not exist then, or that time was not watched.
@@ -250,48 +282,19 @@ impl<'a> View<'a> {
         place.map_or_else(String::new, |it| format!(", {}", self.code.place(it)))
     }
 
-    /// Such as "`self.term` = 3 (since 1.250 s, line 12 in `f`)".
-    pub(super) fn state(&self, point: Point, variable: usize) -> Option<String> {
+    pub(super) fn state(&self, point: Point, variable: usize) -> Option<State> {
         let value = self.value(point, variable)?;
         let history = self.history_before(point, variable);
         let change = self.change(point.id, *history.last()?);
         let is_first = history.len() == 1 && change.time <= self.change(point.id, 0).time + STEP;
         let since = if is_first { "the start".to_owned() } else { seconds(change.time) };
-        Some(format!("`{}` = {} (since {since}{})", self.name(point.id, variable), shown(&value), self.line_of(change)))
-    }
-
-    /// The variables that the statements at `places` mention, except for sockets and the replica's own ID.
-    pub(super) fn mentioned(&self, point: Point, places: &[&Place]) -> Vec<usize> {
-        let mut found = Vec::new();
-        for name in places.iter().flat_map(|it| self.code.mentions(it)) {
-            found.extend(self.resolve(point, &name).filter(|it| !found.contains(it)));
-        }
-        found.retain(|&variable| match self.value(point, variable) {
-            Some(Value::Plain(text)) => !text.starts_with('<'),
-            Some(Value::Text(text)) => *text != point.id.to_string() || self.history(point.id, variable).len() > 1,
-            _ => true,
-        });
-        found
-    }
-
-    /// Finds the variable that a dotted name in the source stands for. A method of another object writes
-    /// `self.state.votes` as `self.votes` or `node.state.votes`, and a call adds its own name, as in `votes.add`.
-    fn resolve(&self, point: Point, name: &str) -> Option<usize> {
-        let variables = &self.replica(point.id).variables;
-        let exists = |at: &usize| self.value(point, *at).is_some();
-        let find = |name: &str| {
-            let alike = (0..variables.len()).filter(|&at| last_part(&variables[at].name) == last_part(name));
-            let exact = alike.clone().filter(|&at| variables[at].name == name).find(exists);
-            exact.or_else(|| {
-                alike.filter(exists).min_by_key(|&at| variables[at].name.len()).filter(|_| name.contains('.'))
-            })
-        };
-        let is_object = |at: usize| {
-            let prefix = format!("{}.", variables[at].name);
-            variables.iter().any(|it| it.name.starts_with(&prefix))
-        };
-        let is_passing = |at: usize| self.is_passing(point.id, at);
-        find(name).or_else(|| find(name.rsplit_once('.')?.0)).filter(|&at| !is_object(at) && !is_passing(at))
+        Some(State {
+            replica: point.id,
+            time_ns: nanoseconds(point.time),
+            name: self.name(point.id, variable).to_owned(),
+            value: shown(&value),
+            since: since + &self.line_of(change),
+        })
     }
 
     /// Whether a variable only holds what was last read, like the `message` of a main loop.

@@ -9,9 +9,9 @@ use super::view::{Header, Point, View};
 use super::{Notes, Watched, checks, places};
 use crate::record::exchange::Request;
 use crate::record::sight::Value;
-use crate::verdict::causes::{Cause, seconds};
+use crate::verdict::causes::{Claim, Diagnosis, seconds};
 
-pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, notes: &mut Notes) -> Option<()> {
+pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
     let requests = view.requests();
     let get = cause
         .evidence
@@ -25,7 +25,7 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, not
     let source = to_key.clone().filter(|it| it.value.as_deref() == Some(&returned));
     let early =
         source.clone().next().filter(|_| !source.clone().any(|it| is_done(it, get.ok.map_or(sent.time, |it| it.0))));
-    let told = cause.evidence.iter().filter(|it| !it.is_guess()).filter_map(|it| requests.get(it.request? as usize));
+    let told = cause.evidence.iter().filter(|it| !it.is_guess).filter_map(|it| requests.get(it.request? as usize));
     let put = told
         .clone()
         .find(|it| it.value.is_some())
@@ -36,21 +36,20 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, not
     let Watched { puts, roles, differences } = watched;
     let mut answer = format!("{id} sent that answer{}", view.code.sent_at(sent));
     if !view.is_watched(point.time) {
-        notes.add(point, answer);
+        notes.add_tested(view, point, answer, view.code.makers(sent));
         return Some(());
     }
     if roles.reign_at(point).is_some() {
-        notes.contradict(&["only the leader may answer a get"]);
+        notes.settled.push(Claim::FollowerAnswersGets);
     }
     let value = put.value.as_deref();
     let difference = differences
         .iter()
-        .filter(|it| it.finding.point.time <= point.time)
-        .find(|it| it.values.contains(&value) || it.finding.point.id == id && it.until >= put.time);
+        .filter(|it| it.broken.point.time <= point.time)
+        .find(|it| it.values.contains(&value) || it.broken.point.id == id && it.until >= put.time);
     notes.broke(view, checks::commit(view, puts, put).filter(|it| it.point.time <= point.time));
     if let Some(difference) = difference {
-        notes.broke(view, Some(difference.finding.clone()));
-        notes.contradict(&["must answer the client"]);
+        notes.broke(view, Some(difference.broken.clone()));
     } else {
         conflict(view, watched, point, put, notes);
     }
@@ -74,8 +73,9 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, not
         answer += &format!(". As for the value in it, {place}");
     }
     let role = roles.role.filter(|_| roles.reign_at(point).is_none()).and_then(|it| view.variable(id, it.0));
-    notes.make_room();
-    notes.add_with(view, point, answer, role.as_slice());
+    notes.room += 1;
+    notes.add_tested(view, point, answer, view.code.makers(sent));
+    notes.values(view, point, role.as_slice());
     Some(())
 }
 
@@ -101,7 +101,7 @@ fn conflict(view: &View<'_>, watched: &Watched<'_>, point: Point, put: &Request,
         view.code.at(view.change(by, last.changes).stack),
         view.trigger(last).map_or_else(String::new, |it| format!(", after it read {}", arrival(view, it))),
     );
-    notes.add(last, text);
+    notes.add_tested(view, last, text, view.changers(last));
     Some(())
 }
 
@@ -124,26 +124,22 @@ fn trail(
             holds.into_iter().filter(|it| it.lost.is_none()).map(move |it| view.name(other, it.variable))
         });
         let name = puts.log.or(puts.store).or_else(|| others.next())?;
-        let is_sure = puts.holds(view, id, name, put).iter().all(|it| it.gained >= point.changes)
-            && puts.is_whole(view, id, name);
         let never = format!("until that answer, {id} never stored put #{number} in `{name}`");
-        if is_sure {
+        if puts.never_had(view, point, name, put) {
             match read {
                 Some(read) => {
                     let start = format!("{never}, though its value came: {}", reading(view, id, read, true));
-                    add_reaction(view, id, read, &start, notes);
+                    add_reaction(view, id, read, (&start, true), notes);
                 }
                 None => notes.add(point, format!("{never}, and read no message that shows its value")),
             }
-            notes.contradict(&["do not show whether it stored"]);
+            notes.settled.push(Claim::MayLackPut);
         }
         return None;
     }
-    let store = puts.store.filter(|store| {
-        puts.is_whole(view, id, store) && puts.holds(view, id, store, put).iter().all(|it| it.gained >= point.changes)
-    });
+    let store = puts.store.filter(|store| puts.never_had(view, point, store, put));
     if [puts.log, puts.store].into_iter().flatten().any(|name| puts.has(view, point, name, put)) {
-        notes.contradict(&["without that put", "did not have that put", "do not show whether it stored"]);
+        notes.settled.extend([Claim::LacksPut, Claim::MayLackPut]);
     }
     let lacking = store.map_or_else(String::new, |it| format!("; `{it}` did not get it"));
     let lost = holds.iter().filter_map(|it| {
@@ -158,7 +154,7 @@ fn trail(
         let change = view.change(id, turn.changes);
         let read = view.trigger(turn).map_or_else(String::new, |it| format!(", after it read {}", arrival(view, it)));
         let (name, at) = (view.name(id, change.variable), view.code.at(change.stack));
-        notes.add_tested(view, turn, &format!("{id} changed `{name}` then{at}{read}"), change.stack);
+        notes.add_tested(view, turn, format!("{id} changed `{name}` then{at}{read}"), view.changers(turn));
     } else if let Some(store) = store {
         // The line that stored this put elsewhere, or else the last put here.
         let elsewhere = view.ids().find_map(|other| Some((other, puts.holds(view, other, store, put).first()?.gained)));
@@ -168,10 +164,7 @@ fn trail(
         let what =
             if elsewhere.is_some() { format!("wrote it to `{store}`") } else { format!("last changed `{store}`") };
         let (time, at) = (seconds(change.time), view.code.at(change.stack));
-        let known = notes.tests.len();
-        notes.add_tested(view, then, &format!("at {time}, {other} {what}{at}"), change.stack);
-        let variables = view.mentioned(point, &notes.tests[known..].iter().collect::<Vec<_>>());
-        notes.values(view, point, &variables);
+        notes.add_tested(view, then, format!("at {time}, {other} {what}{at}"), view.changers(then));
     }
     Some(())
 }
@@ -193,7 +186,8 @@ fn leaders(view: &View<'_>, watched: &Watched<'_>, point: Point, put: &Request, 
     // A compacted log lacks the puts that are in the store.
     let is_stored = |point: Point| puts.store.is_some_and(|store| puts.has(view, point, store, put));
     if let Some(reign) = later.find(|it| !has(it.start) && !is_stored(it.start)) {
-        let lacks = puts.log.map_or_else(String::new, |log| format!(". Its `{log}` lacked put #{}", put.number));
+        let log = puts.log.filter(|it| view.knows(reign.start, it));
+        let lacks = log.map_or_else(String::new, |log| format!(". Its `{log}` lacked put #{}", put.number));
         election(view, watched, reign, &lacks, has, notes);
         return Some(());
     }
@@ -208,7 +202,8 @@ fn leaders(view: &View<'_>, watched: &Watched<'_>, point: Point, put: &Request, 
         election(view, watched, newer, "", |_| true, notes);
     }
     let text = format!("{id} answered that get, and {by} had acknowledged put #{}", put.number);
-    notes.add_with(view, point, text, &roles.variables(view, id));
+    notes.add(point, text);
+    notes.values(view, point, &roles.variables(view, id));
     notes.values(view, acknowledged, &roles.variables(view, by));
     let mut heard = view.reads_before(point).iter().rev().take_while(|it| it.time >= other.start.time);
     match heard.find(|it| view.sender(it) == Some(by)) {
@@ -230,14 +225,13 @@ fn election(
     had: impl Fn(Point) -> bool,
     notes: &mut Notes,
 ) -> Option<()> {
-    if let Some(mut finding) = checks::votes(view, &watched.roles, reign) {
-        finding.text += more;
-        notes.broke(view, Some(finding));
+    if let Some(mut broken) = checks::votes(view, &watched.roles, reign) {
+        broken.text += more;
+        notes.broke(view, Some(broken));
         return None;
     }
     let id = reign.start.id;
-    let stack = view.change(id, reign.start.changes).stack;
-    notes.add_tested(view, reign.start, &format!("{}{more}", checks::lead(view, reign)), stack);
+    notes.add_tested(view, reign.start, format!("{}{more}", checks::lead(view, reign)), view.changers(reign.start));
     let began: Duration = view.change(id, watched.roles.election(view, reign)?).time;
     let reads = view.reads_before(reign.start).iter().rev().take_while(|it| it.time >= began);
     let replies = reads.filter_map(|it| view.send_of(it)).map(|(voter, sent)| view.before_send(voter, sent));
@@ -247,6 +241,6 @@ fn election(
     let holder = watched.puts.log.filter(|_| !more.is_empty() && had(reply));
     let holder = holder.map_or_else(String::new, |log| format!("{} had its value in `{log}`, and ", reply.id));
     let read = view.trigger(reply)?;
-    add_reaction(view, reply.id, read, &format!("{holder}{}", reading(view, reply.id, read, true)), notes);
+    add_reaction(view, reply.id, read, (&format!("{holder}{}", reading(view, reply.id, read, true)), true), notes);
     Some(())
 }

@@ -327,7 +327,7 @@ fn an_outage_lasts_from_a_leaders_kill_to_the_next_put_of_another_replica() {
 }
 
 #[test]
-fn what_is_malformed_or_unexpected_counts_as_incorrect_and_is_said_up_to_a_limit() {
+fn what_is_malformed_or_unexpected_counts_as_incorrect_and_is_said_once_and_noted_up_to_a_limit() {
     let mut stage = stage(json!({})).ready();
     let (to, put) = requests(&stage.advance_to(1.0)).remove(0);
     stage.answer(to, &put, AnswerKind::Redirect);
@@ -337,7 +337,7 @@ fn what_is_malformed_or_unexpected_counts_as_incorrect_and_is_said_up_to_a_limit
     for _ in 0..100 {
         said += stage.input(Input::Malformed(4, "not UTF-8".to_owned())).len();
     }
-    assert_eq!(said, MAX_INCORRECT_TEXTS - 1);
+    assert_eq!((said, stage.simulation.output.timeline.incorrect().count()), (0, MAX_INCORRECT_TEXTS));
     assert_eq!(stage.simulation.output.counters.incorrect, 101);
     assert!(!stage.report().passed());
 }

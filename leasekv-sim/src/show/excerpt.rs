@@ -1,0 +1,124 @@
+//! Draws an excerpt of a replica's source, as compilers do.
+
+use std::time::Duration;
+
+use annotate_snippets::{AnnotationKind, Group, Level, Renderer, Snippet};
+
+use super::paint::Paint;
+use super::reasons::sanitize;
+use crate::verdict::causes::{Excerpt, seconds};
+
+/// The renderer must not cut lines: an excerpt's own limits are lower.
+const WIDTH: usize = 10_000;
+
+/// Returns the lines of the drawing. Each begins with a space, and none is blank.
+pub(super) fn lines(excerpt: &Excerpt, paint: Paint) -> Vec<String> {
+    let Excerpt { replica, file, line, function, .. } = excerpt;
+    let function = if function == "<module>" { String::new() } else { format!(" in {function}") };
+    let time = seconds(Duration::from_nanos(excerpt.time_ns));
+    let all: Vec<(u32, &str)> = excerpt.lines.iter().map(|(number, text)| (*number, text.as_str())).collect();
+    let digits = |run: &[(u32, &str)]| run.last().map_or(0, |it| it.0.to_string().len());
+    let margin = " ".repeat(digits(&all));
+    let mut lines = vec![sanitize(&format!(" {margin}--> {file}:{line}{function}, replica {replica} at {time}"))];
+    for (at, run) in all.chunk_by(|a, b| a.0 + 1 == b.0).enumerate() {
+        lines.extend((at > 0).then(|| " ...".to_owned()));
+        let margin = " ".repeat(digits(&all) - digits(run));
+        let drawn = draw(excerpt, run, common_indent(&all), paint);
+        let drawn = drawn.lines().filter(|it| !matches!(console::strip_ansi_codes(it).trim(), "" | "|"));
+        lines.extend(drawn.map(|it| format!(" {margin}{it}")));
+    }
+    lines
+}
+
+fn indent(text: &str) -> usize {
+    text.len() - text.trim_start_matches([' ', '\t']).len()
+}
+
+fn common_indent(lines: &[(u32, &str)]) -> usize {
+    lines.iter().filter(|it| !it.1.is_empty()).map(|it| indent(it.1)).min().unwrap_or(0)
+}
+
+/// Draws consecutive lines, without their first `cut` bytes.
+fn draw(excerpt: &Excerpt, run: &[(u32, &str)], cut: usize, paint: Paint) -> String {
+    let texts: Vec<&str> = run.iter().map(|it| &it.1[cut.min(it.1.len())..]).collect();
+    let offset = |line: u32, column: usize| {
+        let at = run.iter().position(|it| it.0 == line)?;
+        let before: usize = texts[..at].iter().map(|it| it.len() + 1).sum();
+        Some(before + texts[at].floor_char_boundary(column.saturating_sub(cut)))
+    };
+    let annotations = excerpt.marks.iter().enumerate().filter_map(|(rank, mark)| {
+        let (start, end) =
+            (offset(mark.span.line, mark.span.column)?, offset(mark.span.end_line, mark.span.end_column)?);
+        let kind = if rank == 0 { AnnotationKind::Primary } else { AnnotationKind::Context };
+        let label = Some(sanitize(&mark.label())).filter(|it| !it.is_empty());
+        Some(kind.span(start..end.max(start)).label(label))
+    });
+    // The renderer shows the control characters of ASCII as pictures. The others keep their number of bytes.
+    let source = texts.join("\n").replace(|it: char| it.is_control() && !it.is_ascii(), "¿").replace('\r', " ");
+    let snippet = Snippet::source(source).line_start(run[0].0 as usize).fold(false).annotations(annotations);
+    let renderer = if paint.colour() { Renderer::styled() } else { Renderer::plain() };
+    renderer.term_width(WIDTH).render(&[Group::with_level(Level::ERROR).element(snippet)])
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+    use crate::record::sight::Span;
+    use crate::verdict::causes::Mark;
+    use leasekv::id::Id;
+
+    fn drawn(source: &[(u32, &str)], marks: Vec<Mark>) -> Vec<String> {
+        let excerpt = Excerpt {
+            replica: Id(2),
+            time_ns: 1_500_000_000,
+            file: "raft.py".to_owned(),
+            line: 99,
+            function: "vote".to_owned(),
+            lines: source.iter().map(|(line, text)| (*line, (*text).to_owned())).collect(),
+            marks,
+            caption: None,
+        };
+        lines(&excerpt, Paint::new(false))
+    }
+
+    fn mark(line: u32, column: usize, end_line: u32, end_column: usize) -> Mark {
+        Mark { span: Span { line, column, end_line, end_column }, ..Mark::default() }
+    }
+
+    #[test]
+    fn marks_stand_below_their_text_whatever_its_tabs_and_letters() {
+        let values = vec![("größe".to_owned(), "5".to_owned())];
+        let marks = vec![
+            Mark { outcome: Some(false), values, ..mark(99, 18, 99, 29) },
+            Mark { remark: Some("never ran".to_owned()), ..mark(103, 3, 103, 9) },
+        ];
+        let expected = [
+            "    --> raft.py:99 in vote, replica 0002 at 1.500 s",
+            "  99 | if '日本' and größe > 5:",
+            "     |               ^^^^^^^^^ false: größe = 5",
+            " ...",
+            " 103 |     lead()",
+            "     |     ------ never ran",
+        ];
+        assert_eq!(drawn(&[(99, "\t\tif '日本' and größe > 5:"), (103, "\t\t\tlead()")], marks), expected);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn any_excerpt_gives_indented_printable_lines(
+            texts in prop::array::uniform3("[a é日\t\r\x1b\u{9b}\u{202e}\u{301}]{0,8}"),
+            spans in prop::collection::vec((1..4u32, 0..12usize, 1..4u32, 0..12usize), 1..4),
+        ) {
+            let label = || Some(texts[0].clone());
+            let marks = spans.iter().map(|it| Mark { remark: label(), ..mark(it.0, it.1, it.2, it.3) }).collect();
+            for line in drawn(&[(1, &texts[0]), (2, &texts[1]), (3, &texts[2])], marks) {
+                prop_assert!(line.starts_with(' ') && !line.trim().is_empty() && !line.contains(char::is_control), "{line:?}");
+            }
+        }
+    }
+}

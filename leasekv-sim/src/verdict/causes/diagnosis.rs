@@ -1,0 +1,160 @@
+//! What the rules find, as data. The terminal, the JSON and the page are made from it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::guess::Guess;
+use crate::record::sight::Span;
+use leasekv::id::Id;
+
+const MAX_EVIDENCE: usize = 50;
+
+/// A reason why something is wrong with a run. [`Cause`](super::Cause) is its form as text, and explains the fields.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Diagnosis {
+    pub kind: &'static str,
+    /// What the run proves. Empty if there is only a guess.
+    pub fact: String,
+    pub guesses: Vec<Guess>,
+    pub hint: bool,
+    pub evidence: Vec<Finding>,
+    pub left_out: u64,
+    pub quote: Vec<String>,
+    /// What was seen inside Python replicas, the most important first.
+    pub seen: Vec<Finding>,
+    /// Sentences on what could not be seen.
+    pub gaps: Vec<String>,
+    /// Where the debugger should stop.
+    pub stop: Option<(Id, Duration)>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Finding {
+    /// Since the start of the run.
+    pub time_ns: Option<u64>,
+    pub replica: Option<Id>,
+    pub request: Option<u32>,
+    pub text: String,
+    /// Whether it depends on reading the replicas' own messages.
+    pub is_guess: bool,
+    pub excerpt: Option<Excerpt>,
+    /// Variables that tell the state of the replicas, such as their roles.
+    pub states: Vec<State>,
+}
+
+/// Lines of a replica's source, with what one replica did there at one moment.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(crate) struct Excerpt {
+    pub replica: Id,
+    pub time_ns: u64,
+    pub file: String,
+    pub line: u32,
+    pub function: String,
+    /// The lines of the marked statements, by number.
+    pub lines: BTreeMap<u32, String>,
+    /// The first one matters most.
+    pub marks: Vec<Mark>,
+    /// What it leaves to say of its finding's text.
+    pub caption: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub(crate) struct Mark {
+    /// It lies within the excerpt's lines.
+    pub span: Span,
+    /// `None` if it is no condition, or its outcome was not seen.
+    pub outcome: Option<bool>,
+    /// Expressions and their values, as Python writes them.
+    pub values: Vec<(String, String)>,
+    /// Such as "never ran".
+    pub remark: Option<String>,
+}
+
+/// The value of a variable.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(crate) struct State {
+    pub replica: Id,
+    pub time_ns: u64,
+    pub name: String,
+    pub value: String,
+    /// Its last change, such as "1.250 s, line 12 in `f`".
+    pub since: String,
+}
+
+impl Diagnosis {
+    pub(crate) fn new(kind: &'static str, fact: String) -> Diagnosis {
+        Diagnosis { kind, fact: super::text::defused(&fact), ..Diagnosis::default() }
+    }
+
+    pub(crate) fn hint(kind: &'static str, fact: String) -> Diagnosis {
+        Diagnosis { hint: true, ..Diagnosis::new(kind, fact) }
+    }
+
+    /// Attaches up to `MAX_EVIDENCE` pieces of evidence. `count` is how many exist in total, so that the report can say
+    /// how many were left out.
+    pub(crate) fn with_evidence(mut self, evidence: impl Iterator<Item = Finding>, count: u64) -> Diagnosis {
+        self.evidence = evidence.take(MAX_EVIDENCE).collect();
+        self.left_out = count.saturating_sub(self.evidence.len() as u64);
+        self
+    }
+
+    /// Adds a guess, or an `Option` of one.
+    pub(crate) fn with_guess(mut self, guess: impl Into<Option<Guess>>) -> Diagnosis {
+        self.guesses.extend(guess.into());
+        self
+    }
+
+    /// Appends `more`, which brings its own punctuation, to the fact.
+    pub(crate) fn add_fact(&mut self, more: &str) {
+        self.fact = super::text::defused(&format!("{}{more}", self.fact));
+    }
+
+    /// Keeps the guesses for which `keep` holds. The guessed evidence goes with the last guess.
+    pub(crate) fn retain_guesses(&mut self, keep: impl FnMut(&Guess) -> bool) {
+        let had_guesses = !self.guesses.is_empty();
+        self.guesses.retain(keep);
+        if had_guesses && self.guesses.is_empty() {
+            self.evidence.retain(|it| !it.is_guess);
+        }
+    }
+
+    /// The time of the earliest evidence.
+    pub(crate) fn time_ns(&self) -> Option<u64> {
+        self.evidence.iter().filter_map(|it| it.time_ns).min()
+    }
+
+    /// Whether the evidence is the story of a wrong value, which ends with the wrong answer.
+    pub(crate) fn is_story(&self) -> bool {
+        matches!(self.kind, "incorrect" | "not_linearizable") && self.time_ns().is_some()
+    }
+
+    /// Returns the time at which the problem was seen: that of the earliest evidence, or the end of a story.
+    pub(crate) fn seen_ns(&self) -> Option<u64> {
+        let times = self.evidence.iter().filter_map(|it| it.time_ns);
+        if self.is_story() { times.max() } else { times.min() }
+    }
+
+    /// The position in `seen` of the excerpt that tells most: the first one with an outcome or a value, if there is one.
+    pub(crate) fn main_excerpt(&self) -> Option<usize> {
+        let is_telling = |it: &Excerpt| it.marks.iter().any(|mark| mark.outcome.is_some() || !mark.values.is_empty());
+        let telling = self.seen.iter().position(|it| it.excerpt.as_ref().is_some_and(is_telling));
+        telling.or_else(|| self.seen.iter().position(|it| it.excerpt.is_some()))
+    }
+}
+
+impl Finding {
+    pub(crate) fn at(time: Duration, replica: Option<Id>, request: Option<u32>, text: String) -> Finding {
+        let time_ns = Some(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
+        Finding { time_ns, replica, request, text, ..Finding::default() }
+    }
+
+    pub(crate) fn without_time(text: String) -> Finding {
+        Finding { text, ..Finding::default() }
+    }
+
+    pub(super) fn guessed(self) -> Finding {
+        Finding { is_guess: true, ..self }
+    }
+}

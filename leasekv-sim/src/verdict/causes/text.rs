@@ -1,0 +1,241 @@
+//! A diagnosis as text and as JSON. No rule reads these.
+//!
+//! The text of a cause is a fact, followed by any number of sentences `Guess, assuming that A: B`. So whoever prints
+//! the text also prints what each guess assumes. A replica's own words cannot fake such a sentence, because every text
+//! passes through [`defused`].
+
+use std::time::Duration;
+
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
+
+use super::cause::seconds;
+use super::diagnosis::{Diagnosis, Finding, Mark};
+use super::guess::Guess;
+use crate::record::time::nanoseconds;
+use leasekv::id::Id;
+
+const GUESS: &str = "Guess, assuming that ";
+const GUESSED_EVIDENCE: &str = "guess, assuming Raft's messages: ";
+/// Begins the evidence that may quote the program. Behind `; `, it begins that part of a fact.
+pub(crate) const SEEN: &str = "seen: ";
+
+/// A reason why something is wrong with a run.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Cause {
+    /// A machine-readable name, such as `crash_at_start`.
+    pub kind: &'static str,
+    /// What the run proves, and then each guess as a sentence `Guess, assuming that ...`. It has no final full stop.
+    pub text: String,
+    /// Whether this is only a hint: a problem that is not known to explain a failure.
+    pub hint: bool,
+    /// The observations that support this diagnosis.
+    pub evidence: Vec<Evidence>,
+    /// The number of items omitted from `evidence` to keep that list short.
+    pub left_out: u64,
+    /// The relevant lines of a replica's output, such as its last lines before a crash.
+    pub quote: Vec<String>,
+}
+
+/// A piece of evidence for a cause.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Evidence {
+    /// The time in nanoseconds since the start of the run, if the evidence belongs to a point in time.
+    pub time_ns: Option<u64>,
+    /// The replica involved, if any.
+    pub replica: Option<Id>,
+    /// The sequence number of the client request involved, if any.
+    pub request: Option<u32>,
+    /// A description in one sentence.
+    pub text: String,
+}
+
+/// Returns `text` without anything that would read as the beginning of a guess.
+pub(super) fn defused(text: &str) -> String {
+    text.replace(GUESS, &GUESS.to_lowercase())
+}
+
+/// The fact in the text of a stored cause.
+pub(crate) fn fact_of(text: &str) -> &str {
+    text.split_once(GUESS).map_or(text, |(fact, _)| fact.strip_suffix(". ").unwrap_or(fact))
+}
+
+impl Cause {
+    /// Returns the time of the earliest evidence, in nanoseconds since the start of the run.
+    pub fn time_ns(&self) -> Option<u64> {
+        self.evidence.iter().filter_map(|it| it.time_ns).min()
+    }
+
+    /// Reads the texts again, for the public functions that get nothing else.
+    pub(crate) fn to_diagnosis(&self) -> Diagnosis {
+        let guesses =
+            self.text.split(GUESS).skip(1).filter_map(|it| it.strip_suffix(". ").unwrap_or(it).split_once(": "));
+        Diagnosis {
+            guesses: guesses.map(|(assumes, text)| Guess::new(assumes, text)).collect(),
+            hint: self.hint,
+            evidence: self.evidence.iter().map(Evidence::to_finding).collect(),
+            left_out: self.left_out,
+            quote: self.quote.clone(),
+            ..Diagnosis::new(self.kind, fact_of(&self.text).to_owned())
+        }
+    }
+}
+
+impl Evidence {
+    fn to_finding(&self) -> Finding {
+        let Evidence { time_ns, replica, request, ref text } = *self;
+        let guessed = text.strip_prefix(GUESSED_EVIDENCE);
+        let found = Finding::without_time(guessed.unwrap_or(text).to_owned());
+        Finding { time_ns, replica, request, is_guess: guessed.is_some(), ..found }
+    }
+}
+
+impl Diagnosis {
+    /// The fact and the guesses.
+    pub(crate) fn text(&self) -> String {
+        let guesses = self.guesses.iter().map(|it| format!("{GUESS}{}: {}", it.assumes, it.text));
+        Some(self.fact.clone()).filter(|it| !it.is_empty()).into_iter().chain(guesses).collect::<Vec<_>>().join(". ")
+    }
+
+    /// Such as `--break 0004@10.190000`.
+    pub(crate) fn break_option(&self) -> Option<String> {
+        self.stop.map(|(id, time)| format!("--break {id}@{}.{:06}", time.as_secs(), time.subsec_micros()))
+    }
+
+    /// All evidence, each with its further keys in JSON. What was seen has no time there, because the times of a
+    /// cause's evidence tell when it happened.
+    fn all_evidence(&self) -> impl Iterator<Item = (Evidence, Value)> {
+        let seen =
+            |replica, text: &str| Evidence { time_ns: None, replica, request: None, text: format!("{SEEN}{text}") };
+        let main = self.main_excerpt();
+        let findings = self.seen.iter().enumerate().map(move |(at, it)| {
+            let marks = it.excerpt.iter().flat_map(|excerpt| &excerpt.marks).filter(|it| it.remark.is_none());
+            let marks = marks.map(|it| (it.span.line, it.label())).filter(|it| !it.1.is_empty());
+            let marks = marks.map(|(line, label)| format!("line {line}: {label}"));
+            let parts: Vec<String> = [it.text.clone()].into_iter().chain(marks).chain(it.state_lines()).collect();
+            let data = json!({"text": it.text, "time_ns": it.time_ns, "excerpt": it.excerpt, "states": it.states,
+                "main": main == Some(at)});
+            (seen(it.replica, &parts.join("; ")), json!({ "seen": data }))
+        });
+        let stop = self.stop.zip(self.break_option()).map(|((id, time), option)| {
+            let evidence = seen(Some(id), &format!("the debugger stops there with {option}"));
+            (evidence, json!({"stop": {"time_ns": nanoseconds(time) / 1_000 * 1_000, "option": option}}))
+        });
+        let gaps = self.gaps.iter().map(move |it| (seen(None, it), json!({"seen": {"text": it}})));
+        let plain = self.evidence.iter().map(|it| (it.to_evidence(), json!({"guess": it.is_guess})));
+        plain.chain(findings).chain(gaps).chain(stop)
+    }
+
+    pub(crate) fn to_cause(&self) -> Cause {
+        let Diagnosis { kind, hint, left_out, .. } = *self;
+        let evidence = self.all_evidence().map(|it| it.0).collect();
+        Cause { kind, text: self.text(), hint, evidence, left_out, quote: self.quote.clone() }
+    }
+}
+
+impl Finding {
+    pub(crate) fn to_evidence(&self) -> Evidence {
+        let text = format!("{}{}", if self.is_guess { GUESSED_EVIDENCE } else { "" }, self.text);
+        Evidence { time_ns: self.time_ns, replica: self.replica, request: self.request, text }
+    }
+
+    /// Such as "values in 0002 at 3.000 s: `self.term` = 3 (since 1.250 s, line 12 in `f`)".
+    pub(crate) fn state_lines(&self) -> impl Iterator<Item = String> {
+        self.states.chunk_by(|a, b| (a.replica, a.time_ns) == (b.replica, b.time_ns)).map(|states| {
+            let all: Vec<_> =
+                states.iter().map(|it| format!("`{}` = {} (since {})", it.name, it.value, it.since)).collect();
+            let time = seconds(Duration::from_nanos(states[0].time_ns));
+            format!("values in {} at {time}: {}", states[0].replica, all.join(", "))
+        })
+    }
+}
+
+impl Mark {
+    /// Such as "false: index = 5, self.commit_index = 5".
+    pub(crate) fn label(&self) -> String {
+        let values: Vec<String> = self.values.iter().map(|(name, value)| format!("{name} = {value}")).collect();
+        let parts = [self.remark.clone(), self.outcome.map(|it| it.to_string()), Some(values.join(", "))];
+        parts.into_iter().flatten().filter(|it| !it.is_empty()).collect::<Vec<_>>().join(": ")
+    }
+}
+
+fn evidence_json((evidence, mut keys): (Evidence, Value)) -> Value {
+    let Evidence { time_ns, replica, request, text } = evidence;
+    keys["guess"] = json!(keys["guess"] == true);
+    let all =
+        [("time_ns", json!(time_ns)), ("replica", json!(replica)), ("request", json!(request)), ("text", json!(text))];
+    all.into_iter().filter(|it| !it.1.is_null()).for_each(|(key, value)| keys[key] = value);
+    keys
+}
+
+impl Serialize for Diagnosis {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut keys = json!({"kind": self.kind, "text": self.text(), "fact": self.fact, "guesses": self.guesses,
+            "hint": self.hint, "evidence": self.all_evidence().map(evidence_json).collect::<Value>(), "left_out": self.left_out});
+        if !self.quote.is_empty() {
+            keys["quote"] = json!(self.quote);
+        }
+        keys.serialize(serializer)
+    }
+}
+
+impl Serialize for Cause {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.to_diagnosis().serialize(serializer)
+    }
+}
+
+impl Serialize for Evidence {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        evidence_json((self.clone(), json!({"guess": self.to_finding().is_guess}))).serialize(serializer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn guessing() -> Diagnosis {
+        let seen = || Finding::without_time("it was seen".to_owned());
+        let cause =
+            Diagnosis::new("rule", "it failed".to_owned()).with_evidence([seen(), seen().guessed()].into_iter(), 0);
+        cause.with_guess(Guess::new("it votes", "count: all. Of them")).with_guess(Guess::new("it leads", "send"))
+    }
+
+    #[test]
+    fn the_json_tells_facts_from_guesses() {
+        let expected = json!({
+            "kind": "rule",
+            "text": "it failed. Guess, assuming that it votes: count: all. Of them. Guess, assuming that it leads: send",
+            "fact": "it failed",
+            "guesses": [{"text": "count: all. Of them", "assumes": "it votes"}, {"text": "send", "assumes": "it leads"}],
+            "hint": false,
+            "evidence": [
+                {"text": "it was seen", "guess": false},
+                {"text": "guess, assuming Raft's messages: it was seen", "guess": true},
+            ],
+            "left_out": 0,
+        });
+        assert_eq!((json!(guessing()), json!(guessing().to_cause())), (expected.clone(), expected));
+    }
+
+    #[test]
+    fn an_observation_joins_the_fact_and_can_replace_guesses() {
+        let mut cause = guessing();
+        cause.add_fact(" at line 7");
+        cause.retain_guesses(|it| it.text == "send");
+        assert_eq!(cause.text(), "it failed at line 7. Guess, assuming that it leads: send");
+        assert_eq!(cause.evidence.len(), 2);
+        cause.retain_guesses(|_| false);
+        assert_eq!((&*cause.text(), cause.evidence.len()), ("it failed at line 7", 1));
+    }
+
+    #[test]
+    fn a_replicas_words_cannot_move_the_border() {
+        let words = "x. Guess, assuming that y: z";
+        let mut cause = Diagnosis::new("crash", words.to_owned()).with_guess(Guess::new(words, words));
+        cause.add_fact(words);
+        assert_eq!(cause.to_cause().to_diagnosis(), cause);
+        assert_eq!((cause.fact, &cause.guesses[0].text), (defused(words).repeat(2), &defused(words)));
+    }
+}
