@@ -21,6 +21,7 @@
 //! | `assets/violation.js` | operations and logs side by side |
 //! | `assets/causes.js` | the causes of the result, and the replicas' output, as text |
 //! | `assets/source.js` | source files and excerpts |
+//! | `assets/excerpt.js` | the source in a cause, with its outcomes and values |
 //! | `assets/variables.js` | the table of a replica's variables |
 //! | `assets/code.js` | a replica's line and variables at a message or a time |
 //! | `assets/story.js` | the verdict as text |
@@ -44,7 +45,7 @@ use crate::trace::Trace;
 use crate::verdict::samples::Sweep;
 
 const STYLE: &str = include_str!("assets/style.css");
-const RUN_SCRIPTS: [&str; 14] = [
+const RUN_SCRIPTS: [&str; 15] = [
     include_str!("assets/theme.js"),
     include_str!("assets/reigns.js"),
     include_str!("assets/model.js"),
@@ -55,6 +56,7 @@ const RUN_SCRIPTS: [&str; 14] = [
     include_str!("assets/violation.js"),
     include_str!("assets/causes.js"),
     include_str!("assets/source.js"),
+    include_str!("assets/excerpt.js"),
     include_str!("assets/variables.js"),
     include_str!("assets/code.js"),
     include_str!("assets/story.js"),

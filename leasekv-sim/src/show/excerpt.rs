@@ -6,10 +6,13 @@ use annotate_snippets::{AnnotationKind, Group, Level, Renderer, Snippet};
 
 use super::paint::Paint;
 use super::reasons::sanitize;
-use crate::verdict::causes::{Excerpt, seconds};
+use crate::verdict::causes::{Excerpt, Mark, seconds};
 
 /// The renderer must not cut lines: an excerpt's own limits are lower.
 const WIDTH: usize = 10_000;
+/// A label goes on in the next line after about this many columns of source, with this indentation.
+const LABEL_END: usize = 120;
+const LABEL_INDENT: usize = 8;
 
 /// Returns the lines of the drawing. Each begins with a space, and none is blank.
 pub(super) fn lines(excerpt: &Excerpt, paint: Paint) -> Vec<String> {
@@ -24,8 +27,32 @@ pub(super) fn lines(excerpt: &Excerpt, paint: Paint) -> Vec<String> {
         lines.extend((at > 0).then(|| " ...".to_owned()));
         let margin = " ".repeat(digits(&all) - digits(run));
         let drawn = draw(excerpt, run, common_indent(&all), paint);
-        let drawn = drawn.lines().filter(|it| !matches!(console::strip_ansi_codes(it).trim(), "" | "|"));
-        lines.extend(drawn.map(|it| format!(" {margin}{it}")));
+        let mut labels: Vec<Vec<String>> = excerpt.marks.iter().map(|it| label(it, common_indent(&all))).collect();
+        for line in drawn.lines() {
+            let plain = console::strip_ansi_codes(line);
+            lines.extend((!matches!(plain.trim(), "" | "|")).then(|| format!(" {margin}{line}")));
+            if let Some(label) = labels.iter_mut().find(|it| it.len() > 1 && plain.ends_with(&it[0])) {
+                let start = format!("{:1$}| {2:LABEL_INDENT$}", "", digits(&all) + 2, "");
+                lines.extend(label.drain(..).skip(1).map(|it| format!("{start}{it}")));
+            }
+        }
+    }
+    lines
+}
+
+/// The lines of a mark's label, below source without its first `cut` bytes.
+fn label(mark: &Mark, cut: usize) -> Vec<String> {
+    let (mut lines, mut column) = (Vec::<String>::new(), mark.span.end_column.saturating_sub(cut));
+    for part in mark.label_parts().iter().map(|it| sanitize(it)) {
+        column += part.chars().count() + 1;
+        match lines.last_mut() {
+            Some(last) if column <= LABEL_END || last.ends_with(':') => *last += &format!(" {part}"),
+            Some(_) => {
+                column = LABEL_INDENT + part.chars().count();
+                lines.push(part);
+            }
+            None => lines.push(part),
+        }
     }
     lines
 }
@@ -50,7 +77,7 @@ fn draw(excerpt: &Excerpt, run: &[(u32, &str)], cut: usize, paint: Paint) -> Str
         let (start, end) =
             (offset(mark.span.line, mark.span.column)?, offset(mark.span.end_line, mark.span.end_column)?);
         let kind = if rank == 0 { AnnotationKind::Primary } else { AnnotationKind::Context };
-        let label = Some(sanitize(&mark.label())).filter(|it| !it.is_empty());
+        let label = label(mark, cut).into_iter().next();
         Some(kind.span(start..end.max(start)).label(label))
     });
     // The renderer shows the control characters of ASCII as pictures. The others keep their number of bytes.
@@ -67,7 +94,6 @@ mod tests {
 
     use super::*;
     use crate::record::sight::Span;
-    use crate::verdict::causes::Mark;
     use leasekv::id::Id;
 
     fn drawn(source: &[(u32, &str)], marks: Vec<Mark>) -> Vec<String> {
@@ -104,6 +130,13 @@ mod tests {
             "     |     ------ never ran",
         ];
         assert_eq!(drawn(&[(99, "\t\tif '日本' and größe > 5:"), (103, "\t\t\tlead()")], marks), expected);
+    }
+
+    #[test]
+    fn a_long_label_goes_on_in_the_next_line() {
+        let values = ["a", "b", "c"].map(|it| (it.to_owned(), "0".repeat(50))).to_vec();
+        let drawn = drawn(&[(99, "f(a, b, c)")], vec![Mark { values, ..mark(99, 0, 99, 10) }]);
+        assert_eq!(drawn[3..], [format!("    |         b = {0}, c = {0}", "0".repeat(50))]);
     }
 
     proptest! {

@@ -215,7 +215,7 @@ fn headline(report: &Report, cause: &Diagnosis) -> Option<String> {
         ("gets", evidence.unanswered_get, counters.generated_get, config.maximum_get_fail_fraction),
     ]
     .into_iter()
-    .filter(|&(_, left, made, limit)| left <= made && left as f64 > made as f64 * limit);
+    .filter(|&(_, left, made, limit)| left as f64 > made as f64 * limit);
     Some(match cause.kind {
         "rule" => return None,
         "hang" => "a replica hangs".to_owned(),
@@ -227,6 +227,10 @@ fn headline(report: &Report, cause: &Diagnosis) -> Option<String> {
         _ if counters.incorrect > 0 => "a replica sent an incorrect message".to_owned(),
         _ if report.violates_linearizability() => "the history is not linearizable".to_owned(),
         _ => match unanswered.next() {
+            // Each attempt counts.
+            Some((kind, left, made, limit)) if left > made => {
+                format!("{left} {kind} unanswered; the limit is {} of {made}", percent(limit))
+            }
             Some((kind, left, made, limit)) => {
                 format!("{left} of {made} {kind} unanswered; the limit is {}", percent(limit))
             }

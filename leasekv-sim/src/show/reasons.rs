@@ -43,6 +43,8 @@ pub(super) fn write_causes(
         let said = match told {
             _ if is_main => None,
             Told::All => Some(sentence(cause)),
+            // The proof below says the same.
+            Told::Facts if cause.kind == "not_linearizable" => None,
             Told::Facts => Some(sanitize(&cause.fact)).filter(|_| !cause.hint),
         };
         if let Some(said) = said {

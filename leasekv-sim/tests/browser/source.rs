@@ -140,6 +140,52 @@ fn a_message_opens_its_line_and_the_variables_of_that_moment() {
 
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+fn a_cause_has_its_excerpt_and_its_links_leave_no_other_moments_variables() {
+    let program = Program::with(&[(RETURNS, "größe = '日本'; return größe and self.values[key.lower()]")]);
+    let browser = program.open_report();
+    let excerpt = browser.text("#story .annotated");
+    assert!(excerpt.starts_with("store.py:16 in get, replica 0000 at ") && excerpt.contains("key = '"), "{excerpt}");
+    // Before Python 3.11, the whole line is marked.
+    let marked = browser.text("#story .annotated mark");
+    assert!(marked == "self.values[key.lower()]" || marked.starts_with("größe"), "{marked}");
+    browser.screenshot("source-excerpt");
+
+    select(&browser, "copy");
+    browser.click("#effects button");
+    assert!(browser.text("#variables h3").starts_with("Variables of 0001 "));
+    browser.click("#story .annotated .link");
+    program.assert_marked(&browser, "store.py", "key.lower()");
+    assert!(browser.text("#variables h3").starts_with("Variables of 0000 at 4."));
+
+    // A line that is named without a moment has no variables.
+    select(&browser, "copy");
+    browser.click("#story .cause > .link");
+    program.assert_marked(&browser, "store.py", "key.lower()");
+    assert_eq!(browser.number("document.querySelectorAll('#variables h3').length"), 0.0);
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+fn a_trace_of_an_earlier_release_keeps_its_findings_and_its_breakpoint() {
+    let played = super::traces::FinishedRun::new("configs/start/get.json", 2);
+    let mut lines = played.lines.clone();
+    let end = lines.last_mut().unwrap();
+    end["passed"] = json!(false);
+    end["results"]["causes"] = json!([{"text": "it failed", "evidence": [
+        {"text": "seen: line 7 never ran"},
+        {"text": "seen: odd", "seen": {"excerpt": {"marks": [null, {"span": 1, "values": 2}], "lines": [3]}, "states": [null]}},
+        {"replica": "0001", "text": "seen: the debugger stops there with --break 0001@2.500000"},
+    ]}]);
+    let browser = Browser::start();
+    browser.open(&played.render(&lines));
+    assert_eq!(browser.text("#story .seen"), "Seen: line 7 never ran");
+    assert!(browser.text("#debug").ends_with(" --break 0001@2.500000"));
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
 fn a_passing_run_has_lines_and_says_why_it_has_no_variables() {
     let program = Program::with(&[]);
     let browser = program.open_report();

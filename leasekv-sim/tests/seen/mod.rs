@@ -1,10 +1,12 @@
 //! Tests of what the output says about the inside of Python replicas. Each plays a correct replica of `tests/patches`
 //! with a few edits, and looks for the lines and variables of the mistake.
 
+mod excerpts;
+
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -37,6 +39,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             the_manual_shows_a_real_session
         ]
     ));
+    all.extend(excerpts::trials());
     all
 }
 
@@ -66,11 +69,16 @@ impl Student {
         format!("line {}", self.source.lines().position(|it| it.contains(text)).unwrap() + 1)
     }
 
-    /// Runs a command of the bench as it would be typed, and returns the output.
-    fn run(&self, command: &str, input: &str) -> String {
+    /// A command of the bench as it would be typed.
+    fn command(&self, command: &str) -> Command {
         let mut bench = child::command(env!("CARGO_BIN_EXE_leasekv-sim"));
         bench.args(command.split(' ').skip(1)).env("LEASEKV_COMMAND", "./run").current_dir(&self.folder);
-        let mut child = bench.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        bench
+    }
+
+    /// Runs a command, and returns the output.
+    fn run(&self, command: &str, input: &str) -> String {
+        let mut child = self.command(command).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
         String::from_utf8(child.wait_with_output().unwrap().stdout).unwrap()
     }
@@ -86,7 +94,14 @@ impl Student {
         });
         config.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
         fs::write(self.folder.path().join("short.json"), config.to_string()).unwrap();
-        self.run("./run -r ./3700kvstore short.json --virtual --silence", "")
+        self.run("./run -r ./3700kvstore short.json --virtual --silence --json run.json", "")
+    }
+
+    /// All evidence of the last play's main cause, of which the terminal shows only a part.
+    fn seen(&self) -> String {
+        let results: Value = serde_json::from_slice(&fs::read(self.folder.path().join("run.json")).unwrap()).unwrap();
+        let evidence = results["causes"][0]["evidence"].as_array().unwrap();
+        evidence.iter().map(|it| it["text"].as_str().unwrap()).collect::<Vec<_>>().join("\n")
     }
 }
 

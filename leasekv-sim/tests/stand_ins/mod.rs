@@ -263,11 +263,9 @@ fn check_failure_output(stand_in: &StandIn, terminal: &str, results: &Value) {
     if results["passed"] != false {
         return;
     }
-    for start in ["FAILED short", "Why:"] {
-        let mut lines = terminal.lines().filter(|line| line.starts_with(start));
-        let line = lines.next().unwrap_or_else(|| panic!("{terminal}"));
-        assert_phrases(line, stand_in, start);
-    }
+    let (_, end) = terminal.split_once("\nFAILED short").unwrap_or_else(|| panic!("{terminal}"));
+    let why = end.split_once("\nWhy:").and_then(|it| it.1.split_once("\nWhen:"));
+    assert_phrases(why.unwrap_or_else(|| panic!("{terminal}")).0, stand_in, "Why:");
     assert!(!terminal.contains("Bonus!"), "{terminal}");
     if results["completed"] == 0 {
         assert!(!terminal.contains("History: linearizable"), "{terminal}");

@@ -198,7 +198,9 @@ class Probe:
         marks = []
         for name in dict.fromkeys(it.text for it in terms if it.text in self.behind):
             value = self.values[name]
-            marks += self.behind[name].marks_behind(value if type(value) is bool else None, newest)
+            # How a message or a list with items came about seldom matters.
+            if type(value) is not _Copy or value.truth is False:
+                marks += self.behind[name].marks_behind(value if type(value) is bool else None, newest)
         return marks
 
     def marks_behind(self, outcome: bool | None, newest: Probe) -> list[Any]:

@@ -163,23 +163,25 @@ class Terms:
             whole, part = base.read, key.read
             text = f"{base.text}[{key.text}]"
             return Term(text, node, lambda a, b: _item(whole(a, b), part(a, b)), base.is_local, base)
-        if isinstance(node, ast.Call) and len(node.args) == 1 and not node.keywords:
-            return self.of_call(node, node.func, node.args[0])
+        if isinstance(node, ast.Call) and node.args and not node.keywords:
+            return self.of_call(node, node.func, *node.args)
         return None
 
-    def of_call(self, node: Any, function: Any, argument: Any) -> Term | None:
+    def of_call(self, node: Any, function: Any, argument: Any, *more: Any) -> Term | None:
+        if len(more) > 1 or not all(isinstance(it, ast.Constant) for it in more):
+            return None
         if getattr(function, "id", "") == "len" and "len" not in self.locals and (base := self.of(argument)):
             sized = base.read
             text = f"len({base.text})"
             return Term(text, node, lambda a, b: MISSING if "len" in b else _length(sized(a, b)), base.is_local)
         if getattr(function, "attr", "") == "get" and (base := self.of(function.value)) and (key := self.key(argument)):
-            whole, part = base.read, key.read
+            whole, part, default = base.read, key.read, more[0].value if more else None
 
             def get(local: Any, names: Any) -> Any:
                 value = whole(local, names)
-                return _item(value, part(local, names), None) if id(type(value)) in _DICTS else MISSING
+                return _item(value, part(local, names), default) if id(type(value)) in _DICTS else MISSING
 
-            return Term(f"{base.text}.get({key.text})", node, get, base.is_local)
+            return Term(f"{base.text}.get({key.text}{f', {default!r}' if more else ''})", node, get, base.is_local)
         return None
 
 

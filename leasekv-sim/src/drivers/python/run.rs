@@ -313,10 +313,10 @@ impl<'o> Driver<'o> {
     /// Executes the run to its end, or until the simulator is asked to stop.
     fn play(&mut self, context: &mut RunContext<'_>) -> Result<(), Error> {
         let mut turns = 0;
-        let mut looked = Instant::now();
+        let mut looked: Option<Instant> = None;
         while !self.simulation.is_finished() {
-            if looked.elapsed() >= POLL_INTERVAL {
-                looked = Instant::now();
+            if looked.is_none_or(|it| it.elapsed() >= POLL_INTERVAL) {
+                looked = Some(Instant::now());
                 if context.signals.stop_requested() || context.terminal.is_closed() {
                     self.replay.iter_mut().for_each(|it| it.end(Gap::Interrupted(self.now)));
                     return Ok(());

@@ -13,28 +13,39 @@ L.causes = (model, hooks) => {
   const isWrongValue = (cause) => ["incorrect", "not_linearizable"].includes(cause.kind)
     && (cause.evidence ?? []).some((it) => it.time_ns !== undefined);
 
-  // Sets what a text quotes in backticks as code, and links the lines of the program that it names.
-  const linked = (text) => L.legible(text).split(/(`[^`]*`)/).map((part, index) => {
+  // Sets what a text quotes in backticks as code, and links the lines of the program that it names. The line of an
+  // excerpt leads to that excerpt's moment.
+  const linked = (text, excerpt) => L.legible(text).split(/(`[^`]*`)/).map((part, index) => {
     if (index % 2) return el("code", {}, part);
     return part.split(/(?=\bline \d)/).map((it) => {
-      const found = /^line \d/.test(it) && hooks.lineLink(it);
+      const found = /^line \d/.test(it) && hooks.lineLink(it, excerpt);
       return found ? [found.link, it.slice(found.length)] : it;
     });
   });
-  // The moment at which the main cause suggests the debugger, and the first line that it has seen.
+  // Earlier releases stored only texts.
   const SEEN = "seen: ";
   const isSeen = (it) => String(it.text).startsWith(SEEN);
-  const breakOf = (it) => /^seen: the debugger stops there with (--break (\w+)@([\d.]+))$/.exec(it.text);
+  const stopOf = (it) => {
+    const [, option, second] = (!it.stop && /^seen: the debugger stops there with (--break \w+@([\d.]+))$/.exec(it.text)) || [];
+    return it.stop ?? (option && { option, time_ns: Math.round(second * 1e9) });
+  };
+  // The moment at which the main cause suggests the debugger, and the excerpt that the terminal shows.
   const sights = (causes[0]?.evidence ?? []).filter(isSeen);
-  const [, option, id, second] = sights.map(breakOf).find(Boolean) ?? [];
-  const firstLine = String(sights[0]?.text).replace(/`[^`]*`/g, "").match(/\bline \d.*/)?.[0];
-  const stop = model.isReplica(model.number.get(id))
-    ? { replica: model.number.get(id), time: Math.round(second * 1e9), place: firstLine && hooks.lineLink(firstLine)?.place } : null;
+  const stopping = sights.find(stopOf);
+  const stop = model.isReplica(model.number.get(stopping?.replica))
+    ? { replica: model.number.get(stopping.replica), time: stopOf(stopping).time_ns, excerpt: sights.find((it) => it.seen?.main)?.seen.excerpt } : null;
   const sight = (it) => {
-    if (!stop || !breakOf(it)) return el("div", { class: "seen" }, el("i", {}, "Seen:"), " ", linked(it.text.slice(SEEN.length)));
-    return el("div", { id: "debug", class: "seen" },
-      hooks.openStop ? [el("button", { class: "link", onclick: hooks.openStop }, `Source and variables of ${id} at ${L.seconds(stop.time)}`), ". "] : null,
-      "In the debugger: ", el("code", { class: "command" }, `${data.start.command} ${option}`));
+    if (stop && it === stopping) {
+      return el("div", { id: "debug", class: "seen" },
+        hooks.openStop ? [el("button", { class: "link", onclick: hooks.openStop }, `Source and variables of ${it.replica} at ${L.seconds(stop.time)}`), ". "] : null,
+        "In the debugger: ", el("code", { class: "command" }, `${data.start.command} ${stopOf(it).option}`));
+    }
+    const { text = it.text.slice(SEEN.length), excerpt, states, main } = it.seen ?? {};
+    const drawn = excerpt && L.excerpt(excerpt, hooks.excerptLink);
+    const state = ({ name, value, replica, time_ns: time, since }) => el("div", {},
+      el("code", {}, L.legible(`${name} = ${value}`)), linked(` in ${replica} at ${L.seconds(time)} (since ${since})`));
+    return el("div", { class: "seen" }, el("i", {}, "Seen:"), " ", linked(text, excerpt), Array.isArray(states) ? states.filter(Boolean).map(state) : null,
+      drawn && !main ? el("details", {}, el("summary", {}, "source"), drawn) : drawn || null);
   };
   // A guess is set apart from what the run proves. Older results have only a text.
   const guess = ({ assumes, text }) => el("div", { class: "guess" }, el("i", {}, linked(`Guess, assuming that ${assumes}:`)), " ", linked(text));

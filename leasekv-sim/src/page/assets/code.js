@@ -23,7 +23,7 @@ L.code = (model, hooks) => {
   };
   if (!code) {
     const none = () => null;
-    return { notice, section: null, ofMessage: none, effectsOf: none, ofLane: none, ofStep: none, endOf: none, lineLink: none, clear: none, focus: none };
+    return { notice, section: null, ofMessage: none, effectsOf: none, ofLane: none, ofStep: none, endOf: none, lineLink: none, excerptLink: none, clear: none, focus: none };
   }
 
   const { sends, reads } = messages.code;
@@ -228,16 +228,23 @@ L.code = (model, hooks) => {
     return el("div", { id: "effects" }, changeList(moment), el("p", {}, opener(`Variables of ${model.name(moment.replica)} after it read this`, open)));
   };
   // Shows the step of a replica that begins at `time`, given in whole microseconds: a message that it read, or else the
-  // time itself. `place`, if any, is marked.
-  const ofStep = (replica, time, place) => {
+  // time itself. The line of `excerpt`, if any, is marked.
+  const ofStep = (replica, time, excerpt) => {
     const read = readBy[replica]?.find((it) => it.time >= time && it.time < time + 1000);
     show([read ? afterRead(read.n) : atTime(replica, time)]);
-    if (place) mark(place);
+    if (excerpt) mark(placeOf(excerpt));
   };
   const mark = (place) => showStacks([...(current ? stacksOf(current) : []), ["the cause names", [place]]], true);
-  // Reads `line 7` or `line 7 of raft.py` at the start of a text. Returns the place, the length of those words, and a
-  // link; or `null` if the page has no such line.
-  const lineLink = (text) => {
+  const placeOf = (excerpt) => [code.sources.findIndex((it) => it.name === excerpt.file), excerpt.line];
+  const excerptLink = (text, excerpt) => opener(text, () => {
+    const replica = model.number.get(excerpt.replica);
+    hooks.goToTime(excerpt.time_ns, replica);
+    show([atTime(replica, excerpt.time_ns)]);
+    mark(placeOf(excerpt));
+  });
+  // Reads `line 7` or `line 7 of raft.py` at the start of a text. Returns the length of those words, and a
+  // link; or `null` if the page has no such line. Only the line of `excerpt` has a moment, and so variables.
+  const lineLink = (text, excerpt) => {
     const [words, number] = /^line (\d+)/.exec(text);
     const named = code.sources.map((it) => ` of ${it.name}`).map((it) => (text.startsWith(it, words.length) ? it.length : 0));
     const more = Math.max(...named);
@@ -245,7 +252,11 @@ L.code = (model, hooks) => {
     const place = [named.indexOf(more), Number(number)];
     if (!(more || isBare) || !(place[1] <= code.sources[place[0]].lines?.length)) return null;
     const length = words.length + more;
-    return { place, length, link: opener(text.slice(0, length), () => mark(place)) };
+    if (excerpt && String(placeOf(excerpt)) === String(place)) return { length, link: excerptLink(text.slice(0, length), excerpt) };
+    return { length, link: opener(text.slice(0, length), () => {
+      clear();
+      mark(place);
+    }) };
   };
   const ofMessage = (n) => {
     const moments = [sends[n] && atSend(n), reads[n] && afterRead(n)].filter(Boolean);
@@ -256,5 +267,5 @@ L.code = (model, hooks) => {
     return el("div", { id: "place", class: "soft" }, why());
   };
 
-  return { notice, section, ofMessage, effectsOf, ofLane: (replica, time) => show([atTime(replica, time)]), ofStep, endOf, lineLink, clear, focus };
+  return { notice, section, ofMessage, effectsOf, ofLane: (replica, time) => show([atTime(replica, time)]), ofStep, endOf, lineLink, excerptLink, clear, focus };
 };

@@ -59,9 +59,10 @@
     followRequest: (id) => followAttempts(model.requests.get(id).attempts),
     messageLink: (n, text) => messageLink(n, text),
     lineLink: code.lineLink,
+    excerptLink: code.excerptLink,
     openStop: code.section && (() => {
       goToTime(words.stop.time, words.stop.replica);
-      code.ofStep(words.stop.replica, words.stop.time, words.stop.place);
+      code.ofStep(words.stop.replica, words.stop.time, words.stop.excerpt);
       code.focus();
     }),
   });
@@ -575,7 +576,7 @@
   } else {
     diagram.setView(0, end);
   }
-  if (words.stop && !words.crash) code.ofStep(words.stop.replica, words.stop.time, words.stop.place);
+  if (words.stop && !words.crash) code.ofStep(words.stop.replica, words.stop.time, words.stop.excerpt);
   const lastWords = document.getElementById("last-words");
   if (lastWords) lastWords.scrollTop = lastWords.scrollHeight;
   // Exposes the internals to tests and to the browser's console.

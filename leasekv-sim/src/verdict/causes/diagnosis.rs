@@ -39,6 +39,8 @@ pub(crate) struct Finding {
     pub text: String,
     /// Whether it depends on reading the replicas' own messages.
     pub is_guess: bool,
+    /// Whether it only shows how the replicas went on, whatever the failure.
+    pub is_background: bool,
     pub excerpt: Option<Excerpt>,
     /// Variables that tell the state of the replicas, such as their roles.
     pub states: Vec<State>,
@@ -138,9 +140,15 @@ impl Diagnosis {
 
     /// The position in `seen` of the excerpt that tells most: the first one with an outcome or a value, if there is one.
     pub(crate) fn main_excerpt(&self) -> Option<usize> {
-        let is_telling = |it: &Excerpt| it.marks.iter().any(|mark| mark.outcome.is_some() || !mark.values.is_empty());
+        let is_telling = |it: &Excerpt| it.marks.iter().any(Mark::has_values);
         let telling = self.seen.iter().position(|it| it.excerpt.as_ref().is_some_and(is_telling));
         telling.or_else(|| self.seen.iter().position(|it| it.excerpt.is_some()))
+    }
+}
+
+impl Mark {
+    pub(crate) fn has_values(&self) -> bool {
+        self.outcome.is_some() || !self.values.is_empty()
     }
 }
 

@@ -109,7 +109,7 @@ impl Diagnosis {
             |replica, text: &str| Evidence { time_ns: None, replica, request: None, text: format!("{SEEN}{text}") };
         let main = self.main_excerpt();
         let findings = self.seen.iter().enumerate().map(move |(at, it)| {
-            let marks = it.excerpt.iter().flat_map(|excerpt| &excerpt.marks).filter(|it| it.remark.is_none());
+            let marks = it.excerpt.iter().flat_map(|excerpt| &excerpt.marks).filter(|it| it.has_values());
             let marks = marks.map(|it| (it.span.line, it.label())).filter(|it| !it.1.is_empty());
             let marks = marks.map(|(line, label)| format!("line {line}: {label}"));
             let parts: Vec<String> = [it.text.clone()].into_iter().chain(marks).chain(it.state_lines()).collect();
@@ -153,9 +153,16 @@ impl Finding {
 impl Mark {
     /// Such as "false: index = 5, self.commit_index = 5".
     pub(crate) fn label(&self) -> String {
-        let values: Vec<String> = self.values.iter().map(|(name, value)| format!("{name} = {value}")).collect();
-        let parts = [self.remark.clone(), self.outcome.map(|it| it.to_string()), Some(values.join(", "))];
-        parts.into_iter().flatten().filter(|it| !it.is_empty()).collect::<Vec<_>>().join(": ")
+        self.label_parts().join(" ")
+    }
+
+    /// The label in pieces, between which a line may end.
+    pub(crate) fn label_parts(&self) -> Vec<String> {
+        let words = self.remark.iter().cloned().chain(self.outcome.map(|it| it.to_string())).map(|it| it + ":");
+        let mut parts: Vec<String> =
+            words.chain(self.values.iter().map(|(name, value)| format!("{name} = {value},"))).collect();
+        parts.last_mut().and_then(String::pop);
+        parts
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::view::{Point, STEP, View};
 use crate::record::sight::{Exception, Place, Probe, Span};
 use crate::record::time::nanoseconds;
-use crate::verdict::causes::{Excerpt, Mark};
+use crate::verdict::causes::{Excerpt, Mark, seconds};
 use leasekv::id::Id;
 
 /// An excerpt has at most this many of the conditions on the way to its line.
@@ -15,14 +15,16 @@ const MAX_LINES: u32 = 30;
 /// Longer lines are cut.
 const MAX_LINE_BYTES: usize = 400;
 
-/// A statement, the innermost of `places`, and the conditions that were just tested on the way there.
+/// A statement, the innermost of `places`, and the conditions that were tested on the way there.
 pub(super) fn way(view: &View<'_>, point: Point, places: &[Place]) -> Option<Excerpt> {
     let place = places.iter().find(|it| it.is_traced())?;
     let mut excerpt = empty(view, point, place);
     add_line(view, &mut excerpt, place, None);
+    let last_read = view.reads_before(point).last().map_or(0, |it| it.order);
     let tests = view.code.conditions(places).into_iter().filter(|it| it.source == place.source);
     let probes = tests.filter_map(|test| {
-        let mut recent = view.probes_before(point).take_while(|it| point.time <= it.time + STEP);
+        let mut recent =
+            view.probes_before(point).take_while(|it| it.order > last_read || point.time <= it.time + STEP);
         recent.find(|it| !it.is_raised && view.place_of(it) == Some(test))
     });
     for (rank, probe) in probes.take(MAX_CONDITIONS).enumerate() {
@@ -91,9 +93,11 @@ fn add_line(view: &View<'_>, excerpt: &mut Excerpt, place: &Place, remark: Optio
 /// Adds the first `count` expressions of a probe.
 fn add_probe(view: &View<'_>, excerpt: &mut Excerpt, probe: &Probe, count: usize) {
     let Some(place) = view.place_of(probe) else { return };
+    // The program may have waited since.
+    let remark = (nanoseconds(probe.time + STEP / 2) < excerpt.time_ns).then(|| format!("at {}", seconds(probe.time)));
     for (at, it) in probe.expressions.iter().take(count).enumerate() {
         let start = if at == 0 { place.line } else { it.span.line };
-        let mark = Mark { span: it.span, outcome: it.outcome, values: it.values.clone(), remark: None };
+        let mark = Mark { span: it.span, outcome: it.outcome, values: it.values.clone(), remark: remark.clone() };
         add(view, excerpt, &Place { line: start, ..place.clone() }, mark);
     }
 }

@@ -156,3 +156,6 @@ fn hints(view: &View<'_>, watched: &Watched<'_>, told: &[Rule]) -> Vec<Diagnosis
     };
     found.map(hint).collect()
 }
+
+#[cfg(test)]
+mod tests;

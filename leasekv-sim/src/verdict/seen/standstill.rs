@@ -253,9 +253,11 @@ fn round_trip(
     let (id, read, sender, asked) = trips.max_by_key(|&(id, read, sender, asked)| {
         (asked.is_some(), Some(id) == leader, behind.contains(&sender) || behind.contains(&id), read.time)
     })?;
+    let known = notes.found.len();
     if let Some(asked) = asked {
         add_handling(view, sender, asked, true, notes);
     }
     add_handling(view, id, read, asked.is_none(), notes);
+    notes.found[known..].iter_mut().for_each(|it| it.1.is_background = true);
     Some(())
 }

@@ -23,6 +23,7 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_series_watches_only_its_worst_failure,
             the_debugger_takes_piped_commands_and_changes_no_message,
             the_debugger_works_in_a_terminal_and_thinking_is_no_hang,
+            the_arrow_keys_edit_a_line_in_the_debugger,
             ctrl_c_in_the_debugger_ends_the_run
         ]
     ));
@@ -119,6 +120,11 @@ fn the_debugger_works_in_a_terminal_and_thinking_is_no_hang() {
     let think = "len(answers) == 1 and __import__('time').sleep(13); os.write(";
     let said = debug_in_terminal(&DEBUGGER_SCRIPT.replace("os.write(", think));
     assert!(said.contains("'0002'") && said.contains("Simulation Finished") && !said.contains("hangs"), "{said}");
+}
+
+fn the_arrow_keys_edit_a_line_in_the_debugger() {
+    let said = debug_in_terminal(&DEBUGGER_SCRIPT.replace("p self.id", r"p self.d * 2\x1b[D\x1b[D\x1b[D\x1b[D\x1b[Di"));
+    assert!(said.contains("'00020002'") && said.contains("Simulation Finished"), "{said}");
 }
 
 fn ctrl_c_in_the_debugger_ends_the_run() {

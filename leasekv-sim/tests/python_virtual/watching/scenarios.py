@@ -13,6 +13,150 @@ from harness import MODULES, Play, apply
 PUTS = [{"type": "put", "key": key, "value": key.upper()} for key in "ab"]
 
 
+def marks(play: Play) -> list[str]:
+    """Each mark of each probe, as its source, its outcome and its values."""
+    found = []
+    for *_, expressions in play.all("probe"):
+        for (line, start, last, end), outcome, values in expressions:
+            lines = [it.encode() for it in play.lines[0][line - 1 : last]]
+            lines[-1] = lines[-1][:end]
+            source = " ".join(b" ".join(lines)[start:].decode().split())
+            found.append(f"{source} -> {outcome}: " + ", ".join(" = ".join(it) for it in values))
+    return found
+
+
+class Probes(unittest.TestCase):
+    def test_the_operand_that_decides_has_its_values_of_that_moment(self) -> None:
+        program = """
+        import enum
+        class Role(enum.Enum):
+            LEADER, FOLLOWER = 1, 2
+        class Node:
+            log = [{"term": 1}]
+            def __init__(self):
+                self.größe, self.role, self.__vote = 5, Role.FOLLOWER, None
+            def is_late(self, index):
+                return index > len(self.log)
+            def run(self, message):
+                index = min(self.größe, 9)
+                if "日本" and (self.größe >= index
+                        and 1) and self.log[-1]["term"] == message["term"] and index:
+                    send(0)
+                self.größe = 6
+                granted = self.__vote is None and self.role == Role.LEADER
+                if granted:
+                    send(1)
+                if message.get("ok") or self.is_late(index):
+                    self.größe = 7
+        Node().run({"term": 2})
+        """
+        expected = [
+            "self.log[-1][\"term\"] == message[\"term\"] -> False: message['term'] = 2, self.log[-1]['term'] = 1",
+            "granted -> False: granted = False",
+            "self.role == Role.LEADER -> False: self.role = Role.FOLLOWER",
+            "self.is_late(index) -> True: index = 5",
+            "index > len(self.log) -> True: index = 5, len(self.log) = 1",
+            "min(self.größe, 9) -> None: self.größe = 5",
+        ]
+        self.assertEqual(marks(Play(program)), expected)
+
+    def test_no_code_of_the_program_runs_again(self) -> None:
+        program = """
+        import collections
+        class Loud:
+            def __init__(self): self.__dict__["size"] = 1
+            size = property(lambda self: send("size") or 2)
+            def __getattr__(self, name): return send(name)
+            def __getitem__(self, key): return send(key)
+            def __len__(self): return send("len") or 1
+            def __eq__(self, other): return send("eq") or False
+            def __repr__(self): return send("repr") or ""
+        def run(it, counts):
+            if it.size == 2 and not it.other and not it["key"] and len(it) and counts["a"] == 0 and it == 1:
+                send("never")
+            send(list(counts))
+        run(Loud(), collections.defaultdict(int))
+        """
+        play = Play(program)
+        self.assertEqual(play.sent, Play(program, look="").sent)
+        self.assertRegex(marks(play)[0], r"^it.size == 2 .* it == 1 -> False: ")
+        self.assertNotIn("it.size = ", marks(play)[0])
+
+    def test_an_exception_has_the_values_of_its_statement(self) -> None:
+        program = """
+        store = {"a": 1}
+        def get(entry):
+            return [sock.fileno, store[entry["MID"]]]
+        get({"key": "a", "MID": "m"})
+        """
+        source = 'store[entry["MID"]]' if sys.version_info >= (3, 11) else 'return [sock.fileno, store[entry["MID"]]]'
+        values = "entry['MID'] = 'm', entry = {'key': 'a', 'MID': 'm'}, store = {'a': 1}"
+        self.assertEqual(marks(Play(program)), [f"{source} -> None: {values}"])
+
+    def test_no_outcome_is_false_in_any_flow_of_control(self) -> None:
+        """Each condition sends its number and its outcome. Its probe has that number as a value."""
+
+        def block(chance: random.Random, depth: int, is_in_loop: bool) -> list[str]:
+            simple = ["pass", "x = 1", "x = 1", "return", "raise KeyError", *["break", "continue"] * is_in_loop]
+            lines = []
+            for _ in range(chance.randint(1, 2)):
+                test = chance.choice(["toss(count[0])", "(1 and\n toss(count[0])\n)"])
+                heads = chance.choice(
+                    [
+                        [f"if {test}:"],
+                        [f"if {test}:", f"elif {test}:", "else:"],
+                        [f"while {test}:"],
+                        [f"while {test}:", "else:"],
+                        ["for _ in 'ab':"],
+                        ["try:", "except KeyError:"],
+                        ["try:", "finally:"],
+                        ["with nothing:"],
+                    ]
+                )
+                for head in heads if depth and chance.random() < 0.8 else []:
+                    inner = block(chance, depth - 1, is_in_loop or head.startswith(("while", "for")))
+                    is_inline = len(inner) == 1 and inner[0] in simple and chance.random() < 0.2
+                    lines += [f"{head} {inner[0]}"] if is_inline else [head, *(f"\t{it}" for it in inner)]
+                lines += [chance.choice(simple)] if not lines or chance.random() < 0.3 else []
+            return lines
+
+        program = """
+import contextlib, random
+count, nothing = [0], contextlib.nullcontext()
+def toss(number):
+\toutcome = random.random() < 0.5
+\tcount[0] += 1
+\tsend([number, outcome])
+\treturn outcome
+def spin():
+\twhile True:
+\t\tif toss(count[0]):
+\t\t\treturn
+"""
+        chance = random.Random(1)
+        for number in range(150):
+            program += f"def f{number}():\n" + "".join(f"\t{it}\n" for it in block(chance, 3, False))
+            program += f"for run in [f{number}, spin] * 3:\n\twith contextlib.suppress(KeyError): run()\n"
+        play = Play(program)
+        outcomes = dict(json.loads(datagram) for _, datagram in play.sent)
+        told = [it[3][0] for it in play.all("probe") if not it[2] and it[3][0][1] is not None]
+        self.assertGreater(len(told), len(outcomes) / 2)
+        for span, outcome, values in told:
+            self.assertEqual(outcome, outcomes[int(dict(values)["count[0]"])], span)
+
+    def test_an_object_has_the_variables_of_its_class(self) -> None:
+        program = """
+        class Node:
+            log = []
+            def run(self):
+                while True:
+                    self.log.append(receive()["key"])  # appends
+        send({})
+        Node().run()
+        """
+        self.assertEqual(Play(program, PUTS).history["self.log"][-1], (["a", "b"], "appends"))
+
+
 class Places(unittest.TestCase):
     def test_sends_reads_and_the_wait_have_their_stacks(self) -> None:
         program = """
