@@ -5,7 +5,7 @@
 //! `UPDATE_GOLDENFILES=1 cargo test --test sim_tools readme`.
 //!
 //! If a block begins with several commands, they are run one after the other in the same directory. Only the output of
-//! the last one is compared.
+//! the last one is compared. A shell runs those that are no `./run`.
 //!
 //! A comment above the block can select the lines that are shown. `...` then stands for all others:
 //!
@@ -39,7 +39,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             readme_is_short,
         ]
     ));
-    all.extend(trials!(Need::all_tests(), [samples_in_virtual_time_are_what_is_printed]));
+    all.extend(trials!(Need::all_tests().and(&python), [samples_in_virtual_time_are_what_is_printed]));
     all.extend(trials!(python, [samples_of_real_processes_have_the_shape_of_what_is_printed]).map(needs::slow));
     all
 }
@@ -51,6 +51,9 @@ const PROMPT: &str = "$ ";
 const LEFT_OUT: &str = "...";
 /// The command-line options whose value is an output file.
 const OUTPUT_OPTIONS: [&str; 6] = ["--report", "--trace", "--json", "--history", "--gradescope", "--junit"];
+
+/// The folders of this repository that samples may read.
+const LINKED: [&str; 3] = ["configs", "examples", "leasekv-sim"];
 
 /// A lock that keeps two tests from rewriting a documentation page at the same time.
 static PAGE_LOCK: Mutex<()> = Mutex::new(());
@@ -215,11 +218,11 @@ fn samples(text: &str) -> Vec<Sample> {
         let Some(command) = line.strip_prefix(PROMPT) else {
             continue;
         };
-        if !command.contains("./run ") || at == 0 || !lines[at - 1].starts_with("```") {
-            continue;
-        }
         let more = lines[at + 1..].iter().map_while(|line| line.strip_prefix(PROMPT));
         let commands: Vec<&str> = std::iter::once(command).chain(more).collect();
+        if !commands[commands.len() - 1].contains("./run ") || at == 0 || !lines[at - 1].starts_with("```") {
+            continue;
+        }
         let rest = &lines[at + commands.len()..];
         let length = rest.iter().position(|line| line.starts_with("```"));
         let length = length.expect("a fenced block has an end");
@@ -291,11 +294,11 @@ fn excerpt(output: &str, shown: Option<&str>) -> Result<String, String> {
     Ok(joined(&excerpt))
 }
 
-/// Runs commands in a temporary directory with the same `configs` and `examples` as this repository. Returns the
+/// Runs commands in a temporary directory with the folders [`LINKED`]. Returns the
 /// standard output of the last one.
 fn run(commands: &str) -> String {
     let temp_dir = tempfile::tempdir().expect("a directory");
-    for name in ["configs", "examples"] {
+    for name in LINKED {
         std::os::unix::fs::symlink(Path::new(ROOT).join(name), temp_dir.path().join(name)).expect("a link");
     }
     fs::create_dir(temp_dir.path().join("target")).expect("a directory");
@@ -306,13 +309,20 @@ fn run(commands: &str) -> String {
     let left: Vec<_> = fs::read_dir(temp_dir.path())
         .expect("the directory")
         .map(|entry| entry.expect("an entry").file_name())
-        .filter(|name| !["configs", "examples", "target"].iter().any(|n| name == n))
+        .filter(|name| name != "target" && !LINKED.iter().any(|it| name == it))
         .collect();
     assert!(left.is_empty(), "$ {commands} leaves {left:?}");
     output
 }
 
 fn run_in(directory: &Path, command: &str) -> String {
+    if !command.contains("./run ") {
+        assert!(
+            child::command("sh").args(["-c", command]).current_dir(directory).status().unwrap().success(),
+            "{command}"
+        );
+        return String::new();
+    }
     let mut program = child::command(env!("CARGO_BIN_EXE_leasekv-sim"));
     // Pin the environment variables that affect the output.
     program.current_dir(directory).env("LEASEKV_COMMAND", "./run").env("LC_ALL", "C.UTF-8");

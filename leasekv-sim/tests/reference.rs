@@ -96,7 +96,7 @@ fn output_page_lists_the_causes_of_failures() {
             code.extend(kinds.filter_map(|rest| rest.split('"').next().map(str::to_owned)));
         }
     }
-    assert_eq!(first_column("output.md", "## Why a run failed"), code);
+    assert_eq!(first_column("output.md", "### The kinds of causes"), code);
 }
 
 #[test]

@@ -360,7 +360,7 @@ impl ResultCollector<'_> {
         }
         match finished.aborted {
             Some(why) if self.is_suite => terminal.text(output::aborted_line(report, why, paint)),
-            Some(why) => terminal.text(output::aborted_report(report, why, paint) + &self.chart(report, terminal)),
+            Some(why) => terminal.text(output::aborted_with_chart(report, why, &self.chart(report, terminal), paint)),
             None if self.told.is_some() => {}
             None => {
                 self.show_verdict((report, causes), finished.task.test.map(|it| it.description), Told::All, terminal)

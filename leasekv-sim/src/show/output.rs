@@ -75,11 +75,16 @@ pub(crate) fn verdict((report, causes): (&Report, &[Diagnosis]), paint: Paint) -
 /// Returns the report of a single run that the simulator has cut short for the reason `why`. The course's rules are
 /// left out, because they apply only to whole runs.
 pub fn aborted_report(report: &Report, why: &str, paint: Paint) -> String {
+    aborted_with_chart(report, why, "", paint)
+}
+
+/// Like [`aborted_report`], with `chart` above the verdict.
+pub(crate) fn aborted_with_chart(report: &Report, why: &str, chart: &str, paint: Paint) -> String {
     let mut text = format!("\n{}\n\n", paint.heading("# Simulation Aborted"));
     let _ = write_statistics(&mut text, report, paint);
     let verdict = paint.bad(&format!("FAILED {}", report.config.name));
     let (seed, after) = (report.seed, report.duration.as_secs_f64());
-    format!("{text}\n{verdict} (seed {seed}): aborted after {after:.1} s, {why}\n")
+    format!("{text}{chart}\n{verdict} (seed {seed}): aborted after {after:.1} s, {why}\n")
 }
 
 fn write_checks(

@@ -13,6 +13,8 @@ use crate::verdict::report::Report;
 /// takes about two lines and fifteen words.
 const MAX_LINES: usize = 18;
 const MAX_WORDS: usize = 225;
+/// So many are told in any case.
+const MIN_FINDINGS: usize = 2;
 const STEP_NS: u64 = 100_000;
 const INDENT: &str = "      ";
 
@@ -64,7 +66,7 @@ pub(crate) fn explanation(
 fn body(cause: &Diagnosis, fits: impl Fn(&str) -> bool, paint: Paint) -> String {
     let shown = cause.main_excerpt();
     let guesses = cause.guesses.iter().map(|it| match shown {
-        Some(_) => format!("Guess: {}", it.gist.unwrap_or(&it.text)),
+        Some(_) => format!("Guess: {}", it.gist.as_ref().unwrap_or(&it.text)),
         None => format!("Guess, assuming that {}: {}", it.assumes, it.text),
     });
     let fact = Some(cause.fact.clone()).filter(|it| !it.is_empty());
@@ -86,8 +88,8 @@ fn body(cause: &Diagnosis, fits: impl Fn(&str) -> bool, paint: Paint) -> String 
         let findings: String = findings.map(|(at, it)| finding(it, Some(at) == shown, paint)).collect();
         format!("{first}{findings}{last}")
     };
-    let mut texts = (2..=cause.seen.len()).rev().map(with);
-    texts.find(|it| shown.is_none() || fits(it)).unwrap_or_else(|| with(1))
+    let mut texts = (MIN_FINDINGS..=cause.seen.len()).rev().map(with);
+    texts.find(|it| shown.is_none() || fits(it)).unwrap_or_else(|| with(MIN_FINDINGS))
 }
 
 fn finding(finding: &Finding, is_shown: bool, paint: Paint) -> String {

@@ -52,7 +52,7 @@ fn a_failure_is_short_and_has_the_value_that_decides() {
 fn a_crash_shows_its_locals_and_the_debugger_stops_at_it() {
     let student =
         Student::new(CLASS, &[("self.store.get(entry[\"key\"], \"\")", "self.store[entry['MID']]"), REDIRECTS_SLOWLY]);
-    let output = student.play(&json!({"lifetime": 2, "requests": 15}));
+    let output = student.play(&json!({"requests": 15}));
     assert_says(
         why(&output),
         &[" in apply, replica ", "entry['MID'] = '", "entry = {'term': 1, 'op': 'get'"],

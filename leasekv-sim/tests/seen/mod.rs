@@ -168,8 +168,8 @@ fn a_leader_without_a_majority_shows_the_line_that_counts() {
     let parts = [
         &format!("became 'leader' at {} in `on_vote`", student.line("= \"leader\", self.id")),
         " only, but a leader needs the votes of 3 of 5 replicas",
-        "`if len(self.votes) >= self.majority`",
-        &format!("{} in `on_vote`", student.line("self.votes.append(message")),
+        "| if len(self.votes) >= self.majority:",
+        "true: len(self.votes) = 4, self.majority = 3",
     ];
     assert_says(why(&output), &parts, &[]);
 }
@@ -230,7 +230,7 @@ fn a_storm_has_the_line_that_sends_it() {
     );
     let output = student.play(&json!({"max_packets": 500}));
     let line = format!("sends to replicas were `redirect`, sent at {} in `on_request`", student.line("\"redirect\""));
-    assert_says(why(&output), &[&line, "`if message['type'] == 'get' or 'put'`"], &[]);
+    assert_says(why(&output), &[&line, "| if message['type'] == 'get' or 'put':"], &[]);
 }
 
 fn the_branch_behind_the_read_never_ran() {
@@ -246,9 +246,10 @@ fn the_branch_behind_the_read_never_ran() {
         ],
     );
     let output = student.play(&json!({}));
-    let first = why(&output).lines().nth(1).unwrap();
-    let never = format!("{} in `run` never ran in any replica", student.line(".split("));
-    assert_says(first, &[&never, "`while b'\\n' in self.buffer`"], &[]);
+    let first: Vec<&str> = why(&output).lines().skip(1).take(5).collect();
+    let parts =
+        [" in run, replica ", "| while b'\\n' in self.buffer:", "^ false: self.buffer = b'{", ".split(", "- never ran"];
+    assert_says(&first.join("\n"), &parts, &[]);
 }
 
 fn a_malformed_message_has_the_line_that_queued_it() {
@@ -339,8 +340,7 @@ fn elections_go_on_while_leaders_never_step_down() {
 fn a_line_after_an_early_return_is_skipped_by_its_condition() {
     let student = Student::new(CLASS, &[("or not message[\"voteGranted\"]", "or message['voteGranted']")]);
     let output = student.play(&json!({"requests": 10}));
-    let never = format!("{} in `on_vote` never ran", student.line("self.votes.add("));
-    assert_says(why(&output), &[&never, "message['voteGranted']`, which skips it if true, was tested"], &[]);
+    assert_says(why(&output), &["^ true: message['voteGranted'] = True", "| self.votes.add(", "- never ran"], &[]);
 }
 
 fn an_answer_to_the_wrong_receiver_is_shown() {
@@ -359,7 +359,11 @@ fn missing_variables_are_announced() {
     let counts = "open(me, 'a').write('x')\nplays = len(open(me).read())\nQUORUM = 9";
     let edits = [("QUORUM = (len(others) + 1) // 2 + 1", counts), ("\"log_len\": len(log)", "\"log_len\": plays")];
     let output = Student::new(FUNCTIONS, &edits).play(&json!({}));
-    assert_says(why(&output), &["Variables are missing: the program sent other messages"], &["never ran", "values in"]);
+    assert_says(
+        why(&output),
+        &["Variables are missing: the program sent other messages"],
+        &["never ran", "values in", "true:", "false:"],
+    );
 }
 
 fn a_passing_run_gets_no_finding() {
@@ -367,14 +371,12 @@ fn a_passing_run_gets_no_finding() {
     assert_says(&output, &["All correct"], &["rule of Raft", " in `", "--break"]);
 }
 
-/// Repeats the walk through `debugging.md`. Each line of its blocks of output must be printed.
+/// Repeats the session in the debugger of `debugging.md`. `readme.rs` checks the failure before it.
 fn the_manual_shows_a_real_session() {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/bench/debugging.md")).unwrap();
     let blocks: Vec<&str> = page.split("```text\n").skip(1).map(|it| it.split_once("```").unwrap().0).collect();
     let student = Student::new(CLASS, &[("[-self.majority]", "[0]")]);
-    let failure = student.run(page.lines().find(|it| it.starts_with("./run ")).unwrap(), "");
-    assert_says(&failure, &blocks[0].lines().filter(|it| it.trim() != "...").collect::<Vec<_>>(), &[]);
-
+    let failure = student.run("./run -r ./3700kvstore dead-follower --virtual --seed 1", "");
     let command = failure.lines().find_map(|it| it.strip_prefix("Debug: ")).unwrap();
     let typed: String = blocks[1].lines().filter_map(|it| Some(format!("{}\n", it.strip_prefix("(Pdb) ")?))).collect();
     let shown = blocks[1].lines().filter(|it| !it.starts_with("(Pdb) ") && !it.starts_with("> "));

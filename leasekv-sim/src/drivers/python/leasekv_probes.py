@@ -74,8 +74,25 @@ _plain_enums: dict[int, tuple[bool, type]] = {}
 
 def _is_plain_enum(kind: type) -> bool:
     if id(kind) not in _plain_enums:
-        special = "eq ne lt le gt ge bool len contains iter getitem add radd sub rsub getattribute".split()
-        special += "truediv rtruediv floordiv rfloordiv".split()
+        special = [
+            "eq",
+            "ne",
+            "lt",
+            "le",
+            "gt",
+            "ge",
+            "bool",
+            "len",
+            "contains",
+            "iter",
+            "getitem",
+            "add",
+            "radd",
+            "sub",
+            "rsub",
+            "getattribute",
+        ]
+        special += ["truediv", "rtruediv", "floordiv", "rfloordiv"]
         own = [members_of(it) for it in bases_of(kind) if is_own_class(it)]
         _plain_enums[id(kind)] = not any(f"__{name}__" in it for it in own for name in special), kind
     return _plain_enums[id(kind)][0]
@@ -159,7 +176,7 @@ def _shown(terms: list[Term], values: dict[str, Any], width: int) -> list[tuple[
         value = values[term.text]
         name, text = value[:2] if type(value) is _Copy else (term.text, show(value, width))
         # A member of an enum is its own name.
-        if text is not None and not name.endswith(text):
+        if text is not None and not (issubclass(type(value), enum.Enum) and name.endswith(text)):
             found[name] = text
     return list(found.items())[:MAX_VALUES]
 

@@ -112,12 +112,11 @@ def is_own_class(kind: type) -> bool:
 
 def inheriting_reader(kind: type, own: Callable[[Any], dict[str, Any]]) -> Callable[[Any], dict[str, Any]]:
     """Adds to the attributes of an object the variables of its classes, which `self.name` finds as well."""
+    owners = {name: base for base in bases_of(kind)[::-1] for name in members_of(base) if type(name) is str}
     shared = {
         name: members_of(base)
-        for base in bases_of(kind)[::-1]
-        if is_own_class(base)
-        for name, it in members_of(base).items()
-        if type(name) is str and name[:1] != "_" and not name.isupper() and not _is_code(it)
+        for name, base in owners.items()
+        if name[:1] != "_" and not name.isupper() and is_own_class(base) and not _is_code(members_of(base)[name])
     }
     if not shared:
         return own

@@ -15,7 +15,18 @@ from typing import Any, Protocol
 
 from leasekv_places import Places, encode, members_of, name_of
 from leasekv_queues import Queues
-from leasekv_values import ANY, MAX_DEPTH, MISSING, Copier, Copy, edit, inheriting_reader, is_own_class, kind_of, new_items
+from leasekv_values import (
+    ANY,
+    MAX_DEPTH,
+    MISSING,
+    Copier,
+    Copy,
+    edit,
+    inheriting_reader,
+    is_own_class,
+    kind_of,
+    new_items,
+)
 
 MAX_VARIABLES = 2_000
 # Objects are named down to this depth, as in `self.state.log.entries`. Deeper ones are values.

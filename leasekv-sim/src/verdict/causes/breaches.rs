@@ -79,16 +79,16 @@ pub(super) fn without_majority(reading: &Reading<'_>, reign: &Reign) -> Option<B
     let refusal = reading.answers(election).into_iter().find(|it| it.passed && it.refuses());
     let refusal = refusal.map_or_else(String::new, |it| format!(" ({} sent {})", it.from, it.quoted()));
     let text = format!(
-        "{} began to lead{} at {} with {votes} for its `{}`{refusal}: a leader needs a majority, the granted votes of {} \
-         different replicas in that term",
+        "{} began to lead{} at {} with {votes} for its `{}`{refusal}",
         reign.leader,
         in_term(reign.term),
         seconds(reign.since),
         reading.request_kind(election),
-        reading.majority,
     );
+    let advice =
+        format!("a leader needs a majority, the granted votes of {} different replicas in that term", reading.majority);
     let rule = outcome(reading, election, reign);
-    let guess = Claim::Unelected.says(text).claiming(Claim::Led(reign.leader));
+    let guess = Claim::Unelected.says(text).claiming(Claim::Led(reign.leader)).advising(&advice);
     Some(Breach { rule, guess, since: reign.since, until: reign.until, replicas: [reign.leader; 2] })
 }
 
@@ -157,7 +157,7 @@ pub(super) fn ignores_term(reading: &Reading<'_>, reign: &Reign) -> Option<Breac
     let next = sent.find(|it| it.from == reign.leader && it.role == Role::Leads)?;
     (reign.until >= next.time + STEP_DOWN_TIME).then(|| {
         let text = format!(
-            "{} sent {} `{}`{} at {}, but it led term {term} until {}: a leader that sees a higher term must step down",
+            "{} sent {} `{}`{} at {}, but it led term {term} until {}",
             told.from,
             reign.leader,
             told.kind,
@@ -167,7 +167,7 @@ pub(super) fn ignores_term(reading: &Reading<'_>, reign: &Reign) -> Option<Breac
         );
         Breach {
             rule: Rule::IgnoredTerm,
-            guess: Claim::IgnoresHigherTerm.says(text),
+            guess: Claim::IgnoresHigherTerm.says(text).advising("a leader that sees a higher term must step down"),
             since: told.time,
             until: reign.until,
             replicas: [reign.leader; 2],
@@ -188,8 +188,7 @@ fn follows_old_term(input: &RuleInput<'_>, reading: &Reading<'_>) -> Vec<Breach>
             && seen.insert((from, to, old.term, message.time.as_secs()))
         {
             let text = format!(
-                "{from} had reached term {known}, but at {} it answered `{}` of {to}{} by {}: a message of an older \
-                 term must be rejected",
+                "{from} had reached term {known}, but at {} it answered `{}` of {to}{} by {}",
                 seconds(message.time),
                 old.kind,
                 in_term(old.term),
@@ -198,7 +197,7 @@ fn follows_old_term(input: &RuleInput<'_>, reading: &Reading<'_>) -> Vec<Breach>
             let (since, replicas) = (message.time, [from, to]);
             found.push(Breach {
                 rule: Rule::FollowedOldTerm,
-                guess: Claim::FollowsOldTerm.says(text),
+                guess: Claim::FollowsOldTerm.says(text).advising("a message of an older term must be rejected"),
                 since,
                 until: since,
                 replicas,

@@ -44,26 +44,27 @@ pub(super) fn nobody_leads(
 
 /// Explains why nobody became the leader after `since`.
 pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since: Duration) -> Guess {
-    impatient(reading, since).unwrap_or_else(|| why_no_winner(input, reading, since).into())
-}
-
-fn why_no_winner(input: &RuleInput<'_>, reading: &Reading<'_>, since: Duration) -> String {
     let sent = reading.during(since, Duration::MAX);
     let elections = elections_since(reading, since);
     let Some(last) = elections.last() else {
         let start = "a follower that hears from no leader must start an election when its timeout ends";
         if let Some(poll) = sent.iter().find(|it| it.role == Role::Polls) {
             let (from, kind, time) = (poll.from, &poll.kind, seconds(poll.time));
-            return format!("{from} sent `{kind}` at {time}, but no pre-vote was followed by a request for votes");
+            return format!("{from} sent `{kind}` at {time}, but no pre-vote was followed by a request for votes")
+                .into();
         }
         let after = if since.is_zero() { String::new() } else { format!(" after {}", seconds(since)) };
         return match sent.len() as u64 {
             0 => format!("nobody sent anything to another replica{after}: {start}"),
             count if reading.elections.is_empty() => format!("they sent {}{after}", plural(count, "message")),
             _ => format!("nobody asked for votes{after}: {start}"),
-        };
+        }
+        .into();
     };
     let kind = reading.request_kind(last);
+    if let Some(why) = impatient(reading, since) {
+        return why;
+    }
     let votes = |election: &Election| {
         reading.answers(election).into_iter().filter(|it| it.grants(election.term)).collect::<Vec<_>>()
     };
@@ -86,28 +87,31 @@ fn why_no_winner(input: &RuleInput<'_>, reading: &Reading<'_>, since: Duration) 
                 won.candidate,
                 seconds(won.time),
                 own[0].kind,
-            );
+            )
+            .into();
         }
-        return format!(
-            "{} sent `{kind}`{} at {}, got answers from a majority ({} from {}), and did not lead: a candidate must \
-             count the votes, its own included, lead once it has {} of {}, and then send a heartbeat at once",
+        let advice = format!(
+            "a candidate must count the votes, its own included, lead once it has {} of {}, and then send a heartbeat at once",
+            reading.majority, input.config.replicas,
+        );
+        return Guess::from(format!(
+            "{} sent `{kind}`{} at {}, got answers from a majority ({} from {}), and did not lead",
             won.candidate,
             in_term(won.term),
             seconds(won.time),
             votes[0].quoted(),
             list(&senders(votes.iter().copied())),
-            reading.majority,
-            input.config.replicas,
-        );
+        ))
+        .advising(&advice);
     }
     let asked: Vec<&Message<'_>> = sent.iter().filter(|it| it.role == Role::Asks).collect();
     let answers: Vec<&Message<'_>> = elections.iter().flat_map(|it| reading.answers(it)).collect();
     let delivered = asked.iter().filter(|it| it.passed).count();
     if delivered == 0 {
-        return format!("no `{kind}` reached a living replica");
+        return format!("no `{kind}` reached a living replica").into();
     }
     if let Some(why) = reading.sent_to_itself(asked[0]).filter(|_| answers.is_empty()) {
-        return format!("nobody answered `{kind}`, of which {delivered} were delivered: {why}");
+        return format!("nobody answered `{kind}`, of which {delivered} were delivered: {why}").into();
     }
     let outdated = |election: &Election| {
         let mut answers = reading.answers(election).into_iter();
@@ -116,16 +120,16 @@ fn why_no_winner(input: &RuleInput<'_>, reading: &Reading<'_>, since: Duration) 
     let outdated: Vec<_> = elections.iter().filter_map(|it| Some((it, outdated(it)?))).collect();
     if 2 * outdated.len() > elections.len() {
         let (election, answer) = outdated[0];
-        return format!(
-            "{} sent `{kind}`{} at {}, and {} answered by `{}`{}, as in most elections: a voter must take over the \
-             candidate's term, and send its vote with that term",
+        return Guess::from(format!(
+            "{} sent `{kind}`{} at {}, and {} answered by `{}`{}, as in most elections",
             election.candidate,
             in_term(election.term),
             seconds(election.time),
             answer.from,
             answer.kind,
             in_term(answer.term),
-        );
+        ))
+        .advising("a voter must take over the candidate's term, and send its vote with that term");
     }
     let is_unclear = answers.iter().any(|it| it.is_unclear()) || elections.iter().any(|it| has_majority(&it));
     let seen = match answers.iter().find(|it| it.refuses()) {
@@ -154,25 +158,28 @@ fn why_no_winner(input: &RuleInput<'_>, reading: &Reading<'_>, since: Duration) 
     let last_asked = asked.last().map_or(last.time, |it| it.time);
     let advice = match last.term {
         Some(term) if Some(term) <= old_term || repeats && elections.iter().all(|it| it.term == last.term) => {
-            format!("; every candidate stayed in term {term}: each election needs a new term")
+            Some(format!("every candidate stayed in term {term}: each election needs a new term"))
         }
-        _ if input.duration > last_asked + RETRY_TIME => format!(
-            "; nobody asked again after {}: a candidate that does not win must start a new election after a timeout",
+        _ if input.duration > last_asked + RETRY_TIME => Some(format!(
+            "nobody asked again after {}: a candidate that does not win must start a new election after a timeout",
             seconds(last_asked)
-        ),
-        _ if 2 * split > elections.len() => format!(
-            "; in {split} of {} attempts the candidates asked at the same moment, and split the votes: draw each \
+        )),
+        _ if 2 * split > elections.len() => Some(format!(
+            "in {split} of {} attempts the candidates asked at the same moment, and split the votes: draw each \
              election timeout at random",
             elections.len()
-        ),
-        _ if answers.iter().all(|it| it.refuses()) && (!answers.is_empty() || old_term.is_some()) => {
-            "; a replica has a new vote in each new term, and must grant it if the candidate's log is at least as up \
+        )),
+        _ if answers.iter().all(|it| it.refuses()) && (!answers.is_empty() || old_term.is_some()) => Some(
+            "a replica has a new vote in each new term, and must grant it if the candidate's log is at least as up \
              to date as its own"
-                .to_owned()
-        }
-        _ => String::new(),
+                .to_owned(),
+        ),
+        _ => None,
     };
-    format!("{seen}{advice}")
+    match advice {
+        Some(advice) => Guess { text: format!("{seen}; {advice}"), gist: Some(advice), ..Guess::default() },
+        None => seen.into(),
+    }
 }
 
 fn elections_since<'a>(reading: &'a Reading<'a>, since: Duration) -> Vec<&'a Election> {
@@ -188,16 +195,19 @@ pub(super) fn impatient(reading: &Reading<'_>, since: Duration) -> Option<Guess>
     let pairs = elections.iter().filter_map(|next| Some((last.insert(next.candidate, next)?, next)));
     let hasty: Vec<_> = pairs.filter(|(first, next)| next.time < first.time + TOGETHER).collect();
     let (first, next) = hasty.first().filter(|_| 2 * hasty.len() > elections.len())?;
-    Some(Claim::ImpatientCandidates.says(format!(
-        "{} sent `{}`{} at {}, and asked again{} {} later, as in most elections: a candidate must reset its timer \
-         when it starts an election, and wait for the votes",
-        first.candidate,
-        reading.request_kind(first),
-        in_term(first.term),
-        seconds(first.time),
-        in_term(next.term),
-        interval(next.time.saturating_sub(first.time)),
-    )))
+    Some(
+        Claim::ImpatientCandidates
+            .says(format!(
+                "{} sent `{}`{} at {}, and asked again{} {} later, as in most elections",
+                first.candidate,
+                reading.request_kind(first),
+                in_term(first.term),
+                seconds(first.time),
+                in_term(next.term),
+                interval(next.time.saturating_sub(first.time)),
+            ))
+            .advising("a candidate must reset its timer when it starts an election, and wait for the votes"),
+    )
 }
 
 /// Describes elections that were started although the leader's last message had arrived, if there were many after

@@ -15,7 +15,7 @@ pub(crate) struct Guess {
     pub claims: Vec<Claim>,
     /// What is left to say beside an excerpt, if that is less than `text`.
     #[serde(skip)]
-    pub gist: Option<&'static str>,
+    pub gist: Option<String>,
 }
 
 /// What a guess claims, as far as another guess may repeat it, or the variables of a replica may settle it.
@@ -55,6 +55,11 @@ impl Guess {
     pub(super) fn claiming(mut self, claim: Claim) -> Guess {
         self.claims.push(claim);
         self
+    }
+
+    /// Ends the text with advice, which can also stand alone.
+    pub(super) fn advising(self, advice: &str) -> Guess {
+        Guess { text: format!("{}: {advice}", self.text), gist: Some(advice.to_owned()), ..self }
     }
 
     /// Puts `start`, which brings its own punctuation, before the text.

@@ -52,10 +52,9 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
             false => advice_on_commits(input, reading, leader, time),
         };
         let who = replied(&confirmed);
-        let text =
-            format!("{who}, which makes a majority with the leader, but it never acknowledged the put{went}: {advice}");
+        let text = format!("{who}, which makes a majority with the leader, but it never acknowledged the put{went}");
         let claims = Vec::from_iter(is_committed.then_some(Claim::CommitUnanswered));
-        return Some(Guess { claims, gist: Some(advice), ..text.into() });
+        return Some(Guess { claims, ..text.into() }.advising(advice));
     }
     if let Some(why) = endless_refusals(reading, leader, time) {
         return Some(why.after(&format!("{got}; ")));
@@ -94,9 +93,8 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
 /// Explains why a put did not get into the followers' logs, if the fault is not in which entries were sent.
 pub(super) fn not_stored(input: &RuleInput<'_>, trail: &Trail<'_>) -> Option<Guess> {
     let mut steady = input.observed.replicas.iter().filter(|it| it.started.is_zero());
-    let text =
-        trail.uncarried().filter(|_| trail.is_never_shown()).or_else(|| steady.find_map(|it| trail.unkept(it.id)));
-    text.map(|it| Claim::NotReplicated.says(it))
+    let uncarried = trail.uncarried().filter(|_| trail.is_never_shown()).map(|it| Claim::NotReplicated.says(it));
+    uncarried.or_else(|| steady.find_map(|it| trail.unkept(it.id)))
 }
 
 /// Advises a leader that got a put at `time`, and did not acknowledge it although a majority had it.

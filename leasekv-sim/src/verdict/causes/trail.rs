@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::cause::{list, seconds};
 use super::diagnosis::Finding;
 use super::entries::{applied_of, commit_of, first_index, has_value, reach_of};
+use super::guess::{Claim, Guess};
 use super::reading::{Message, REPLY_TIME, Reading, Role, in_term, senders};
 use crate::record::exchange::Request;
 use leasekv::id::Id;
@@ -127,7 +128,7 @@ impl<'a> Trail<'a> {
     }
 
     /// Explains that `by` applied the put although a later leader, which lacked it, had committed other entries.
-    pub(super) fn displaced(&self, by: Id) -> Option<String> {
+    pub(super) fn displaced(&self, by: Id) -> Option<Guess> {
         let Leg { first, index, .. } = self.legs.first()?;
         let (reading, put) = (self.reading, self.put);
         let holders: BTreeSet<Id> = reading.deliveries(put, self.until).iter().map(|it| it.0.to).collect();
@@ -155,7 +156,7 @@ impl<'a> Trail<'a> {
         let has_followed = self.later().any(|it| (it.from, it.to, it.term, it.passed) == (leader, by, term, true));
         let had_put = by == first.from || holders.contains(&by);
         (had_put && has_followed && !has_sent(leader, term)).then(|| {
-            format!(
+            let text = format!(
                 "put #{} was never committed: {} sent it{}{}; {leader}, the leader{}, {instead}. {by} \
                  applied the put nevertheless: {MATCH_FIRST}",
                 put.number,
@@ -163,29 +164,39 @@ impl<'a> Trail<'a> {
                 at_index(*index),
                 in_term(first.term),
                 in_term(term),
-            )
+            );
+            let gist = format!(
+                "{by} applied put #{}{}, which was never committed: {MATCH_FIRST}",
+                put.number,
+                at_index(*index)
+            );
+            Guess { gist: Some(gist), ..text.into() }
         })
     }
 
     /// Explains that `by` held an entry of an older term at the put's index.
-    pub(super) fn blocked(&self, by: Id) -> Option<String> {
+    pub(super) fn blocked(&self, by: Id) -> Option<Guess> {
         let (layout, index, first) = (self.reading.layout.as_ref()?, self.index()?, self.legs.first()?.first);
         let earlier = self.reading.during(Duration::ZERO, self.until).iter();
         let mut held = earlier.filter(|it| it.role == Role::Leads && it.term < first.term);
         let old = held
             .rfind(|it| (it.from == by || it.to == by && it.passed) && layout.has_other(it, index, self.put))
             .filter(|_| first.from != by)?;
-        Some(format!(
+        let text = format!(
             "{}; {by} may have kept another entry at that index, which {} sent{} at {}: {MATCH_FIRST}",
             self.summary()?,
             old.from,
             in_term(old.term),
             seconds(old.time),
-        ))
+        );
+        Some(Guess {
+            gist: Some(format!("{by} may have kept another entry at index {index}: {MATCH_FIRST}")),
+            ..text.into()
+        })
     }
 
     /// Describes a follower that confirmed the put, and whose own messages show that its log lacks it.
-    pub(super) fn unkept(&self, follower: Id) -> Option<String> {
+    pub(super) fn unkept(&self, follower: Id) -> Option<Guess> {
         let (reading, layout) = (self.reading, self.reading.layout.as_ref()?);
         let messages = reading.during(self.put.time, self.until);
         let is_sent = |it: &&Message<'_>| it.to == follower && it.passed && it.role == Role::Leads;
@@ -223,13 +234,14 @@ impl<'a> Trail<'a> {
             (_, Some(it)) => format!("its `{}` at {} had {}", it.kind, seconds(it.time), quoted(reach_of(it)?)),
             _ => return None,
         };
-        Some(format!(
-            "{follower} confirmed put #{} at index {index} at {} ({}), but {shown}: a follower must append the \
-             entries that it confirms, and then report and compare the right index",
+        let text = format!(
+            "{follower} confirmed put #{} at index {index} at {} ({}), but {shown}",
             self.put.number,
             seconds(confirmed.time),
             confirmed.quoted(),
-        ))
+        );
+        let advice = "a follower must append the entries that it confirms, and then report and compare the right index";
+        Some(Claim::NotReplicated.says(text).advising(advice))
     }
 
     /// Whether a leader went on sending, and no put at all can be seen in the messages.

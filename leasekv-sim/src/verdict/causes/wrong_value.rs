@@ -252,7 +252,7 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
         return Some(Claim::NotReplicated.says(why));
     }
     if let Some(why) = Trail::new(reading, put, acknowledged + REPLY_TIME).displaced(acknowledged_by) {
-        return Some(why.into());
+        return Some(why);
     }
     let reign = reading.reign_of(by, wrong.time)?;
     let mut breaches = breaches::find(input, reading);
@@ -318,19 +318,20 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
     let asked =
         put.received.filter(|it| it.1 == by).map(|it| format!("got that put from its client at {}", seconds(it.0)));
     if let Some(got) = sent.or(asked) {
-        if let Some(why) =
-            trail.unkept(by).map(|it| Claim::NotReplicated.says(it)).or_else(|| Some(trail.blocked(by)?.into()))
-        {
+        if let Some(why) = trail.unkept(by).or_else(|| trail.blocked(by)) {
             return Some(why);
         }
         let went = trail.index().and(trail.summary()).map_or_else(String::new, |it| format!("{it}; "));
         let seen = format!("{went}{by} {got}, and {leads}");
         return Some(match broken {
             Some(broken) => broken.after(&format!("{seen}; ")),
-            None => Claim::MayLackPut.says(format!(
-                "{seen}. The messages do not show whether it stored the put. If not, it should have lost the election \
-                 for its incomplete log. If so, it dropped the entry, or had not applied it when it answered"
-            )),
+            None => {
+                let advice = "If not, it should have lost the election for its incomplete log. If so, it dropped the entry, \
+                              or had not applied it when it answered";
+                let gist = Some(format!("the messages do not show whether {by} stored the put. {advice}"));
+                let text = format!("{seen}. The messages do not show whether it stored the put. {advice}");
+                Guess { gist, ..Claim::MayLackPut.says(text) }
+            }
         });
     }
     if !reading.shows_puts() {
@@ -408,10 +409,8 @@ fn elected_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Optio
     let mut votes = elections::votes_for(reading, reign);
     votes.retain(|it| it.from == by || holders.contains(&it.from));
     let kind = reading.request_kind(&reading.elections[reign.election?]);
-    Some(format!(
-        "{} had confirmed the put, and answered its `{kind}` by {}: vote only for a candidate whose log is at least as up \
-         to date, by the last entry's term and then the length",
-        list(&senders(votes.iter().copied())),
-        votes.first()?.quoted(),
-    ).into())
+    let (voters, vote) = (list(&senders(votes.iter().copied())), votes.first()?.quoted());
+    let advice =
+        "vote only for a candidate whose log is at least as up to date, by the last entry's term and then the length";
+    Some(Guess::from(format!("{voters} had confirmed the put, and answered its `{kind}` by {vote}")).advising(advice))
 }

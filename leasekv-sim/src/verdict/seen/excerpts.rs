@@ -8,14 +8,13 @@ use crate::record::time::nanoseconds;
 use crate::verdict::causes::{Excerpt, Mark, seconds};
 use leasekv::id::Id;
 
-/// An excerpt has at most this many of the conditions on the way to its line.
-const MAX_CONDITIONS: usize = 2;
+const MAX_MARKS: usize = 5;
 /// A mark is left out if it has more lines.
 const MAX_LINES: u32 = 30;
 /// Longer lines are cut.
 const MAX_LINE_BYTES: usize = 400;
 
-/// A statement, the innermost of `places`, and the conditions that were tested on the way there.
+/// A statement, the innermost of `places`, and two of the conditions that were tested on the way there.
 pub(super) fn way(view: &View<'_>, point: Point, places: &[Place]) -> Option<Excerpt> {
     let place = places.iter().find(|it| it.is_traced())?;
     let mut excerpt = empty(view, point, place);
@@ -25,10 +24,13 @@ pub(super) fn way(view: &View<'_>, point: Point, places: &[Place]) -> Option<Exc
     let probes = tests.filter_map(|test| {
         let mut recent =
             view.probes_before(point).take_while(|it| it.order > last_read || point.time <= it.time + STEP);
-        recent.find(|it| !it.is_raised && view.place_of(it) == Some(test))
+        recent.find(|it| !it.is_raised && view.place_of(it) == Some(test)).map(|it| (it, test))
     });
-    for (rank, probe) in probes.take(MAX_CONDITIONS).enumerate() {
-        add_probe(view, &mut excerpt, probe, if rank == 0 { usize::MAX } else { 1 });
+    let probes: Vec<(&Probe, &Place)> = probes.collect();
+    // After the innermost condition, that of a caller tells more than another one of the same function.
+    let is_caller = |it: &&(&Probe, &Place)| it.1.function != probes[0].1.function && !view.code.is_hub(it.1);
+    for (probe, _) in probes.first().into_iter().chain(probes.iter().find(is_caller).or(probes.get(1))) {
+        add_probe(view, &mut excerpt, probe);
     }
     finish(excerpt)
 }
@@ -36,7 +38,7 @@ pub(super) fn way(view: &View<'_>, point: Point, places: &[Place]) -> Option<Exc
 /// A condition, with the statements behind it.
 pub(super) fn test(view: &View<'_>, id: Id, probe: &Probe) -> Option<Excerpt> {
     let mut excerpt = empty(view, view.at_probe(id, probe), view.place_of(probe)?);
-    add_probe(view, &mut excerpt, probe, usize::MAX);
+    add_probe(view, &mut excerpt, probe);
     finish(excerpt)
 }
 
@@ -51,7 +53,7 @@ pub(super) fn skipped(
     let [condition, branch] = places;
     let mut excerpt = empty(view, point, condition);
     match probe {
-        Some(probe) => add_probe(view, &mut excerpt, probe, usize::MAX),
+        Some(probe) => add_probe(view, &mut excerpt, probe),
         None => add_line(view, &mut excerpt, condition, None),
     }
     add_line(view, &mut excerpt, branch, Some(remark));
@@ -90,12 +92,11 @@ fn add_line(view: &View<'_>, excerpt: &mut Excerpt, place: &Place, remark: Optio
     add(view, excerpt, place, Mark { span, remark, ..Mark::default() });
 }
 
-/// Adds the first `count` expressions of a probe.
-fn add_probe(view: &View<'_>, excerpt: &mut Excerpt, probe: &Probe, count: usize) {
+fn add_probe(view: &View<'_>, excerpt: &mut Excerpt, probe: &Probe) {
     let Some(place) = view.place_of(probe) else { return };
     // The program may have waited since.
     let remark = (nanoseconds(probe.time + STEP / 2) < excerpt.time_ns).then(|| format!("at {}", seconds(probe.time)));
-    for (at, it) in probe.expressions.iter().take(count).enumerate() {
+    for (at, it) in probe.expressions.iter().enumerate() {
         let start = if at == 0 { place.line } else { it.span.line };
         let mark = Mark { span: it.span, outcome: it.outcome, values: it.values.clone(), remark: remark.clone() };
         add(view, excerpt, &Place { line: start, ..place.clone() }, mark);
@@ -117,7 +118,11 @@ fn add(view: &View<'_>, excerpt: &mut Excerpt, start: &Place, mut mark: Mark) {
     span.column = first.floor_char_boundary(span.column.max(first.len() - first.trim_start().len()));
     span.end_column = last.floor_char_boundary(span.end_column);
     let is_sound = (span.line, span.column) <= (span.end_line, span.end_column) && span.end_line - from < MAX_LINES;
-    if is_sound && !first.is_empty() && excerpt.marks.iter().all(|it| it.span != mark.span) {
+    if is_sound
+        && excerpt.marks.len() < MAX_MARKS
+        && !first.is_empty()
+        && excerpt.marks.iter().all(|it| it.span != mark.span)
+    {
         excerpt.lines.extend((from..=mark.span.end_line).map(|line| (line, text(line))));
         excerpt.marks.push(mark);
     }

@@ -251,11 +251,11 @@ pub(super) fn swallowed(view: &View<'_>, since: Duration, notes: &mut Notes) -> 
     let (id, it) = caught.max_by_key(|(_, it)| it.count)?;
     let point = view.after(id, it.time);
     let text = format!(
-        "{id} caught {} that {} raised{}, and went on. At {} it was {}",
+        "by {}, {id} had caught {} that {} raised{}, and gone on. The last one was {}",
+        seconds(it.time),
         plural(it.count, "exception"),
         if it.count == 1 { "was" } else { "were" },
         view.code.at(it.stack),
-        seconds(it.time),
         quoted(it),
     );
     notes.add_shown(point, text, excerpts::raised(view, id, it));

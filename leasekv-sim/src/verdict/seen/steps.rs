@@ -85,19 +85,17 @@ pub(super) fn tested(view: &View<'_>, place: &Place, probe: Option<&Probe>) -> S
     }
 }
 
-/// The last condition that was tested from `start` to `end`, outside of the functions that `notes` show already.
+/// The last condition that was tested from `start` to `end`, unless `notes` show its function already.
 fn last_test<'a>(view: &View<'a>, start: Point, end: Point, notes: &Notes) -> Option<(&'a Probe, &'a Place)> {
-    let replica = view.replica(end.id);
-    let probes = view.probes_before(end).take_while(|it| it.order >= start.order).filter(|it| !it.is_raised);
-    let shown = || notes.found.iter().filter_map(|it| it.1.excerpt.as_ref());
-    let tests = probes.filter_map(|it| Some((it, view.place_of(it)?))).filter(|(probe, place)| {
-        // A main loop's own conditions say nothing about the message.
-        let is_rare = || replica.branches.iter().any(|it| it.test == **place && it.tests < replica.reads.len() as u64);
-        probe.time >= start.time
-            && shown().all(|it| it.function != *place.function)
-            && (!view.code.is_hub(place) || is_rare())
-    });
-    tests.min_by_key(|it| view.code.is_hub(it.1))
+    let reads = view.reads_before(view.after(end.id, view.watched_until?)).len() as u64;
+    // A main loop's own conditions say nothing about the message.
+    let is_rare = |place: &Place| view.replica(end.id).branches.iter().any(|it| it.test == *place && it.tests < reads);
+    let probes = view.probes_before(end).take_while(|it| it.order >= start.order);
+    let tests =
+        probes.filter(|it| !it.is_raised && it.time >= start.time).filter_map(|it| Some((it, view.place_of(it)?)));
+    let last = tests.filter(|it| !view.code.is_hub(it.1) || is_rare(it.1)).min_by_key(|it| view.code.is_hub(it.1))?;
+    let mut shown = notes.found.iter().filter_map(|it| it.1.excerpt.as_ref());
+    shown.all(|it| it.function != *last.1.function).then_some(last)
 }
 
 /// Completes `start`, which tells of a read, with what the replica then did, and adds it to the notes. Unless
