@@ -273,6 +273,12 @@ impl Sight {
         self.replicas.get(usize::from(id.0))
     }
 
+    /// Whether a message is for other replicas. A hello is not.
+    pub(crate) fn is_for_replicas(&self, sent: &Sent) -> bool {
+        let is_peer = |to: Id| self.replica(to).is_some() || to == Id::BROADCAST;
+        sent.header.as_ref().is_some_and(|(to, kind)| is_peer(*to) && &**kind != "hello")
+    }
+
     /// The send of a message in the trace.
     pub(crate) fn send_of_message(&self, from: Id, number: MessageNumber) -> Option<&Sent> {
         let sends = &self.replica(from)?.sends;

@@ -134,7 +134,7 @@ fn write_evidence(text: &mut String, cause: &Diagnosis, indent: &str, is_main: b
         return Ok(());
     }
     if is_main {
-        writeln!(text, "{indent}Evidence:")?;
+        writeln!(text, "{indent}Evidence for the cause below:")?;
     }
     // The evidence for a wrong value is its story, which is short and is shown in full.
     let shown = if cause.is_story() { all.len() } else { MAX_EVIDENCE };

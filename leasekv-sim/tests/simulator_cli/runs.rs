@@ -138,10 +138,10 @@ fn a_history_that_cannot_be_explained_is_a_finding_beside_the_courses_verdict() 
     let mut rest = &text[..];
     for part in [
         "History: not linearizable, see below.\n",
-        "FAILED short (seed 1): ",
-        "The course's program, which does not look at histories, would pass it.\n",
         "NOT LINEARIZABLE:\n",
         "shared-",
+        "FAILED short (seed 1): ",
+        "The course's program, which does not look at histories, would pass it.\n",
     ] {
         let at = rest.find(part);
         rest = &rest[at.unwrap_or_else(|| panic!("no {part:?} in {text}"))..];

@@ -117,6 +117,15 @@ class Site:
         self.by_node = {it.node: it.text for terms in self.by_operand for it in terms}
         self.locals = [it.text for it in self.terms if it.is_local and isinstance(it.node, ast.Name)]
         self.stack = 0
+        self.parts: dict[tuple[int | None, int | None], tuple[tuple[int, ...], list[Term]]] = {}
+
+    def part(self, operands: slice) -> tuple[tuple[int, ...], list[Term]]:
+        """The span and the terms of some operands."""
+        key = operands.start, operands.stop
+        if key not in self.parts:
+            nodes, terms = self.operands[operands], [it for terms in self.by_operand[operands] for it in terms]
+            self.parts[key] = _span(nodes[0], nodes[-1]), _in_order(terms)
+        return self.parts[key]
 
     def evaluate(self, node: Any, values: dict[str, Any]) -> Any:
         """The value of an expression of recorded values. Raises an exception for any other."""
@@ -169,10 +178,14 @@ class Site:
         return slice(None)
 
 
+def _in_order(terms: list[Term]) -> list[Term]:
+    """Each term once: the locals first, and constants last."""
+    return sorted({it.text: it for it in terms}.values(), key=lambda it: (not it.is_local, it.text.isupper()))
+
+
 def _shown(terms: list[Term], values: dict[str, Any], width: int) -> list[tuple[str, str]]:
-    """Names and values: the locals first, and constants last."""
     found: dict[str, str] = {}
-    for term in sorted(terms, key=lambda it: (not it.is_local, it.text.isupper())):
+    for term in terms:
         value = values[term.text]
         name, text = value[:2] if type(value) is _Copy else (term.text, show(value, width))
         # A member of an enum is its own name.
@@ -187,7 +200,7 @@ class Probe:
     __slots__ = ("behind", "offset", "outcome", "returned", "site", "time", "values")
 
     def __init__(self, site: Site, frame: FrameType, time: int, origins: dict[str, Probe], width: int) -> None:
-        local, names = frame.f_locals if frame.f_code.co_name != "<module>" else None, frame.f_globals
+        local, names = frame.f_locals if site.code.co_name != "<module>" else None, frame.f_globals
         self.site, self.time, self.offset = site, time, frame.f_lasti
         self.values = {it.text: _record(it, local, names, width) for it in site.terms}
         self.outcome: bool | None = None
@@ -204,12 +217,12 @@ class Probe:
 
     def marks(self, outcome: bool | None, newest: Probe) -> list[Any]:
         """The span that decided, with its outcome and values. Those of the statements behind it follow."""
-        site, part = self.site, self.site.deciding(self.values, outcome)
-        operands, terms = site.operands[part], [it for terms in site.by_operand[part] for it in terms]
-        marks = [(_span(operands[0], operands[-1]), outcome, _shown(terms, self.values, MAX_WIDTH))]
+        part = self.site.deciding(self.values, outcome)
+        span, terms = self.site.part(part)
+        marks = [(span, outcome, _shown(terms, self.values, MAX_WIDTH))]
         if self.returned and part.stop is None:
             marks += self.returned.marks_behind(self.returned.outcome, newest)
-        return marks + self.assignments(terms, newest)
+        return marks + self.assignments(terms, newest) if self.behind else marks
 
     def assignments(self, terms: list[Term], newest: Probe) -> list[Any]:
         marks = []
@@ -259,7 +272,7 @@ class Probes:
             if term.is_local and term.whole and term.whole.text not in probe.values:
                 probe.values[term.whole.text] = _record(term.whole, frame.f_locals, frame.f_globals, RAISED_WIDTH)
                 terms.append(term.whole)
-        marks = [(span, None, _shown(terms, probe.values, RAISED_WIDTH)), *probe.assignments(terms, probe)]
+        marks = [(span, None, _shown(_in_order(terms), probe.values, RAISED_WIDTH)), *probe.assignments(terms, probe)]
         stack = self.places.number([(frame.f_code, frame.f_lineno)])
         self.waiting.pop(probe.site, None)
         self.waiting[probe.site] = _note(probe.time, stack, True, marks)

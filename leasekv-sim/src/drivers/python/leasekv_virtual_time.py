@@ -5,8 +5,8 @@ calls. Program and bench take turns: the program runs until it waits for somethi
 sent and how long it waits. The bench answers with the new time and the datagrams that have arrived.
 
 LEASEKV_VIRTUAL_TIME holds the settings: the port passed to the program, the replica's index, a seed, the start time,
-the clock drift in parts per billion, and the mean time by which a wait ends late. LEASEKV_LOOK is `watch` in a watched
-replay, or the time at which to stop in the debugger. Standard input is the connection to the bench.
+the clock drift in parts per billion, and the mean time by which a wait ends late. LEASEKV_LOOK is the time at which to
+stop in the debugger, or `watch` and the time of the first probe. Standard input is the connection to the bench.
 """
 
 from __future__ import annotations
@@ -800,14 +800,15 @@ def _places(look: str) -> Places:
     if not look:
         return Places(bench)
     loaded = set(sys.modules)
-    if look == "watch":
+    kind, _, since = look.partition(" ")
+    if kind == "watch":
         from leasekv_watch import Watch
     else:
         from leasekv_debugger import Debugger
     # The program must import what it would without them: its own `cmd.py`, or a `logging` with simulated clocks.
     for name in [it for it in sys.modules if it.partition(".")[0] not in loaded]:
         del sys.modules[name]
-    return Watch(bench) if look == "watch" else Debugger(bench, int(look))
+    return Watch(bench, int(since or 0)) if kind == "watch" else Debugger(bench, int(look))
 
 
 def _replace(module: Any, **values: Any) -> None:

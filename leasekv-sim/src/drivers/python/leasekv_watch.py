@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Callable
 from itertools import islice
-from types import FrameType, ModuleType
+from types import CodeType, FrameType, ModuleType
 from typing import Any
 
 from leasekv_places import Places, describe, is_idle, is_program, members_of, name_of, read_source
@@ -79,8 +79,8 @@ class _Call:
                         if not statement.runs:
                             self.watch.runs_first(statement)
                         statement.runs += 1
-                        statement.last_run = self.watch.bench.now
-                        if statement.role and self.is_probed(statement, last):
+                        statement.last_run = now = self.watch.bench.now
+                        if statement.role and now >= self.watch.probes_from and self.is_probed(statement, last):
                             self.probe = self.watch.probes.take(statement, frame, self.origins)
             elif event == "return":
                 self.settle()
@@ -212,8 +212,9 @@ def _call_of(frame: FrameType | None) -> _Call | None:
 class Watch(Places):
     follows_turns = True
 
-    def __init__(self, bench: Any) -> None:
+    def __init__(self, bench: Any, probes_from: int) -> None:
         super().__init__(bench)
+        self.probes_from = probes_from
         self.probes = Probes(self)
         self.variables = Variables(self, self.probes.flush)
         # `None` for the files of libraries.
@@ -249,14 +250,13 @@ class Watch(Places):
             try:
                 sys._getframe(sys.getrecursionlimit() - HEADROOM)
             except ValueError:
-                return self.begin(frame, outline)
+                return self.begin(frame, code, outline)
             self.give_up(None)
         except Exception as error:  # noqa: BLE001
             self.give_up(error)
         return None
 
-    def begin(self, frame: FrameType, outline: Outline) -> Any:
-        code = frame.f_code
+    def begin(self, frame: FrameType, code: CodeType, outline: Outline) -> Any:
         name = code.co_name
         if name == "<module>":
             self.add_module(frame.f_globals, outline)

@@ -114,8 +114,8 @@ pub(super) struct Settings<'s> {
     pub reports_state: bool,
     /// A unique tag in the process's environment, by which leftover processes can be found and killed.
     pub tag: ProcessTag,
-    /// Whether the program's variables are watched.
-    pub is_watched: bool,
+    /// When a watched program begins to probe its conditions. `None` if it is not watched.
+    pub probes_from: Option<Duration>,
     /// The debugger in which the program is to stop.
     pub console: Option<Rc<RefCell<Console>>>,
 }
@@ -166,10 +166,10 @@ impl Process {
         if settings.reports_state {
             command.env(state::VARIABLE, "1");
         }
-        match &settings.console {
-            Some(console) => command.env(LOOK_VARIABLE, nanoseconds(console.borrow().breakpoint.time).to_string()),
-            None if settings.is_watched => command.env(LOOK_VARIABLE, "watch"),
-            None => command.env_remove(LOOK_VARIABLE),
+        match (&settings.console, settings.probes_from) {
+            (Some(console), _) => command.env(LOOK_VARIABLE, nanoseconds(console.borrow().breakpoint.time).to_string()),
+            (None, Some(time)) => command.env(LOOK_VARIABLE, format!("watch {}", nanoseconds(time))),
+            (None, None) => command.env_remove(LOOK_VARIABLE),
         };
         let (stdout, their_stdout) = RawOutput::create(settings.module_directory)?;
         let (stderr, their_stderr) = RawOutput::create(settings.module_directory)?;

@@ -10,11 +10,15 @@ use crate::verdict::report::Report;
 /// The replay goes on for this long after a failure that has a moment.
 const AFTER_FAILURE: Duration = Duration::from_millis(100);
 /// A failure that lasts is watched for this long, or to the end of the run if that is at most [`REST`] later.
-const LASTING: Duration = Duration::from_secs(5);
-const REST: Duration = Duration::from_secs(4);
+const LASTING: Duration = Duration::from_secs(4);
+const REST: Duration = Duration::from_secs(5);
+/// Conditions are probed from this long before the first evidence on, because that takes a third of a replay's time.
+const BEFORE_EVIDENCE: Duration = Duration::from_secs(3);
 /// It is watched for fewer seconds if the replicas send more messages than this, but at least for [`LEAST`].
 const LASTING_SENDS: usize = 2_000;
 const LEAST: Duration = Duration::from_secs(2);
+/// In any case, so many messages between replicas are watched.
+const LEAST_PEER_SENDS: usize = 30;
 /// The replicas may use this much processor time in a replay, and [`SLOWDOWN`] times that of the first play.
 const BASE_TIME: Duration = Duration::from_secs(15);
 const SLOWDOWN: u32 = 5;
@@ -28,6 +32,7 @@ pub(super) struct Replay<'s> {
     first: &'s Sight,
     /// Nothing that happens from this time on is played.
     pub until: Duration,
+    pub probes_from: Duration,
     max_time: Duration,
     bytes: usize,
     /// For each replica, how many sends and reads have been compared with the first play's.
@@ -57,7 +62,13 @@ fn end_of_lasting(report: &Report, sight: &Sight, since: Duration, least: Durati
     let mut times: Vec<Duration> = sends.map(|it| it.time).filter(|it| *it >= since).collect();
     times.sort_unstable();
     let by_time = if since + LASTING + REST < report.duration { since + LASTING } else { Duration::MAX };
-    times.get(LASTING_SENDS).map_or(by_time, |it| by_time.min(*it).max(since + least))
+    let early = times.get(LASTING_SENDS).map_or(by_time, |it| by_time.min(*it).max(since + least));
+    // Slow elections must be watched, too.
+    let peers =
+        sight.replicas.iter().flat_map(|it| &it.sends).filter(|it| it.time >= since && sight.is_for_replicas(it));
+    let mut times: Vec<Duration> = peers.map(|it| it.time + AFTER_FAILURE).collect();
+    times.sort_unstable();
+    early.max(times.get(LEAST_PEER_SENDS).copied().unwrap_or(by_time.max(times.last().copied().unwrap_or_default())))
 }
 
 impl<'s> Replay<'s> {
@@ -68,11 +79,18 @@ impl<'s> Replay<'s> {
         Replay {
             first,
             until: until.min(known_until.unwrap_or(until)),
+            probes_from: Duration::ZERO,
             max_time: BASE_TIME.saturating_add(used.saturating_mul(SLOWDOWN)).min(MAX_TIME),
             bytes: 0,
             compared: vec![(0, 0); first.replicas.len()],
             gap: None,
         }
+    }
+
+    /// Leaves out the probes of the time long before a cause.
+    pub(super) fn around(self, cause: Option<&Diagnosis>) -> Replay<'s> {
+        let first = cause.and_then(Diagnosis::time_ns).map_or(Duration::ZERO, Duration::from_nanos);
+        Replay { probes_from: first.min(self.until).saturating_sub(BEFORE_EVIDENCE), ..self }
     }
 
     pub(super) fn recorder(&self) -> Recorder {

@@ -132,7 +132,7 @@ pub(crate) fn watch(spec: &RunSpec<'_>, played: &mut Played, context: &mut RunCo
         return;
     }
     let silent = RunSpec { show_notes: false, show_output: false, ..spec.clone() };
-    let replay = Replay::new(&played.sight, until, played.used);
+    let replay = Replay::new(&played.sight, until, played.used).around(played.diagnoses.first());
     let watched = match drive(&silent, Some(replay), None, context, Driver::finish_replay) {
         // Ctrl-C ends a replica that is still starting.
         Ok(Watched::Nothing(_)) | Err(_) if context.signals.stop_requested() => {
@@ -619,7 +619,7 @@ impl<'o> Driver<'o> {
             directory: self.spec.config.has_disks().then(|| self.directories.of(id)),
             reports_state: self.spec.keep_recording,
             tag: self.tag.for_replica(id, start_count),
-            is_watched: self.replay.is_some(),
+            probes_from: self.replay.as_ref().map(|it| it.probes_from),
             console: self
                 .console
                 .clone()

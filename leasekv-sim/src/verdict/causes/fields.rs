@@ -121,6 +121,11 @@ impl<'a> Fields<'a> {
     }
 }
 
+/// Whether a message says no in one of the usual ways.
+pub(in crate::verdict) fn refuses(text: &str) -> bool {
+    Fields::new(text).answer().0 == Some(false)
+}
+
 /// Whether `name` is a usual name for the sender's term.
 pub(super) fn is_term(name: &str) -> bool {
     has_part(name, &TERM) && !has_part(name, &ENTRY)

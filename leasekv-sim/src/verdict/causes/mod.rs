@@ -54,6 +54,7 @@ pub use cause::RuleInput;
 pub(super) use cause::{join_with_and, milliseconds};
 pub(crate) use cause::{plural, seconds};
 pub(crate) use diagnosis::{Diagnosis, Excerpt, Finding, Mark, State};
+pub(super) use fields::refuses;
 pub(crate) use guess::{Claim, Guess};
 pub(super) use late_puts::blame_late_puts;
 pub use text::{Cause, Evidence};

@@ -110,13 +110,11 @@ pub(super) fn explain(
     }
     let places = view.sight.stacks.iter().flatten().chain(all.values().map(|it| &it.branch.test));
     let has_run: HashSet<&str> = places.map(|it| &*it.function).collect();
+    // The last turn of a replay goes on beyond its end.
+    let is_watched = |branch: &Branch| view.is_watched(branch.last_test.saturating_sub(STEP));
     let stalled = all.values().filter(|it| match it.last_run {
-        None => it.branch.last_test >= since && view.is_watched(it.branch.last_test),
-        Some(time) => {
-            time < since + GRACE
-                && it.branch.last_test > since.max(time) + GRACE
-                && view.is_watched(it.branch.last_test)
-        }
+        None => it.branch.last_test >= since && is_watched(it.branch),
+        Some(time) => time < since + GRACE && it.branch.last_test > since.max(time) + GRACE && is_watched(it.branch),
     });
     let mut ranked: Vec<_> = stalled
         .clone()

@@ -16,6 +16,11 @@ const MAX_LINE_BYTES: usize = 400;
 
 /// A statement, the innermost of `places`, and two of the conditions that were tested on the way there.
 pub(super) fn way(view: &View<'_>, point: Point, places: &[Place]) -> Option<Excerpt> {
+    way_through(view, point, places, false)
+}
+
+/// Like [`way`]. With `wants_caller`, the second condition is that of a caller, which may have decided on the call.
+pub(super) fn way_through(view: &View<'_>, point: Point, places: &[Place], wants_caller: bool) -> Option<Excerpt> {
     let place = places.iter().find(|it| it.is_traced())?;
     let mut excerpt = empty(view, point, place);
     add_line(view, &mut excerpt, place, None);
@@ -27,9 +32,10 @@ pub(super) fn way(view: &View<'_>, point: Point, places: &[Place]) -> Option<Exc
         recent.find(|it| !it.is_raised && view.place_of(it) == Some(test)).map(|it| (it, test))
     });
     let probes: Vec<(&Probe, &Place)> = probes.collect();
-    // After the innermost condition, that of a caller tells more than another one of the same function.
     let is_caller = |it: &&(&Probe, &Place)| it.1.function != probes[0].1.function && !view.code.is_hub(it.1);
-    for (probe, _) in probes.first().into_iter().chain(probes.iter().find(is_caller).or(probes.get(1))) {
+    for (probe, _) in
+        probes.first().into_iter().chain(probes.iter().find(|it| wants_caller && is_caller(it)).or(probes.get(1)))
+    {
         add_probe(view, &mut excerpt, probe);
     }
     finish(excerpt)

@@ -59,10 +59,15 @@ impl Notes {
         }
     }
 
+    /// Marks the findings from this position on as background.
+    pub(super) fn put_back(&mut self, position: usize) {
+        self.found[position..].iter_mut().for_each(|it| it.1.is_background = true);
+    }
+
     pub(super) fn broke(&mut self, view: &View<'_>, broken: Option<Broken>) {
         if let Some(Broken { rule, point, text, places }) = broken {
             self.rules.push(rule);
-            self.add_tested(view, point, text, &places);
+            self.add_shown(point, text, excerpts::way_through(view, point, &places, rule == Rule::Commits));
         }
     }
 }

@@ -61,8 +61,9 @@ pub(super) fn incorrect(view: &View<'_>, notes: &mut Notes) -> Option<()> {
     let first = view.sight.replica(id)?.sends.get(position)?;
     malformed(view, id, first, "that message", notes);
     let mid = Some(Header::of(&first.text).mid).filter(|it| !it.is_empty())?;
-    let answers = all_sends(view)
-        .filter(|(by, it)| (it.time < first.time || *by == id && it.order < first.order) && !view.is_for_replicas(it));
+    let answers = all_sends(view).filter(|(by, it)| {
+        (it.time < first.time || *by == id && it.order < first.order) && !view.sight.is_for_replicas(it)
+    });
     let (id, earlier) =
         answers.filter(|(_, it)| it.text.contains(&mid)).find(|(_, it)| Header::of(&it.text).mid == mid)?;
     sent(view, id, earlier, &format!("{} with the same MID", kind(&earlier.text)), notes);
@@ -110,7 +111,7 @@ fn by_line<'a>(view: &View<'a>) -> Vec<(Id, &'a Sent, usize)> {
     let mut groups: BTreeMap<(String, &str), (Id, &Sent, usize)> = BTreeMap::new();
     let mut lines: BTreeMap<StackNumber, String> = BTreeMap::new();
     let until = lines_known_until(view);
-    for (id, it) in all_sends(view).filter(|(_, it)| view.is_for_replicas(it) && it.time <= until) {
+    for (id, it) in all_sends(view).filter(|(_, it)| view.sight.is_for_replicas(it) && it.time <= until) {
         let kind = it.header.as_ref().map_or("", |it| &it.1);
         let line = lines.entry(origin(it)).or_insert_with(|| view.code.sent_at(it));
         let group = groups.entry((line.clone(), kind)).or_insert((id, it, 0));

@@ -20,12 +20,13 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
         replica.and_then(|it| it.down_since()).map_or(view.known_until, |it| it.min(view.known_until))
     };
     // A message without a header may have been for a replica, too.
-    let last_of = |id: Id| view.replica(id).sends.iter().rfind(|it| view.is_for_replicas(it) || it.header.is_none());
+    let last_of =
+        |id: Id| view.replica(id).sends.iter().rfind(|it| view.sight.is_for_replicas(it) || it.header.is_none());
     let is_silent = |id: &Id| last_of(*id).map_or(Duration::ZERO, |it| it.time) + SILENCE < end_of(*id);
     let living = view.ids().filter(|id| end_of(*id) == view.known_until);
     // A replica that only answers is silent because nobody asks it.
     let last_own = |id: &Id| {
-        let mut sends = view.replica(*id).sends.iter().filter(|it| view.is_for_replicas(it));
+        let mut sends = view.replica(*id).sends.iter().filter(|it| view.sight.is_for_replicas(it));
         sends.rfind(|it| view.trigger(view.before_send(*id, it)).is_none()).map(|it| it.time)
     };
     let id = suspect

@@ -77,7 +77,7 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
     let way = success.map_or_else(Way::default, |(from, (to, id))| Way::new(view, id, from.saturating_sub(STEP), to));
     // If requests are still answered, nothing has stalled.
     let has_stalled = view.report.observed.last_put.is_none_or(|it| it <= since + NEAR) || success.is_none();
-    if has_stalled && !is_restless {
+    if has_stalled && !is_restless && (goal == Goal::Lead || !view.requests().is_empty()) {
         branches::explain(view, (goal, &way), since, leader.or(stuck.map(|it| it.0)), notes);
     }
     if has_stalled && wants_trip {
@@ -258,6 +258,6 @@ fn round_trip(
         add_handling(view, sender, asked, true, notes);
     }
     add_handling(view, id, read, asked.is_none(), notes);
-    notes.found[known..].iter_mut().for_each(|it| it.1.is_background = true);
+    notes.put_back(known);
     Some(())
 }

@@ -211,16 +211,9 @@ impl<'a> View<'a> {
         Some((id, earlier.find(|it| it.text == read.text)?))
     }
 
-    /// Whether a message is for other replicas. A hello is not.
-    pub(super) fn is_for_replicas(&self, sent: &Sent) -> bool {
-        sent.header
-            .as_ref()
-            .is_some_and(|(to, kind)| (self.is_replica(*to) || *to == Id::BROADCAST) && &**kind != "hello")
-    }
-
     /// Whether a message is an answer of this type to a client.
     pub(super) fn is_answer(&self, sent: &Sent, kind: &str) -> bool {
-        sent.header.as_ref().is_some_and(|it| &*it.1 == kind) && !self.is_for_replicas(sent)
+        sent.header.as_ref().is_some_and(|it| &*it.1 == kind) && !self.sight.is_for_replicas(sent)
     }
 
     /// The `ok` that completed a request.

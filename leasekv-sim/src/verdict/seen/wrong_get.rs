@@ -9,7 +9,7 @@ use super::view::{Header, Point, View};
 use super::{Notes, Watched, checks, places};
 use crate::record::exchange::Request;
 use crate::record::sight::Value;
-use crate::verdict::causes::{Claim, Diagnosis, seconds};
+use crate::verdict::causes::{Claim, Diagnosis, refuses, seconds};
 
 pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
     let requests = view.requests();
@@ -231,6 +231,7 @@ fn election(
         return None;
     }
     let id = reign.start.id;
+    let known = notes.found.len();
     notes.add_tested(view, reign.start, format!("{}{more}", checks::lead(view, reign)), view.changers(reign.start));
     let began: Duration = view.change(id, watched.roles.election(view, reign)?).time;
     let reads = view.reads_before(reign.start).iter().rev().take_while(|it| it.time >= began);
@@ -241,6 +242,11 @@ fn election(
     let holder = watched.puts.log.filter(|_| !more.is_empty() && had(reply));
     let holder = holder.map_or_else(String::new, |log| format!("{} had its value in `{log}`, and ", reply.id));
     let read = view.trigger(reply)?;
+    // A voter with the put that did not refuse has made the mistake, so its excerpt tells more.
+    let vote = view.replica(reply.id).sends.iter().find(|it| it.order == reply.order)?;
+    if let Some((_, lead)) = notes.found.get_mut(known).filter(|_| !holder.is_empty() && !refuses(&vote.text)) {
+        lead.excerpt = None;
+    }
     add_reaction(view, reply.id, read, (&format!("{holder}{}", reading(view, reply.id, read, true)), true), notes);
     Some(())
 }
