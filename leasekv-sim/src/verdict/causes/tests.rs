@@ -226,7 +226,7 @@ fn an_answer_before_the_quorum_is_the_cause_of_what_is_not_linearizable() {
     assert_eq!(found[1].text(), "what the clients saw is not linearizable: get returned \"\" although 1 was put");
     assert!(
         found[0]
-            .text
+            .text()
             .contains("replica 0002 answered #17 when no other replica can have confirmed it, at 8.000 s; 3 of 5")
     );
     assert_eq!(found[0].evidence[0].request, Some(17));
