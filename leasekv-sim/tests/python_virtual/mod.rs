@@ -342,7 +342,8 @@ fn ctrl_c_is_no_crash_of_a_replica() {
         .spawn()
         .unwrap();
     let began = std::time::Instant::now();
-    while !folder.path().join("r.jsonl").exists() {
+    // The file also exists for a moment at the start, when the bench checks that it can be written.
+    while !fs::metadata(folder.path().join("r.jsonl")).is_ok_and(|it| it.len() > 0) {
         assert!(began.elapsed() < Duration::from_secs(300), "no run has ended");
         sleep(Duration::from_millis(20));
     }
