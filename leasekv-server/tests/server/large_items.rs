@@ -22,7 +22,8 @@ fn write(cluster: &Cluster, length: usize) {
     let (key, half) = (format!("string {length}"), "x".repeat(length / 2));
     let rest = "y".repeat(length - length / 2);
     assert_eq!(cluster.submit_with_retries(&["SET", &key, &half]), Value::ok());
-    let appended = cluster.submit_with_retries(&["APPEND", &key, &rest]);
+    // Unlike APPEND, this may be repeated.
+    let appended = cluster.submit_with_retries(&["SETRANGE", &key, &half.len().to_string(), &rest]);
     assert_eq!(appended, Value::Integer(length as i64));
 }
 
