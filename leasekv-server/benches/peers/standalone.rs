@@ -61,7 +61,8 @@ impl<'a> Load<'a> {
         let time = system.processor_time() - before;
         assert!(output.status.success(), "redis-benchmark: {}", String::from_utf8_lossy(&output.stderr));
         let text = String::from_utf8_lossy(&output.stdout);
-        let rate = text.lines().last().and_then(|line| line.split("\",\"").nth(1)?.parse().ok());
+        // Six latencies follow the rate. The command before it may contain quotes and commas.
+        let rate = text.lines().last().and_then(|line| line.rsplit("\",\"").nth(6)?.parse().ok());
         [rate.expect("redis-benchmark prints a rate"), time.as_secs_f64() * 1e6 / requests as f64]
     }
 
