@@ -234,7 +234,10 @@ fn headline(report: &Report, cause: &Diagnosis) -> Option<String> {
         _ => match unanswered.next() {
             // Each attempt counts.
             Some((kind, left, made, limit)) if left > made => {
-                format!("{left} {kind} unanswered; the limit is {} of {made}", percent(limit))
+                format!(
+                    "{left} attempts at {kind} unanswered; the limit is {} of the {made} {kind} planned",
+                    percent(limit)
+                )
             }
             Some((kind, left, made, limit)) => {
                 format!("{left} of {made} {kind} unanswered; the limit is {}", percent(limit))

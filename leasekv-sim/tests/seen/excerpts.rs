@@ -15,6 +15,9 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
         [
             a_failure_is_short_and_has_the_value_that_decides,
             a_condition_has_the_outcome_and_the_values_of_its_test,
+            an_operand_that_may_have_been_skipped_has_no_values,
+            a_value_that_a_call_may_have_changed_is_left_out,
+            the_leaders_condition_is_shown_rather_than_the_loop_that_waits_for_it,
             a_wrong_value_before_a_crash_is_the_cause,
             a_log_in_a_class_attribute_is_found,
             the_redirect_of_the_blamed_replica_is_shown,
@@ -81,6 +84,30 @@ fn a_condition_has_the_outcome_and_the_values_of_its_test() {
     assert_says(&seen, &["line 50: false: self.role = '", "line 49: true: self.deadline = "], &[]);
     let seen = play(&[KEEPS_VOTE, REDIRECTS_SLOWLY, ("self.start_election()", timed_out)]);
     assert_says(&seen, &["line 54: true: self.role = 'timed_out'"], &[]);
+}
+
+/// The output of a replica that never commits, because `condition` comes first in its test.
+fn commits_if(condition: &str) -> String {
+    let test = format!("if {condition} and index > self.commit_index");
+    Student::new(CLASS, &[("if index > self.commit_index", &test)]).play(&json!({"requests": 15}))
+}
+
+fn an_operand_that_may_have_been_skipped_has_no_values() {
+    // The result of `abs` is not recorded, so any operand may have decided.
+    let output = commits_if("abs(self.term) < 0");
+    assert_says(why(&output), &["^ false: self.term = "], &["self.commit_index = 0", "['term'] = "]);
+}
+
+fn a_value_that_a_call_may_have_changed_is_left_out() {
+    let output = commits_if("(self.votes.add(index) or len(self.votes)) + self.term < index - 1000");
+    assert_says(why(&output), &["^ false: index = "], &["self.votes = ", "len(self.votes) = ", "self.term = "]);
+}
+
+fn the_leaders_condition_is_shown_rather_than_the_loop_that_waits_for_it() {
+    let edit = ("= max(self.match_index[peer]", "= min(self.match_index[peer]");
+    let output = Student::new(CLASS, &[edit]).play(&json!({"requests": 15}));
+    let leader = &output.split_once(" in on_append_reply, replica ").expect(&output).1[..4];
+    assert_says(&output, &["^ false: index = 0, self.commit_index = 0", &format!("--break {leader}@")], &[]);
 }
 
 fn a_wrong_value_before_a_crash_is_the_cause() {

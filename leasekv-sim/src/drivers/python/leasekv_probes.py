@@ -1,7 +1,8 @@
 """Records the values that a statement names when it runs, and the outcome of a condition.
 
 The outcome is told by the line that runs next. Which operand of an `and` or `or` has decided it is worked out from the
-recorded numbers and strings. Nothing of the program is evaluated again.
+recorded numbers and strings. Nothing of the program is evaluated again. A value is left out if the statement may not
+have seen it: in an operand that may have been skipped, or after a call that may have changed it.
 """
 
 from __future__ import annotations
@@ -9,14 +10,14 @@ from __future__ import annotations
 import ast
 import enum
 import operator
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import islice
 from types import FrameType
 from typing import Any, NamedTuple
 
 from leasekv_places import Places, bases_of, encode, members_of
 from leasekv_statements import Statement
-from leasekv_terms import MAX_WIDTH, SIZED, Term, Terms, show
+from leasekv_terms import MAX_WIDTH, SIZED, Term, Terms, outdated, show
 from leasekv_values import MISSING, is_own_class
 
 # The most values of one statement, and the most statements that are told with it, such as the assignment of a local.
@@ -102,6 +103,11 @@ def _span(first: Any, last: Any) -> tuple[int, int, int, int]:
     return first.lineno, first.col_offset, last.end_lineno, last.end_col_offset
 
 
+def _is_fork(node: Any) -> bool:
+    """Whether an expression may skip some of its operands."""
+    return isinstance(node, (ast.BoolOp, ast.IfExp)) or isinstance(node, ast.Compare) and len(node.ops) > 1
+
+
 class Site:
     """The terms of a statement."""
 
@@ -117,14 +123,24 @@ class Site:
         self.by_node = {it.node: it.text for terms in self.by_operand for it in terms}
         self.locals = [it.text for it in self.terms if it.is_local and isinstance(it.node, ast.Name)]
         self.stack = 0
-        self.parts: dict[tuple[int | None, int | None], tuple[tuple[int, ...], list[Term]]] = {}
+        self.parts: dict[tuple[Any, ...], tuple[tuple[int, ...], list[Term]]] = {}
+        self.root = nodes[0] if len(nodes) == 1 else None
+        self.forked = {it for root in nodes for it in ast.walk(root) if any(map(_is_fork, ast.walk(it)))}
+        self.outdated = outdated(self.root, [it for terms in self.by_operand for it in terms]) if self.root else set()
 
-    def part(self, operands: slice) -> tuple[tuple[int, ...], list[Term]]:
-        """The span and the terms of some operands."""
-        key = operands.start, operands.stop
+    def forget_outdated(self, values: dict[str, Any]) -> None:
+        for text in self.outdated:
+            # No call can change a number or a string in a local that no other function shares.
+            if type(values[text]) is _Copy or text not in self.code.co_varnames or text in self.code.co_cellvars:
+                values[text] = _Copy(text, None, None)
+
+    def part(self, operands: slice, skipped: tuple[Any, ...]) -> tuple[tuple[int, ...], list[Term]]:
+        """The span of some operands, and their terms outside the `skipped` expressions."""
+        key = operands.start, operands.stop, skipped
         if key not in self.parts:
             nodes, terms = self.operands[operands], [it for terms in self.by_operand[operands] for it in terms]
-            self.parts[key] = _span(nodes[0], nodes[-1]), _in_order(terms)
+            unseen = {it for node in skipped for it in ast.walk(node)}
+            self.parts[key] = _span(nodes[0], nodes[-1]), _in_order([it for it in terms if it.node not in unseen])
         return self.parts[key]
 
     def evaluate(self, node: Any, values: dict[str, Any]) -> Any:
@@ -166,15 +182,45 @@ class Site:
             raise TypeError
         return bool(value.truth if type(value) is _Copy else value)
 
+    def known(self, node: Any, values: dict[str, Any]) -> bool | None:
+        try:
+            return self.truth(node, values)
+        except (ArithmeticError, AttributeError, KeyError, TypeError, ValueError):
+            return None
+
+    def skipped(self, node: Any, values: dict[str, Any], outcome: bool | None) -> Iterator[Any]:
+        """The operands in an expression with this outcome that are not known to have run."""
+        if node not in self.forked:
+            return
+        if isinstance(node, ast.BoolOp):
+            goes_on = isinstance(node.op, ast.And)
+            for at, operand in enumerate(node.values, 1):
+                truth = outcome if outcome is goes_on or at == len(node.values) else self.known(operand, values)
+                yield from self.skipped(operand, values, truth)
+                if truth is not goes_on:
+                    yield from node.values[at:]
+                    break
+        elif isinstance(node, ast.IfExp):
+            truth = self.known(node.test, values)
+            yield from self.skipped(node.test, values, truth)
+            for side, taken in (node.body, True), (node.orelse, False):
+                yield from self.skipped(side, values, outcome) if truth is taken else [side]
+        elif isinstance(node, ast.UnaryOp) and isinstance(node.op, ast.Not):
+            yield from self.skipped(node.operand, values, None if outcome is None else not outcome)
+        else:
+            if _is_fork(node) and not outcome:
+                first = ast.Compare(node.left, node.ops[:1], node.comparators[:1])
+                yield from node.comparators[2 if self.known(first, values) else 1 :]
+            for child in ast.iter_child_nodes(node):
+                yield from self.skipped(child, values, None)
+
     def deciding(self, values: dict[str, Any], outcome: bool | None) -> slice:
         """The operands that had this outcome. Those before them had the other one."""
         if outcome is not None and outcome is self.short_cut:
             for at, operand in enumerate(self.operands):
-                try:
-                    if self.truth(operand, values) is outcome:
-                        return slice(at, at + 1)
-                except (ArithmeticError, AttributeError, KeyError, TypeError, ValueError):
-                    return slice(at, None)
+                truth = self.known(operand, values)
+                if truth is None or truth is outcome:
+                    return slice(at, None if truth is None else at + 1)
         return slice(None)
 
 
@@ -218,7 +264,7 @@ class Probe:
     def marks(self, outcome: bool | None, newest: Probe) -> list[Any]:
         """The span that decided, with its outcome and values. Those of the statements behind it follow."""
         part = self.site.deciding(self.values, outcome)
-        span, terms = self.site.part(part)
+        span, terms = self.site.part(part, tuple(self.site.skipped(self.site.root, self.values, outcome)))
         marks = [(span, outcome, _shown(terms, self.values, MAX_WIDTH))]
         if self.returned and part.stop is None:
             marks += self.returned.marks_behind(self.returned.outcome, newest)
@@ -251,7 +297,10 @@ class Probes:
         if not site:
             nodes = statement.expressions if is_raised else [statement.probed]
             site = self.sites[statement, is_raised] = Site(statement, frame, nodes)
-        return Probe(site, frame, self.places.now(), origins, RAISED_WIDTH if is_raised else MAX_WIDTH)
+        probe = Probe(site, frame, self.places.now(), origins, RAISED_WIDTH if is_raised else MAX_WIDTH)
+        if site.outdated and not is_raised:
+            site.forget_outdated(probe.values)
+        return probe
 
     def add(self, probe: Probe) -> None:
         self.waiting.pop(probe.site, None)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 import collections
 import enum
+import re
 import sys
 import types
 from collections.abc import Callable, Iterator
@@ -25,6 +26,14 @@ _DICTS = {id(it) for it in (dict, collections.defaultdict, collections.OrderedDi
 _SEQUENCES = {id(it) for it in (list, tuple, collections.deque)}
 SIZED = _DICTS | _SEQUENCES | {id(it) for it in (set, frozenset, str, bytes)}
 _BRACKETS = {"list": "[]", "tuple": "()", "set": "{}", "dict": "{}"}
+# Functions, methods and modules whose calls change no variable of the program.
+_HARMLESS = re.compile(
+    r"abs|all|any|bool|dict|enumerate|float|int|isinstance|len|list|max|min|range|reversed|round|set|sorted|str|sum"
+    r"|tuple|type|zip|time|monotonic|.*\.(copy|count|decode|encode|endswith|index|items|keys|lower|startswith|values)"
+    r"|(datetime|json|math|time)\..*|random\.(randint|random|uniform)"
+)
+# Their parts do not run once each, from left to right.
+_UNORDERED = (ast.IfExp, ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp, ast.Lambda)
 
 
 class Term(NamedTuple):
@@ -103,6 +112,30 @@ def _length(value: Any) -> Any:
 
 def _index(node: ast.Subscript) -> Any:
     return node.slice if sys.version_info >= (3, 9) else getattr(node.slice, "value", node.slice)
+
+
+def _dotted(node: Any) -> str:
+    return f"{_dotted(node.value)}.{node.attr}" if isinstance(node, ast.Attribute) else getattr(node, "id", "")
+
+
+def _may_change(node: Any) -> bool:
+    if not isinstance(node, ast.Call):
+        return isinstance(node, (ast.Await, ast.Yield, ast.YieldFrom))
+    name = _dotted(node.func)
+    # A dict's `get` has a key, unlike a queue's.
+    return not (_HARMLESS.fullmatch(name) or name.endswith(".get") and node.args)
+
+
+def outdated(root: Any, terms: list[Term]) -> set[str]:
+    """The terms that an expression uses after a call that may change them."""
+    nodes: list[Any] = list(ast.walk(root))
+    starts = [(it.end_lineno, it.end_col_offset) for it in nodes if _may_change(it)]
+    unordered = [it for it in nodes if isinstance(it, _UNORDERED) and any(map(_may_change, ast.walk(it)))]
+    starts += [(it.lineno, it.col_offset) for it in unordered]
+    late = [it.node for it in terms if starts and min(starts) <= (it.node.lineno, it.node.col_offset)]
+    # `votes` would tell `len(votes)`.
+    parts = {ast.dump(it) for node in late for it in ast.walk(node)}
+    return {it.text for it in terms if ast.dump(it.node) in parts}
 
 
 class Terms:

@@ -33,9 +33,9 @@ impl Goal {
         match self {
             Goal::Answer => has_any(&line, &["\"ok\"", "'ok'", "_ok", ".ok", "(ok", " ok,"]),
             Goal::Lead => {
-                let assigned = line
-                    .split_once(" = ")
-                    .is_some_and(|(_, it)| has_any(it, &["leader", "\"l\"", "'l'"]) && !it.contains(['[', '{']));
+                let mut assignments = line.split(';').filter_map(|it| it.split_once(" = "));
+                let assigned =
+                    assignments.any(|(_, it)| has_any(it, &["leader", "\"l\"", "'l'"]) && !it.contains(['[', '{']));
                 assigned || line.contains("leader(") && !line.trim_start().starts_with("def ")
             }
         }
@@ -131,7 +131,8 @@ pub(super) fn explain(
             let has_goal = reach.iter().any(|line| goal.is_in(line));
             let is_large = it.last_run.is_none() && way.is_empty() && reach.len() > 2;
             let rank = (!is_effect, position.map(Reverse), has_goal, reach.len());
-            (position.is_some() || is_large || has_goal && it.last_run.is_none()).then_some((rank, it))
+            let is_missed = has_goal && (it.last_run.is_none() || goal == Goal::Lead && way.is_empty() && !is_effect);
+            (position.is_some() || is_large || is_missed).then_some((rank, it))
         })
         .collect();
     ranked.sort_by_key(|it| Reverse(it.0));
@@ -139,10 +140,15 @@ pub(super) fn explain(
     if let Some(&(rank, first)) = ranked.first().filter(|_| way.is_empty()) {
         let is_apart =
             |it: &&Stalled<'_>| it.branch.test != first.branch.test && !contains(it.branch, &first.branch.test);
-        let mut others = stalled.filter(is_apart).filter(|it| it.last_run.is_none());
-        if let Some(before) = others.find(|it| view.code.assigns(it.branch, &first.branch.test)) {
+        let others = stalled.filter(is_apart).filter(|it| it.last_run.is_none());
+        let others = others.filter(|it| view.code.assigns(it.branch, &first.branch.test));
+        let is_leaders = |it: &Stalled<'_>| goal == Goal::Answer && Some(it.id) == preferred;
+        if let Some(before) = others.min_by_key(|it| !is_leaders(it)) {
+            // A follower's condition, or a loop that has nothing to do, only waits for the leader's decision.
+            let waits = !is_leaders(first) || view.code.text(&first.branch.test).starts_with("while ");
+            let decides = rank.0 && is_leaders(before) && waits;
             ranked.retain(|it| !std::ptr::eq(it.1, before));
-            ranked.insert(1, (rank, before));
+            ranked.insert(usize::from(!decides), (rank, before));
         }
     }
     for (at, (rank, Stalled { id, branch, last_run })) in ranked.into_iter().enumerate().take(MAX_TOLD) {

@@ -103,7 +103,9 @@ impl<'a> Code<'a> {
                     && other.get(depth).is_some_and(|caller| *caller != places[depth])
             })
         };
-        &places[(1..places.len()).take_while(is_helper).count()..]
+        // A helper may call further ones, which have no other caller.
+        let depths = (1..places.len()).skip_while(|it| !is_helper(it));
+        &places[depths.take_while(is_helper).last().unwrap_or(0)..]
     }
 
     fn made_at(&self, sent: &Sent, is_brief: bool) -> String {

@@ -33,8 +33,10 @@ pub(super) fn way_through(view: &View<'_>, point: Point, places: &[Place], wants
     });
     let probes: Vec<(&Probe, &Place)> = probes.collect();
     let is_caller = |it: &&(&Probe, &Place)| it.1.function != probes[0].1.function && !view.code.is_hub(it.1);
+    // A main loop's condition adds nothing to one of the function itself.
+    let second = probes.get(1).filter(|it| it.1.function == probes[0].1.function || !view.code.is_hub(it.1));
     for (probe, _) in
-        probes.first().into_iter().chain(probes.iter().find(|it| wants_caller && is_caller(it)).or(probes.get(1)))
+        probes.first().into_iter().chain(probes.iter().find(|it| wants_caller && is_caller(it)).or(second))
     {
         add_probe(view, &mut excerpt, probe);
     }

@@ -61,7 +61,8 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
         }),
     };
     let point = last.map_or_else(|| view.after(id, since), |it| view.before_send(id, it));
-    let text = format!("{said} until {}{reads}", seconds(end_of(id)));
+    let end = if end_of(id) == view.report.duration { "the run ended at " } else { "" };
+    let text = format!("{said} until {end}{}{reads}", seconds(end_of(id)));
     // Where a replica is blocked tells more than any condition that it has tested before.
     let wait = replica.wait.filter(|it| it.time + SILENCE / 2 < end_of(id));
     let wait = wait.map(|it| (view.after(id, it.time), view.code.places(it.stack)));

@@ -65,7 +65,7 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
     } else {
         Goal::Lead
     };
-    let success = match goal {
+    let success_of = |goal| match goal {
         Goal::Answer => {
             let alike = view.requests().iter().filter(|it| stuck.is_none_or(|stuck| stuck.1.op == it.op));
             alike.filter_map(|it| Some((it.received?.0, it.ok?))).rfind(|(_, ok)| ok.0 <= since)
@@ -74,11 +74,20 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
             Some((view.change(reign.start.id, roles.election(view, reign)?).time, (reign.start.time, reign.start.id)))
         }),
     };
-    let way = success.map_or_else(Way::default, |(from, (to, id))| Way::new(view, id, from.saturating_sub(STEP), to));
+    let way_of = |(from, (to, id)): (Duration, (Duration, Id))| Way::new(view, id, from.saturating_sub(STEP), to);
+    let success = success_of(goal);
+    let way = success.map_or_else(Way::default, way_of);
     // If requests are still answered, nothing has stalled.
     let has_stalled = view.report.observed.last_put.is_none_or(|it| it <= since + NEAR) || success.is_none();
     if has_stalled && !is_restless && (goal == Goal::Lead || !view.requests().is_empty()) {
-        branches::explain(view, (goal, &way), since, leader.or(stuck.map(|it| it.0)), notes);
+        let (known, preferred) = (notes.found.len(), leader.or(stuck.map(|it| it.0)));
+        branches::explain(view, (goal, &way), since, preferred, notes);
+        // If the role is unknown and nothing holds up an election, there may be a leader.
+        let may_lead = goal == Goal::Lead && roles.role.is_none() && notes.found.len() == known;
+        let has_stopped = view.report.observed.last_put.is_some_and(|it| it <= since + NEAR);
+        if let Some(success) = success_of(Goal::Answer).filter(|_| may_lead && has_stopped) {
+            branches::explain(view, (Goal::Answer, &way_of(success)), since, preferred, notes);
+        }
     }
     if has_stalled && wants_trip {
         let lacks = |id: &Id| {
