@@ -141,12 +141,13 @@ pub(super) fn explain(
         let is_apart =
             |it: &&Stalled<'_>| it.branch.test != first.branch.test && !contains(it.branch, &first.branch.test);
         let others = stalled.filter(is_apart).filter(|it| it.last_run.is_none());
-        let others = others.filter(|it| view.code.assigns(it.branch, &first.branch.test));
+        let is_loop = view.code.text(&first.branch.test).starts_with("while ");
+        let others = others.filter(|it| view.code.assigns(it.branch, &first.branch.test, is_loop));
         let is_leaders = |it: &Stalled<'_>| goal == Goal::Answer && Some(it.id) == preferred;
-        if let Some(before) = others.min_by_key(|it| !is_leaders(it)) {
+        let is_direct = |it: &Stalled<'_>| view.code.assigns(it.branch, &first.branch.test, false);
+        if let Some(before) = others.min_by_key(|it| (!is_leaders(it), !is_direct(it))) {
             // A follower's condition, or a loop that has nothing to do, only waits for the leader's decision.
-            let waits = !is_leaders(first) || view.code.text(&first.branch.test).starts_with("while ");
-            let decides = rank.0 && is_leaders(before) && waits;
+            let decides = rank.0 && (is_loop || is_leaders(before) && !is_leaders(first));
             ranked.retain(|it| !std::ptr::eq(it.1, before));
             ranked.insert(usize::from(!decides), (rank, before));
         }

@@ -187,10 +187,15 @@ impl<'a> Code<'a> {
         self.functions.get(last_part(name)).map_or(&[], |it| it)
     }
 
-    /// Whether a line of a branch assigns a variable that the statement at `place` names.
-    pub(super) fn assigns(&self, branch: &Branch, place: &Place) -> bool {
+    /// Whether a line of a branch assigns a variable that the statement at `place` names. With `in_calls`, the
+    /// lines of the functions that the branch calls count too.
+    pub(super) fn assigns(&self, branch: &Branch, place: &Place, in_calls: bool) -> bool {
         let used = names(&self.text(place));
         let lines = (branch.line..=branch.end).map(|it| self.line(branch.test.source, it));
+        // `queue.append` is not the program's own `append`.
+        let is_own = |name: &String| in_calls && !name.trim_start_matches("self.").contains('.');
+        let called = lines.clone().flat_map(names).filter(is_own).flat_map(|it| self.definitions(&it).to_vec());
+        let lines = lines.chain(called.flat_map(|(source, span)| span.map(move |it| self.line(source, it))));
         let targets = lines.filter_map(|it| it.split_once(" = ").or(it.split_once(" += "))).flat_map(|it| names(it.0));
         targets.into_iter().any(|target| used.iter().any(|it| last_part(it) == last_part(&target)))
     }
