@@ -81,6 +81,7 @@ impl Member {
     fn lead(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
         self.succession.continue_failover(self.configurator.handover_timeout(&self.core), &self.core);
         self.configurator.maintain(&mut self.core);
+        self.configurator.continue_probing(&self.core, &mut self.proposer);
         self.reads.count_turn(self.core.now(), self.awaits_round());
         self.propose(has_applied, clock);
         self.succession.advance(&mut self.core, &self.requests);

@@ -12,8 +12,11 @@ use crate::member::log::{Core, Format};
 use crate::member::peers::Peers;
 use crate::member::proposing::Proposer;
 use crate::redis::LogVersion;
-use leasekv::consensus::{Change, Configuration};
+use leasekv::consensus::{Change, Configuration, Time};
 use leasekv::id::Id;
+
+/// How long an idle leader keeps probing its followers after a request has had to wait for them.
+const PROBING: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) struct Configurator {
@@ -21,15 +24,16 @@ pub(crate) struct Configurator {
     /// member list, or were announced by peers.
     addresses: BTreeMap<Id, String>,
     commit_latency: CommitLatency,
+    probes_until: Time,
 }
 
 impl Configurator {
     pub(crate) fn new(addresses: BTreeMap<Id, String>) -> Configurator {
-        Configurator { addresses, commit_latency: CommitLatency::default() }
+        Configurator { addresses, commit_latency: CommitLatency::default(), probes_until: Time::ZERO }
     }
 
     pub(crate) fn pursue(
-        &self,
+        &mut self,
         goal: &Goal,
         peers: &Peers,
         core: &mut Core,
@@ -75,9 +79,7 @@ impl Configurator {
                 waiting("a majority has to store the last change")
             }
             Err(unreached) => {
-                // Append an entry to find out which followers are alive, since the membership change may depend on
-                // that. A heartbeat would not do: unlike in standard Raft, followers normally do not answer heartbeats.
-                proposer.needs_entry = true;
+                self.begin_probing(core, proposer);
                 Err(unreached)
             }
         }
@@ -110,7 +112,7 @@ impl Configurator {
     }
 
     pub(crate) fn check_successor(
-        &self,
+        &mut self,
         id: Id,
         peers: &Peers,
         core: &Core,
@@ -124,13 +126,29 @@ impl Configurator {
             }
             Health::Lost => format!("member {id} does not respond"),
             Health::Behind => {
-                // An idle follower shows that it is alive only by acknowledging an entry.
-                proposer.needs_entry = true;
+                self.begin_probing(core, proposer);
                 return Err(GoalError::Waiting(format!("member {id} is catching up")));
             }
             Health::Current => return Ok(()),
         };
         Err(GoalError::Refused(refusal))
+    }
+
+    /// Appends an entry to find out which followers are alive. A heartbeat would not do: unlike in standard Raft,
+    /// followers normally do not answer heartbeats.
+    fn begin_probing(&mut self, core: &Core, proposer: &mut Proposer) {
+        self.probes_until = core.now() + PROBING;
+        proposer.needs_entry = true;
+    }
+
+    /// Appends further entries while the log is idle. Otherwise, the answers to the first would be too old by the time
+    /// that a distant operator asks again.
+    pub(crate) fn continue_probing(&self, core: &Core, proposer: &mut Proposer) {
+        let (log, now) = (core.consensus.log(), core.now());
+        if now < self.probes_until && core.is_leading() && log.commit_index() == log.last_index() {
+            let age = log.held_since(log.last_index()).map(|since| now.since(since));
+            proposer.needs_entry |= age.is_some_and(|age| age >= self.health_timeout(core) / 4);
+        }
     }
 
     pub(crate) fn measure_commits(&mut self, core: &Core) {

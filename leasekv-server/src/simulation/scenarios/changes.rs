@@ -72,6 +72,35 @@ fn all_members_are_replaced_whether_lost_or_living() {
 }
 
 #[test]
+fn an_idle_cluster_obeys_an_operator_who_asks_only_every_two_seconds() {
+    let mut world = calm_world_of(1, plan_with_changes(3));
+    world.clients.is_idle = true;
+    let mut ask_slowly = |request: &dyn Fn(&mut World) -> bool| {
+        // Earlier answers of the followers grow old.
+        world.run_for(16 * SECOND);
+        (0..3).any(|_| {
+            world.run_for(2 * SECOND);
+            request(&mut world)
+        })
+    };
+    assert!(ask_slowly(&|world| {
+        let leader = world.cluster.leader();
+        world.cluster.with_node(leader, |node| node.member.choose_successor(&node.peers).is_ok()) == Some(true)
+    }));
+    assert!(ask_slowly(&|world| {
+        let follower = id(usize::from(world.cluster.leader() == 0));
+        world.operators.attempt(&mut world.cluster, &Goal::Remove(follower)).is_ok()
+    }));
+
+    world.run_for(11 * SECOND);
+    let leader = world.cluster.leader();
+    let entries = |world: &World| world.cluster.machines[leader].member().expect("it runs").commit_index().0;
+    let before = entries(&world);
+    world.run_for(4 * SECOND);
+    assert!(entries(&world) <= before + 1, "the probing ends");
+}
+
+#[test]
 fn a_founder_that_never_started_is_replaced() {
     let mut world = World::new(1, &Plan { has_faults: false, ..plan_with_changes(3) });
     world.cluster.switch_off(2);
