@@ -76,10 +76,13 @@ impl fmt::Display for OpenError {
             OpenError::Io { operation, path, message } => {
                 write!(f, "{path}: cannot {operation}: {message}")
             }
-            OpenError::Foreign { path, what, found, expected } => write!(
-                f,
-                "{path}: the directory was written for {what} {found}, but {what} {expected} is expected; check the path"
-            ),
+            OpenError::Foreign { path, what, found, expected } => {
+                let advice = if *what == "format" { "start the release that last used it" } else { "check the path" };
+                write!(
+                    f,
+                    "{path}: the directory was written for {what} {found}, but {what} {expected} is expected; {advice}"
+                )
+            }
             OpenError::Damaged(damage) => write!(
                 f,
                 "{damage}. Nothing was changed. Try again, in case it was a temporary read error. If the error persists, durable \

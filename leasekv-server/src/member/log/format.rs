@@ -76,7 +76,7 @@ impl Format {
     pub(crate) fn log_switch(&self, entry: LogId, version: LogVersion) {
         let consequence = match self.is_new {
             true => "",
-            false => ": releases that only read earlier versions can no longer use this directory",
+            false => ": this directory needs a release that reads that version",
         };
         info!("the log's contents have version {} from entry {entry} on{consequence}", version.number());
     }
