@@ -109,7 +109,8 @@ impl LogReader {
         while self.last < member.stats().applied {
             self.last = self.last.next();
             let Some(entry) = member.consensus().log().entry(self.last) else {
-                self.unfinished = None;
+                // The entry is already compacted, and may have switched the version.
+                (self.unfinished, self.version) = (None, member.keyspace().clock().log_version().number());
                 continue;
             };
             let is_same_term = self.unfinished == Some(entry.term);
