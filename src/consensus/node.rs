@@ -1,6 +1,6 @@
 //! The public interface of a Raft replica: its inputs and outputs. Also handles changes of term and role.
 
-use ::log::{error, info, warn};
+use ::log::{debug, error, info, warn};
 
 use super::configuration::Configuration;
 use super::core::{Core, Envelope};
@@ -233,7 +233,7 @@ impl<C: Command> Consensus<C> {
             return Err(NotLeader);
         }
         if self.core.log.commit_index() == self.core.log.last_index() {
-            info!("the lease has expired: renewing it");
+            debug!("the lease has expired: renewing it");
             self.core.append(Payload::Noop);
         }
         Ok(())
@@ -511,10 +511,11 @@ impl<C: Command> Consensus<C> {
         if core.is_storing_vote() {
             return;
         }
-        if let Role::PreCandidate(candidate) = &self.role
-            && candidate.yields_to(core, from, request)
-        {
-            self.role = Role::Follower(Follower::yielding(core, candidate.suspects_leader()));
+        if let Role::PreCandidate(candidate) = &mut self.role {
+            match candidate.yields_to(core, from, request) {
+                true => self.role = Role::Follower(Follower::yielding(core, candidate.suspects_leader())),
+                false => candidate.on_rival(core, from, request),
+            }
         }
         match &mut self.role {
             Role::Follower(follower) => follower.on_pre_vote(core, from, request),

@@ -59,8 +59,8 @@ pub struct Timing {
     /// response may reveal a longer log or a live leader.
     pub objection_time: Duration,
     /// The initial delay before a candidate repeats an unanswered request. Each retry multiplies the delay by 4, up to
-    /// `campaign_retry_max`. If too few have responded to a pre-vote, the candidate is probably cut off, so it
-    /// multiplies the delay by 16 to save messages.
+    /// `campaign_retry_max`. If too few of four or more voters have responded to a pre-vote, the candidate is probably
+    /// cut off, so it multiplies the delay by 16 to save messages. A rival's request can end the back-off.
     pub campaign_retry_min: Duration,
     /// The maximum time before a candidate repeats its request to replicas that have not responded.
     pub campaign_retry_max: Duration,

@@ -143,10 +143,11 @@ impl PreCandidate {
             self.campaign.send_requests(core, &voters, Body::PreVote);
         } else if is_request_due {
             // If too few have responded, this replica is probably cut off. Back off to save messages. A single response
-            // is enough if the leader seems to have failed, or if the silent voters may be busy with their disks.
+            // is enough if the leader seems to have failed, or if the silent voters may be busy with their disks. Of
+            // three voters, only one may be left to respond, and its silence proves little.
             let keeps_trying = self.campaign.leader_suspected || core.options.storage == Storage::Stable;
             let needed = if keeps_trying { 1 } else { core.members.quorum() - 1 };
-            if self.campaign.last_log_ids.len() < needed {
+            if self.campaign.last_log_ids.len() < needed && core.members.quorum() > 2 {
                 self.campaign.back_off(core);
             }
             // Start a fresh pre-vote round. Stop waiting for a replica with a longer log to take the lead: it has had
@@ -176,6 +177,21 @@ impl PreCandidate {
         self.start_election_if_ready(core)
     }
 
+    /// Asks for pre-votes again soon if `rival` is behind this replica. The rival's request shows that it has no
+    /// leader, and it may be unable to win. If its pre-vote is still missing, the back-off also starts over.
+    ///
+    /// Only the one that is ahead reacts, so two rivals cannot keep each other from backing off.
+    pub(crate) fn on_rival<C: Command>(&mut self, core: &mut Core<C>, rival: Id, request: VoteRequest) {
+        if is_ahead(core, rival, request) {
+            return;
+        }
+        let shortest = core.options.timing.campaign_retry_min;
+        core.timers.hasten(Timer::Request, core.now + shortest);
+        if !self.campaign.supporters.contains(&rival) {
+            self.campaign.retry_delay = shortest;
+        }
+    }
+
     /// Handles a vote that arrives after this replica's election has timed out. The term has not changed, so the vote
     /// still counts. This matters with slow disks, where storing a vote can take longer than the timeout.
     pub(crate) fn on_late_vote<C: Command>(
@@ -201,13 +217,12 @@ impl PreCandidate {
         self.campaign.leader_suspected
     }
 
-    /// Whether to leave the election to another pre-candidate, so that the two do not split the votes. The one with
-    /// the longer log continues; if the logs are equal, the one with the higher ID.
+    /// Whether to leave the election to another pre-candidate, so that the two do not split the votes. The one that
+    /// [`is_ahead`] continues.
     ///
     /// A replica does not yield to its own voter. It would forget its votes, which a slow disk may be about to complete.
     pub(crate) fn yields_to<C: Command>(&self, core: &Core<C>, other: Id, request: VoteRequest) -> bool {
-        let is_ahead = (request.last, other) > (core.log.last(), core.own_id());
-        is_ahead && voter::may_vote_for(core, request.last) && !self.votes.contains(&other)
+        is_ahead(core, other, request) && voter::may_vote_for(core, request.last) && !self.votes.contains(&other)
     }
 
     /// Becomes a candidate if the pre-vote has succeeded. A quorum of grants is not enough: this replica also waits
@@ -228,6 +243,11 @@ impl PreCandidate {
         self.campaign.answered.len() >= core.members.other_voters().len()
             || core.timers.is_expired(Timer::OtherResponses, core.now)
     }
+}
+
+/// Whether the sender of `request` has a longer log than this replica, or an equal log and a higher ID.
+fn is_ahead<C: Command>(core: &Core<C>, sender: Id, request: VoteRequest) -> bool {
+    (request.last, sender) > (core.log.last(), core.own_id())
 }
 
 /// A replica that stands for election in the current term.
