@@ -453,7 +453,7 @@ impl Service {
         while let Some(request) = self.waiting.take_overdue(consensus, &self.options) {
             let to = self.waiting.next_redirect_target(consensus);
             let reason = if consensus.is_leader() { "no quorum" } else { "no leader" };
-            info!("{reason}: redirecting client {} to {to}", request.client);
+            debug!("{reason}: redirecting client {} to {to}", request.client);
             self.answer(request.client, request.mid, to, Outcome::Redirect);
         }
     }

@@ -208,9 +208,17 @@ impl Routes {
         if self.options.plan == Plan::Star {
             return own;
         }
-        let end = self.next_end.or(self.route_end(consensus));
+        let end = self.next_end.or(self.route_end(consensus).filter(|&id| !self.seems_away(consensus, id)));
         self.next_end = self.choose_route(consensus, end).last().copied();
         self.next_end.unwrap_or(own)
+    }
+
+    /// Whether `id` is a follower that seems dead, or has been silent for `retry_max`. On a very lossy network, it takes
+    /// seconds until a follower seems dead.
+    pub(crate) fn seems_away<C: Command>(&self, consensus: &Consensus<C>, id: Id) -> bool {
+        let progress = consensus.replicator().and_then(|it| it.find(id));
+        let (now, longest) = (consensus.now(), consensus.options().timing.retry_max);
+        progress.is_some_and(|it| choice::seems_dead(it, self.delivery) || it.contact.is_silent(now, longest))
     }
 
     /// Creates the replica's outgoing messages, such as new appends, retries and heartbeats.

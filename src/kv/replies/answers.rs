@@ -15,6 +15,7 @@
 //!
 //! **The answerer does not respond**
 //!
+//! - Once message loss is an unlikely explanation, or after `retry_max`, new puts get another answerer.
 //! - The leader repeatedly asks the answerer for its applied index. After a timeout, the leader appends a `TakeOver`
 //!   entry. On applying that entry, the leader answers the puts itself.
 //! - A client gets two answers if the old answerer had already sent one without the leader's knowledge. To make this
@@ -186,12 +187,14 @@ impl Replies {
     /// The replica that should answer the client of the next put. To keep answers in order, this is the replica that is
     /// assigned to the latest unanswered put.
     ///
-    /// Returns `None` if all puts are answered, or if the leader has never heard from that replica. The caller may then
-    /// choose any replica.
+    /// Returns `None` if all puts are answered, or if that replica seems to be away. The caller may then choose any
+    /// replica.
     pub(in crate::kv) fn answerer(&self, consensus: &Consensus<Command>, routes: &Routes) -> Option<Id> {
-        let last = self.ledger.last_unsettled()?.assignment().answerer;
-        let is_missing = routes.silence(consensus, last).is_some_and(|it| it.is_missing);
-        (!is_missing).then_some(last)
+        self.last_answerer().filter(|&id| !routes.seems_away(consensus, id))
+    }
+
+    fn last_answerer(&self) -> Option<Id> {
+        Some(self.ledger.last_unsettled()?.assignment().answerer)
     }
 
     /// The replica that may still have to answer a put of `client` to `key`. It must also answer the client's next put
@@ -364,8 +367,8 @@ impl Replies {
         consensus: &Consensus<Command>,
         routes: &Routes,
     ) -> Option<(Id, Index)> {
-        let awaited = self.answerer(consensus, routes);
-        let awaited = awaited.filter(|&answerer| answerer != self.own)?;
+        let is_missing = |id| routes.silence(consensus, id).is_some_and(|it| it.is_missing);
+        let awaited = self.last_answerer().filter(|&id| id != self.own && !is_missing(id))?;
         let mut open = self.ledger.unsettled_through(consensus.log().last_index());
         let (from, _) = open.find(|(_, item)| item.assignment().answerer == awaited)?;
         Some((awaited, from))

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ::log::info;
+use ::log::debug;
 
 use crate::consensus::log::Log;
 use crate::consensus::{Index, LogId, Term};
@@ -58,7 +58,7 @@ impl ProposedPuts {
         overwritten
             .map(|((index, _), put)| {
                 let (client, mid) = (put.client, &put.mid);
-                info!("put {mid} of {client} at {index} was overwritten: redirecting");
+                debug!("put {mid} of {client} at {index} was overwritten: redirecting");
                 put
             })
             .collect()
