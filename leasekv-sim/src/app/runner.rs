@@ -176,8 +176,9 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
     }
     let signal = context.signals.stop_signal();
     if plan.is_suite && !plan.is_repeated {
-        let table = table::table(&reports, total, paint, context.terminal.columns());
-        context.terminal.text(format!("\n{table}{}", plan.outputs.caveat));
+        let columns = context.terminal.columns();
+        let table = table::table(&reports, total, paint, columns);
+        context.terminal.text(format!("\n{table}{}", output::fitted(plan.outputs.caveat, columns)));
         if complete < total {
             let note =
                 format!("Interrupted: {complete} {} run.\n", if complete == 1 { "test was" } else { "tests were" });
@@ -382,7 +383,7 @@ impl ResultCollector<'_> {
         if (self.is_suite || self.is_repeated) && report.complete {
             let purpose = report.config.purpose.as_deref().filter(|_| self.is_suite).unwrap_or_default();
             let description = description.map_or_else(|| excerpt(purpose, MAX_PURPOSE), str::to_owned);
-            return terminal.text(output::line_of_test(&description, run, told, paint));
+            return terminal.text(output::line_of_test(&description, run, told, paint, terminal.columns()));
         }
         let mut end = [output::verdict(run, paint), self.chart(report, terminal)];
         // A failed run ends with what matters.

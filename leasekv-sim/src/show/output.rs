@@ -9,7 +9,7 @@ use console::Style;
 
 use super::paint::Paint;
 use super::reasons::{self, Told};
-use super::why;
+use super::{strip, table, why};
 use crate::config::Config;
 use crate::config::Metric;
 use crate::record::host_delays::{HostDelays, Waiter};
@@ -19,7 +19,7 @@ use crate::verdict::causes::Diagnosis;
 use crate::verdict::history_check::Linearizability;
 use crate::verdict::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
 use crate::verdict::report::Report;
-use crate::verdict::scoring::{UNPASSABLE, percent};
+use crate::verdict::scoring::{Tier, UNPASSABLE, percent};
 use leasekv::text::printable;
 
 /// Formats a duration like `1.250 ms`. `None` gives `-`.
@@ -471,37 +471,58 @@ pub fn aborted_line(report: &Report, why: &str, paint: Paint) -> String {
 /// Formats one run of a series as a `[PASS]`, `[EXCUSED]` or `[FAIL]` line with the test's `description`. Unless the
 /// run has passed, its errors follow.
 pub fn test_line(description: &str, report: &Report, paint: Paint) -> String {
-    line_of_test(description, (report, &report.read_diagnoses()), Told::All, paint)
+    line_of_test(description, (report, &report.read_diagnoses()), Told::All, paint, None)
 }
 
+/// Like [`test_line`]. In a terminal of few `columns`, the grades are shorter, and the description is left out.
 pub(crate) fn line_of_test(
     description: &str,
     (report, causes): (&Report, &[Diagnosis]),
     told: Told,
     paint: Paint,
+    columns: Option<u16>,
 ) -> String {
+    // The widths of the two longer forms, with the longest grades and a seed of ten digits.
+    const WITH_TITLES: u16 = 160;
+    const WITH_DESCRIPTION: u16 = 132;
+    let has_room = |needed| columns.is_none_or(|columns| columns >= needed);
     let mark = match report.passed_without_violation() {
         true => paint.good("[PASS]"),
         false if report.is_excused() => paint.apply(Style::new().yellow().bold(), "[EXCUSED]"),
         false => paint.bad("[FAIL]"),
     };
-    let tiers = report.verdict.tiers.map(|tier| paint.tier(tier, tier.title()));
+    let grade = |tier: Tier| paint.tier(tier, if has_room(WITH_TITLES) { tier.title() } else { table::word(tier) });
+    let tiers = report.verdict.tiers.map(grade);
+    let description = if has_room(WITH_DESCRIPTION) { format!("{description:<54} ") } else { String::new() };
     let mut text = String::new();
     let _ = writeln!(
         text,
-        "  {mark} {:<13} {:<54} {} (seed {}){}",
+        "  {mark} {:<13} {description}{} (seed {}){}",
         report.config.name,
-        description,
         tiers.join(", "),
         report.seed,
         if report.ended_early() { ", incomplete" } else { "" },
     );
     let _ = write_errors(&mut text, (report, causes), "         ", (told, true), paint);
     if let Some(late) = late(&report.host_delays) {
-        let _ = writeln!(text, "         Bench late: {late}");
+        text += &fitted(&format!("         Bench late: {late}\n"), columns);
     }
     let _ = write_violation(&mut text, report, paint);
     text
+}
+
+/// Breaks lines at spaces so that they fit into a terminal of `columns`. A continuation keeps its line's indentation.
+pub(crate) fn fitted(text: &str, columns: Option<u16>) -> String {
+    let Some(columns) = columns else {
+        return text.to_owned();
+    };
+    let lines = text.lines().flat_map(|line| {
+        let words = line.trim_start();
+        let indent = &line[..line.len() - words.len()];
+        let width = usize::from(columns).saturating_sub(indent.len());
+        strip::wrapped(words.split(' '), " ", width).into_iter().map(move |part| format!("{indent}{part}\n"))
+    });
+    lines.collect()
 }
 
 /// Returns the heading of a group of tests.

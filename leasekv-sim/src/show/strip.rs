@@ -60,7 +60,7 @@ pub fn chart(report: &Report, style: ChartStyle) -> String {
         text.push('\n');
     }
     legend.push("unanswered: requests that wait for 50 ms or more, + from 10 on".to_owned());
-    for line in wrapped(&legend, width) {
+    for line in wrapped(legend.iter().map(String::as_str), "; ", width) {
         text.push_str(&line);
         text.push('\n');
     }
@@ -253,16 +253,16 @@ fn waiting(timeline: &Timeline, slices: &Slices, style: ChartStyle) -> String {
     row.collect()
 }
 
-/// Joins the items with "; ", wrapping lines at `width` characters.
-fn wrapped(items: &[String], width: usize) -> Vec<String> {
+/// Joins the items with `separator`, wrapping lines at `width` characters.
+pub(super) fn wrapped<'a>(items: impl Iterator<Item = &'a str>, separator: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for item in items {
         match lines.last_mut() {
-            Some(line) if line.chars().count() + 2 + item.chars().count() <= width => {
-                line.push_str("; ");
+            Some(line) if line.chars().count() + separator.len() + item.chars().count() <= width => {
+                line.push_str(separator);
                 line.push_str(item);
             }
-            _ => lines.push(item.clone()),
+            _ => lines.push(item.to_owned()),
         }
     }
     lines

@@ -1,18 +1,24 @@
 //! The table that the command `all` prints after its last test.
 //!
-//! If the terminal is too narrow, cells are split into several lines.
+//! A terminal that is too narrow for it gets a compact one, which also has one line for each test.
 
-use comfy_table::presets::{UTF8_FULL_CONDENSED, UTF8_HORIZONTAL_ONLY};
-use comfy_table::{Attribute, Cell, CellAlignment, Color, ColumnConstraint, ContentArrangement, Table};
+use std::time::Duration;
 
-use super::output::{ESTIMATED, EXCUSED, outages, request_latency, value};
+use comfy_table::presets::{NOTHING, UTF8_FULL_CONDENSED};
+use comfy_table::{Attribute, Cell, CellAlignment, Color, ContentArrangement, Table};
+
+use super::output::{ESTIMATED, EXCUSED, fitted, outages, request_latency, value};
 use super::paint::Paint;
 use crate::config::Metric;
+use crate::record::stats::percentile;
 use crate::verdict::report::Report;
 use crate::verdict::scoring::Tier;
 
 /// The table's footnote about requests that went unanswered because their receiver was just being killed.
 const DOOMED: &str = "doomed: sent to a replica at the moment of its kill, nobody could have answered";
+
+/// The legend of the compact table.
+const MARKS: &str = "+ bonus, - partial credit, ! no credit; in parentheses: doomed requests";
 
 /// The footnote mark for timings that were measured while other runs were using the machine.
 const SHARED: char = '*';
@@ -20,10 +26,9 @@ const SHARED: char = '*';
 /// Returns a table with one row per run, followed by how many of the `tests` passed. `columns` is the terminal's width,
 /// or `None` if the output is not a terminal.
 pub fn table(reports: &[Report], tests: usize, paint: Paint, columns: Option<u16>) -> String {
-    let wide = rows(reports, paint, None).to_string();
-    let width = wide.lines().map(console::measure_text_width).max();
+    let wide = full(reports, paint).to_string();
     let table = match columns {
-        Some(columns) if width > Some(usize::from(columns)) => rows(reports, paint, Some(columns)).to_string(),
+        Some(columns) if !fits(&wide, columns) => format!("{}\n{MARKS}", compact(reports, paint, columns)),
         _ => wide,
     };
     let passed = reports.iter().filter(|report| report.passed_without_violation()).count();
@@ -45,113 +50,149 @@ pub fn table(reports: &[Report], tests: usize, paint: Paint, columns: Option<u16
         0 => (String::new(), String::new()),
         excused => (format!("{EXCUSED}\n"), format!(", {excused} excused")),
     };
-    format!("{table}\n{meaning}{shared}{estimated}{why}Passed {passed} out of {tests} tests{excused}\n")
+    let notes = fitted(&format!("{meaning}{shared}{estimated}{why}"), columns);
+    format!("{table}\n{notes}Passed {passed} out of {tests} tests{excused}\n")
 }
 
-/// Creates the table. `narrow` is the number of columns of the terminal, or `None` if the table may be as wide as it
-/// needs.
-fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
+fn fits(table: &str, columns: u16) -> bool {
+    table.lines().all(|line| console::measure_text_width(line) <= usize::from(columns))
+}
+
+fn full(reports: &[Report], paint: Paint) -> Table {
+    let mut table = new_table(paint);
+    table.load_style(UTF8_FULL_CONDENSED);
+    let times = ["median latency", "request p50 / p99 / max", "outages"].map(|title| time_title(title, reports));
+    let counts = ["config", "messages", "failures", "duplicates"].map(str::to_owned);
+    table.set_header(counts.into_iter().chain(times).chain(["verdict".to_owned()]));
+    for report in reports {
+        let mut row = vec![Cell::new(&report.config.name)];
+        for (index, metric) in Metric::ALL.into_iter().enumerate() {
+            let tier = report.verdict.tiers[index];
+            let mut value = value(metric, report.verdict.values[index]);
+            if metric == Metric::Failures && report.evidence.doomed > 0 {
+                value = format!("{value}, {} doomed", report.evidence.doomed);
+            }
+            row.push(graded(format!("{value} ({})", word(tier)), tier));
+        }
+        row.extend([request_latency(&report.counters.request_latencies), outages(report)].map(Cell::new));
+        row.push(verdict(report));
+        table.add_row(row);
+    }
+    table
+}
+
+/// A table with short times, and marks for grades. It leaves out ungraded times until it fits into `columns`.
+fn compact(reports: &[Report], paint: Paint, columns: u16) -> String {
+    const TIMES: [&str; 4] = ["outage", "p99", "longest", "p50"];
+    let with_times = |count: usize| {
+        let mut table = new_table(paint);
+        table.load_style(NOTHING);
+        let mut header = ["config", "messages", "failures", "duplicates"].map(str::to_owned).to_vec();
+        header.extend(["latency"].iter().chain(&TIMES[..count]).map(|title| time_title(title, reports)));
+        table.set_header(header.into_iter().chain(["verdict".to_owned()]));
+        for report in reports {
+            let request = |share| three_digits(percentile(&report.counters.request_latencies, share));
+            let times = [longest_outage(report), request(0.99), request(1.0), request(0.5)];
+            let mut row = vec![Cell::new(&report.config.name)];
+            row.extend(Metric::ALL.into_iter().enumerate().map(|(index, metric)| marked(report, index, metric)));
+            row.extend(times.into_iter().take(count).map(Cell::new));
+            row.push(verdict(report));
+            table.add_row(row);
+        }
+        let last = table.column_count() - 1;
+        for (position, column) in table.column_iter_mut().enumerate() {
+            column.set_padding((u16::from(position > 0), 0));
+            if (1..last).contains(&position) {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
+        }
+        table.trim_fmt()
+    };
+    let mut tables = (1..=TIMES.len()).rev().map(with_times);
+    tables.find(|table| fits(table, columns)).unwrap_or_else(|| with_times(0))
+}
+
+fn new_table(paint: Paint) -> Table {
     let mut table = Table::new();
-    match narrow {
-        None => table.load_style(UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Disabled),
-        Some(columns) => table
-            .load_style(UTF8_HORIZONTAL_ONLY)
-            .set_content_arrangement(ContentArrangement::Dynamic)
-            .set_width(columns),
-    };
-    // Makes a cell fit a narrow terminal, by turning each `otherwise` in `text` into a line break.
-    let or_line = |text: &str, otherwise: &str| match narrow {
-        None => text.to_owned(),
-        Some(_) => text.replace(otherwise, "\n"),
-    };
+    table.set_content_arrangement(ContentArrangement::Disabled);
     if paint.colour() {
         table.enforce_styling();
     } else {
         table.force_no_tty();
     }
-    let is_shared = reports.iter().any(|report| report.host_delays.concurrent_runs > 0);
-    let time = |mut title: String| {
-        title.extend(is_shared.then_some(SHARED));
-        title
-    };
-    let mut header = vec![
-        "config".to_owned(),
-        "messages".to_owned(),
-        "failures".to_owned(),
-        "duplicates".to_owned(),
-        time(or_line("median latency", " ")),
-        time(match narrow {
-            None => "request p50 / p99 / max".to_owned(),
-            Some(_) => "request\np50, p99,\nmax".to_owned(),
-        }),
-        time("outages".to_owned()),
-    ];
-    match narrow {
-        None => header.push("verdict".to_owned()),
-        Some(_) => header[0].push_str("\nverdict"),
-    }
-    table.set_header(header);
-    for report in reports {
-        let (verdict, colour) = match report.passed_without_violation() {
-            true => ("PASS", Color::Green),
-            false if report.is_excused() => ("EXCUSED", Color::Yellow),
-            false => ("FAIL", Color::Red),
-        };
-        let verdict = match report.ended_early() {
-            true => format!("{verdict},{}incomplete", or_line(" ", " ")),
-            false => verdict.to_owned(),
-        };
-        let verdict_cell = |text: String| {
-            let cell = Cell::new(text).fg(colour);
-            cell.add_attribute(Attribute::Bold)
-        };
-        let name = &report.config.name;
-        let mut row = vec![match narrow {
-            None => Cell::new(name),
-            Some(_) => verdict_cell(format!("{name}\n{verdict}")),
-        }];
-        for (index, metric) in Metric::ALL.into_iter().enumerate() {
-            let tier = report.verdict.tiers[index];
-            let mut value = value(metric, report.verdict.values[index]);
-            let doomed = report.evidence.doomed;
-            if metric == Metric::Failures && doomed > 0 {
-                let gap = or_line(", ", ", ");
-                value = format!("{value}{gap}{doomed} doomed");
-            }
-            let gap = or_line(" ", " ");
-            let cell = Cell::new(format!("{value}{gap}{}", word(tier))).set_alignment(CellAlignment::Right);
-            row.push(match tier {
-                Tier::Bonus => cell.fg(Color::Green),
-                Tier::Full => cell,
-                Tier::Partial => cell.fg(Color::Yellow),
-                Tier::None => cell.fg(Color::Red),
-            });
-        }
-        let latency = request_latency(&report.counters.request_latencies);
-        row.push(Cell::new(or_line(&latency, " / ")));
-        row.push(Cell::new(or_line(&outages(report), ", ")));
-        if narrow.is_none() {
-            row.push(verdict_cell(verdict));
-        }
-        table.add_row(row);
-    }
-    if narrow.is_some() {
-        for column in table.column_iter_mut() {
-            column.set_padding((0, 1));
-        }
-        if let Some(configs) = table.column_mut(0) {
-            configs.set_constraint(ColumnConstraint::ContentWidth);
-        }
-    }
     table
 }
 
-fn word(tier: Tier) -> &'static str {
+fn time_title(title: &str, reports: &[Report]) -> String {
+    let is_shared = reports.iter().any(|report| report.host_delays.concurrent_runs > 0);
+    title.chars().chain(is_shared.then_some(SHARED)).collect()
+}
+
+fn verdict(report: &Report) -> Cell {
+    let (verdict, colour) = match report.passed_without_violation() {
+        true => ("PASS", Color::Green),
+        false if report.is_excused() => ("EXCUSED", Color::Yellow),
+        false => ("FAIL", Color::Red),
+    };
+    let incomplete = if report.ended_early() { ", incomplete" } else { "" };
+    Cell::new(format!("{verdict}{incomplete}")).fg(colour).add_attribute(Attribute::Bold)
+}
+
+/// The compact table's cell for `metric`, which is `Metric::ALL[index]`.
+fn marked(report: &Report, index: usize, metric: Metric) -> Cell {
+    let (number, tier) = (report.verdict.values[index], report.verdict.tiers[index]);
+    let text = match (metric, report.evidence.doomed) {
+        (Metric::MedianLatency, _) => three_digits(number.and_then(|it| Duration::try_from_secs_f64(it).ok())),
+        (Metric::Failures, doomed @ 1..) => format!("({doomed}) {}", value(metric, number)),
+        _ => value(metric, number),
+    };
+    let mark = match tier {
+        Tier::Bonus => '+',
+        Tier::Full => ' ',
+        Tier::Partial => '-',
+        Tier::None => '!',
+    };
+    graded(format!("{text}{mark}"), tier)
+}
+
+fn graded(text: String, tier: Tier) -> Cell {
+    let cell = Cell::new(text).set_alignment(CellAlignment::Right);
     match tier {
-        Tier::Bonus => "(bonus)",
-        Tier::Full => "(full)",
-        Tier::Partial => "(partial)",
-        Tier::None => "(none)",
+        Tier::Bonus => cell.fg(Color::Green),
+        Tier::Full => cell,
+        Tier::Partial => cell.fg(Color::Yellow),
+        Tier::None => cell.fg(Color::Red),
+    }
+}
+
+fn longest_outage(report: &Report) -> String {
+    match report.observed.unended_outages.is_empty() {
+        true => three_digits(report.counters.outages.iter().max().copied()),
+        false => "no end".to_owned(),
+    }
+}
+
+/// Formats a time like `214 µs`, `25.0 ms` or `3.03 s`.
+fn three_digits(time: Option<Duration>) -> String {
+    let Some(time) = time else {
+        return "none".to_owned();
+    };
+    // The bounds allow for rounding: 999.6 ms is 1.00 s.
+    let (number, unit) = match time.as_secs_f64() {
+        seconds if seconds < 999.5e-6 => (seconds * 1e6, "µs"),
+        seconds if seconds < 999.5e-3 => (seconds * 1e3, "ms"),
+        seconds => (seconds, "s"),
+    };
+    let decimals = usize::from(number < 99.95) + usize::from(number < 9.995);
+    format!("{number:.decimals$} {unit}")
+}
+
+pub(super) fn word(tier: Tier) -> &'static str {
+    match tier {
+        Tier::Bonus => "bonus",
+        Tier::Full => "full",
+        Tier::Partial => "partial",
+        Tier::None => "none",
     }
 }
 
@@ -162,16 +203,25 @@ mod tests {
     use crate::verdict::history_check::Linearizability;
 
     #[test]
-    fn a_narrow_terminal_gets_a_table_that_fits_without_breaking_a_word() {
+    fn a_narrow_terminal_gets_one_line_for_each_test() {
         let reports = [golden::report(), golden::report()];
         let wide = table(&reports, 2, Paint::new(false), None);
         assert_eq!(wide, table(&reports, 2, Paint::new(false), Some(220)));
-        let narrow = table(&reports, 2, Paint::new(false), Some(80));
-        assert!(narrow.lines().all(|line| line.chars().count() <= 80));
-        for word in wide.split([' ', '│', '\n', ',', '/']) {
-            let is_word = word.chars().next().is_some_and(|c| c.is_ascii_graphic());
-            assert!(!is_word || narrow.contains(word), "{word} in {narrow}");
+        for columns in [72, 80, 100] {
+            let narrow = table(&reports, 2, Paint::new(false), Some(columns));
+            let lines: Vec<&str> = narrow.lines().collect();
+            assert!(fits(&narrow, columns) && lines[3] == MARKS, "{narrow}");
+            assert!(lines[1].starts_with(&reports[0].config.name) && lines[1] == lines[2], "{narrow}");
         }
+    }
+
+    #[test]
+    fn short_times_have_three_digits() {
+        let times = [81_000, 214_400, 999_600, 9_996_000, 25_000_000, 99_960_000, 999_600_000, 3_034_261_000];
+        assert_eq!(
+            times.map(|nanoseconds| three_digits(Some(Duration::from_nanos(nanoseconds)))),
+            ["81.0 µs", "214 µs", "1.00 ms", "10.0 ms", "25.0 ms", "100 ms", "1.00 s", "3.03 s"]
+        );
     }
 
     #[test]
