@@ -9,7 +9,7 @@ use crate::addresses::free_addresses;
 use crate::child;
 use crate::client::{Client, Value};
 use crate::cluster::{Cluster, STANDALONE};
-use crate::dumping::{PROGRAM, run_with_input};
+use crate::dumping::{PROGRAM, dump, run_with_input};
 use crate::operator::{member_command, run_with_status};
 
 const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/releases");
@@ -167,30 +167,47 @@ fn assert_remembers_token(cluster: &Cluster) {
     assert_eq!(repeated, Value::Integer(1));
 }
 
-/// Checks every server against the part `name` of a release's expected contents.
-fn assert_keys(cluster: &Cluster, release: &str, name: &str, databases: &[&str]) {
+fn expected_of(release: &str) -> Json {
     let expected = String::from_utf8(unpack(&format!("{release}/expected.json.xz"))).expect("a text");
     let expected = expected.replace(" -Infinity]", r#" "-inf"]"#).replace(" Infinity]", r#" "inf"]"#);
-    let expected: Json = expected.parse().expect("JSON");
+    expected.parse().expect("JSON")
+}
+
+/// Checks every server against the part `name` of a release's expected contents.
+fn assert_keys(cluster: &Cluster, release: &str, name: &str, databases: &[&str]) {
+    let expected = expected_of(release);
     let expected = expected[name].as_object().expect("keys");
+    let has_fields_and_functions = release == "0.5.0";
     for mut client in cluster.readers() {
-        let mut count = 0;
+        let mut found = Map::new();
         for database in databases {
             ask(&mut client, &["SELECT", database]);
             let keys = ask(&mut client, &["KEYS", "*"]);
             for key in list(&keys).iter().map(text).filter(|it| !["new", "first"].contains(it)) {
-                let name = format!("{database}/{key}");
-                assert_eq!(Some(&read_key(&mut client, key)), expected.get(&name), "{name:?}");
-                count += 1;
+                let mut contents = read_key(&mut client, key);
+                let fields = contents[1].as_object_mut().filter(|_| has_fields_and_functions);
+                for (field, value) in fields.into_iter().flatten() {
+                    let left = ask(&mut client, &["HPTTL", key, "FIELDS", "1", field]);
+                    *value = json!([value, left[0].as_i64() >= Some(0)]);
+                }
+                found.insert(format!("{database}/{key}"), contents);
             }
         }
-        assert_eq!(count, expected.len());
+        if has_fields_and_functions {
+            for library in list(&ask(&mut client, &["FUNCTION", "LIST", "WITHCODE"])).iter().map(pairs) {
+                found.insert(format!("library {}", text(&library["library_name"])), library["library_code"].clone());
+            }
+        }
+        found
+            .keys()
+            .chain(expected.keys())
+            .for_each(|name| assert_eq!(found.get(name), expected.get(name), "{name:?}"));
     }
 }
 
 /// Checks the keys, the loaded script and the setting for notifications.
-fn assert_contents_of_0_2_0(cluster: &Cluster, name: &str) {
-    assert_keys(cluster, "0.2.0", name, &["0", "3"]);
+fn assert_contents(cluster: &Cluster, release: &str, name: &str) {
+    assert_keys(cluster, release, name, &["0", "3"]);
     // The SHA-1 of `return 6 * 7`.
     let script = "e2aca4cb538e825ddd7f3ac0e9fc4807500e570f";
     assert_eq!(cluster.submit_with_retries(&["EVALSHA", script, "0"]), Value::Integer(42));
@@ -215,6 +232,30 @@ fn restored(backup: &[u8]) -> Cluster {
     let cluster = Cluster::start(1, &[]);
     run_with_input(PROGRAM, &format!("import - --at {}", cluster.address(0)), backup, 0);
     cluster
+}
+
+#[test]
+fn a_cluster_of_0_5_0_keeps_its_contents() {
+    let cluster = Cluster::from_archive("0.5.0/directories.tar.xz", &["1", "2", "", "4"], &[]);
+    assert_remembers_token(&cluster);
+    assert_contents(&cluster, "0.5.0", "cluster");
+}
+
+#[test]
+fn a_single_server_of_0_5_0_keeps_its_contents_and_its_backup_is_restored() {
+    let cluster = Cluster::from_archive("0.5.0/directories.tar.xz", &["9"], &[]);
+    assert_remembers_token(&cluster);
+    assert_contents(&cluster, "0.5.0", "single");
+    assert_contents(&restored(&unpack("0.5.0/backup.resp.xz")), "0.5.0", "single");
+}
+
+#[test]
+fn the_history_of_0_5_0_gives_the_past_keys() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let archive = format!("{RELEASES}/0.5.0/directories.tar.xz");
+    run_with_status(child::command("tar").args(["-xJof", &archive, "-C"]).arg(directory.path()), 0);
+    let options = format!("--data {}/9 --until {}", directory.path().display(), expected_of("0.5.0")["past index"]);
+    assert_keys(&restored(&dump(PROGRAM, &options).0), "0.5.0", "past", &["0", "3"]);
 }
 
 #[test]
@@ -257,15 +298,15 @@ fn a_held_cluster_keeps_the_format_and_the_count_of_memory_of_0_4_0_until_it_swi
 fn a_cluster_of_0_2_0_keeps_its_contents() {
     let cluster = Cluster::from_archive("0.2.0/directories.tar.xz", &["1", "2", "", "4"], &[]);
     assert_remembers_token(&cluster);
-    assert_contents_of_0_2_0(&cluster, "cluster");
+    assert_contents(&cluster, "0.2.0", "cluster");
 }
 
 #[test]
 fn a_single_server_of_0_2_0_keeps_its_contents_also_through_a_backup() {
     let cluster = Cluster::from_archive("0.2.0/directories.tar.xz", &["9"], &[]);
     assert_remembers_token(&cluster);
-    assert_contents_of_0_2_0(&cluster, "single");
-    assert_contents_of_0_2_0(&restored(&cluster.dump(0)), "single");
+    assert_contents(&cluster, "0.2.0", "single");
+    assert_contents(&restored(&cluster.dump(0)), "0.2.0", "single");
 }
 
 #[test]

@@ -23,6 +23,7 @@ const SECOND_RELEASE: &str = "0.1.0-late";
 const THIRD_RELEASE: &str = "0.2.0";
 const FOURTH_RELEASE: &str = "0.3.0";
 const FIFTH_RELEASE: &str = "0.4.0";
+const SIXTH_RELEASE: &str = "0.5.0";
 /// The message that a server prints when it upgrades the log format. From then on, earlier releases cannot read the
 /// data.
 const FORMAT_UPGRADED: &str = "the log's contents have version 7";
@@ -84,7 +85,7 @@ fn select_binary(cluster: &mut Cluster, release: Option<&str>) {
 fn old_cluster(release: &str) -> Cluster {
     let has_standalone_port = ![FIRST_RELEASE, SECOND_RELEASE].contains(&release);
     let mut cluster = Cluster::launch(3, if has_standalone_port { &[STANDALONE] } else { &[] }, None);
-    if release != FIFTH_RELEASE {
+    if ![FIFTH_RELEASE, SIXTH_RELEASE].contains(&release) {
         cluster = cluster.with_peers();
     }
     for position in 0..3 {
@@ -297,6 +298,23 @@ fn an_update_from_the_fifth_release_loses_nothing() {
     update_under_scripts_and_transactions(cluster, |it| update_from(it, FIFTH_RELEASE, assert_is_held));
 }
 
+/// The sixth release has today's formats, so the way back stays open.
+#[test]
+#[ignore = "builds the sixth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn an_update_from_the_sixth_release_and_back_loses_nothing() {
+    let cluster = old_cluster(SIXTH_RELEASE);
+    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
+    update_under_scripts_and_transactions(cluster, |cluster| {
+        for (release, position) in
+            [None, Some(SIXTH_RELEASE), None].into_iter().flat_map(|it| (0..3).map(move |at| (it, at)))
+        {
+            restart_on_binary(cluster, position, release);
+            (1..=3).for_each(|id| drop(cluster.run_member(&format!("transfer {id}"))));
+            cluster.run_member("verify");
+        }
+    });
+}
+
 #[test]
 #[ignore = "builds the third release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn the_tools_of_the_third_release_work_with_these_servers_and_the_reverse() {
@@ -363,14 +381,25 @@ fn update_under_scripts_and_transactions(mut cluster: Cluster, update: impl Fn(&
     cluster.run_member("verify");
 }
 
-/// The fifth release packs no collections. Every member runs commands such as `SPOP` itself.
+/// The fifth release packs no collections.
 #[test]
 #[ignore = "builds the fifth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn members_of_the_fifth_release_stay_equal_under_random_commands() {
+    assert_equal_under_random_commands(FIFTH_RELEASE, HAS_VERSION_6);
+}
+
+#[test]
+#[ignore = "builds the sixth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn members_of_the_sixth_release_stay_equal_under_random_commands() {
+    assert_equal_under_random_commands(SIXTH_RELEASE, FORMAT_UPGRADED);
+}
+
+/// Every member runs commands such as `SPOP` itself. `has_switched` is the release's message about its log version.
+fn assert_equal_under_random_commands(release: &str, has_switched: &str) {
     const KEYS: u64 = 200;
     const IN_2096: u64 = 4_000_000_000_000;
-    let mut cluster = old_cluster(FIFTH_RELEASE);
-    (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_6));
+    let mut cluster = old_cluster(release);
+    (0..3).for_each(|position| cluster.await_log(position, has_switched));
     let random = &mut StdRng::seed_from_u64(1);
     for leader in [0, 1, 0, 2] {
         restart_on_binary(&mut cluster, 0, None);
