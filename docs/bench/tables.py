@@ -31,16 +31,19 @@ Run = dict[str, Any]
 Rows = Iterable[list[str]]
 
 
+def run_bench(arguments: list[str], options: str) -> None:
+    command = [BENCH, "-r", "leasekv", "--virtual", *arguments]
+    environment = {**os.environ, "LEASEKV_OPTIONS": options}
+    ended = subprocess.run(command, cwd=ROOT, env=environment, stdout=subprocess.DEVNULL, check=False)
+    # Status 1 only says that a run has failed.
+    if ended.returncode != 1:
+        ended.check_returncode()
+
+
 @functools.cache
 def play(test: str, seeds: int, options: str) -> list[Run]:
     with tempfile.NamedTemporaryFile("r") as results:
-        seed_range = f"{FIRST_SEED}..{FIRST_SEED + seeds}"
-        command = [BENCH, "-r", "leasekv", test, "--virtual", "--seeds", seed_range, "--json", results.name]
-        environment = {**os.environ, "LEASEKV_OPTIONS": options}
-        ended = subprocess.run(command, cwd=ROOT, env=environment, stdout=subprocess.DEVNULL, check=False)
-        # Status 1 only says that a run has failed.
-        if ended.returncode != 1:
-            ended.check_returncode()
+        run_bench([test, "--seeds", f"{FIRST_SEED}..{FIRST_SEED + seeds}", "--json", results.name], options)
         return [json.loads(line) for line in Path(results.name).read_text().splitlines()]
 
 
@@ -139,11 +142,37 @@ def prices(rows: Rows) -> Iterator[list[str]]:
         ]
 
 
+def slow_requests(config: str, seeds: int, options: str) -> str:
+    """The percentage of requests that have no `ok` within a second of their first attempt."""
+    requests = quick = 0
+    for seed in range(FIRST_SEED, FIRST_SEED + seeds):
+        with tempfile.NamedTemporaryFile("r") as history:
+            run_bench([config, "--seed", str(seed), "--history", history.name], options)
+            events = [json.loads(line) for line in Path(history.name).read_text().splitlines()]
+        began = {it["request"]: it["time_ns"] for it in reversed(events) if it["event"] == "invoke"}
+        requests += len(began)
+        answers = (it for it in events if it["event"] == "ok")
+        quick += len({it["request"] for it in answers if it["time_ns"] - began[it["request"]] <= 10**9})
+    return f"{100 * (1 - quick / requests):.1f}"
+
+
 def waits(rows: Rows) -> Iterator[list[str]]:
     for config, options, *_ in rows:
         runs = play(config, 200, options.strip("`"))
         longest = quantile(run["request_latency_ms"]["max"] for run in runs)
-        yield [config, options, str(quantile(messages(runs))), f"{request_p99(runs):.0f}", f"{longest:.0f}"]
+        medians = [str(quantile(messages(runs))), f"{request_p99(runs):.0f}", f"{longest:.0f}"]
+        yield [config, options, *medians, slow_requests(config, 200, options.strip("`"))]
+
+
+def sizes(rows: Rows) -> Iterator[list[str]]:
+    config = json.loads((ROOT / "configs/advanced-3.json").read_text())
+    for replicas, *_ in rows:
+        with tempfile.TemporaryDirectory() as directory:
+            path = Path(directory, "advanced-3.json")
+            path.write_text(json.dumps({**config, "replicas": int(replicas)}))
+            runs = play(str(path), 1_000, "")
+        latency = 1000 * quantile(run["metrics"]["median_latency"] for run in runs)
+        yield [replicas, str(quantile(messages(runs))), f"{latency:.2f}", f"{request_p99(runs):.0f}"]
 
 
 def harder_tests(rows: Rows) -> Iterator[list[str]]:
@@ -166,6 +195,7 @@ TABLES: dict[str, Callable[[Rows], Rows]] = {
     "### What each departure earns": departures,
     "### More messages or longer waits": prices,
     "### Waits in partitions": waits,
+    "### Larger clusters": sizes,
     "### Harder tests": harder_tests,
 }
 
