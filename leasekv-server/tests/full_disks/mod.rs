@@ -1,7 +1,8 @@
-//! Tests of servers on small file systems that they fill. They need mount namespaces.
+//! Tests of servers on small file systems that they fill, and on one without stable inode numbers. They need mount
+//! namespaces.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::thread;
@@ -17,41 +18,52 @@ use crate::needs::{Need, trials};
 
 pub(crate) fn trials() -> Vec<Trial> {
     let tmpfs = Need::all_tests().and(&Need::new("a tmpfs from `unshare -rm`", Disk::new().is_some()));
-    Vec::from(trials!(
+    let fuse = Need::all_tests().and(&Need::new("mergerfs in `unshare -rm`", Disk::mounted(MERGERFS).is_some()));
+    let mut all = Vec::from(trials!(fuse, [changing_inode_numbers_stop_no_writes]));
+    all.extend(trials!(
         tmpfs,
         [
+            a_flush_of_one_database_keeps_its_way_back,
+            the_log_names_a_saved_history_that_holds_the_space,
             writes_that_add_no_data_never_fill_a_short_disk,
             the_followers_disks_do_not_fill_either,
             the_history_gives_way_to_data_and_to_other_files,
             data_from_short_requests_and_large_outcomes_leaves_room_for_snapshots,
             a_server_without_room_for_a_snapshot_goes_on_with_reads_and_deletions,
         ]
-    ))
+    ));
+    all
 }
 
 const DISK_BYTES: usize = 16 << 20;
+/// Mounts a file system that makes up inode numbers for its names.
+const MERGERFS: &str = "mkdir \"$0/../below\" && mergerfs -o cache.entry=0,cache.attr=0 \"$0/../below\" \"$0\"";
 /// The pause after a refusal. A refusal may last only until a snapshot is stored and the free space is measured again.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A tmpfs of `DISK_BYTES`. It exists in the namespace of a process that ends when its input is closed.
+/// A file system, by default a tmpfs of `DISK_BYTES`. It exists in the namespace of a process that ends when its input is closed.
 struct Disk {
     holder: Child,
     path: PathBuf,
-    _mount_point: TempDir,
+    _parent: TempDir,
 }
 
 impl Disk {
     fn new() -> Option<Disk> {
-        let mount_point = tempfile::tempdir().expect("a directory");
-        let script = format!("mount -t tmpfs -o size={DISK_BYTES} none \"$0\" && echo && read line");
+        Disk::mounted(&format!("mount -t tmpfs -o size={DISK_BYTES} none \"$0\""))
+    }
+
+    /// `mount` is a shell command that mounts at `$0`.
+    fn mounted(mount: &str) -> Option<Disk> {
+        let parent = tempfile::tempdir().expect("a directory");
+        let mount_point = parent.path().join("disk");
+        fs::create_dir(&mount_point).expect("a directory");
+        let script = format!("{mount} && echo && read line; umount -l \"$0\"");
         let mut command = child::command("unshare");
-        command.args(["-rm", "sh", "-c", &script]).arg(mount_point.path());
+        command.args(["-rm", "sh", "-c", &script]).arg(&mount_point).stderr(Stdio::null());
         let holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
-        let mut disk = Disk {
-            path: format!("/proc/{}/root{}", holder.id(), mount_point.path().display()).into(),
-            holder,
-            _mount_point: mount_point,
-        };
+        let path = format!("/proc/{}/root{}", holder.id(), mount_point.display()).into();
+        let mut disk = Disk { path, holder, _parent: parent };
         BufReader::new(disk.holder.stdout.take()?).lines().next()?.ok()?;
         Some(disk)
     }
@@ -66,8 +78,11 @@ impl Drop for Disk {
 
 /// Starts `count` servers, each on a disk of its own.
 fn start(count: usize) -> (Vec<Disk>, Cluster) {
-    let disks: Vec<Disk> = (0..count).map(|_| Disk::new().expect("a tmpfs")).collect();
-    let mut cluster = Cluster::start(count, &[]);
+    start_on((0..count).map(|_| Disk::new().expect("a tmpfs")).collect(), &[])
+}
+
+fn start_on(disks: Vec<Disk>, options: &[&str]) -> (Vec<Disk>, Cluster) {
+    let mut cluster = Cluster::start(disks.len(), options);
     for (position, disk) in disks.iter().enumerate() {
         cluster.terminate(position);
         let data = cluster.data_dir(position);
@@ -196,27 +211,86 @@ fn a_server_without_room_for_a_snapshot_goes_on_with_reads_and_deletions() {
 fn the_history_gives_way_to_data_and_to_other_files() {
     let (disks, mut cluster) = start(1);
     let (mut client, text) = (cluster.leader_client(), "x".repeat(50_000));
-    let has_history =
-        |client: &mut Client| !client.submit(&["INFO", "persistence"]).text().contains("history_bytes:0\r");
     let make_history = |client: &mut Client| {
         wait_until("there is history", || {
             flood(client, &["SET", "0", &text], 20);
-            has_history(client).then_some(())
+            (history_bytes(client) > 0).then_some(())
         });
     };
     make_history(&mut client);
     let other = disks[0].path.join("other");
-    // Another program fills the disk, but for what the server needs without its history.
+    let mut file = fs::File::create(&other).expect("a file");
+    // Another program fills the disk. It has to wait if it is faster than the server's checks.
     wait_until("the history is gone", || {
-        let length = fs::metadata(&other).map_or(0, |it| it.len() as usize) + (1 << 20);
-        fs::write(&other, vec![1; length]).expect("there is room");
-        thread::sleep(10 * PAUSE);
-        (!has_history(&mut client)).then_some(())
+        let _ = file.write_all(&[1; 128 << 10]);
+        (history_bytes(&mut client) == 0).then_some(())
     });
-    assert_eq!(client.submit(&["SET", "0", &text]), Value::ok());
+    drop(file);
     fs::remove_file(other).expect("a file");
     make_history(&mut client);
     let count = fill(&cluster, "SET", &[&text]);
     assert!(count * text.len() > DISK_BYTES / 3, "{count} keys");
     assert_recovers(&mut cluster, count);
+}
+
+fn history_bytes(client: &mut Client) -> usize {
+    let info = client.submit(&["INFO", "persistence"]).text();
+    info.lines().find_map(|line| line.strip_prefix("history_bytes:")?.parse().ok()).expect("a number")
+}
+
+fn a_flush_of_one_database_keeps_its_way_back() {
+    for (reserve, kept) in [("3mb", 45), ("8mb", 0)] {
+        let (disks, cluster) = start_on(vec![Disk::new().expect("a tmpfs")], &["--disk-reserve", reserve]);
+        let (mut client, text) = (cluster.leader_client(), "x".repeat(50_000));
+        for (database, count) in [("1", kept), ("0", 40)] {
+            client.submit(&["SELECT", database]);
+            (0..count).for_each(|key| assert_eq!(client.submit(&["SET", &format!("old{key}"), &text]), Value::ok()));
+        }
+        assert_eq!(client.submit(&["FLUSHDB"]), Value::ok());
+        let info = client.submit(&["INFO", "replication"]).text();
+        let index = info.lines().find_map(|line| line.strip_prefix("commit_index:")).expect("an index");
+        // Writes that add no data bring the snapshot that retires the flushed keys.
+        wait_until("the flushed keys are only in the history", || {
+            flood(&mut client, &["PUBLISH", "channel", &text[..5_000]], 20);
+            let snapshots = fs::read_dir(&disks[0].path).expect("a directory").flatten();
+            let mut indexes =
+                snapshots.filter_map(|it| it.file_name().to_str()?.strip_prefix("snapshot-")?.parse::<u64>().ok());
+            indexes.any(|it| Ok(it) >= index.parse().map_err(drop)).then_some(())
+        });
+        // The history is pruned every 100 ms.
+        thread::sleep(25 * PAUSE);
+        let mut dump = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+        let backup =
+            dump.args(["--dump", "--until", index, "--data"]).arg(&disks[0].path).output().expect("a program").stdout;
+        assert_eq!(backup.windows(3).filter(|it| it == b"old").count(), kept + 40, "{reserve}");
+    }
+}
+
+fn the_log_names_a_saved_history_that_holds_the_space() {
+    let (disks, cluster) = start(1);
+    let (text, saved) = ("x".repeat(50_000), disks[0].path.join("saved"));
+    (0..100).for_each(|key| drop(cluster.submit_with_retries(&["SET", &key.to_string(), &text])));
+    fs::create_dir(&saved).expect("a directory");
+    let mut client = cluster.leader_client();
+    wait_until("the log names the links", || {
+        for file in fs::read_dir(disks[0].path.join("history")).expect("a directory").flatten() {
+            let _ = fs::hard_link(file.path(), saved.join(file.file_name()));
+        }
+        flood(&mut client, &["SET", "0", &text], 20);
+        cluster.log(0).contains("saved hold").then_some(())
+    });
+}
+
+fn changing_inode_numbers_stop_no_writes() {
+    let (disks, mut cluster) = start_on(vec![Disk::mounted(MERGERFS).expect("mergerfs")], &[]);
+    assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
+    fs::remove_file(disks[0].path.join("header")).expect("a file");
+    cluster.await_log(0, "are put back: header");
+    assert!(cluster.terminate(0).success());
+    cluster.restart(0);
+    assert_eq!(cluster.submit_with_retries(&["INCR", "a"]), Value::Integer(2));
+    let log = cluster.log(0);
+    assert!(log.matches("checked only by name").count() == 2 && !log.contains("foreign-"), "{log}");
+    fs::write(disks[0].path.join("header"), "").expect("a file");
+    cluster.await_log(0, "replaced or shortened");
 }

@@ -13,15 +13,16 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread::Thread;
 use std::time::Duration;
 
 use log::{info, warn};
 
-use super::guarded::{Guard, lock};
-use super::history::Extent;
+use super::guarded::{Guard, lock, space_of};
+use super::history::{self, Extent};
+use super::pruning::Space;
 use super::read_only::ReadOnly;
 use crate::redis::DiskRoom;
 use leasekv::disk::Failure;
@@ -63,8 +64,7 @@ impl Reserve {
     /// Chooses the reserve for a directory, which need not exist yet. `wanted` is the value of `--disk-reserve`.
     pub fn of(directory: &Path, wanted: Option<u64>) -> Reserve {
         let mut paths = directory.ancestors().chain([Path::new(".")]);
-        let (_, disk) = paths.find_map(free_and_total_bytes).unwrap_or((0, u64::MAX));
-        Reserve::for_disk(disk, wanted)
+        Reserve::for_disk(paths.find_map(space_of).map_or(u64::MAX, |it| it.total), wanted)
     }
 
     fn for_disk(disk: u64, wanted: Option<u64>) -> Reserve {
@@ -111,8 +111,8 @@ struct Measurement {
     capacity_bytes: AtomicU64,
     /// The size of the newest whole snapshot.
     snapshot_bytes: AtomicU64,
-    /// The last result of [`DiskSpace::needed_bytes`]. The event loop sets this.
-    needed_bytes: AtomicU64,
+    /// Set by the event loop when the disk becomes short, and reset once the log has named the copies that take space.
+    has_become_low: AtomicBool,
     /// The index of the newest snapshot, and the number of the first segment that is needed with it.
     log_start: Mutex<(u64, u64)>,
     history: Mutex<Extent>,
@@ -171,7 +171,7 @@ impl DiskSpace {
     /// Measures the disk as if it had `free` bytes left.
     #[cfg(test)]
     pub(super) fn measure_as(&self, free: u64) {
-        self.measured.measure(&self.directory, 0, |_| Some((free, u64::MAX)));
+        self.measured.measure(&self.directory, 0, |_| Some(Space { free, total: u64::MAX }));
     }
 
     /// Checks that nobody has deleted the data files. Writes to a deleted file still succeed, but the data is lost when
@@ -245,9 +245,9 @@ impl DiskSpace {
         self.unstored_bytes = self.unstored_bytes.max(unstored).min(keys.saturating_sub(newest_snapshot));
         self.snapshot_bytes = keys + self.unstored_bytes;
         let needed = self.needed_bytes();
-        self.measured.needed_bytes.store(needed, Ordering::Relaxed);
         if (free < needed) != self.is_low {
             self.is_low = free < needed;
+            self.measured.has_become_low.fetch_or(self.is_low, Ordering::Relaxed);
             match self.is_low {
                 true => warn!("the disk is low on space: {free} bytes are free, but {needed} are needed"),
                 false => info!("the disk has enough space again: {free} bytes are free"),
@@ -318,30 +318,24 @@ fn to_usize(bytes: u64) -> usize {
 impl Measurement {
     fn update(&self, directory: &Path) {
         let Some(guard) = &self.guard else {
-            return self.measure(directory, 0, free_and_total_bytes);
+            return self.measure(directory, 0, space_of);
         };
         guard.check();
-        guard.prune(|| free_and_total_bytes(directory).map_or(0, |(free, _)| self.missing_bytes(free)));
+        guard.prune(|| space_of(directory).map_or(0, Space::missing_bytes));
         guard.with_extent(|history| {
-            self.measure(directory, history.reclaimable_bytes, free_and_total_bytes);
+            self.measure(directory, history.reclaimable_bytes, space_of);
             *lock(&self.history) = history;
         });
-    }
-
-    /// How much the history must free. It leaves twice the space that the server needs really free.
-    fn missing_bytes(&self, free: u64) -> u64 {
-        self.needed_bytes.load(Ordering::Relaxed).saturating_mul(2).saturating_sub(free)
+        if self.has_become_low.swap(false, Ordering::Relaxed) {
+            let extent = *lock(&self.history);
+            history::warn_of_copies(directory, extent);
+        }
     }
 
     /// Measures the free space. If that is unknown, it counts as endless.
-    fn measure(
-        &self,
-        directory: &Path,
-        reclaimable_bytes: u64,
-        free_and_total_bytes: impl Fn(&Path) -> Option<(u64, u64)>,
-    ) {
+    fn measure(&self, directory: &Path, reclaimable_bytes: u64, space_of: impl Fn(&Path) -> Option<Space>) {
         let written = self.written_bytes.load(Ordering::Relaxed);
-        let (free, _) = free_and_total_bytes(directory).unwrap_or((u64::MAX, u64::MAX));
+        let free = space_of(directory).map_or(u64::MAX, |it| it.free);
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
         let files = entries.filter_map(|entry| {
             let name = entry.file_name().into_string().ok()?;
@@ -351,7 +345,7 @@ impl Measurement {
             .filter(|(name, _)| name.starts_with("snapshot-") || name.starts_with("log-"))
             .partition(|(name, _)| name.starts_with("snapshot-"));
         // Files grow and go while they are listed. Their space must not count both as free and as theirs.
-        let free = free_and_total_bytes(directory).map_or(free, |(after, _)| after.min(free));
+        let free = space_of(directory).map_or(free, |after| after.free.min(free));
         let (unfinished, mut whole): (Vec<_>, Vec<_>) =
             snapshots.into_iter().partition(|(name, _)| name.ends_with(".tmp"));
         // Count replaced files as free space, because they will soon be removed. Count an unfinished snapshot as free
@@ -394,13 +388,6 @@ fn watch(directory: &Path, shared: &Weak<Measurement>) {
     }
 }
 
-/// Returns (free bytes, total bytes) for the file system that holds `directory`; `None` if they are unknown.
-fn free_and_total_bytes(directory: &Path) -> Option<(u64, u64)> {
-    let system = rustix::fs::statvfs(directory).ok()?;
-    let bytes = |blocks: u64| blocks.saturating_mul(system.f_frsize);
-    (system.f_blocks > 0).then(|| (bytes(system.f_bavail), bytes(system.f_blocks)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -409,16 +396,17 @@ mod tests {
 
     impl DiskSpace {
         /// A disk whose measurements come from [`record`](Self::record).
-        pub(crate) fn unwatched(disk_bytes: u64) -> DiskSpace {
-            DiskSpace::new(Reserve::for_disk(disk_bytes, None), PathBuf::new(), Arc::default(), std::thread::current())
+        pub(crate) fn unwatched(disk_bytes: u64, reserve: Option<u64>) -> DiskSpace {
+            DiskSpace::new(
+                Reserve::for_disk(disk_bytes, reserve),
+                PathBuf::new(),
+                Arc::default(),
+                std::thread::current(),
+            )
         }
 
         pub(crate) fn record(&self, free: u64, log_bytes: u64, snapshot_bytes: u64) {
             self.measured.record(free, 0, log_bytes, snapshot_bytes);
-        }
-
-        pub(crate) fn missing_bytes(&self, free: u64) -> u64 {
-            self.measured.missing_bytes(free)
         }
     }
 

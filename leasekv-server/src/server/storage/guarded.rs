@@ -1,6 +1,6 @@
 //! Guards the files of a data directory: links each into the [history], and puts it back from there if
 //! somebody removes it. Writes to a removed file still succeed, but its data is lost when the process exits. A file that
-//! was replaced or shortened is lost for good.
+//! was replaced or shortened is lost for good. Without stable inode numbers, only names and lengths are checked.
 //!
 //! The disk's thread works through [`GuardedFiles`]. The thread that watches the free space calls the [`Guard`].
 
@@ -16,10 +16,11 @@ use std::time::{Duration, Instant, SystemTime};
 use log::{error, warn};
 
 use super::history::{self, Extent, FileId, HISTORY, History, file_id};
+use super::pruning::Space;
 use super::read_only::LOCK;
 use crate::server::config::safeguards::Retention;
-use leasekv::disk::Files;
 use leasekv::disk::real::RealFiles;
+use leasekv::disk::{Files, OpenError};
 
 /// How soon it is noticed that somebody else has removed or linked files of the history.
 const LISTING_INTERVAL: Duration = Duration::from_secs(2);
@@ -28,7 +29,7 @@ const LISTING_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct Guard {
     data: PathBuf,
     /// `None` if the history is switched off. Lock it before `live`. Removing its files takes long, so the disk's thread
-    /// locks it only if the disk is full.
+    /// locks it only if the disk is nearly full.
     history: Option<Mutex<History>>,
     live: Mutex<Live>,
     /// The first file that is gone for good.
@@ -44,13 +45,22 @@ struct Live {
     has_warned_of_links: bool,
     /// Replaces the lock whose file was removed or replaced.
     new_lock: Option<RealFiles>,
-    lock_id: Option<FileId>,
+    lock: Option<Expected>,
+    has_stable_ids: bool,
+}
+
+impl Live {
+    fn expect(&self, path: &Path) -> io::Result<Expected> {
+        let found = fs::metadata(path)?;
+        Ok(Expected { id: self.has_stable_ids.then(|| (found.dev(), found.ino())), bytes: found.len().into() })
+    }
 }
 
 /// The file to which a name must lead.
 #[derive(Debug)]
 struct Expected {
-    id: FileId,
+    /// `None` on a file system without stable inode numbers.
+    id: Option<FileId>,
     /// The length that the server has given it.
     bytes: AtomicU64,
 }
@@ -60,7 +70,12 @@ impl Expected {
     fn differs_from(&self, path: &Path) -> bool {
         // Read this first, because the file may be growing.
         let bytes = self.bytes.load(Ordering::Acquire);
-        fs::metadata(path).is_ok_and(|it| (it.dev(), it.ino()) != self.id || it.len() < bytes)
+        fs::metadata(path).is_ok_and(|it| self.id.is_some_and(|id| id != (it.dev(), it.ino())) || it.len() < bytes)
+    }
+
+    /// Whether `path` leads to this file, as far as that can be told.
+    fn is_at(&self, path: &Path) -> bool {
+        file_id(path).is_some_and(|found| self.id.is_none_or(|id| id == found))
     }
 }
 
@@ -69,6 +84,8 @@ pub(crate) struct GuardedFile {
     file: File,
     name: String,
     expected: Arc<Expected>,
+    /// What was written since the last sync. On NFS, the free space does not show that yet.
+    unsynced_bytes: u64,
 }
 
 pub(super) fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -85,6 +102,24 @@ fn is_temporary(name: &str) -> bool {
 
 fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
+/// The space on the file system that holds `directory`; `None` if it is unknown.
+pub(super) fn space_of(directory: &Path) -> Option<Space> {
+    let system = rustix::fs::statvfs(directory).ok()?;
+    let bytes = |blocks: u64| blocks.saturating_mul(system.f_frsize);
+    (system.f_blocks > 0).then(|| Space { free: bytes(system.f_bavail), total: bytes(system.f_blocks) })
+}
+
+/// Whether a new link has the inode number of its file. sshfs and others make up a number for each name, and another
+/// one once the kernel has forgotten the name. So do some file systems without links.
+fn has_stable_ids(data: &Path) -> bool {
+    let (file, link) = (data.join(LOCK), data.join("lock.tmp"));
+    // A crash may have left it.
+    let _ = fs::remove_file(&link);
+    let is_same = fs::hard_link(&file, &link).is_ok() && file_id(&file) == file_id(&link);
+    let _ = fs::remove_file(&link);
+    is_same
 }
 
 impl Guard {
@@ -137,23 +172,43 @@ impl Guard {
             return;
         }
         if !live.files.is_empty()
-            && file_id(&self.data.join(LOCK)) != live.lock_id
+            && !live.lock.as_ref().is_some_and(|lock| lock.is_at(&self.data.join(LOCK)))
             && self.data.exists()
             && let Ok(new_lock) = RealFiles::lock(&self.data)
         {
-            (live.new_lock, live.lock_id) = (Some(new_lock), file_id(&self.data.join(LOCK)));
+            (live.new_lock, live.lock) = (Some(new_lock), live.expect(&self.data.join(LOCK)).ok());
         }
         let mut unlinked = live.files.clone();
-        unlinked.retain(|name, file| self.history.is_some() && file_id(&history.join(name)) != Some(file.id));
+        unlinked.retain(|name, file| self.history.is_some() && !file.is_at(&history.join(name)));
         for name in unlinked.keys() {
             if let Some((_, inode)) = file_id(&history.join(name)) {
-                let aside = history.join(format!("foreign-{inode}-{name}"));
-                if fs::rename(history.join(name), &aside).is_ok() {
-                    warn!("another file has replaced {name} in the history, and is now {}", aside.display());
+                match history::set_aside(&history, name, inode) {
+                    Ok(aside) => {
+                        warn!("another file has replaced {name} in the history, and is now {}", aside.display())
+                    }
+                    Err(error) => {
+                        self.warn_of_link(name, &error, live);
+                        continue;
+                    }
                 }
             }
             self.link(name, live);
         }
+    }
+
+    /// Takes charge of the directory's lock and files.
+    fn begin(&self) -> io::Result<()> {
+        let mut live = lock(&self.live);
+        live.has_stable_ids = has_stable_ids(&self.data);
+        if !live.has_stable_ids {
+            warn!(
+                "{} may have no stable inode numbers, so its files are checked only by name and length",
+                self.data.display()
+            );
+        }
+        live.lock = live.expect(&self.data.join(LOCK)).ok();
+        drop(live);
+        history::data_files(&self.data).iter().try_for_each(|name| self.add(name).map(drop))
     }
 
     /// Guards the file that has this name now.
@@ -161,8 +216,7 @@ impl Guard {
         let mut live = lock(&self.live);
         // On an overlay file system, the first link can change the inode.
         self.link(name, &mut live);
-        let found = fs::metadata(self.data.join(name))?;
-        let expected = Arc::new(Expected { id: (found.dev(), found.ino()), bytes: found.len().into() });
+        let expected = Arc::new(live.expect(&self.data.join(name))?);
         live.files.insert(name.to_owned(), Arc::clone(&expected));
         Ok(expected)
     }
@@ -170,12 +224,15 @@ impl Guard {
     fn link(&self, name: &str, live: &mut Live) {
         match self.history.as_ref().map(|_| history::link(&self.data, name)) {
             // A file that has just been removed is noticed by the next check.
-            Some(Err(error)) if error.kind() != ErrorKind::NotFound && !live.has_warned_of_links => {
-                warn!("the history is incomplete: cannot link {}: {error}", self.data.join(name).display());
-                live.has_warned_of_links = true;
-            }
+            Some(Err(error)) if error.kind() != ErrorKind::NotFound => self.warn_of_link(name, &error, live),
             Some(Ok(())) => live.listed_at = None,
             _ => {}
+        }
+    }
+
+    fn warn_of_link(&self, name: &str, error: &io::Error, live: &mut Live) {
+        if !std::mem::replace(&mut live.has_warned_of_links, true) {
+            warn!("the history is incomplete: cannot link {}: {error}", self.data.join(name).display());
         }
     }
 
@@ -203,7 +260,7 @@ impl Guard {
 
     /// See [`History::prune`]. After a loss of files, the history is left for the operator.
     ///
-    /// `missing_bytes` is called after the listing, so that it reflects any flush that has retired a listed file.
+    /// `missing_bytes` is called again under the history's lock, because the other thread may have made room meanwhile.
     pub(super) fn prune(&self, missing_bytes: impl Fn() -> u64) -> bool {
         if missing_bytes() > 0 {
             // A copy may just have been saved or removed.
@@ -235,12 +292,11 @@ impl GuardedFiles {
     ///
     /// # Errors
     ///
-    /// An error message: the directory cannot be used.
-    pub(crate) fn lock(data: &Path, retention: Retention) -> Result<GuardedFiles, String> {
-        let files = RealFiles::lock(data).map_err(|error| error.to_string())?;
+    /// If the directory cannot be used.
+    pub(crate) fn lock(data: &Path, retention: Retention) -> Result<GuardedFiles, OpenError> {
+        let files = RealFiles::lock(data)?;
         let history = (!retention.time.is_zero()).then(|| Mutex::new(History::new(data, retention)));
-        let live = Mutex::new(Live { lock_id: file_id(&data.join(LOCK)), ..Live::default() });
-        let guard = Arc::new(Guard { data: data.to_owned(), history, live, lost: OnceLock::new() });
+        let guard = Arc::new(Guard { data: data.to_owned(), history, live: Mutex::default(), lost: OnceLock::new() });
         Ok(GuardedFiles { files, guard, retention: Some(retention) })
     }
 
@@ -257,7 +313,7 @@ impl GuardedFiles {
             if let Err(error) = history::prepare(data, retention, now) {
                 return Err(io::Error::new(error.kind(), format!("{}: {error}", data.join(HISTORY).display())));
             }
-            history::data_files(data).iter().try_for_each(|name| self.guard.add(name).map(drop))?;
+            self.guard.begin()?;
         }
         self.guard.ensure_intact()
     }
@@ -270,6 +326,14 @@ impl GuardedFiles {
             self.guard.ensure_intact()?;
         }
         Ok(bytes)
+    }
+
+    /// Lets the history give way to `bytes` that are about to be stored, as far as that is necessary.
+    fn make_room(&self, bytes: u64) {
+        let missing_bytes = || space_of(&self.guard.data).map_or(0, |space| space.missing_for(bytes));
+        if self.guard.history.is_some() && missing_bytes() > 0 {
+            self.guard.prune(missing_bytes);
+        }
     }
 
     /// Makes room for the next start if `error`, which ends the process, is for lack of space.
@@ -315,16 +379,23 @@ impl Files for GuardedFiles {
     fn create(&mut self, name: &str) -> io::Result<GuardedFile> {
         self.begin_changes()?;
         let file = self.with_room(|files| files.create(name))?;
-        Ok(GuardedFile { file, name: name.to_owned(), expected: self.guard.add(name)? })
+        Ok(GuardedFile { file, name: name.to_owned(), expected: self.guard.add(name)?, unsynced_bytes: 0 })
     }
 
     fn open(&mut self, name: &str) -> io::Result<GuardedFile> {
         self.begin_changes()?;
-        Ok(GuardedFile { file: self.files.open(name)?, name: name.to_owned(), expected: self.guard.add(name)? })
+        Ok(GuardedFile {
+            file: self.files.open(name)?,
+            name: name.to_owned(),
+            expected: self.guard.add(name)?,
+            unsynced_bytes: 0,
+        })
     }
 
     fn write(&mut self, open: &mut GuardedFile, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let before = self.checked_length(open)?;
+        open.unsynced_bytes += bytes.len() as u64;
+        self.make_room(open.unsynced_bytes);
         self.with_room(|files| files.write(&mut open.file, offset, bytes))?;
         open.expected.bytes.store(before.max(offset + bytes.len() as u64), Ordering::Release);
         Ok(())
@@ -343,6 +414,7 @@ impl Files for GuardedFiles {
     }
 
     fn sync(&mut self, open: &mut GuardedFile) -> io::Result<()> {
+        open.unsynced_bytes = 0;
         self.files.sync(&mut open.file).map_err(|error| self.give_way(error))
     }
 
@@ -536,6 +608,17 @@ mod tests {
         fs::remove_file(&file).expect("a file");
         store.guard.check();
         assert!(store.guard.has_lost_files() && !file.exists());
+    }
+
+    #[test]
+    fn only_few_files_are_set_aside() {
+        let data = tempfile::tempdir().expect("a directory");
+        let (store, history) = (Store::open(data.path(), DAY, None, 0), data.path().join(HISTORY));
+        for _ in 0..40 {
+            replace_by_copy(&history.join("header"));
+            store.guard.check();
+        }
+        assert_eq!(fs::read_dir(history).expect("a directory").count(), 2 + 16);
     }
 
     #[test]

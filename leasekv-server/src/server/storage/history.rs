@@ -23,6 +23,8 @@ pub(crate) const HISTORY: &str = "history";
 const HEADER: &str = "header";
 const SEGMENT: &str = "log-";
 const SNAPSHOT: &str = "snapshot-";
+const FOREIGN: &str = "foreign-";
+const MAX_FOREIGN: usize = 16;
 
 /// What a history holds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -217,6 +219,38 @@ pub(super) fn log_limits(Retention { time, max_bytes }: Retention) {
     info!(
         "the history keeps replaced files for {time:?} (--keep-history), up to {size} (--max-history), plus one generation"
     );
+}
+
+/// Names the copies of earlier files in `data`, such as a saved history, because the server cannot free their space.
+pub(super) fn warn_of_copies(data: &Path, extent: Extent) {
+    let (own, mut linked_bytes) = (data_files(data), extent.bytes - extent.reclaimable_bytes);
+    let folders = fs::read_dir(data).into_iter().flatten().flatten().filter(|it| it.file_name() != HISTORY);
+    for folder in folders.map(|it| it.path()) {
+        let sizes = data_files(&folder).into_iter().filter(|name| !own.contains(name));
+        let bytes: u64 = sizes.filter_map(|name| Some(fs::metadata(folder.join(name)).ok()?.blocks() * 512)).sum();
+        if bytes > 0 {
+            warn!(
+                "links or copies in {} hold {bytes} bytes that the server cannot free: remove it if you can",
+                folder.display()
+            );
+            linked_bytes = linked_bytes.saturating_sub(bytes);
+        }
+    }
+    if linked_bytes > 0 {
+        warn!("further links of the history's files hold {linked_bytes} bytes that the server cannot free");
+    }
+}
+
+/// Renames the file that has replaced the link `name`, and returns its new path. Fails if there are too many such files.
+pub(super) fn set_aside(history: &Path, name: &str, inode: u64) -> io::Result<PathBuf> {
+    let others = fs::read_dir(history)?.flatten().filter(|it| it.file_name().to_string_lossy().starts_with(FOREIGN));
+    if others.count() >= MAX_FOREIGN {
+        return Err(io::Error::other(format!(
+            "another file has its name there. Remove the files {FOREIGN}* beside it"
+        )));
+    }
+    let aside = history.join(format!("{FOREIGN}{inode}-{name}"));
+    fs::rename(history.join(name), &aside).map(|()| aside)
 }
 
 /// The files of a directory whose name is `prefix` and a number.

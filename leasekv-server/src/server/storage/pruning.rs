@@ -14,6 +14,33 @@ pub(super) const DEFAULT_BYTES: u64 = 4 << 30;
 pub(super) const DEFAULT_SNAPSHOTS: u64 = 4;
 /// For how long the time of day must say that a snapshot is old before that is believed.
 const CONFIRMATION: Duration = Duration::from_secs(3_600);
+/// The history leaves this much of the disk free, or the disk's size divided by [`MARGIN_PER_DISK`] if that is less.
+const MARGIN_BYTES: u64 = 64 << 20;
+const MARGIN_PER_DISK: u64 = 16;
+
+/// The space on a disk, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Space {
+    pub free: u64,
+    pub total: u64,
+}
+
+impl Space {
+    /// How much the history must free in the background.
+    pub(super) fn missing_bytes(self) -> u64 {
+        self.margin().saturating_sub(self.free)
+    }
+
+    /// How much it must free before `bytes` are written. Some disks report only at the next sync that they are full, and
+    /// that ends the process. Half of the margin is enough here, so that a write seldom has to wait for a removal.
+    pub(super) fn missing_for(self, bytes: u64) -> u64 {
+        (bytes + self.margin() / 2).saturating_sub(self.free)
+    }
+
+    fn margin(self) -> u64 {
+        MARGIN_BYTES.min(self.total / MARGIN_PER_DISK)
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Snapshot {

@@ -1,5 +1,8 @@
 //! Plays seeded lives of a directory through the real rules for snapshots, space and pruning. Files are only sizes, and
 //! time is virtual. The judge knows each generation's true age, and which mistake has caused it.
+//!
+//! It holds the rules to the manual's promise: a generation that is young and within `--max-history` stays, unless a
+//! write or a small margin needs its space. And no server ends for the history's sake.
 
 use std::collections::VecDeque;
 
@@ -16,12 +19,14 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(86_400);
 const SEEDS: u64 = 500;
 
-/// A wrong rule that the judge must find. The first three are those of 0.4.0.
+/// A wrong rule that the judge must find. The first three are those of 0.4.0, and the fourth is that of 0.5.0.
 #[derive(Clone, Copy, Debug)]
 enum Flaw {
     OwnSizeCounts,
     TenthOfDiskStaysFree,
     TimeOfDayIsBelieved,
+    TwiceTheNeededSpaceStaysFree,
+    NoRoomBeforeWrites,
     OnlyNewestIsSpared,
     ShrinkingSnapshotsCount,
     NothingGoes,
@@ -44,6 +49,9 @@ struct Life {
     retention: Retention,
     rules: Rules,
     space: DiskSpace,
+    reserve: Option<u64>,
+    /// Whether the disk reports that it is full only at a sync, which cannot be repeated.
+    fails_at_sync: bool,
     disk_bytes: u64,
     /// What other programs leave of the disk.
     usable_bytes: u64,
@@ -71,13 +79,17 @@ impl Life {
         let retention = Retention { time, max_bytes: random.random_bool(0.5).then_some(limit) };
         let usable_bytes = size << random.random_range(1..9);
         let disk_bytes = usable_bytes << random.random_range(0..6);
+        let reserve = random.random_bool(0.6).then(|| usable_bytes >> random.random_range(1..12));
+        let fails_at_sync = random.random();
         let (now, true_time) = (Instant::now(), SystemTime::UNIX_EPOCH + 20_000 * DAY);
         let mut life = Life {
             random,
             flaw,
             retention,
             rules: Rules::new(retention),
-            space: DiskSpace::unwatched(disk_bytes),
+            space: DiskSpace::unwatched(disk_bytes, reserve),
+            reserve,
+            fails_at_sync,
             disk_bytes,
             usable_bytes,
             key_bytes: 0,
@@ -101,11 +113,11 @@ impl Life {
         match self.random.random_range(0..9) {
             0..=2 => (0..steps).try_for_each(|_| self.set(step, step)),
             3 => (0..steps * 3).try_for_each(|_| self.set(step, 0)),
-            4 => self.delete_all(1, 100),
+            4 => self.delete(1, 100),
             5 => {
                 // The deletion of a small key takes more log than the key takes in a snapshot.
                 let percent = [1, 30, 100, 200][self.random.random_range(0..4)];
-                self.delete_all(64, self.key_bytes / 64 * percent / 100)
+                self.delete(64, self.key_bytes / 64 * percent / 100)
             }
             6 => (0..steps).try_for_each(|_| self.wait(HOUR / 2)),
             7 => {
@@ -123,7 +135,7 @@ impl Life {
     }
 
     fn restart(&mut self) -> Verdict {
-        (self.rules, self.space) = (Rules::new(self.retention), DiskSpace::unwatched(self.disk_bytes));
+        (self.rules, self.space) = (Rules::new(self.retention), DiskSpace::unwatched(self.disk_bytes, self.reserve));
         (self.started_at, self.snapshot_at) = (self.now, None);
         self.wait(Duration::ZERO)
     }
@@ -137,12 +149,15 @@ impl Life {
         self.write(log_bytes)
     }
 
-    fn delete_all(&mut self, steps: u64, log_bytes: u64) -> Verdict {
+    /// Deletes all keys, or a part of them, as a `FLUSHDB` may.
+    fn delete(&mut self, steps: u64, log_bytes: u64) -> Verdict {
+        // A slow deletion of a part is like any other load: it can fill `--max-history`.
+        let kept = if steps == 1 { self.key_bytes / 4 * self.random.random_range(0..4) } else { 0 };
         let is_protected = self.retention.max_bytes.is_none_or(|limit| limit > 0 && steps == 1);
         self.way_back = is_protected.then(|| self.live().index + 1);
         for left in (1..=steps).rev() {
             let is_low = self.measure();
-            self.key_bytes -= self.key_bytes / left;
+            self.key_bytes -= (self.key_bytes - kept) / left;
             self.write(log_bytes.min(self.space.room(is_low).for_others as u64))?;
         }
         self.way_back = None;
@@ -167,8 +182,17 @@ impl Life {
     }
 
     fn make_room(&mut self, bytes: u64) -> Verdict {
+        if !matches!(self.flaw, Some(Flaw::NoRoomBeforeWrites)) {
+            while let Some(reason) = self.decide(self.real_space().missing_for(bytes) > 0) {
+                self.judge_removal(reason, bytes)?;
+                self.remove_oldest();
+            }
+        }
         while self.free_bytes() < bytes {
             self.decide(true).ok_or("a write finds the disk full")?;
+            if self.fails_at_sync {
+                return Err("the server ends for the history's sake");
+            }
             self.remove_oldest();
         }
         Ok(())
@@ -185,8 +209,8 @@ impl Life {
     }
 
     fn prune(&mut self) -> Verdict {
-        while let Some(reason) = self.decide(self.space.missing_bytes(self.free_bytes()) > 0) {
-            self.judge_removal(reason)?;
+        while let Some(reason) = self.decide(self.real_space().missing_bytes() > 0) {
+            self.judge_removal(reason, 0)?;
             self.remove_oldest();
         }
         self.judge_bounds()
@@ -207,6 +231,9 @@ impl Life {
             Some(Flaw::OwnSizeCounts) if bytes > self.limit() => Some(Reason::Size),
             Some(Flaw::TenthOfDiskStaysFree) if self.free_bytes() < self.disk_bytes / 10 => Some(Reason::Space),
             Some(Flaw::TimeOfDayIsBelieved) if looks_old => Some(Reason::Age),
+            Some(Flaw::TwiceTheNeededSpaceStaysFree) if self.free_bytes() < 2 * self.space.needed_bytes() => {
+                Some(Reason::Space)
+            }
             Some(Flaw::OnlyNewestIsSpared) if bytes > self.limit() && self.retired.len() > 1 => Some(Reason::Size),
             Some(Flaw::ShrinkingSnapshotsCount) if bytes - oldest.bytes >= self.limit() => Some(Reason::Size),
             Some(Flaw::NothingGoes) => None,
@@ -214,14 +241,14 @@ impl Life {
         }
     }
 
-    fn judge_removal(&self, reason: Reason) -> Verdict {
+    /// `writing` is the size of the snapshot or the log entries that are about to be stored.
+    fn judge_removal(&self, reason: Reason, writing: u64) -> Verdict {
         let oldest = self.retired[0];
         // After a restart, a file's date is all that is known of its age.
         let is_age_unknown = oldest.is_misdated && oldest.ended_at <= self.started_at;
         let may_be_old =
             self.now - oldest.ended_at > self.retention.time || (is_age_unknown && self.now - self.started_at >= HOUR);
-        // The reserve is at most 144 MiB, with its hysteresis.
-        let is_cramped = self.free_bytes() < 2 * (self.key_bytes + 144 * MIB);
+        let is_cramped = self.free_bytes() < writing + (64 * MIB).min(self.disk_bytes / 16);
         match reason {
             _ if may_be_old || is_cramped => Ok(()),
             Reason::Age => Err("a young generation goes for its age"),
@@ -245,7 +272,8 @@ impl Life {
         if self.now > due_at + 2 * HOUR {
             return Err("the history is too old");
         }
-        if self.free_bytes() < 2 * self.key_bytes { Err("the history takes the room for snapshots") } else { Ok(()) }
+        let margin = (16 * MIB).min(self.disk_bytes / 32);
+        if self.free_bytes() < margin { Err("the history takes the log's margin") } else { Ok(()) }
     }
 
     fn remove_oldest(&mut self) {
@@ -279,6 +307,10 @@ impl Life {
         self.usable_bytes - self.stored_bytes() - self.history_bytes()
     }
 
+    fn real_space(&self) -> Space {
+        Space { free: self.free_bytes(), total: self.disk_bytes }
+    }
+
     fn time_of_day(&self) -> SystemTime {
         self.wrong_time.unwrap_or(self.true_time)
     }
@@ -297,6 +329,8 @@ fn the_judge_finds_wrong_rules() {
         (Flaw::OwnSizeCounts, "a mistake removes its own way back"),
         (Flaw::TenthOfDiskStaysFree, "a mistake removes its own way back"),
         (Flaw::TimeOfDayIsBelieved, "a young generation goes for its age"),
+        (Flaw::TwiceTheNeededSpaceStaysFree, "a mistake removes its own way back"),
+        (Flaw::NoRoomBeforeWrites, "the server ends for the history's sake"),
         (Flaw::OnlyNewestIsSpared, "a generation goes early"),
         (Flaw::ShrinkingSnapshotsCount, "a mistake removes its own way back"),
         (Flaw::NothingGoes, "the history is too large"),
