@@ -3,6 +3,7 @@
 //! - Status 0 means that the target equals the named server, but for what the last line names.
 //! - The source evicts nothing and refuses no write, unless the import has warned of that before it began to copy.
 //! - An operator who takes the step that each refusal names reaches status 0.
+//! - With ample room, there is no warning on it, and the finish takes few requests. No warning is repeated.
 
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -143,6 +144,7 @@ pub(crate) fn play(program: &str, seed: u64) {
         }
         let (status, said) = follower.end();
         assert_is_unharmed(&source, refusals);
+        assert!(said.matches("may be too large").count() <= usize::from(room_mib.is_some()), "{setup}: {said}");
         if status == Some(0) || said.contains("Raise its maxmemory") {
             send(&mut source.client(), "CONFIG SET maxmemory 0");
         }
@@ -163,4 +165,32 @@ pub(crate) fn play(program: &str, seed: u64) {
         follower.find_line("ready:");
     }
     panic!("{setup}: the named steps do not lead to the end");
+}
+
+/// Follows a source that is more than half full, but whose collections are all far smaller than its room.
+pub(crate) fn play_with_ample_room(program: &str, seed: u64) {
+    let random = &mut StdRng::seed_from_u64(seed);
+    let policy = *["allkeys-lru", "noeviction"].choose(random).expect("some");
+    let (source, target) = (Redis::start_program(program, &["--maxmemory-policy", policy]), Cluster::start(1, &[]));
+    let (mut client, add) = (source.client(), ADDITIONS[seed as usize % 4]);
+    let (room_mib, elements) = (random.random_range(48..60), random.random_range(60_000..100_000));
+    let setup = format!("seed {seed}: {policy}, room {room_mib} MiB, {elements} times {add}");
+    repeat(&mut client, 32, "r('SETRANGE', i, 1000000, 'x')");
+    repeat(&mut client, 5 * 1_100, "r('SADD', 'numbers' .. i % 5, i)");
+    repeat(&mut client, elements, &format!("local k, v = 'busy', 'member' .. i {add}"));
+    leave_room(&mut client, room_mib << 20);
+    let follower = Follower::ready(&mut import(&source.url(), target.address(0)));
+    repeat(&mut client, 1, &format!("local k, v = 'busy', 'last' {add}"));
+    let reads = |client: &mut Client| -> usize {
+        let stats = client.submit(&["INFO", "commandstats"]).text();
+        let lines = stats.lines().filter_map(|line| line.strip_prefix("cmdstat_")?.split_once(":calls="));
+        let parts = lines.filter(|(name, _)| ["lrange", "zrange", "sscan", "hscan"].contains(name));
+        parts.filter_map(|(_, rest)| rest.split(',').next()?.parse::<usize>().ok()).sum()
+    };
+    let (before, said) = (reads(&mut client), follower.finish());
+    assert!(!said.contains("warning"), "{setup}: {said}");
+    // The key is copied and compared, in parts of about 2,000 elements.
+    let requests = reads(&mut client) - before;
+    assert!(requests <= elements / 400, "{setup}: the finish takes {requests} requests");
+    assert_equal(source.client(), target.client(0));
 }

@@ -40,6 +40,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             an_import_that_is_cut_off_does_not_fill_the_source,
             a_lost_connection_is_closed_by_the_import_or_by_its_advice,
             missing_room_rights_and_limits_are_named_before_the_copy,
+            the_warning_on_room_comes_although_many_keys_are_too_large,
             several_keys_that_make_a_large_round_are_explained,
             tools_end_on_signals_as_the_first_process_of_a_container,
             the_last_line_names_libraries_that_are_left_out,
@@ -68,6 +69,10 @@ pub(crate) fn trials() -> Vec<Trial> {
             only_keys_that_are_too_large_at_the_end_count,
             a_foreign_key_in_the_target_fails_the_finish
         ]
+    ));
+    all.extend(trials!(
+        redis.and(&Need::program("openssl")),
+        [a_certificate_of_version_1_is_named_with_a_step_that_works]
     ));
     all.extend(trials!(redis.and(&Need::program("python3")), [enter_at_a_terminal_finishes]));
     all.extend(trials!(
@@ -130,6 +135,8 @@ pub(crate) fn trials() -> Vec<Trial> {
         let hazards = move |seeds| move || for_seeds(seeds, |seed| hazards::play(program, seed));
         all.insert(0, need.trial(&format!("{name}_meets_hazards"), hazards(seeds)));
         all.push(slow(need.trial(&format!("{name}_meets_many_hazards"), hazards("100..130"))));
+        let ample = move || for_seeds(seeds, |seed| hazards::play_with_ample_room(program, seed));
+        all.push(need.trial(&format!("{name}_with_ample_room_gets_no_warning"), ample));
         let test = move || large_elements_after_many_small_ones_evict_nothing(program);
         all.push(need.trial(&format!("{name}_evicts_nothing_for_large_elements"), test));
     }

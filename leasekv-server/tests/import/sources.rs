@@ -115,6 +115,44 @@ pub(crate) fn both_sides_may_use_tls() {
     }
 }
 
+pub(crate) fn a_certificate_of_version_1_is_named_with_a_step_that_works() {
+    let (directory, target) = (tempfile::tempdir().expect("a directory"), Cluster::start(1, &[]));
+    let openssl = |arguments: &str| {
+        let output = crate::child::command("bash")
+            .args(["-c", &format!("openssl {arguments}")])
+            .current_dir(&directory)
+            .output();
+        assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{output:?}");
+    };
+    let new = "req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+    openssl(&format!("{new} -x509 -subj /CN=authority -keyout ca-key -out ca"));
+    openssl(&format!("{new} -subj /CN=server -keyout key -out request"));
+    let sign = "x509 -req -in request -CA ca -CAkey ca-key";
+    // Later releases of OpenSSL need an option for the old version.
+    openssl(&format!("{sign} -out old -x509v1 || openssl {sign} -out old"));
+    let [old, renewed, key, ca] = ["old", "new", "key", "ca"].map(|it| directory.path().join(it).display().to_string());
+    let port = free_addresses(1)[0].port().to_string();
+    let source = Redis::start(&[
+        "--tls-port",
+        &port,
+        "--tls-cert-file",
+        &old,
+        "--tls-key-file",
+        &key,
+        "--tls-auth-clients",
+        "no",
+    ]);
+    let mut command = import(&format!("rediss://127.0.0.1:{port}"), target.address(0));
+    run(
+        command.args(["--source-ca", &ca]),
+        1,
+        &["X.509 version 1", "-extfile <(echo subjectAltName=", "CONFIG SET tls-cert-file"],
+    );
+    openssl(&format!("{sign} -out new -extfile <(echo subjectAltName=IP:127.0.0.1)"));
+    assert_eq!(source.client().submit(&["CONFIG", "SET", "tls-cert-file", &renewed]), Value::ok());
+    run(&mut command, 0, &["both sides are equal"]);
+}
+
 pub(crate) fn sources_that_lack_keys_are_refused() {
     let target = Cluster::start(1, &[]);
     let [unused, bus] = [0, 1].map(|_| free_addresses(1)[0].port().to_string());

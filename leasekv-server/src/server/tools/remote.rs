@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use crate::server::config::settings::Settings;
 use crate::server::process::tls;
-use crate::server::session::commands::members::TRY_AGAIN;
 
 /// The maximum size of a reply that is read into memory, in bytes.
 const MAX_BYTES: u64 = 16 << 10;
@@ -43,8 +42,21 @@ pub(super) enum ErrorReply<'a> {
     Moved(&'a str),
     /// The request must be repeated, for this reason.
     TryAgain(&'a str),
+    /// The server cannot serve now, for example because it has no leader, or loads its keys.
+    NotReady,
+    TooManyClients,
     NeedsPassword,
+    WrongPassword,
     NeedsNoPassword,
+    /// Redis' protected mode.
+    Denied,
+    NoPermission,
+    OutOfMemory,
+    OutOfDiskSpace,
+    LostFiles,
+    WrongType,
+    NoGroup,
+    NoSuchKey,
     UnknownCommand,
     Syntax,
     /// Any other error with the code `ERR`, without that code.
@@ -54,15 +66,27 @@ pub(super) enum ErrorReply<'a> {
 
 impl ErrorReply<'_> {
     pub(super) fn parse(error: &str) -> ErrorReply<'_> {
-        if let Some(reason) = error.strip_prefix(TRY_AGAIN) {
-            return ErrorReply::TryAgain(reason);
-        }
         match error.split_once(' ').unwrap_or((error, "")) {
             ("MOVED", rest) => {
                 rest.split_once(' ').map_or(ErrorReply::Other, |(_slot, leader)| ErrorReply::Moved(leader))
             }
-            ("NOAUTH" | "WRONGPASS", _) => ErrorReply::NeedsPassword,
-            ("ERR", reason) if reason.starts_with("AUTH") => ErrorReply::NeedsNoPassword,
+            ("TRYAGAIN", reason) => ErrorReply::TryAgain(reason),
+            ("ASK" | "BUSY" | "CLUSTERDOWN" | "LOADING" | "MASTERDOWN", _) => ErrorReply::NotReady,
+            ("NOAUTH", _) => ErrorReply::NeedsPassword,
+            ("WRONGPASS", _) => ErrorReply::WrongPassword,
+            ("DENIED", _) => ErrorReply::Denied,
+            ("NOPERM", _) => ErrorReply::NoPermission,
+            ("OOM", _) => ErrorReply::OutOfMemory,
+            ("MISCONF", reason) if reason.contains("stores nothing more") => ErrorReply::LostFiles,
+            ("MISCONF", _) => ErrorReply::OutOfDiskSpace,
+            ("WRONGTYPE", _) => ErrorReply::WrongType,
+            ("NOGROUP", _) => ErrorReply::NoGroup,
+            ("ERR", reason) if reason.starts_with("no such key") => ErrorReply::NoSuchKey,
+            ("ERR", reason) if reason.starts_with("max number of clients") => ErrorReply::TooManyClients,
+            // As Redis says since and before version 6.
+            ("ERR", reason) if reason.starts_with("AUTH") || reason.contains("no password is set") => {
+                ErrorReply::NeedsNoPassword
+            }
             ("ERR", reason) if reason.starts_with("unknown command") => ErrorReply::UnknownCommand,
             ("ERR", "syntax error") => ErrorReply::Syntax,
             ("ERR", reason) => ErrorReply::Refused(reason),
@@ -71,59 +95,11 @@ impl ErrorReply<'_> {
     }
 }
 
-/// The kinds of Redis' errors that the tools act on. Most are an error's first word.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ErrorCode {
-    Ask,
-    Busy,
-    ClusterDown,
-    Denied,
-    Loading,
-    MasterDown,
-    Misconf,
-    NoAuth,
-    NoGroup,
-    NoPasswordSet,
-    NoPermission,
-    NoSuchKey,
-    OutOfMemory,
-    TooManyClients,
-    TryAgain,
-    WrongType,
-    Other,
-}
-
-impl ErrorCode {
-    pub(super) fn of(error: &str) -> ErrorCode {
-        match error.split_once(' ').unwrap_or((error, "")) {
-            ("ASK", _) => ErrorCode::Ask,
-            ("BUSY", _) => ErrorCode::Busy,
-            ("CLUSTERDOWN", _) => ErrorCode::ClusterDown,
-            ("DENIED", _) => ErrorCode::Denied,
-            ("LOADING", _) => ErrorCode::Loading,
-            ("MASTERDOWN", _) => ErrorCode::MasterDown,
-            ("MISCONF", _) => ErrorCode::Misconf,
-            ("NOAUTH", _) => ErrorCode::NoAuth,
-            ("NOGROUP", _) => ErrorCode::NoGroup,
-            ("NOPERM", _) => ErrorCode::NoPermission,
-            ("OOM", _) => ErrorCode::OutOfMemory,
-            ("TRYAGAIN", _) => ErrorCode::TryAgain,
-            ("WRONGTYPE", _) => ErrorCode::WrongType,
-            ("ERR", reason) if reason.starts_with("no such key") => ErrorCode::NoSuchKey,
-            ("ERR", reason) if reason.starts_with("max number of clients") => ErrorCode::TooManyClients,
-            // As Redis says since and before version 6.
-            ("ERR", reason) if reason.starts_with("AUTH") => ErrorCode::NoPasswordSet,
-            _ if error.contains("no password is set") => ErrorCode::NoPasswordSet,
-            _ => ErrorCode::Other,
-        }
-    }
-}
-
 impl From<io::Error> for RequestError {
     fn from(error: io::Error) -> RequestError {
         RequestError::Connection(match error.kind() {
             ErrorKind::WouldBlock => "it does not reply".to_owned(),
-            _ => error.to_string(),
+            _ => tls::error_in(&error).map_or_else(|| error.to_string(), tls::describe),
         })
     }
 }

@@ -10,7 +10,7 @@ use crate::server::config::settings::{Settings, read_address};
 use crate::server::session::commands::export::{COMMAND, directory_id};
 use crate::server::storage::identity::Identity;
 use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
-use crate::server::tools::remote::{ErrorCode, ErrorReply, Reported, RequestError, Server, own_address};
+use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server, own_address};
 use leasekv::text::printable;
 
 /// The longest wait for each part of the keys.
@@ -159,8 +159,8 @@ fn search(
                 last_copies.remove(&address);
                 reason = format!("the server at {address} cannot be reached: {problem}");
             }
-            Err(RequestError::Reply(error)) => match (ErrorReply::parse(&error), ErrorCode::of(&error)) {
-                (ErrorReply::Moved(leader), _) => {
+            Err(RequestError::Reply(error)) => match ErrorReply::parse(&error) {
+                ErrorReply::Moved(leader) => {
                     addresses.retain(|other| other != leader);
                     addresses.push_front(leader.to_owned());
                     addresses.truncate(MAX_ADDRESSES);
@@ -168,10 +168,10 @@ fn search(
                         continue;
                     }
                 }
-                (_, ErrorCode::ClusterDown | ErrorCode::Loading | ErrorCode::Misconf | ErrorCode::TryAgain) => {
+                ErrorReply::NotReady | ErrorReply::TryAgain(_) | ErrorReply::OutOfDiskSpace | ErrorReply::LostFiles => {
                     reason = explained(&error, &address)
                 }
-                (ErrorReply::Refused(why), _) => return Err(format!("the server at {address} refuses: {why}")),
+                ErrorReply::Refused(why) => return Err(format!("the server at {address} refuses: {why}")),
                 _ => return Err(explained(&error, &address)),
             },
         }

@@ -10,7 +10,8 @@ use super::error::Error;
 use super::report::MAX_SHOWN_BYTES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::backup::requests::request;
-use crate::server::tools::remote::{ErrorCode, ErrorReply, RequestError, Wire};
+use crate::server::process::tls;
+use crate::server::tools::remote::{ErrorReply, RequestError, Wire};
 
 /// The most memory for one reply. A field and a value of the greatest length fit.
 const MAX_REPLY_BYTES: usize = 3 * MAX_VALUE_BYTES;
@@ -89,18 +90,10 @@ pub(super) enum Trouble {
 impl Trouble {
     /// The trouble that an error reply stands for. `None` if the error concerns only its request.
     pub(super) fn of(error: &str) -> Option<Trouble> {
-        if let ErrorReply::Moved(address) = ErrorReply::parse(error) {
-            return Some(Trouble::Moved(address.to_owned()));
-        }
-        let cause = match ErrorCode::of(error) {
-            ErrorCode::NoAuth => Cause::NeedsPassword,
-            ErrorCode::Ask
-            | ErrorCode::Busy
-            | ErrorCode::ClusterDown
-            | ErrorCode::Loading
-            | ErrorCode::MasterDown
-            | ErrorCode::TooManyClients
-            | ErrorCode::TryAgain => Cause::NotReady,
+        let cause = match ErrorReply::parse(error) {
+            ErrorReply::Moved(address) => return Some(Trouble::Moved(address.to_owned())),
+            ErrorReply::NeedsPassword => Cause::NeedsPassword,
+            ErrorReply::NotReady | ErrorReply::TooManyClients | ErrorReply::TryAgain(_) => Cause::NotReady,
             _ => return None,
         };
         Some(Trouble::Passing(cause, error.to_owned()))
@@ -126,6 +119,8 @@ pub(super) enum Cause {
     Refused,
     /// The server's certificate is not trusted.
     Certificate,
+    /// It has X.509 version 1, so its signatures cannot be checked.
+    OldCertificate,
     /// The connection has failed in any other way.
     Connection,
     NeedsPassword,
@@ -135,8 +130,9 @@ pub(super) enum Cause {
 
 impl Cause {
     pub(super) fn of(error: &io::Error) -> Cause {
-        match (error.kind(), error.get_ref().and_then(|inner| inner.downcast_ref())) {
+        match (error.kind(), tls::error_in(error)) {
             (ErrorKind::ConnectionRefused, _) => Cause::Refused,
+            (_, Some(error)) if tls::is_version_1(error) => Cause::OldCertificate,
             (_, Some(rustls::Error::InvalidCertificate(_))) => Cause::Certificate,
             _ => Cause::Connection,
         }

@@ -6,7 +6,7 @@ use super::connection::{Requests, Value};
 use super::fields::{self, Field, Timing};
 use super::link::Arrival;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
-use crate::server::tools::remote::ErrorCode;
+use crate::server::tools::remote::ErrorReply;
 
 /// The greatest size of a part of a string, and the size that a part of a collection should have at most.
 pub(super) const PART_BYTES: usize = 256 << 10;
@@ -86,9 +86,16 @@ pub(super) struct Key {
     pub end_ms: Option<i64>,
     /// The length of a string, or the memory that a collection takes at the source, if that is known.
     pub bytes: Option<usize>,
+    /// Whether `bytes` comes from all elements, and not from a sample.
+    pub is_measured_whole: bool,
 }
 
 impl Key {
+    /// Whether a sample may have missed large elements.
+    pub(super) fn may_be_larger(&self) -> bool {
+        self.kind != Kind::String && self.bytes > Some(self.kind.sampled_bytes())
+    }
+
     /// Adds the request for [`bytes`](Self::bytes).
     pub(super) fn ask_size(&self, to: &mut Requests) {
         match self.kind {
@@ -197,7 +204,10 @@ impl Failure {
     pub(super) fn of(reply: &Value) -> Failure {
         match reply {
             Value::Error(error)
-                if matches!(ErrorCode::of(error), ErrorCode::WrongType | ErrorCode::NoGroup | ErrorCode::NoSuchKey) =>
+                if matches!(
+                    ErrorReply::parse(error),
+                    ErrorReply::WrongType | ErrorReply::NoGroup | ErrorReply::NoSuchKey
+                ) =>
             {
                 Failure::Gone
             }
@@ -391,6 +401,7 @@ pub(super) struct Reading {
     kind: Kind,
     /// See [`Key::bytes`].
     bytes: Option<usize>,
+    is_measured_whole: bool,
     /// The number of elements, if it was read.
     length: Option<NonZeroUsize>,
     /// An upper bound on the part of `bytes` that a stream's groups take, once they are read.
@@ -406,7 +417,7 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    pub(super) fn new(&Key { kind, bytes, .. }: &Key, extras: Extras) -> Reading {
+    pub(super) fn new(&Key { kind, bytes, is_measured_whole, .. }: &Key, extras: Extras) -> Reading {
         let mut steps = match kind {
             Kind::String => vec![Step::String(0)],
             Kind::List => vec![Step::List(0)],
@@ -426,6 +437,7 @@ impl Reading {
             steps,
             kind,
             bytes,
+            is_measured_whole,
             length: None,
             group_bytes: 0,
             recent_bytes: 0,
@@ -453,7 +465,7 @@ impl Reading {
                 | Step::Hash { .. }
                 | Step::Entries(_)
                 | Step::Counters,
-            ) => self.bytes.filter(|bytes| is_short || *bytes <= self.kind.sampled_bytes()),
+            ) => self.bytes.filter(|bytes| self.is_measured_whole || is_short || *bytes <= self.kind.sampled_bytes()),
             _ => Some(0),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
-use std::hash::{BuildHasher, Hash, RandomState};
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
@@ -45,8 +45,8 @@ struct State {
     unlisted: u64,
     /// What the last line names.
     omissions: BTreeSet<String>,
-    /// The hashes of the topics of [`Report::say_once`].
-    said: HashSet<u64>,
+    /// The topics of [`Report::say_once`].
+    said: HashSet<&'static str>,
 }
 
 struct Phase {
@@ -86,10 +86,9 @@ impl Report {
     }
 
     /// Prints a line, unless there was one on this `topic`.
-    pub(super) fn say_once(&self, topic: impl Hash, line: impl FnOnce() -> String) {
-        let count = self.state.borrow().said.len() as u64;
-        if count <= MAX_NAMED && self.state.borrow_mut().said.insert(self.hasher.hash_one(topic)) {
-            self.say_first(count + 1, line);
+    pub(super) fn say_once(&self, topic: &'static str, line: impl FnOnce() -> String) {
+        if self.state.borrow_mut().said.insert(topic) {
+            self.say(&line());
         }
     }
 

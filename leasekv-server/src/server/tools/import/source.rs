@@ -25,7 +25,7 @@ use super::selection::Selection;
 use super::url::Url;
 use crate::redis::slot::SLOTS;
 use crate::server::process::tls;
-use crate::server::tools::remote::{self, ErrorCode, ErrorReply, Wire};
+use crate::server::tools::remote::{self, ErrorReply, Wire};
 
 /// The longest wait for a connection, and for each read or write.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -39,6 +39,8 @@ const MAX_CUTS: usize = 12;
 /// In a collection that may exceed the source's room, each element of a part gets this much of that room.
 const ROOM_PER_ELEMENT_BYTES: usize = 512 << 10;
 const MIN_ELEMENTS_PER_PART: usize = 2;
+/// The most that the source measures element by element in one pipeline, as its samples suggest. That takes it about 50 ms.
+const MAX_MEASURED_BYTES: usize = 64 << 20;
 const MAX_PIPELINED: usize = 2_000;
 /// The most databases that are tried at a source that does not list them.
 const MAX_DATABASES: usize = 1_024;
@@ -97,10 +99,10 @@ impl<'a> SourceDialer<'a> {
             Err(Trouble::Passing(Cause::NeedsPassword, _)) => format!(
                 "needs a password: give it in the URL, with --source-password-file FILE, or in {PASSWORD_VARIABLE}"
             ),
-            Ok(Value::Error(error)) if ErrorCode::of(&error) == ErrorCode::NoPasswordSet => {
+            Ok(Value::Error(error)) if ErrorReply::parse(&error) == ErrorReply::NeedsNoPassword => {
                 return Ok(connection);
             }
-            Ok(Value::Error(error)) if ErrorCode::of(&error) == ErrorCode::Denied => {
+            Ok(Value::Error(error)) if ErrorReply::parse(&error) == ErrorReply::Denied => {
                 format!("refuses the connection: {error}")
             }
             // The error is not shown, because it may quote the request.
@@ -191,12 +193,13 @@ impl Dialer for SourceDialer<'_> {
                 let hint = match (&self.origin.tls, cause) {
                     (_, Cause::Refused | Cause::UnknownHost) => "",
                     (None, _) => ". If it uses TLS, the URL must begin with rediss://",
+                    (_, Cause::OldCertificate) => ". Then send the source CONFIG SET tls-cert-file FILE",
                     (_, Cause::Certificate) => ". Give its authority, or its own certificate, with --source-ca FILE",
                     _ => ". Check that it uses TLS, and whether it needs --source-cert and --source-key",
                 };
                 let problem = format!("cannot be reached: {reason}{hint}");
                 return Err(match cause {
-                    Cause::Certificate => self.lasting(&problem),
+                    Cause::Certificate | Cause::OldCertificate => self.lasting(&problem),
                     _ => Trouble::Passing(cause, format!("it {problem}")),
                 });
             }
@@ -374,7 +377,7 @@ impl<'a> Source<'a> {
             if refusal.as_ref().is_some_and(|error| matches!(ErrorReply::parse(error), ErrorReply::UnknownCommand)) {
                 report.say("warning: the source allows neither INFO nor SELECT, so only its database 0 is copied");
                 report.leave_out("any databases other than 0");
-            } else if let Some(error) = refusal.filter(|error| ErrorCode::of(error) == ErrorCode::NoPermission) {
+            } else if let Some(error) = refusal.filter(|error| ErrorReply::parse(error) == ErrorReply::NoPermission) {
                 return Err(format!(
                     "{} does not show which databases it has: {error}. Allow SELECT or INFO, or give --database 0",
                     link.dialer.name()
@@ -644,26 +647,55 @@ impl<'a> Source<'a> {
         Ok((requests, queries))
     }
 
-    /// Warns of a collection that may exceed the source's room, and shortens its next part. Returns whether it has done both.
+    /// The source's room, if reading a collection of `bytes` may use it up, and that would do harm.
+    fn endangered_room(&self, bytes: usize) -> Option<usize> {
+        // A source that evicts nothing and has no writers comes to no harm.
+        let is_at_risk = self.eviction.is_possible || self.link.dialer.origin.is_followed;
+        // The other half of the room is for the rest of the pipeline, and for a reply's looser packing.
+        self.eviction.room_bytes.filter(|room| is_at_risk && bytes > PART_BYTES.max(room / 2))
+    }
+
+    /// Shortens the next part of a collection that may exceed the source's room, and returns whether it has. Warns of
+    /// the first one that is known to be so large.
     fn limit_part(&self, database: usize, key: &Key, reading: &mut Reading) -> bool {
         let bytes = reading.max_collection_bytes().unwrap_or(self.eviction.used_bytes);
-        // The other half of the room is for the rest of the pipeline, and for a reply's looser packing.
-        let Some(room) = self.eviction.room_bytes.filter(|room| bytes > PART_BYTES.max(room / 2)) else { return false };
-        self.report.say_once((database, &key.name), || {
-            format!(
-                "warning: {} may be too large for the {} MiB below the source's maxmemory. If it has very large elements, \
-                 the source may {} while it is read. To rule that out, raise its maxmemory",
-                named(database, &key.name),
-                room >> 20,
-                self.eviction.harm()
-            )
-        });
-        // A source that evicts nothing and has no writers comes to no harm.
-        let is_risky = self.eviction.is_possible || self.link.dialer.origin.is_followed;
-        if is_risky {
-            reading.limit_count((room / ROOM_PER_ELEMENT_BYTES).max(MIN_ELEMENTS_PER_PART));
+        let Some(room) = self.endangered_room(bytes) else { return false };
+        if key.bytes.is_some_and(|bytes| self.endangered_room(bytes).is_some()) {
+            self.report.say_once("large", || {
+                format!(
+                    "warning: {} may be too large for the {} MiB below the source's maxmemory. If such a key has very large \
+                     elements, the source may {} while it is read. To rule that out, raise its maxmemory",
+                    named(database, &key.name),
+                    room >> 20,
+                    self.eviction.harm()
+                )
+            });
         }
-        is_risky
+        reading.limit_count((room / ROOM_PER_ELEMENT_BYTES).max(MIN_ELEMENTS_PER_PART));
+        true
+    }
+
+    /// Measures all elements of the collections whose samples fit into the source's room, if the rest may not.
+    fn measure_whole(&mut self, database: usize, keys: &mut [Key]) -> Result<(), Error> {
+        let seems_to_fit = |bytes| bytes <= MAX_MEASURED_BYTES && self.endangered_room(bytes).is_none();
+        let is_tight = self.endangered_room(self.eviction.used_bytes).is_some();
+        let is_doubtful = |key: &&mut Key| is_tight && key.may_be_larger() && key.bytes.is_some_and(seems_to_fit);
+        let mut doubtful: Vec<&mut Key> = keys.iter_mut().filter(is_doubtful).collect();
+        while !doubtful.is_empty() {
+            let (mut requests, mut asked, mut bytes) = (Requests::default(), Vec::new(), 0);
+            while let Some(key) = doubtful.pop_if(|key| bytes + key.bytes.unwrap_or(0) <= MAX_MEASURED_BYTES) {
+                bytes += key.bytes.unwrap_or(0);
+                requests.push(&[b"MEMORY", b"USAGE", &key.name, b"SAMPLES", b"0"]);
+                asked.push(key);
+            }
+            self.link.ask(database, &requests, |index, reply, _| {
+                if let Some(bytes) = reply.integer().and_then(|bytes| bytes.try_into().ok()) {
+                    (asked[index].bytes, asked[index].is_measured_whole) = (Some(bytes), true);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
     }
 
     /// Adds the sizes of the values, as far as the source tells them.
@@ -685,6 +717,7 @@ impl<'a> Source<'a> {
             self.has_sizes = false;
             self.report.say(&format!("collections are read slowly, because the source refuses MEMORY USAGE: {error}"));
         }
+        self.measure_whole(database, &mut asked)?;
         asked.extend(others);
         Ok(asked)
     }
@@ -717,7 +750,7 @@ impl<'a> Source<'a> {
                 (Value::Text(kind), ..) if kind == b"none" => continue,
                 (.., Some(-2)) => continue,
                 (_, Some(kind), Some(_)) => {
-                    keys.push(Key { name, kind, end_ms, bytes: None });
+                    keys.push(Key { name, kind, end_ms, bytes: None, is_measured_whole: false });
                     continue;
                 }
                 (_, Some(_), None) => Failure::of(&lifetime),

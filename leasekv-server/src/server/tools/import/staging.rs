@@ -13,7 +13,7 @@ use siphasher::sip::SipHasher13;
 use super::connection::Value;
 use super::report::{Report, counted};
 use super::selection::{Existing, MARKER};
-use crate::server::tools::remote::ErrorCode;
+use crate::server::tools::remote::ErrorReply;
 
 /// The number of hexadecimal digits in a [`Name`].
 const DIGITS: usize = 16;
@@ -72,7 +72,7 @@ impl Staging {
     /// Counts the reply to such a request. Returns the error, if the target has refused it.
     pub(super) fn count(&mut self, database: usize, key: &[u8], reply: Value, report: &Report) -> Option<String> {
         match reply {
-            Value::Error(error) if ErrorCode::of(&error) == ErrorCode::NoSuchKey => self.expired += 1,
+            Value::Error(error) if ErrorReply::parse(&error) == ErrorReply::NoSuchKey => self.expired += 1,
             Value::Error(error) => return Some(error),
             Value::Integer(0) => {
                 self.kept += 1;

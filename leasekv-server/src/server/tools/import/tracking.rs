@@ -288,7 +288,7 @@ impl Dialer for TrackingDialer<'_> {
         self.close_last(&mut connection)?;
         self.last_id = self.require(&mut connection, "HELLO 3")?.field("id").and_then(Value::integer);
         if let Value::Error(error) = connection.call(&[b"SUBSCRIBE", CHANNEL.as_bytes()])? {
-            self.report.say_once(CHANNEL, || {
+            self.report.say_once("subscription", || {
                 format!(
                     "warning: the source refuses SUBSCRIBE, so an import that stalls can fill its memory. It may then evict \
                      keys or refuse writes. To rule that out, add +subscribe &{CHANNEL} to the user's ACL, and run the \

@@ -21,7 +21,7 @@ use super::staging::Staging;
 use super::target::{Destination, NO_FIELD_LIFETIMES, Target};
 use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
-use crate::server::tools::remote::ErrorCode;
+use crate::server::tools::remote::ErrorReply;
 
 /// The request for the mark of the last batch.
 const LAST_MARK: [&[u8]; 3] = [b"LINDEX", MARKER.as_bytes(), b"-1"];
@@ -150,11 +150,11 @@ impl Batch {
 fn refusal(error: &str) -> Trouble {
     let error = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
     Trouble::of(error).unwrap_or_else(|| {
-        Trouble::Lasting(Error::from(match ErrorCode::of(error) {
-            ErrorCode::OutOfMemory => {
+        Trouble::Lasting(Error::from(match ErrorReply::parse(error) {
+            ErrorReply::OutOfMemory => {
                 format!("the target is out of memory; raise --max-memory on all members: {error}")
             }
-            ErrorCode::Misconf if !error.contains("stores nothing more") => format!(
+            ErrorReply::OutOfDiskSpace => format!(
                 "the target is out of disk space: {error}\nIf a member has a copy of its history, such as `saved`, remove that"
             ),
             _ => format!("the target refuses the writes: {error}"),

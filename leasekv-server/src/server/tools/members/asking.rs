@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use log::{info, warn};
 
 use crate::member::goal::HANDING_OVER;
+use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::{Settings, read_address, read_id};
 use crate::server::process::node::Node;
 use crate::server::session::commands::members::COMMAND;
@@ -113,10 +114,10 @@ fn joining_address(settings: &Settings) -> String {
 }
 
 /// Stores a new member's identity in its empty directory.
-pub(crate) fn create_directory(files: RealFiles, owner: DirectoryOwner) -> Result<(), String> {
+pub(crate) fn create_directory(files: RealFiles, owner: DirectoryOwner) -> Result<(), Fatal> {
     // The header must hold the seed. The format is raised further only if the cluster's log needs that.
     let seeded = disk::Settings { first_format: SEEDED_FORMAT, ..disk::Settings::default() };
-    Directory::open_in(files, owner, seeded, |_| Ok(())).map(drop).map_err(|error| error.to_string())
+    Directory::open_in(files, owner, seeded, |_| Ok(())).map(drop).map_err(Fatal::from)
 }
 
 fn read_owner(reply: &str) -> Option<DirectoryOwner> {
@@ -221,7 +222,7 @@ pub(crate) fn explained(error: &str, address: &str) -> String {
             format!("the server at {address} runs an older release, which lacks this command")
         }
         ErrorReply::Refused(reason) => reason.to_owned(),
-        ErrorReply::NeedsPassword => format!(
+        ErrorReply::NeedsPassword | ErrorReply::WrongPassword => format!(
             "the server at {address} needs its password, from --password-file FILE or LEASEKV_PASSWORD: {error}"
         ),
         _ => format!("the server at {address}: {error}"),

@@ -54,8 +54,8 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
     let (skipped, mut report) = entries_to_skip(settings, &identity)?;
     let mut marker = Marker::for_command(settings);
     let options = Replay::options(&identity, &skipped, &mut marker);
-    let (mut directory, contents) = opening::read_and_apply(files, disk::Settings::default(), options)
-        .map_err(|problem| identity::explain_damage(problem, &settings.data))?;
+    let (mut directory, contents) = opening::recover(files, disk::Settings::default(), options, opening::Applying::All)
+        .map_err(|error| identity::with_remedy(error, &settings.data))?;
     let Recovered { consensus: log, store, attachment } = contents.recovered.map(Replay::finish).ok_or_else(no_data)?;
     let snapshot = log.snapshot.as_ref().ok_or_else(no_data)?;
     // A forced recovery may be that of a copy, which must not end the members of the original.
