@@ -14,6 +14,7 @@ use leasekv::text::printable;
 use leasekv_server::launcher;
 use leasekv_server::server::backup::reading::{self, Flaw, Summary};
 use leasekv_server::server::config::command_line::{self, Arguments, Invocation};
+use leasekv_server::server::config::fatal::Fatal;
 use leasekv_server::server::config::manuals;
 use leasekv_server::server::config::options::{GivenOptions, SKIP_ENTRY};
 use leasekv_server::server::config::safeguards::Safeguards;
@@ -60,7 +61,7 @@ fn server(arguments: Arguments) -> ExitCode {
     if !matches!(task, Ok(Task::Serve(..))) {
         end_on_signals();
     }
-    let (settings, safeguards) = match task {
+    let (settings, safeguards, warnings) = match task {
         Ok(Task::CheckBackup(file)) => return check_backup(&file),
         Ok(Task::Dump { settings, at, timeout }) => return dump(&settings, at, timeout),
         Ok(Task::DumpUntil { settings, until }) => {
@@ -74,19 +75,18 @@ fn server(arguments: Arguments) -> ExitCode {
                 std::io::stdout().lock(),
             ));
         }
-        Ok(Task::Serve(settings, safeguards)) => (settings, safeguards),
-        Err(problem) if is_tool => return complain(&problem, 2),
-        Err(problem) => return complain(&problem, service::status_of_options(&problem)),
+        Ok(Task::Serve(settings, safeguards, warnings)) => (settings, safeguards, warnings),
+        Err(fatal) if is_tool => return complain(&fatal.to_string(), 2),
+        Err(fatal) => return complain(&fatal.to_string(), service::exit_status(&fatal)),
     };
     let _log = logging::start();
     purge_in_background();
-    if let Some(warning) = marker::warning(&settings) {
+    for warning in warnings.into_iter().chain(marker::warning(&settings)) {
         log::warn!("{warning}");
     }
-    match event_loop::serve_with(settings, safeguards) {
+    match event_loop::run_server(settings, safeguards) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(event_loop::Problem::Unusable(problem)) => complain(&problem, service::status_of_start(&problem)),
-        Err(event_loop::Problem::Failed(problem)) => complain(&problem, 1),
+        Err(fatal) => complain(&fatal.to_string(), service::exit_status(&fatal)),
     }
 }
 
@@ -114,39 +114,51 @@ fn end_on_signals() {
 
 /// What the command line asks for.
 enum Task {
-    Serve(Settings, Safeguards),
-    Dump { settings: Settings, at: Option<Vec<String>>, timeout: Duration },
-    DumpUntil { settings: Settings, until: String },
-    ListWrites { settings: Settings, since: Option<String>, until: Option<String> },
+    /// With the warnings on its options.
+    Serve(Settings, Safeguards, Vec<String>),
+    Dump {
+        settings: Settings,
+        at: Option<Vec<String>>,
+        timeout: Duration,
+    },
+    DumpUntil {
+        settings: Settings,
+        until: String,
+    },
+    ListWrites {
+        settings: Settings,
+        since: Option<String>,
+        until: Option<String>,
+    },
     CheckBackup(String),
 }
 
 /// Chooses the task, and reads the settings that it needs.
-fn read(mut arguments: Arguments) -> Result<Task, String> {
+fn read(mut arguments: Arguments) -> Result<Task, Fatal> {
     read_config_file(&mut arguments)?;
     let Arguments { mut given, own: found, .. } = arguments;
     if ["list-writes", "since", "until"].iter().any(|name| found.contains_key(name)) {
-        return read_history_task(given, &found);
+        return Ok(read_history_task(given, &found)?);
     }
     match (found.get("check-backup"), found.contains_key("dump")) {
         (Some(_), true) => {
-            Err("--dump and --check-backup are separate commands: make the backup, then check it".to_owned())
+            Err("--dump and --check-backup are separate commands: make the backup, then check it".to_owned().into())
         }
         (Some(file), false) => Ok(Task::CheckBackup(file.clone())),
         (None, true) => {
             let is_remote = found.contains_key("at");
             if is_remote && found.contains_key(SKIP_ENTRY.name) {
-                return Err("--skip-entry cannot be used with --at: it reads the directory --data".to_owned());
+                return Err("--skip-entry cannot be used with --at: it reads the directory --data".to_owned().into());
             }
             let settings = read_settings(given, &found, if is_remote { Purpose::Client } else { Purpose::Dump })?;
             let at = is_remote.then(|| read_at(&found, &settings)).transpose()?;
             Ok(Task::Dump { settings, at, timeout: read_timeout(&found, &dump::TIMEOUT.as_secs().to_string())? })
         }
         (None, false) => match ["at", "timeout"].into_iter().find(|name| found.contains_key(name)) {
-            Some(name) => Err(format!("--{name} works only with --dump, or after `member` or `import`")),
+            Some(name) => Err(format!("--{name} works only with --dump, or after `member` or `import`").into()),
             None => {
-                let safeguards = Safeguards::take(&mut given)?;
-                Ok(Task::Serve(read_settings(given, &found, Purpose::Serve)?, safeguards))
+                let (warnings, safeguards) = (given.warnings(), Safeguards::take(&mut given)?);
+                Ok(Task::Serve(read_settings(given, &found, Purpose::Serve)?, safeguards, warnings))
             }
         },
     }
@@ -158,7 +170,7 @@ fn read_history_task(given: GivenOptions, found: &BTreeMap<&str, String>) -> Res
     let settings = |option: &str, conflicts: &[&str]| match conflicts.iter().find(|name| found.contains_key(*name)) {
         Some(&"at") => Err(format!("--{option} cannot be used with --at: it reads the directory --data of a member")),
         Some(name) => Err(format!("--{option} cannot be used with --{name}")),
-        None => read_settings(given, found, Purpose::Dump),
+        None => Ok(read_settings(given, found, Purpose::Dump)?),
     };
     if found.contains_key("list-writes") {
         let settings = settings("list-writes", &["dump", "check-backup", "at", "timeout", SKIP_ENTRY.name])?;
@@ -218,15 +230,15 @@ fn check_backup(file: &str) -> ExitCode {
 }
 
 /// Checks the options, including `--skip-entry` in `found`.
-fn read_settings(given: GivenOptions, found: &BTreeMap<&str, String>, purpose: Purpose) -> Result<Settings, String> {
-    let mut settings = Settings::read(given, |name| std::env::var_os(name), purpose)?;
+fn read_settings(given: GivenOptions, found: &BTreeMap<&str, String>, purpose: Purpose) -> Result<Settings, Fatal> {
+    let mut settings = Settings::from_options(given, |name| std::env::var_os(name), purpose)?;
     // A server has these in its log.
     for warning in settings.password_warnings().filter(|_| purpose != Purpose::Serve) {
         let _ = writeln!(std::io::stderr(), "leasekv-server: {warning}");
     }
     if let Some(indices) = found.get(SKIP_ENTRY.name) {
         if purpose != Purpose::Dump {
-            return Err("--skip-entry works only with --dump and `member recover`".to_owned());
+            return Err("--skip-entry works only with --dump and `member recover`".to_owned().into());
         }
         settings.skipped_entries = read_indices(indices)
             .ok_or(format!("--skip-entry {indices:?}: expected the index of an entry, at least 1"))?;
@@ -242,12 +254,13 @@ fn warn_of_failed_replay(settings: &Settings) {
 }
 
 /// Adds the options from the file that `--config` names, if any.
-fn read_config_file(arguments: &mut Arguments) -> Result<(), String> {
+fn read_config_file(arguments: &mut Arguments) -> Result<(), Fatal> {
     let Some(file) = arguments.own.get("config") else {
         return Ok(());
     };
-    let text = std::fs::read(file).map_err(|error| format!("--config {}: {error}", printable(file)))?;
-    arguments.given.parse_file(file, &text)
+    let text =
+        std::fs::read(file).map_err(|error| Fatal::of_option(format!("--config {}", printable(file)), &error))?;
+    Ok(arguments.given.parse_file(file, &text)?)
 }
 
 /// Runs `leasekv-server member`. An error means that the arguments cannot be used.

@@ -4,6 +4,7 @@
 //! entries go straight into the store. Only the newest entries stay in the in-memory log.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::path::Path;
 
 use super::codec::{self, Storable};
@@ -14,7 +15,7 @@ use crate::consensus::{Configuration, Entry, HardState, Incarnation, Index, LogI
 use crate::disk::real::RealFiles;
 use crate::disk::recovered::LEGACY_PIECE_BYTES;
 use crate::disk::{
-    self, Directory, DirectoryOwner, Files, RecoveredItem, RecoveredMetadata, Settings, TornTail, Writer,
+    self, Directory, DirectoryOwner, Files, OpenError, RecoveredItem, RecoveredMetadata, Settings, TornTail, Writer,
 };
 use crate::id::Id;
 
@@ -132,7 +133,7 @@ pub fn read<F: Files, C: Storable, S: Recoverable<C>>(
     settings: Settings,
     options: RecoveryOptions<S>,
 ) -> Result<(Directory<F>, Contents<C, S>), String> {
-    recover(files, settings, options, |_| Ok(()))
+    recover(files, settings, options, Applying::Committed).map_err(|error| error.to_string())
 }
 
 /// Like [`read`], but applies all entries, even those that may not be committed. The result has no entries, and its
@@ -146,21 +147,48 @@ pub fn read_and_apply<F: Files, C: Storable, S: Recoverable<C>>(
     settings: Settings,
     options: RecoveryOptions<S>,
 ) -> Result<(Directory<F>, Contents<C, S>), String> {
-    recover(files, settings, options, |recovery| {
-        while !recovery.entries.is_empty() {
-            recovery.apply_oldest()?;
-        }
-        Ok(())
-    })
+    recover(files, settings, options, Applying::All).map_err(|error| error.to_string())
 }
 
-/// Reads a directory, and calls `at_end` after the last entry.
-fn recover<F: Files, C: Storable, S: Recoverable<C>>(
+/// Which entries [`recover`] may apply to the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Applying {
+    /// As [`read`] does.
+    Committed,
+    /// As [`read_and_apply`] does.
+    All,
+}
+
+/// The reason why a replica's state cannot be recovered.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum RecoveryError {
+    Open(OpenError),
+    /// The files are whole, but hold no valid state.
+    Invalid(String),
+}
+
+impl fmt::Display for RecoveryError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RecoveryError::Open(error) => error.fmt(f),
+            RecoveryError::Invalid(problem) => f.write_str(problem),
+        }
+    }
+}
+
+/// Like [`read`] or [`read_and_apply`], with an error that keeps its cause.
+///
+/// # Errors
+///
+/// As for [`open`].
+pub fn recover<F: Files, C: Storable, S: Recoverable<C>>(
     files: F,
     settings: Settings,
     options: RecoveryOptions<S>,
-    at_end: impl FnOnce(&mut Recovery<C, S>) -> Result<(), String>,
-) -> Result<(Directory<F>, Contents<C, S>), String> {
+    applying: Applying,
+) -> Result<(Directory<F>, Contents<C, S>), RecoveryError> {
     let owner = options.owner;
     let mut recovery = Recovery {
         options,
@@ -175,9 +203,12 @@ fn recover<F: Files, C: Storable, S: Recoverable<C>>(
     };
     let path = files.display_path("");
     let opened = Directory::open_in(files, owner, settings, |found| recovery.replay(found));
-    let (directory, recovered) = opened.map_err(|error| error.to_string())?;
-    let contents = at_end(&mut recovery).and_then(|()| recovery.finish(recovered));
-    let contents = contents.map_err(|problem| format!("{path}: {problem}"))?;
+    let (directory, recovered) = opened.map_err(RecoveryError::Open)?;
+    let invalid = |problem| RecoveryError::Invalid(format!("{path}: {problem}"));
+    while applying == Applying::All && !recovery.entries.is_empty() {
+        recovery.apply_oldest().map_err(invalid)?;
+    }
+    let contents = recovery.finish(recovered).map_err(invalid)?;
     Ok((directory, contents))
 }
 

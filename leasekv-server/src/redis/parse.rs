@@ -54,8 +54,15 @@ pub struct Parser {
     needed_bytes: usize,
     /// The arguments of an inline request, without their quotes.
     inline: Vec<u8>,
-    /// Whether the request has failed because it exceeds the [`Limits`].
-    pub(crate) is_too_long: bool,
+    /// The limit, if any, that has made the request fail.
+    exceeded: Option<Limit>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Limit {
+    Request,
+    Line,
+    Unauthenticated,
 }
 
 /// The result of parsing the beginning of the input.
@@ -102,22 +109,31 @@ impl Parser {
         }
     }
 
+    /// Whether the request has failed because it exceeds the [`Limits`].
+    pub(crate) fn is_too_long(&self) -> bool {
+        self.exceeded == Some(Limit::Request)
+    }
+
     /// Appends the limit, if any, that has caused an error of [`next`](Self::next).
     pub(crate) fn explain(&self, error: Error, limits: &Limits) -> Error {
-        let (text, (words, word_bytes)) = (error.to_string(), UNAUTHENTICATED_LIMITS);
-        let limit = if self.is_too_long {
-            format!(
+        let (words, word_bytes) = UNAUTHENTICATED_LIMITS;
+        let limit = match self.exceeded {
+            Some(Limit::Request) => format!(
                 "a request can have up to {} bytes (--max-request), and a value up to {MAX_VALUE_BYTES} (no option raises that)",
                 limits.request_bytes
-            )
-        } else if text.contains("too big") {
-            format!("a line can have up to {MAX_LINE_BYTES} bytes (no option raises that)")
-        } else if text.contains("unauthenticated") {
-            format!("before AUTH, a request can have up to {words} words of {word_bytes} bytes")
-        } else {
-            return error;
+            ),
+            Some(Limit::Line) => format!("a line can have up to {MAX_LINE_BYTES} bytes (no option raises that)"),
+            Some(Limit::Unauthenticated) => {
+                format!("before AUTH, a request can have up to {words} words of {word_bytes} bytes")
+            }
+            None => return error,
         };
-        Error::new(format!("{text}: {limit}"))
+        Error::new(format!("{error}: {limit}"))
+    }
+
+    fn exceed(&mut self, limit: Limit, what: &str) -> Error {
+        self.exceeded = Some(limit);
+        protocol_error(what)
     }
 
     fn request(&mut self, rest: &[u8], limits: &Limits) -> Result<Parsed, Error> {
@@ -131,17 +147,16 @@ impl Parser {
 
     fn array(&mut self, rest: &[u8], limits: &Limits) -> Result<Parsed, Error> {
         if self.position == 0 {
-            let Some((line, after)) = header(rest, 0, "mbulk count")? else {
+            let Some((line, after)) = self.header(rest, 0, "mbulk count")? else {
                 return Ok(Parsed::Incomplete);
             };
             let count = integer(&line[1..]).ok_or_else(|| protocol_error("invalid multibulk length"))?;
             self.remaining_args = usize::try_from(count).unwrap_or(0);
             if self.remaining_args > limits.args {
-                self.is_too_long = true;
-                return Err(protocol_error("invalid multibulk length"));
+                return Err(self.exceed(Limit::Request, "invalid multibulk length"));
             }
             if self.remaining_args > UNAUTHENTICATED_LIMITS.0 && !limits.is_authenticated {
-                return Err(protocol_error("unauthenticated multibulk length"));
+                return Err(self.exceed(Limit::Unauthenticated, "unauthenticated multibulk length"));
             }
             self.position = after;
         }
@@ -149,21 +164,17 @@ impl Parser {
             let bulk = match self.bulk_len {
                 Some(bulk) => bulk,
                 None => {
-                    let Some((line, after)) = header(rest, self.position, "bulk count")? else {
+                    let Some((line, after)) = self.header(rest, self.position, "bulk count")? else {
                         return Ok(Parsed::Incomplete);
                     };
-                    let bulk = bulk_length(line, limits).inspect_err(|_| {
-                        let announced = line.strip_prefix(b"$").and_then(integer).and_then(|it| it.try_into().ok());
-                        self.is_too_long = announced > Some(limits.request_bytes);
-                    })?;
+                    let bulk = self.bulk_length(line, limits)?;
                     self.position = after;
                     bulk
                 }
             };
             let end = self.position + bulk;
             if end + 2 > limits.request_bytes {
-                self.is_too_long = true;
-                return Err(protocol_error(&format!("request larger than {} bytes", limits.request_bytes)));
+                return Err(self.exceed(Limit::Request, &format!("request larger than {} bytes", limits.request_bytes)));
             }
             if rest.len() < end + 2 {
                 self.bulk_len = Some(bulk);
@@ -179,10 +190,38 @@ impl Parser {
         Ok(Parsed::Array(self.position))
     }
 
+    /// Returns the line at position `from` and the position after its end; `None` if the line is incomplete.
+    fn header<'a>(&mut self, rest: &'a [u8], from: usize, what: &str) -> Result<Option<(&'a [u8], usize)>, Error> {
+        let line = &rest[from..];
+        match find(line, b'\r') {
+            Some(end) if end + 2 <= line.len() => Ok(Some((&line[..end], from + end + 2))),
+            None if line.len() > MAX_LINE_BYTES => Err(self.exceed(Limit::Line, &format!("too big {what} string"))),
+            _ => Ok(None),
+        }
+    }
+
+    /// Parses the line with the length of an argument.
+    fn bulk_length(&mut self, line: &[u8], limits: &Limits) -> Result<usize, Error> {
+        let Some(digits) = line.strip_prefix(b"$") else {
+            let first = line.first().copied().unwrap_or(b'\r');
+            let mut text = b"ERR Protocol error: expected '$', got '".to_vec();
+            text.extend([first, b'\'']);
+            return Err(Error::new(text));
+        };
+        match integer(digits).and_then(|bulk| usize::try_from(bulk).ok()) {
+            None => Err(protocol_error("invalid bulk length")),
+            Some(bulk) if bulk > limits.request_bytes => Err(self.exceed(Limit::Request, "invalid bulk length")),
+            Some(bulk) if bulk > UNAUTHENTICATED_LIMITS.1 && !limits.is_authenticated => {
+                Err(self.exceed(Limit::Unauthenticated, "unauthenticated bulk length"))
+            }
+            Some(bulk) => Ok(bulk),
+        }
+    }
+
     fn line(&mut self, rest: &[u8]) -> Result<Parsed, Error> {
         let Some(end) = find(rest, b'\n') else {
             return match rest.len() > MAX_LINE_BYTES {
-                true => Err(protocol_error("too big inline request")),
+                true => Err(self.exceed(Limit::Line, "too big inline request")),
                 false => Ok(Parsed::Incomplete),
             };
         };
@@ -233,34 +272,6 @@ fn protocol_error(what: &str) -> Error {
 fn find(bytes: &[u8], wanted: u8) -> Option<usize> {
     let found = bytes.iter().position(|&byte| byte == wanted || byte == 0)?;
     (bytes[found] == wanted).then_some(found)
-}
-
-/// Returns the line at position `from` and the position after its end; `None` if the line is incomplete.
-fn header<'a>(rest: &'a [u8], from: usize, what: &str) -> Result<Option<(&'a [u8], usize)>, Error> {
-    let line = &rest[from..];
-    match find(line, b'\r') {
-        Some(end) if end + 2 <= line.len() => Ok(Some((&line[..end], from + end + 2))),
-        None if line.len() > MAX_LINE_BYTES => Err(protocol_error(&format!("too big {what} string"))),
-        _ => Ok(None),
-    }
-}
-
-/// Parses the line with the length of an argument.
-fn bulk_length(line: &[u8], limits: &Limits) -> Result<usize, Error> {
-    let Some(digits) = line.strip_prefix(b"$") else {
-        let first = line.first().copied().unwrap_or(b'\r');
-        let mut text = b"ERR Protocol error: expected '$', got '".to_vec();
-        text.extend([first, b'\'']);
-        return Err(Error::new(text));
-    };
-    let bulk = integer(digits).and_then(|bulk| usize::try_from(bulk).ok());
-    match bulk {
-        Some(bulk) if bulk <= limits.request_bytes => match limits.is_authenticated {
-            false if bulk > UNAUTHENTICATED_LIMITS.1 => Err(protocol_error("unauthenticated bulk length")),
-            _ => Ok(bulk),
-        },
-        _ => Err(protocol_error("invalid bulk length")),
-    }
 }
 
 #[cfg(test)]

@@ -130,3 +130,14 @@ pub(crate) fn tools_end_on_signals_as_the_first_process_of_a_container() {
         follower.expect(128 + signal.as_raw(), &[]);
     }
 }
+
+pub(crate) fn the_warning_on_room_comes_although_many_keys_are_too_large() {
+    let (source, target) = sides("SET a b");
+    let mut client = source.client();
+    repeat(&mut client, 300, "r('RPUSH', i % 3, string.rep('x', 220000))");
+    leave_room(&mut client, 42 << 20);
+    let mut follower = Follower::ready(&mut import(&source.url(), target.address(0)));
+    leave_room(&mut client, 5 << 20);
+    follower.await_line("warning: the source is");
+    assert_eq!(follower.said().matches("may be too large").count(), 1, "{}", follower.said());
+}

@@ -5,10 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use rustls::client::WantsClientCert;
 use rustls::crypto::ring;
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
@@ -46,6 +47,17 @@ impl Authority {
 
     /// Returns settings for a client that trusts only this authority.
     pub(crate) fn client_config(&self) -> Arc<ClientConfig> {
+        Arc::new(self.trusting().with_no_client_auth())
+    }
+
+    /// Likewise, for a client that presents the certificate that [`issue`](Self::issue) has written into `directory`.
+    pub(crate) fn config_with_identity(&self, directory: &Path) -> Arc<ClientConfig> {
+        let certificate = CertificateDer::from_pem_file(directory.join("cert")).expect("a certificate");
+        let key = PrivateKeyDer::from_pem_file(directory.join("key")).expect("a key");
+        Arc::new(self.trusting().with_client_auth_cert(vec![certificate], key).expect("they belong together"))
+    }
+
+    fn trusting(&self) -> ConfigBuilder<ClientConfig, WantsClientCert> {
         let mut roots = RootCertStore::empty();
         let own = CertificateDer::from_pem_slice(self.certificate.as_bytes());
         roots.add(own.expect("a certificate")).expect("a sound one");
@@ -54,6 +66,6 @@ impl Authority {
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("there are some");
-        Arc::new(config.with_root_certificates(roots).with_no_client_auth())
+        config.with_root_certificates(roots)
     }
 }

@@ -30,6 +30,8 @@ fn a_leader_that_is_cut_off_closes_its_clients_and_stops_claiming_to_lead() {
 
     let info = observer.submit(&["INFO", "replication"]).text();
     assert!(info.contains("role:slave") && info.contains("master_link_status:down"), "{info}");
+    let down = info.lines().find_map(|line| line.strip_prefix("master_link_down_since_seconds:")?.parse::<u64>().ok());
+    assert!(down.is_some() && info.contains("master_last_io_seconds_ago:-1"), "{info}");
     assert!(matches!(observer.submit(&["ROLE"]), Value::List(role) if role[0] == Value::bulk("slave")));
     assert!(matches!(observer.submit(&["HELLO"]), Value::List(all) if all.contains(&Value::bulk("replica"))));
     assert!(observer.submit(&["CLUSTER", "NODES"]).text().contains("myself,master,fail"));

@@ -60,6 +60,21 @@ fn the_journal_gets_priorities() {
 }
 
 #[test]
+fn values_that_are_probably_not_meant_get_a_warning() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let options = "--keep-history 1M --max-memory 512 --max-outcome 0 --max-history 512k --disk-reserve 0";
+    let log = journal_of_start(directory.path(), &format!("--data d --listen 127.0.0.1:0 {options}"));
+    for reading in [
+        "--keep-history 1M is read as 60 seconds",
+        "--max-memory 512 is read as 512 bytes",
+        "--max-outcome 0 is read as 0 bytes",
+    ] {
+        assert!(log.contains(&format!("<4>{reading}")), "{log}");
+    }
+    assert_eq!(log.matches("is read as").count(), 3, "{log}");
+}
+
+#[test]
 fn new_files_belong_to_the_owner_of_the_directory() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("d");
@@ -77,6 +92,11 @@ fn only_a_start_that_may_still_succeed_asks_for_another_attempt() {
         (tempfile::tempdir().expect("a directory"), TcpListener::bind("127.0.0.1:0").expect("a port"));
     let taken = other.local_addr().expect("an address");
     fs::write(directory.path().join("file"), "maxmemory = 1gb").expect("a file");
+    for (name, header) in [("damaged", "leasekv"), ("newer", "leasekv directory, format 999\n")] {
+        fs::create_dir(directory.path().join(name)).expect("a directory");
+        fs::write(directory.path().join(name).join("header"), header).expect("a file");
+    }
+    fs::write(directory.path().join("quoted"), "reads = (os error 2)").expect("a file");
     let waiting = format!("--data d --advertise {taken} --members {taken} --listen-standalone {taken}");
     for (options, status, said) in [
         (&*waiting, 2, "in use"),
@@ -85,6 +105,11 @@ fn only_a_start_that_may_still_succeed_asks_for_another_attempt() {
         ("--config file", 2, "did you mean max-memory?"),
         ("--data d --reads fast", 2, "expected lease or quorum"),
         ("--data ~/kv", 2, "give the full path"),
+        ("--data damaged", 2, "durable data is lost"),
+        ("--data newer", 2, "written for format 999"),
+        ("--config quoted", 2, "expected lease or quorum"),
+        ("--config later", 75, "--config later"),
+        ("--data d --tls-cert later --tls-key later", 75, "later"),
         ("--data d --password-file later", 75, "--password-file later"),
         ("--data file/d", 75, "file/d"),
     ] {

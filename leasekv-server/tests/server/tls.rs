@@ -1,16 +1,19 @@
 //! Tests of encrypted connections. Members also check each other's certificates.
 
 use std::fs;
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-use rcgen::{CertificateParams, date_time_ymd};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, date_time_ymd};
 use rustix::process::Signal;
+use rustls::{ClientConnection, StreamOwned};
 
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 #[test]
 fn clients_and_members_speak_encrypted_and_strangers_are_refused() {
@@ -73,8 +76,9 @@ fn a_certificate_that_no_member_accepts_is_refused_at_a_reload_and_at_the_start(
     let mut cluster = Cluster::start_with(2, &options, Some(authority.client_config()));
     cluster.terminate(1);
     type Change = fn(&mut CertificateParams);
-    let flaws: [(Change, &str); 3] = [
+    let flaws: [(Change, &str); 4] = [
         (|it| it.not_after = date_time_ymd(2001, 1, 1), "has expired"),
+        (|it| it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained), "CA:FALSE"),
         (|it| it.extended_key_usages = vec![ClientAuth], "lacks serverAuth"),
         (|it| it.extended_key_usages = vec![ServerAuth], "lacks clientAuth"),
     ];
@@ -105,4 +109,55 @@ fn a_joiner_with_a_wrong_name_in_its_certificate_is_told_so() {
     cluster.spawn(joiner, &["--join", &cluster.address(0).to_string()]);
     assert!(!cluster.await_exit(joiner).success());
     cluster.await_log(joiner, "not valid for the name 127.0.0.1");
+}
+
+#[test]
+fn an_unusable_key_is_named_with_its_cause() {
+    let (directory, other) = (tempfile::tempdir().expect("a directory"), rcgen::KeyPair::generate().expect("a key"));
+    Authority::new().issue(directory.path(), "127.0.0.1");
+    let read = |name| fs::read_to_string(directory.path().join(name)).expect("a file");
+    for (key, cause) in [
+        (read("key").replace("PRIVATE", "ENCRYPTED PRIVATE").into_bytes(), "has a passphrase"),
+        (read("cert").into_bytes(), "no private key"),
+        (other.serialize_der(), "not in PEM format"),
+        (other.serialize_pem().into_bytes(), "does not belong to the key"),
+    ] {
+        fs::write(directory.path().join("key"), key).expect("a file");
+        let mut server = crate::child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+        server.args(["--listen", "127.0.0.1:0", "--data"]).arg(directory.path().join("data"));
+        let output = server.args(tls_options(directory.path())).output().expect("a program");
+        assert!(
+            output.status.code() == Some(2) && String::from_utf8_lossy(&output.stderr).contains(cause),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn an_application_may_have_any_certificate_and_failed_handshakes_are_logged() {
+    let (authority, [own, former]) = (Authority::new(), [(); 2].map(|()| tempfile::tempdir().expect("a directory")));
+    authority.issue(own.path(), "127.0.0.1");
+    Authority::new().issue(former.path(), "application");
+    let options = tls_options(own.path());
+    let options: Vec<&str> = options.iter().map(String::as_str).chain([STANDALONE]).collect();
+    let cluster = Cluster::start_with(1, &options, Some(authority.client_config()));
+    cluster.standalone_client(0);
+    let ping = |address| -> io::Result<[u8; 5]> {
+        let connection = ClientConnection::new(
+            authority.config_with_identity(former.path()),
+            "127.0.0.1".try_into().expect("a name"),
+        );
+        let (mut stream, mut reply) =
+            (StreamOwned::new(connection.expect("TLS"), TcpStream::connect(address)?), [0; 5]);
+        stream.write_all(b"PING\r\n")?;
+        stream.read_exact(&mut reply).map(|()| reply)
+    };
+    assert_eq!(&ping(cluster.standalone_address(0)).expect("a reply"), b"+PONG");
+    assert!(ping(cluster.address(0)).is_err());
+    cluster.await_log(0, "a client should send none");
+    for _ in 0..100 {
+        assert!(Client::connect(cluster.standalone_address(0)).expect("it listens").try_submit(&["PING"]).is_err());
+    }
+    cluster.await_log(0, "must begin with rediss://");
+    cluster.await_log(0, "further connections that were closed");
 }

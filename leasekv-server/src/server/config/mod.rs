@@ -2,6 +2,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
+//! | [`fatal`] | the error with which a server ends |
 //! | [`options`] | the options, and the format of the config file |
 //! | [`command_line`] | the command line, `--help` and `--version` |
 //! | [`manuals`] | the man page and the shell completions |
@@ -17,6 +18,7 @@
 
 mod addresses;
 pub mod command_line;
+pub mod fatal;
 mod limits;
 pub mod manuals;
 pub mod options;

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::values::{read_bytes, read_duration};
 use leasekv::text;
 
 #[doc(hidden)]
@@ -121,6 +122,26 @@ impl GivenOptions {
             None => Ok(()),
             Some(_) => Err(format!("{} is given twice", self.0[word.name].1)),
         }
+    }
+
+    /// Says how the values are read that are valid, but probably not meant so.
+    pub fn warnings(&self) -> Vec<String> {
+        let warning = |(name, (value, origin)): (&&str, &(String, String))| {
+            let reading = match (*name, value.parse::<u64>()) {
+                ("keep-history", _) if value.trim_end().ends_with('M') => {
+                    format!("{} seconds: M means minutes. For a month, write 30d", read_duration(value)?.as_secs())
+                }
+                ("max-outcome", _) if read_bytes(value)? == 0 => {
+                    "0 bytes, and not as unlimited: no script or transaction can write".to_owned()
+                }
+                ("max-memory" | "max-outcome" | "max-history" | "disk-reserve", Ok(bytes @ 1..100_000)) => {
+                    format!("{bytes} bytes. For megabytes, write {bytes}mb")
+                }
+                _ => return None,
+            };
+            Some(format!("{origin} {} is read as {reading}", shown(value)))
+        };
+        self.0.iter().filter_map(warning).collect()
     }
 
     /// Removes an option, and returns its value as parsed by `read`. Returns `None` if the option was not given.

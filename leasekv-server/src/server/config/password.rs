@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use subtle::ConstantTimeEq;
 
+use super::fatal::Fatal;
 use leasekv::text;
 
 /// The environment variable that may contain the password.
@@ -43,7 +44,7 @@ impl Password {
     }
 
     /// Reads the password of `--listen`. All lines of the text are one password.
-    pub(super) fn read(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Password>, String> {
+    pub(super) fn read(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Password>, Fatal> {
         let secret = read_secret(("--password-file", file), (PASSWORD_VARIABLE, variable))?;
         let password = secret.map(|(origin, text)| Password::new(&origin, 1, text.trim_end_matches(['\r', '\n'])));
         Ok(password.transpose()?.map(|it| Password { file: file.map(Path::to_owned), ..it }))
@@ -54,7 +55,7 @@ impl Password {
         first: Option<Password>,
         file: Option<&Path>,
         variable: impl Fn(&str) -> Option<OsString>,
-    ) -> Result<Option<Password>, String> {
+    ) -> Result<Option<Password>, Fatal> {
         let secret = read_secret(("--second-password-file", file), (SECOND_VARIABLE, variable(SECOND_VARIABLE)))?;
         let Some((origin, text)) = secret else {
             return Ok(first);
@@ -63,7 +64,9 @@ impl Password {
         let second = (!text.trim().is_empty()).then(|| Password::new(&origin, 1, text)).transpose()?;
         let (second, warnings) = second.map(|it| (Some(it.text), it.warnings)).unwrap_or_default();
         match first {
-            None if second.is_some() => Err(format!("{origin} needs --password-file FILE or {PASSWORD_VARIABLE}")),
+            None if second.is_some() => {
+                Err(format!("{origin} needs --password-file FILE or {PASSWORD_VARIABLE}").into())
+            }
             first => Ok(first.map(|it| Password {
                 second,
                 second_file: file.map(Path::to_owned),
@@ -80,7 +83,7 @@ impl Password {
         }
         check_readable_again([&self.file, &self.second_file].into_iter().flatten())?;
         let first = Password::read(self.file.as_deref(), Some(self.text.clone().into()))?;
-        Password::with_second(first, self.second_file.as_deref(), |_| self.second.clone().map(OsString::from))
+        Ok(Password::with_second(first, self.second_file.as_deref(), |_| self.second.clone().map(OsString::from))?)
     }
 
     pub(crate) fn warnings(&self) -> impl Iterator<Item = &str> {
@@ -108,11 +111,11 @@ impl Password {
 fn read_secret(
     (option, file): (&str, Option<&Path>),
     (name, variable): (&str, Option<OsString>),
-) -> Result<Option<(String, String)>, String> {
+) -> Result<Option<(String, String)>, Fatal> {
     Ok(Some(match (file, variable) {
         (Some(path), _) => {
             let origin = format!("{option} {}", text::printable(&path.to_string_lossy()));
-            let bytes = std::fs::read(path).map_err(|error| format!("{origin}: {error}"))?;
+            let bytes = std::fs::read(path).map_err(|error| Fatal::of_option(&origin, &error))?;
             let text = text::decode(&bytes).map_err(|problem| format!("{origin}: {problem}"))?;
             (origin, text.to_owned())
         }
@@ -137,14 +140,18 @@ pub(crate) fn check_readable_again<'a>(files: impl IntoIterator<Item = &'a PathB
 ///
 /// If the file cannot be read, or does not have one or two valid passwords.
 pub fn read_standalone_passwords(file: Option<&Path>, variable: Option<OsString>) -> Result<Vec<Password>, String> {
+    Ok(standalone_passwords(file, variable)?)
+}
+
+pub(super) fn standalone_passwords(file: Option<&Path>, variable: Option<OsString>) -> Result<Vec<Password>, Fatal> {
     let secret = read_secret(("--standalone-password-file", file), (STANDALONE_PASSWORD_VARIABLE, variable))?;
     let Some((origin, text)) = secret else {
         return Ok(Vec::new());
     };
     let lines: Vec<_> = lines(&text).zip(1..).filter(|(line, _)| !line.trim().is_empty()).collect();
     match lines.len() {
-        1 | 2 => lines.into_iter().map(|(line, number)| Password::new(&origin, number, line)).collect(),
-        count => Err(format!("{origin}: expected one or two passwords, one per line, but found {count}")),
+        1 | 2 => lines.into_iter().map(|(line, number)| Ok(Password::new(&origin, number, line)?)).collect(),
+        count => Err(format!("{origin}: expected one or two passwords, one per line, but found {count}").into()),
     }
 }
 

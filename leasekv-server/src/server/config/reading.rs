@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use super::fatal::Fatal;
 use super::options::GivenOptions;
 use super::settings::{Purpose, Settings};
 use super::values::{read_flag, read_path};
@@ -18,18 +19,34 @@ impl Settings {
     ///
     /// An error message with the option, its value and the expected values.
     pub fn read(
-        mut given: GivenOptions,
+        given: GivenOptions,
         variable: impl Fn(&str) -> Option<OsString>,
         purpose: Purpose,
     ) -> Result<Settings, String> {
+        Ok(Settings::from_options(given, variable, purpose)?)
+    }
+
+    /// Like [`read`](Self::read), with an error that keeps its cause.
+    ///
+    /// # Errors
+    ///
+    /// If an option is invalid, or a file that it names cannot be read.
+    pub fn from_options(
+        mut given: GivenOptions,
+        variable: impl Fn(&str) -> Option<OsString>,
+        purpose: Purpose,
+    ) -> Result<Settings, Fatal> {
         let mut settings = defaults();
         addresses::read(&mut given, &mut settings)?;
         let data = given.take("data", "the path of a directory", read_path)?;
         let data = data.or((purpose == Purpose::Client).then(PathBuf::new));
-        settings.data = data.ok_or("--data DIR is needed: it names the directory for all data; see --help")?;
+        settings.data =
+            data.ok_or("--data DIR is needed: it names the directory for all data; see --help".to_owned())?;
         // Earlier releases have created a directory of that name.
         if settings.data.to_string_lossy().starts_with('~') && purpose != Purpose::Client && !settings.data.exists() {
-            return Err(format!("--data {}: only a shell expands ~; give the full path", settings.data.display()));
+            return Err(
+                format!("--data {}: only a shell expands ~; give the full path", settings.data.display()).into()
+            );
         }
         limits::read(&mut given, &mut settings)?;
         settings.ends_with_parent = given.take("end-with-parent", "yes or no", read_flag)?.unwrap_or(false);

@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 
 use super::addresses::other_peers;
+use super::fatal::Fatal;
 use super::options::GivenOptions;
-use super::password::{PASSWORD_VARIABLE, Password, STANDALONE_PASSWORD_VARIABLE, read_standalone_passwords};
+use super::password::{PASSWORD_VARIABLE, Password, STANDALONE_PASSWORD_VARIABLE, standalone_passwords};
 use super::settings::{NEEDS_AUTHORITIES, Purpose, Settings, TlsFiles};
 use super::values::{is_local, read_flag, read_path};
 
@@ -16,7 +17,7 @@ pub(super) fn read(
     variable: impl Fn(&str) -> Option<OsString>,
     purpose: Purpose,
     settings: &mut Settings,
-) -> Result<(), String> {
+) -> Result<(), Fatal> {
     let first = given.take("password-file", FILE, read_path)?;
     let second = given.take("second-password-file", FILE, read_path)?;
     settings.standalone_password_file = given.take("standalone-password-file", FILE, read_path)?;
@@ -24,20 +25,22 @@ pub(super) fn read(
     let password = Password::read(first.as_deref(), variable(PASSWORD_VARIABLE));
     settings.tls = read_tls(given, purpose, settings)?;
     if purpose != Purpose::Serve {
-        settings.password_error = password.as_ref().err().cloned();
+        settings.password_error = password.as_ref().err().map(Fatal::to_string);
         settings.password = password.unwrap_or(None);
         return Ok(());
     }
     settings.password = Password::with_second(password?, second.as_deref(), &variable)?;
     let file = settings.standalone_password_file.as_deref();
     if settings.listen_standalone.is_some() {
-        settings.standalone_passwords = read_standalone_passwords(file, variable(STANDALONE_PASSWORD_VARIABLE))?;
+        settings.standalone_passwords = standalone_passwords(file, variable(STANDALONE_PASSWORD_VARIABLE))?;
     }
     if settings.password.is_none() && !is_insecure {
         refuse_exposure(settings)?;
     }
     match (file, settings.listen_standalone) {
-        (Some(_), None) => Err("--standalone-password-file has no effect without --listen-standalone IP:PORT".into()),
+        (Some(_), None) => {
+            Err("--standalone-password-file has no effect without --listen-standalone IP:PORT".to_owned().into())
+        }
         _ => Ok(()),
     }
 }

@@ -14,6 +14,7 @@ use crate::server::process::keep_alive::lock;
 use crate::server::process::links::Links;
 use crate::server::process::node::Node;
 use crate::server::process::system::Event;
+use crate::server::process::tls;
 use crate::server::session::connections::{Connection, Connections, Remote};
 use crate::server::session::{Shared, greeting, http, serving};
 use leasekv::consensus::Time;
@@ -168,7 +169,12 @@ impl Input {
                 connection.is_drained = true;
                 return Ok(());
             }
-            Err(error) => return Err(error.to_string()),
+            Err(error) => {
+                if let (Remote::Unknown { .. }, Some(error)) = (&connection.remote, tls::error_in(&error)) {
+                    shared.connections.closings.log(connection.from, &tls::describe_handshake(error));
+                }
+                return Err(error.to_string());
+            }
         };
         if connection.is_paused {
             buffer::append(&mut connection.input, &self.buffer[..count]);

@@ -51,11 +51,11 @@ mod tokens;
 mod turn;
 mod waiting;
 
-use std::io;
 use std::sync::Arc;
 
 use log::{info, warn};
 
+use crate::server::config::fatal::{Cause, Fatal};
 use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::Settings;
 use crate::server::process::node::Node;
@@ -98,11 +98,24 @@ pub fn serve(settings: Settings) -> Result<(), Problem> {
 ///
 /// If the server cannot start, or its disk fails.
 pub fn serve_with(settings: Settings, safeguards: Safeguards) -> Result<(), Problem> {
-    let signals = EarlySignals::catch().map_err(|error| Problem::Unusable(error.to_string()))?;
+    run_server(settings, safeguards).map_err(|Fatal { cause, text }| match cause {
+        Cause::Failed => Problem::Failed(text),
+        _ => Problem::Unusable(text),
+    })
+}
+
+/// Like [`serve_with`], with an error that keeps its cause.
+///
+/// # Errors
+///
+/// If the server cannot start, or its disk fails.
+pub fn run_server(settings: Settings, safeguards: Safeguards) -> Result<(), Fatal> {
+    let signals = EarlySignals::catch().map_err(Fatal::passing)?;
     settings.password_warnings().for_each(|warning| warn!("{warning}"));
     let data = settings.data.clone();
-    let unusable = |problem| Problem::Unusable(identity::explain_denial(problem, &data));
-    let Some(mut server) = start(settings, safeguards, &signals).map_err(unusable)? else {
+    let Some(mut server) =
+        start(settings, safeguards, &signals).map_err(|error| identity::with_remedy(error, &data))?
+    else {
         info!("ending");
         return Ok(());
     };
@@ -114,7 +127,7 @@ pub fn serve_with(settings: Settings, safeguards: Safeguards) -> Result<(), Prob
     while let Some(pause) = ending.advance() {
         std::thread::sleep(pause);
     }
-    served.map_err(|failure| Problem::Failed(failure.to_string()))
+    served.map_err(|failure| Fatal { cause: Cause::Failed, text: failure.to_string() })
 }
 
 fn run(server: &mut Server) -> Result<(), Failure> {
@@ -126,8 +139,7 @@ fn run(server: &mut Server) -> Result<(), Failure> {
 }
 
 /// Starts the server. `None` if a stop is requested before it has an identity.
-fn start(mut settings: Settings, safeguards: Safeguards, early: &EarlySignals) -> Result<Option<Server>, String> {
-    let system = |error: io::Error| error.to_string();
+fn start(mut settings: Settings, safeguards: Safeguards, early: &EarlySignals) -> Result<Option<Server>, Fatal> {
     if settings.ends_with_parent {
         machine::end_with_parent()?;
     }
@@ -153,14 +165,14 @@ fn start(mut settings: Settings, safeguards: Safeguards, early: &EarlySignals) -
     if !settings.join.is_empty() && !has_joined {
         if let Some(tls) = &tls {
             let address = settings.advertise.clone();
-            tls.check_joiner(&address.unwrap_or_else(|| settings.listen.to_string()))?;
+            tls.check_joiner(&address.unwrap_or_else(|| settings.listen.to_string())).map_err(Fatal::passing)?;
         }
         waiting::wait_to_join(&settings, ports.http.as_ref(), early)?;
         if early.wants_stop() {
             return Ok(None);
         }
     }
-    let signals = Signals::listen(ports.poll.registry(), SIGNALS).map_err(system)?;
+    let signals = Signals::listen(ports.poll.registry(), SIGNALS).map_err(Fatal::passing)?;
     let disk_waker = Arc::clone(&ports.waker);
     let node = Node::start_with(&settings, safeguards, move || {
         if let Err(error) = disk_waker.wake() {
@@ -168,11 +180,11 @@ fn start(mut settings: Settings, safeguards: Safeguards, early: &EarlySignals) -
         }
     })?;
     if let Some(tls) = &tls {
-        tls.check_member(&Usage::of(&node))?;
+        tls.check_member(&Usage::of(&node)).map_err(Fatal::passing)?;
     }
     if has_joined && !settings.join.is_empty() && node.awaits_first_entry() {
-        asking::announce(&settings, &node).map_err(system)?;
+        asking::announce(&settings, &node).map_err(Fatal::passing)?;
     }
-    enrolling::claim_vote(&settings, &node).map_err(system)?;
+    enrolling::claim_vote(&settings, &node).map_err(Fatal::passing)?;
     Server::new(settings, ports, signals, tls, node).map(Some)
 }

@@ -219,7 +219,7 @@ impl Output {
     fn linger(&mut self, mut connection: Connection, shared: &Shared) {
         // If this fails, the connection's events only cause needless reads.
         let _ = self.registry.deregister(connection.stream.socket());
-        let is_refused = connection.client().is_some_and(|it| it.parser.is_too_long);
+        let is_refused = connection.client().is_some_and(|it| it.parser.is_too_long());
         self.lingering.add(connection.stream, is_refused);
         self.lingering.limit(shared);
     }

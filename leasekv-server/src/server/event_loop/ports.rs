@@ -1,6 +1,6 @@
 //! Listens for connections, and accepts them.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{ErrorKind, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use super::lingering::Lingering;
 use super::output::Output;
 use super::standalone::Port;
 use super::tokens::{FIRST_CONNECTION, HTTP, LISTENER, STANDALONE, WAKER};
+use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
 use crate::server::process::stream::Stream;
 use crate::server::process::system::{self, Poll, TcpListener, TcpStream, Waker, bind, listen};
@@ -40,27 +41,27 @@ pub(crate) struct Ports {
 impl Ports {
     /// Reserves the addresses. Replaces port 0 in `settings` by the one that the system has chosen. Only the port
     /// for HTTP listens yet.
-    pub(crate) fn bind(settings: &mut Settings) -> Result<Ports, String> {
-        let text = |error: io::Error| error.to_string();
-        let poll = Poll::new().map_err(text)?;
-        let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(text)?);
-        let listener = bind(settings.listen).map_err(|error| format!("--listen {}: {error}", settings.listen))?;
+    pub(crate) fn bind(settings: &mut Settings) -> Result<Ports, Fatal> {
+        let poll = Poll::new().map_err(Fatal::passing)?;
+        let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(Fatal::passing)?);
+        let listener =
+            bind(settings.listen).map_err(|error| Fatal::of_option(format!("--listen {}", settings.listen), &error))?;
         let http = settings.http.map(|address| {
             let http = bind(address).and_then(|http| listen(http, &poll, HTTP));
-            http.map_err(|error| format!("--http {address}: {error}"))
+            http.map_err(|error| Fatal::of_option(format!("--http {address}"), &error))
         });
         let http = http.transpose()?;
         if settings.listen.port() == 0 {
-            settings.listen = listener.local_addr().map_err(text)?;
+            settings.listen = listener.local_addr().map_err(Fatal::passing)?;
         }
         let standalone = settings.listen_standalone.as_mut().map(Port::bind).transpose()?;
         Ok(Ports { poll, waker, listener, http, standalone, tls: None, retry_at: None })
     }
 
     /// Begins to listen at the address of `--listen`.
-    pub(super) fn listen(self, settings: &Settings, tls: Option<Tls>) -> Result<Ports, String> {
+    pub(super) fn listen(self, settings: &Settings, tls: Option<Tls>) -> Result<Ports, Fatal> {
         let listener = listen(self.listener, &self.poll, LISTENER);
-        let listener = listener.map_err(|error| format!("--listen {}: {error}", settings.listen))?;
+        let listener = listener.map_err(|error| Fatal::of_option(format!("--listen {}", settings.listen), &error))?;
         info!("listening on {}", settings.listen);
         Ok(Ports { listener, tls, ..self })
     }
@@ -142,6 +143,7 @@ impl Ports {
         let set_up = socket.set_nodelay(true);
         set_up.and_then(|()| system::keep_alive(&socket)).map_err(|error| error.to_string())?;
         let mut stream = match &self.tls {
+            Some(tls) if listener == STANDALONE => tls.accept_application(socket).map_err(|error| error.to_string())?,
             Some(tls) if listener != HTTP => tls.accept(socket).map_err(|error| error.to_string())?,
             _ => Stream::Plain(socket),
         };

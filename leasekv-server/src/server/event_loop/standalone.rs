@@ -8,6 +8,7 @@ use log::{info, warn};
 use super::output::Output;
 use super::tokens::STANDALONE;
 use crate::member::forwarding::Availability;
+use crate::server::config::fatal::Fatal;
 use crate::server::process::system::{Poll, TcpListener, TcpStream, bind, listen};
 use crate::server::session::Shared;
 
@@ -23,9 +24,10 @@ pub(super) struct Port {
 
 impl Port {
     /// Reserves `address`. If its port is 0, replaces that by the one that the system has chosen.
-    pub(super) fn bind(address: &mut SocketAddr) -> Result<Port, String> {
+    pub(super) fn bind(address: &mut SocketAddr) -> Result<Port, Fatal> {
         let bound = bind(*address).and_then(|socket| Ok((socket.local_addr()?, socket)));
-        let (bound, socket) = bound.map_err(|error| format!("--listen-standalone {address}: {error}"))?;
+        let (bound, socket) =
+            bound.map_err(|error| Fatal::of_option(format!("--listen-standalone {address}"), &error))?;
         *address = bound;
         Ok(Port { address: bound, socket: Some(socket), is_open: false, has_failed: false })
     }

@@ -1,6 +1,6 @@
 //! The running server: its parts, and the order in which a turn calls them.
 
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use super::reloading::Reloads;
 use super::shutdown::{Ending, Shutdown};
 use super::tokens::{FIRST_CONNECTION, FIRST_LINK, HTTP, LISTENER, SIGNALS, STANDALONE, WAKER};
 use super::{clients, members, resuming};
+use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
 use crate::server::process::keep_alive::{self, KeepAlive, LONG_TURN, lock};
 use crate::server::process::links::Links;
@@ -79,16 +80,15 @@ impl Server {
         signals: Signals,
         tls: Option<Tls>,
         node: Node,
-    ) -> Result<Server, String> {
-        let system = |error: io::Error| error.to_string();
-        let registry = || ports.poll.registry().try_clone().map_err(system);
+    ) -> Result<Server, Fatal> {
+        let registry = || ports.poll.registry().try_clone().map_err(Fatal::passing);
         let mut output = Output::new(registry()?);
         let mut links =
             Links::new(&settings, &node.identity, tls.clone(), registry()?, FIRST_LINK, Arc::clone(&ports.waker));
         links.update_members(&node);
         let links = Arc::new(Mutex::new(links));
         let hang_timeout = keep_alive::hang_timeout(settings.max_request_time);
-        let keep_alive = KeepAlive::start(Arc::clone(&links), hang_timeout).map_err(system)?;
+        let keep_alive = KeepAlive::start(Arc::clone(&links), hang_timeout).map_err(Fatal::passing)?;
         // Do not listen any earlier. The start can take seconds, and a client that is refused meanwhile can try
         // another member instead of waiting.
         let mut ports = ports.listen(&settings, tls.clone())?;

@@ -19,6 +19,7 @@ use super::reloading::{Contents, Group, Reloader};
 use super::standalone::Port;
 use super::tokens::{FIRST_CONNECTION, HTTP, LISTENER};
 use crate::redis::{Limits, Parser};
+use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
 use crate::server::process::node::FIRST_START;
 use crate::server::process::stream::{Output, Stream};
@@ -64,19 +65,19 @@ impl EarlySignals {
 }
 
 /// Reads the TLS files, if there are any. Returns `None` if a stop is requested first: a pipe may never get a writer.
-pub(super) fn read_tls(settings: &Settings, signals: &EarlySignals) -> Result<Option<Tls>, String> {
+pub(super) fn read_tls(settings: &Settings, signals: &EarlySignals) -> Result<Option<Tls>, Fatal> {
     let Some(files) = settings.tls.clone() else {
         return Ok(None);
     };
     let reader = std::thread::Builder::new().name("tls".to_owned()).spawn(move || Tls::read(&files));
-    let reader = reader.map_err(|error| error.to_string())?;
+    let reader = reader.map_err(Fatal::passing)?;
     while !reader.is_finished() {
         if signals.wants_stop() {
             return Ok(None);
         }
         std::thread::sleep(TICK);
     }
-    reader.join().expect("reading does not panic").map(Some)
+    reader.join().expect("reading does not panic").map(Some).map_err(Fatal::passing)
 }
 
 /// With `--members` and an empty directory, waits until the server has founded or joined a cluster, and creates the
@@ -84,13 +85,13 @@ pub(super) fn read_tls(settings: &Settings, signals: &EarlySignals) -> Result<Op
 ///
 /// # Errors
 ///
-/// An error message: an address, a file or the directory cannot be used.
-pub(super) fn wait_for_identity(settings: &Settings, signals: &EarlySignals) -> Result<(), String> {
+/// If an address, a file or the directory cannot be used.
+pub(super) fn wait_for_identity(settings: &Settings, signals: &EarlySignals) -> Result<(), Fatal> {
     if settings.members.is_empty() {
         return Ok(());
     }
     // Lock first: no other process may create the directory while this one says that it is empty.
-    let files = RealFiles::lock(&settings.data).map_err(|error| error.to_string())?;
+    let files = RealFiles::lock(&settings.data)?;
     if identity::exists(settings) {
         return Ok(());
     }
@@ -100,14 +101,15 @@ pub(super) fn wait_for_identity(settings: &Settings, signals: &EarlySignals) -> 
         return Ok(());
     }
     if let (Some(tls), Some(address)) = (&tls, &settings.advertise) {
-        tls.check_joiner(address)?;
+        tls.check_joiner(address).map_err(Fatal::passing)?;
     }
     let reason = "this directory is empty, and this server asks the others in --members for their state";
     let mut room = WaitingRoom::new(settings, tls, reason.to_owned())?;
     for (option, token, address) in [("listen", LISTENER, Some(settings.listen)), ("http", HTTP, settings.http)] {
         if let Some(address) = address {
             let listener = bind(address).and_then(|it| listen(it, &room.poll, token));
-            room.listeners.push((token, listener.map_err(|error| format!("--{option} {address}: {error}"))?));
+            room.listeners
+                .push((token, listener.map_err(|error| Fatal::of_option(format!("--{option} {address}"), &error))?));
         }
     }
     let _reserved = settings.listen_standalone.map(|mut address| Port::bind(&mut address)).transpose()?;
@@ -132,15 +134,15 @@ pub(super) fn wait_to_join(
     settings: &Settings,
     http: Option<&TcpListener>,
     signals: &EarlySignals,
-) -> Result<(), String> {
+) -> Result<(), Fatal> {
     // An unusable directory must fail the start before it is reported as done.
-    RealFiles::lock(&settings.data).map_err(|error| error.to_string())?;
+    RealFiles::lock(&settings.data)?;
     let reason = format!("this server is new, and waits to join the cluster at {}", settings.join.join(", "));
     let mut room = WaitingRoom::new(settings, None, reason)?;
     if let Some(http) = http {
-        room.listeners.push((HTTP, system::duplicate_listener(http).map_err(|error| error.to_string())?));
+        room.listeners.push((HTTP, system::duplicate_listener(http).map_err(Fatal::passing)?));
     }
-    room.wait(signals, |own, _| asking::join(own))?.unwrap_or(Ok(()))
+    room.wait(signals, |own, _| asking::join(own))?.unwrap_or(Ok(())).map_err(Fatal::passing)
 }
 
 struct WaitingRoom<'s> {
@@ -171,8 +173,8 @@ struct Visitor {
 }
 
 impl WaitingRoom<'_> {
-    fn new(settings: &Settings, tls: Option<Tls>, reason: String) -> Result<WaitingRoom<'_>, String> {
-        let poll = Poll::new().map_err(|error| error.to_string())?;
+    fn new(settings: &Settings, tls: Option<Tls>, reason: String) -> Result<WaitingRoom<'_>, Fatal> {
+        let poll = Poll::new().map_err(Fatal::passing)?;
         let (listeners, visitors) = (Vec::new(), BTreeMap::new());
         Ok(WaitingRoom {
             settings,
@@ -192,12 +194,12 @@ impl WaitingRoom<'_> {
         mut self,
         signals: &EarlySignals,
         ask: impl FnOnce(&Settings, &mpsc::SyncSender<String>) -> T + Send + 'static,
-    ) -> Result<Option<T>, String> {
+    ) -> Result<Option<T>, Fatal> {
         info!("{}", self.reason);
         service::report_ready();
         let ((sender, reasons), own) = (mpsc::sync_channel(1), self.settings.clone());
         let asker = std::thread::Builder::new().name("members".to_owned()).spawn(move || ask(&own, &sender));
-        let asker = asker.map_err(|error| error.to_string())?;
+        let asker = asker.map_err(Fatal::passing)?;
         let (mut reloader, mut settings, mut has_reloaded) = (Reloader::new(Group::Tls), self.settings.clone(), false);
         let (started, mut level) = (Instant::now(), Level::Info);
         while !asker.is_finished() {

@@ -59,8 +59,17 @@ fn read_status(path: &str) -> Option<String> {
 
 /// The memory of this process that is in RAM, in bytes. `None` if the system does not tell, as only Linux does.
 pub fn resident_bytes() -> Option<u64> {
-    let status = read_status("/proc/self/status")?;
-    let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    read_size("/proc/self/status", "VmRSS:")
+}
+
+/// Likewise, the machine's memory.
+pub(crate) fn total_bytes() -> Option<u64> {
+    read_size("/proc/meminfo", "MemTotal:")
+}
+
+fn read_size(path: &str, name: &str) -> Option<u64> {
+    let status = read_status(path)?;
+    let size = status.lines().find_map(|line| line.strip_prefix(name))?;
     let kibibytes: u64 = size.trim().strip_suffix(" kB")?.parse().ok()?;
     Some(kibibytes << 10)
 }

@@ -20,6 +20,7 @@ use crate::member::peers::handshake::{DiskState, Status};
 use crate::member::{Batch, Member, Options, Peers, Recovered};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::redis::{RequestLimits, Stopwatch};
+use crate::server::config::fatal::{Cause, Fatal};
 use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::{NEEDS_AUTHORITIES, Settings};
 use crate::server::storage::directory::Ticket;
@@ -100,6 +101,7 @@ impl Node {
     #[deprecated = "use `event_loop::serve` for a whole server, or `Member::start`"]
     pub fn start(settings: &Settings, wake: impl Fn() + Send + 'static) -> Result<Node, String> {
         Node::start_with(settings, Safeguards::default(), wake)
+            .map_err(|error| identity::with_remedy(error, &settings.data).into())
     }
 
     /// Opens the data directory, and starts the member from the recovered state.
@@ -112,19 +114,19 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// An error message: the reason why the directory cannot be used.
+    /// If the directory cannot be used.
     pub(crate) fn start_with(
         settings: &Settings,
         Safeguards { retention, refuses_flush, has_quorum_reads }: Safeguards,
         wake: impl Fn() + Send + 'static,
-    ) -> Result<Node, String> {
+    ) -> Result<Node, Fatal> {
         let clock = Clock::start();
         if !identity::exists(settings)
             && let Some(refusal) = identity::refusal_to_found(&settings.data)
         {
-            return Err(format!("--data {}: {refusal}", settings.data.display()));
+            return Err(format!("--data {}: {refusal}", settings.data.display()).into());
         }
-        let identity = Identity::read(settings)?;
+        let identity = Identity::of(settings)?;
         let has_synced = Arc::new(AtomicBool::new(false));
         let synced = Arc::clone(&has_synced);
         let (woken, wakes) = sync_channel(1);
@@ -134,8 +136,7 @@ impl Node {
                 let _ = woken.try_send(());
                 synced.store(true, Ordering::Relaxed);
                 wake();
-            })
-            .map_err(|problem| identity::explain_damage(problem, &settings.data))?;
+            })?;
         let options = Options { max_reply_bytes: settings.max_unread_bytes(), ..Options::default() };
         #[cfg(feature = "mistakes")]
         let options = super::mistakes::add_to(options)?;
@@ -150,7 +151,10 @@ impl Node {
         loop {
             // This cannot block forever: the disk thread also sends a wake-up if the write fails.
             let _ = wakes.recv();
-            if node.continue_start(record).map_err(|failure| failure.to_string())? {
+            if node
+                .continue_start(record)
+                .map_err(|it| Fatal { cause: Cause::File(it.path.clone().into()), text: it.to_string() })?
+            {
                 return Ok(node);
             }
         }
@@ -255,6 +259,11 @@ impl Node {
     /// The last known leader. `None` if this member has not yet seen any leader that could reach a majority.
     pub fn known_leader(&self) -> Option<Id> {
         self.working_leader_at.map(|_| self.last_leader)
+    }
+
+    /// The time since this member last knew a leader that could reach a majority, or else since its start.
+    pub(crate) fn leaderless_for(&self) -> Duration {
+        self.now().since(self.working_leader_at.unwrap_or(Time::ZERO))
     }
 
     /// Whether another member has replaced this one as the leader. Returns `true` only once for each replacement.
@@ -551,7 +560,7 @@ impl Node {
     }
 
     /// Until a leader's snapshot is stored, no entry counts as durable, and so this member acknowledges none.
-    fn is_storing_received_snapshot(&self) -> bool {
+    pub(crate) fn is_storing_received_snapshot(&self) -> bool {
         self.member.durable_index() == Index::ZERO && self.member.consensus().log().base().index > Index::ZERO
     }
 

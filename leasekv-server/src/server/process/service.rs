@@ -9,6 +9,8 @@ use log::warn;
 use rustix::io::Errno;
 use sd_notify::NotifyState;
 
+use crate::server::config::fatal::{Cause, Fatal};
+
 const UNUSABLE: u8 = 2;
 const EX_TEMPFAIL: u8 = 75;
 
@@ -23,13 +25,23 @@ pub(crate) fn report_ready() {
     });
 }
 
-/// The exit status if the options cannot be read. Only a file that they name may still appear.
+/// The exit status of a server that ends with `fatal`.
+pub fn exit_status(fatal: &Fatal) -> u8 {
+    match fatal.cause {
+        Cause::Failed => 1,
+        Cause::Lasting | Cause::Damaged => status(false),
+        Cause::Passing | Cause::File(_) => status(true),
+    }
+}
+
+/// The exit status if the options cannot be read.
+#[deprecated = "it guesses the cause from the text; use `exit_status`"]
 pub fn status_of_options(problem: &str) -> u8 {
     status(problem.contains("(os error "))
 }
 
-/// The exit status if the start fails later. An address may still come, and a disk may get space. But a server that
-/// waited for a taken port would get it when its owner restarts.
+/// The exit status if the start fails later.
+#[deprecated = "it guesses the cause from the text; use `exit_status`"]
 pub fn status_of_start(problem: &str) -> u8 {
     status(!problem.ends_with(&Errno::ADDRINUSE.to_string()))
 }

@@ -7,7 +7,7 @@ use log::warn;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -29,6 +29,8 @@ pub struct Tls(Arc<Mutex<Configs>>);
 #[derive(Debug)]
 struct Configs {
     accepting: Arc<ServerConfig>,
+    /// Like `accepting`, but it asks for no certificate. An application might present one that is meant for its former Redis.
+    for_applications: Arc<ServerConfig>,
     /// The configuration for connections to other members. `None` if no CA file is configured.
     opening: Option<Arc<ClientConfig>>,
     /// `None` if no CA file is configured.
@@ -73,6 +75,8 @@ enum Flaw {
     /// It lacks this extended key usage.
     Purpose(&'static str),
     Expired,
+    /// It is an authority's certificate.
+    Authority,
     /// It is not valid for this host. Peers may know the member under another name.
     Name(String),
     /// Peers may still accept it, because their clocks or their authorities may differ.
@@ -113,6 +117,9 @@ impl Flaw {
     /// The flaw that a check for `purpose` has found. `None` for a wrong name, which is checked separately.
     fn of(error: rustls::Error, purpose: &'static str) -> Option<Flaw> {
         use CertificateError as E;
+        if webpki_error(&error) == Some(&webpki::Error::CaUsedAsEndEntity) {
+            return Some(Flaw::Authority);
+        }
         let rustls::Error::InvalidCertificate(error) = error else {
             return Some(Flaw::Other(error.to_string()));
         };
@@ -129,7 +136,7 @@ impl Flaw {
 
     /// Whether no member can accept the certificate, however it is set up.
     fn is_certain(&self) -> bool {
-        matches!(self, Flaw::Purpose(_) | Flaw::Expired)
+        matches!(self, Flaw::Purpose(_) | Flaw::Expired | Flaw::Authority)
     }
 }
 
@@ -140,6 +147,10 @@ impl std::fmt::Display for Flaw {
                 write!(f, "its extended key usage lacks {purpose}; members both open and accept connections")
             }
             Flaw::Expired => f.write_str("it has expired"),
+            Flaw::Authority => f.write_str(
+                "it is an authority's certificate (CA:TRUE), as `openssl req -x509` makes them by default. Make it again with \
+                 -addext basicConstraints=critical,CA:FALSE",
+            ),
             Flaw::Name(host) => {
                 write!(f, "it is not valid for the name {host} in this member's address (see --advertise)")
             }
@@ -225,10 +236,12 @@ impl Tls {
     ///
     /// If rustls rejects the configuration.
     pub fn accept(&self, socket: TcpStream) -> Result<Stream, rustls::Error> {
-        let accepting = Arc::clone(&self.configs().accepting);
-        let connection = ServerConnection::new(accepting)?;
-        let stream = StreamOwned::new(connection, socket);
-        Ok(Stream::Accepted(Box::new(stream)))
+        accept_with(Arc::clone(&self.configs().accepting), socket)
+    }
+
+    /// Like [`accept`](Self::accept), for the standalone port.
+    pub(crate) fn accept_application(&self, socket: TcpStream) -> Result<Stream, rustls::Error> {
+        accept_with(Arc::clone(&self.configs().for_applications), socket)
     }
 
     /// Creates the client side of a TLS connection to another member. `address` has the form "host:port". The other
@@ -247,6 +260,10 @@ impl Tls {
     }
 }
 
+fn accept_with(config: Arc<ServerConfig>, socket: TcpStream) -> Result<Stream, rustls::Error> {
+    Ok(Stream::Accepted(Box::new(StreamOwned::new(ServerConnection::new(config)?, socket))))
+}
+
 impl Configs {
     fn check(&self, address: &str, is_fatal: impl Fn(&Flaw) -> bool) -> Result<(), String> {
         let own = self.own.as_ref();
@@ -256,19 +273,19 @@ impl Configs {
     fn read(files: &TlsFiles) -> Result<Configs, String> {
         let provider = provider();
         let own = certificates(&files.certificates)?;
-        let key = PrivateKeyDer::from_pem_slice(&read(&files.key)?);
-        let key = key.map_err(|error| problem(&files.key, error))?;
+        let key = private_key(&files.key)?;
         let issuers = files.authorities.as_deref().map(certificates).transpose()?;
         let expires_at = expiry::of_chain(&own, &issuers.unwrap_or_default());
-        let unusable = |error| problem(&files.certificates, error);
+        let unusable = |error| problem(&files.certificates, describe(&error));
         let versions = [&version::TLS13, &version::TLS12];
         let accepting = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&versions)
             .map_err(unusable)?;
+        let for_applications = accepting.clone().with_no_client_auth().with_single_cert(own.clone(), key.clone_key());
+        let for_applications = Arc::new(for_applications.map_err(unusable)?);
         let Some(path) = &files.authorities else {
-            let accepting = accepting.with_no_client_auth();
-            let accepting = accepting.with_single_cert(own, key).map_err(unusable)?;
-            return Ok(Configs { accepting: Arc::new(accepting), opening: None, own: None, expires_at });
+            let accepting = Arc::clone(&for_applications);
+            return Ok(Configs { accepting, for_applications, opening: None, own: None, expires_at });
         };
         let authorities = Arc::new(authorities(path)?);
         // Redis clients need no certificate, so the TLS handshake must succeed without one. Other members do need one,
@@ -287,6 +304,7 @@ impl Configs {
             .map_err(|error| problem(path, error))?;
         Ok(Configs {
             accepting: Arc::new(accepting),
+            for_applications,
             opening: Some(Arc::new(opening)),
             expires_at,
             own: Some(OwnCertificate {
@@ -372,8 +390,8 @@ pub(crate) fn foreign_config(
     let Some((chain, key)) = identity else {
         return Ok(Arc::new(config.with_no_client_auth()));
     };
-    let key = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|error| problem(key, error))?;
-    config.with_client_auth_cert(certificates(chain)?, key).map(Arc::new).map_err(|error| problem(chain, error))
+    let config = config.with_client_auth_cert(certificates(chain)?, private_key(key)?);
+    config.map(Arc::new).map_err(|error| problem(chain, describe(&error)))
 }
 
 /// A certificate verifier that accepts:
@@ -448,8 +466,27 @@ fn server_name(address: &str) -> Result<ServerName<'static>, String> {
 /// Reads a PEM file.
 fn read(path: &Path) -> Result<Vec<u8>, String> {
     let bytes = std::fs::read(path).map_err(|error| problem(path, error))?;
+    // A sequence in DER, with a length of one or two bytes.
+    if matches!(bytes[..], [0x30, 0x81 | 0x82, ..]) {
+        return Err(problem(
+            path,
+            "it is binary, and not in PEM format. Convert it with `openssl x509`, `openssl pkey` or `openssl pkcs12 -nodes`",
+        ));
+    }
     let text = text::strip_bom(&bytes).map_err(|what| problem(path, what))?;
     Ok(text.to_vec())
+}
+
+fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
+    let bytes = read(path)?;
+    let has = |line: &str| String::from_utf8_lossy(&bytes).contains(line);
+    if has("BEGIN ENCRYPTED PRIVATE KEY") || has("Proc-Type: 4,ENCRYPTED") {
+        return Err(problem(path, "the key has a passphrase. Make a copy without one: openssl pkey -in KEY -out COPY"));
+    }
+    PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| match error {
+        pem::Error::NoItemsFound => problem(path, "there is no private key in it"),
+        _ => problem(path, error),
+    })
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -468,6 +505,46 @@ fn authorities(path: &Path) -> Result<RootCertStore, String> {
         store.add(certificate).map_err(|error| problem(path, error))?;
     }
     Ok(store)
+}
+
+/// The TLS error, if any, that a read or a write has met.
+pub(crate) fn error_in(error: &std::io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+fn webpki_error(error: &rustls::Error) -> Option<&webpki::Error> {
+    let rustls::Error::InvalidCertificate(CertificateError::Other(other)) = error else { return None };
+    other.0.downcast_ref()
+}
+
+pub(crate) fn is_version_1(error: &rustls::Error) -> bool {
+    webpki_error(error) == Some(&webpki::Error::UnsupportedCertVersion)
+}
+
+/// Names the cause of an error, and a remedy if rustls' own words suggest none.
+pub(crate) fn describe(error: &rustls::Error) -> String {
+    match error {
+        _ if is_version_1(error) => {
+            "the certificate has X.509 version 1, which cannot be checked. Sign it again with an \
+            extension, as by `openssl x509 -req ... -extfile <(echo subjectAltName=DNS:HOST)`, or with IP:ADDRESS"
+                .to_owned()
+        }
+        rustls::Error::InconsistentKeys(_) => "its first certificate does not belong to the key".to_owned(),
+        _ => error.to_string(),
+    }
+}
+
+/// Says why the handshake with a client or a member has failed.
+pub(crate) fn describe_handshake(error: &rustls::Error) -> String {
+    let advice = match error {
+        rustls::Error::InvalidCertificate(_) => {
+            ". A member needs a certificate from --tls-ca; a client should send none"
+        }
+        rustls::Error::InvalidMessage(_) => ". It may not use TLS; a client's URL must begin with rediss://",
+        rustls::Error::AlertReceived(_) => ". It may not trust this server's certificate, or expect another name in it",
+        _ => "",
+    };
+    format!("the TLS handshake has failed: {}{advice}", describe(error))
 }
 
 fn problem(path: &Path, error: impl std::fmt::Display) -> String {

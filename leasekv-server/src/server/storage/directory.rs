@@ -15,6 +15,7 @@ use super::replay::Replay;
 use super::replay::marker::Marker;
 use super::submissions::{RaftWrite, Submissions};
 use crate::member::{Member, Recovered};
+use crate::server::config::fatal::Fatal;
 use crate::server::config::safeguards::Retention;
 use leasekv::consensus::Time;
 use leasekv::disk::{self, Failure, Job, Writer};
@@ -68,7 +69,7 @@ impl Directory {
         identity: &Identity,
         wake: impl Fn() + Send + 'static,
     ) -> Result<(Directory, Option<Recovered>), String> {
-        Directory::open_with_limits(path, None, Retention::default(), identity, wake)
+        Ok(Directory::open_with_limits(path, None, Retention::default(), identity, wake)?)
     }
 
     /// Like [`open`](Self::open), with the value of `--disk-reserve`, and the limits of the history.
@@ -78,7 +79,7 @@ impl Directory {
         retention: Retention,
         identity: &Identity,
         wake: impl Fn() + Send + 'static,
-    ) -> Result<(Directory, Option<Recovered>), String> {
+    ) -> Result<(Directory, Option<Recovered>), Fatal> {
         warn_of_redis_files(path);
         let reserve = Reserve::of(path, reserve_bytes);
         let segments = disk::Settings::with_segment_bytes(reserve.segment_bytes());
@@ -86,7 +87,8 @@ impl Directory {
         let options = Replay::options(identity, &BTreeSet::new(), &mut marker);
         let files = GuardedFiles::lock(path, retention)?;
         let guard = files.guard();
-        let (opened, Contents { recovered, metadata, bytes, torn }) = opening::read(files, segments, options)?;
+        let (opened, Contents { recovered, metadata, bytes, torn }) =
+            opening::recover(files, segments, options, opening::Applying::Committed)?;
         if let Some(torn) = torn {
             info!("discarding an incomplete write after a crash: {torn}");
         }
@@ -103,7 +105,7 @@ impl Directory {
             sync_latencies: Vec::new(),
             logged_bytes: bytes,
             snapshot_at: None,
-            space: DiskSpace::watch_guarded(path, reserve_bytes, Some(Arc::clone(&guard)))?,
+            space: DiskSpace::watch_guarded(path, reserve_bytes, Some(Arc::clone(&guard))).map_err(Fatal::passing)?,
             guard,
             is_low_on_space: false,
             stored_bytes: bytes,
@@ -165,7 +167,6 @@ impl Directory {
             return drop(member.take_write());
         }
         let keys = member.keyspace().bytes();
-        // After a flush, the history must not give way to the space that the removed keys needed.
         self.is_low_on_space = self.space.is_low(keys);
         if let Some(write) = member.take_write() {
             if write.snapshot.is_some() {

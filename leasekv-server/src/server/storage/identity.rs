@@ -7,11 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::path::Path;
 
+use rustix::fs::Access;
+use rustix::io::Errno;
+
 use super::history::HISTORY;
 use super::read_only::ReadOnly;
 use crate::member::peers::{INITIAL_MEMBERS, Metadata};
 use crate::member::{self, Member};
 use crate::redis::Keyspace;
+use crate::server::config::fatal::{Cause, Fatal};
 use crate::server::config::settings::Settings;
 use leasekv::disk::history::{History, Logged};
 use leasekv::disk::{self, Directory, DirectoryOwner, OpenError, header};
@@ -44,12 +48,12 @@ pub(crate) fn stored_id(data: &Path) -> Option<Id> {
 ///
 /// # Errors
 ///
-/// An error message: the directory has a log or a snapshot.
-pub(crate) fn check_empty(settings: &Settings) -> Result<(), String> {
+/// If the directory has a log or a snapshot.
+pub(crate) fn check_empty(settings: &Settings) -> Result<(), Fatal> {
     // Opening tries to create the header, which this view ignores. So it fails in any case.
     let (files, owner) = (ReadOnly(&settings.data), of_founder(settings));
     match Directory::open_in(files, owner, disk::Settings::default(), |_| Ok(())) {
-        Err(error @ OpenError::Damaged(_)) => Err(explain_damage(error.to_string(), &settings.data)),
+        Err(error @ OpenError::Damaged(_)) => Err(error.into()),
         _ => Ok(()),
     }
 }
@@ -74,31 +78,28 @@ pub(crate) fn with_rescue_advice(problem: &str, data: &Path) -> String {
     rescue_advice(data).map_or_else(|| problem.to_owned(), |advice| format!("{problem}. But {advice}"))
 }
 
-/// Points to the history if the `problem` of opening a directory is an [`OpenError::Damaged`].
-pub(crate) fn explain_damage(problem: String, data: &Path) -> String {
-    match problem.contains("durable data is lost").then(|| rescue_advice(data)).flatten() {
-        Some(advice) => {
-            format!("{problem}. But {advice}. For an empty start, move `{HISTORY}` away with all other files")
-        }
-        None => problem,
-    }
+/// Adds the remedy, if one is known, to an error with the directory `data`.
+pub(crate) fn with_remedy(error: impl Into<Fatal>, data: &Path) -> Fatal {
+    let Fatal { cause, text } = error.into();
+    let remedy = match &cause {
+        Cause::Damaged => rescue_advice(data)
+            .map(|advice| format!(". But {advice}. For an empty start, move `{HISTORY}` away with all other files")),
+        Cause::File(path) => denial_advice(path, data),
+        Cause::Lasting | Cause::Passing | Cause::Failed => None,
+    };
+    Fatal { cause, text: text + &remedy.unwrap_or_default() }
 }
 
-/// Adds the remedy if `problem` is a lack of permission for a file in `data` that belongs to another user.
-pub(crate) fn explain_denial(problem: String, data: &Path) -> String {
+/// The remedy if `path` is in `data`, and is closed to this user because it belongs to another one.
+fn denial_advice(path: &Path, data: &Path) -> Option<String> {
     let user = rustix::process::geteuid().as_raw();
-    let path = Path::new(problem.split(": ").next().unwrap_or_default());
     let mut candidates = path.ancestors().take_while(|it| it.starts_with(data));
-    match candidates.find_map(|it| Some((it, rustix::fs::stat(it).ok()?.st_uid))) {
-        Some((path, owner)) if owner != user && problem.contains(&rustix::io::Errno::ACCESS.to_string()) => {
-            let owner = if owner == 0 { "root".to_owned() } else { format!("user {owner}") };
-            format!(
-                "{problem}. The owner of {} is {owner}: use `chown -R {user}` on the data directory",
-                path.display()
-            )
-        }
-        _ => problem,
-    }
+    let (path, owner) = candidates.find_map(|it| Some((it, rustix::fs::stat(it).ok()?.st_uid)))?;
+    let is_denied = rustix::fs::access(path, Access::READ_OK | Access::WRITE_OK) == Err(Errno::ACCESS);
+    (owner != user && is_denied).then(|| {
+        let owner = if owner == 0 { "root".to_owned() } else { format!("user {owner}") };
+        format!(". The owner of {} is {owner}: use `chown -R {user}` on the data directory", path.display())
+    })
 }
 
 /// Why a directory without a header must not found a cluster, which would grant locks that are still held. The files
@@ -138,8 +139,12 @@ impl Identity {
     ///
     /// An error message: the directory's header cannot be read.
     pub fn read(settings: &Settings) -> Result<Identity, String> {
+        Ok(Identity::of(settings)?)
+    }
+
+    pub(crate) fn of(settings: &Settings) -> Result<Identity, Fatal> {
         let stored = exists(settings).then(|| header::read_owner(ReadOnly(&settings.data)));
-        let stored = stored.transpose().map_err(|error| error.to_string())?;
+        let stored = stored.transpose()?;
         let id = settings.id.or(stored.map(|it| it.replica)).unwrap_or(Id(1));
         let mut initial_members = if settings.members.is_empty() { settings.peers.clone() } else { founders(settings) };
         initial_members.insert(id, settings.own_address(id, None));

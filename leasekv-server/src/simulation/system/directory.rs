@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::member::peers::Metadata;
 use crate::member::{Batch, Member, Recovered};
+use crate::server::config::fatal::Fatal;
 use crate::server::config::safeguards::Retention;
 use crate::server::storage::disk_space::DiskSpace;
 use crate::server::storage::identity::Identity;
@@ -58,8 +59,8 @@ impl Directory {
         _: Retention,
         _: &Identity,
         _: impl Fn(),
-    ) -> Result<(Directory, Option<Recovered>), String> {
-        Err("a simulated server has no files".to_owned())
+    ) -> Result<(Directory, Option<Recovered>), Fatal> {
+        Err("a simulated server has no files".to_owned().into())
     }
 
     fn submit(&mut self, op: DiskOp<Batch>) -> Ticket {

@@ -5,6 +5,7 @@ use std::fmt::{self, Display, Write};
 use super::{cluster, standalone, versions};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::machine;
+use crate::server::session::client::Client;
 use crate::server::session::metrics;
 use crate::server::session::shared::Shared;
 use leasekv::consensus::RoleName;
@@ -85,10 +86,14 @@ fn server(mode: &str, is_standalone: bool, shared: &Shared, to: &mut Lines) {
 
 fn clients(shared: &Shared, to: &mut Lines) {
     let numbers = shared.member().stats();
-    let in_wait = shared.connections.iter().filter(|it| it.client().is_some_and(|client| client.wait.is_some()));
+    let count = |is_meant: fn(&Client) -> bool| {
+        shared.connections.iter().filter(|it| it.client().is_some_and(is_meant)).count()
+    };
     to.add("connected_clients", shared.connections.clients);
     to.add("maxclients", shared.settings.max_clients);
-    to.add("blocked_clients", numbers.blocked + in_wait.count());
+    to.add("blocked_clients", numbers.blocked + count(|client| client.wait.is_some()));
+    to.add("pubsub_clients", count(|client| client.subscriptions.count() > 0));
+    to.add("watching_clients", count(|client| !client.watches.is_empty()));
     to.add("tracking_clients", shared.member().tracking_stats().clients);
     to.add("requests_waiting", numbers.waiting);
     to.add("requests_held", numbers.held);
@@ -100,6 +105,7 @@ fn memory(shared: &Shared, to: &mut Lines) {
     to.add_bytes("used_memory_rss", machine::resident_bytes().unwrap_or(0));
     to.add_bytes("used_memory_peak", shared.metrics.peak_bytes.get().max(used) as u64);
     to.add("used_memory_dataset", used);
+    machine::total_bytes().into_iter().for_each(|bytes| to.add_bytes("total_system_memory", bytes));
     to.add_bytes("maxmemory", shared.settings.max_memory.unwrap_or(0) as u64);
     to.add("maxmemory_policy", "noeviction");
     to.add("mem_clients_normal", shared.connections.buffer_usage.bytes());
@@ -112,7 +118,9 @@ fn persistence(shared: &Shared, to: &mut Lines) {
     to.add("rdb_bgsave_in_progress", 0);
     to.add("aof_enabled", 1);
     to.add("aof_rewrite_in_progress", u8::from(directory.is_compacting()));
+    to.add("aof_rewrite_scheduled", 0);
     // A failed write ends the process.
+    to.add("rdb_last_bgsave_status", "ok");
     to.add("aof_last_bgrewrite_status", "ok");
     to.add("aof_last_write_status", "ok");
     to.add("aof_current_size", directory.stored_bytes());
@@ -236,10 +244,18 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
         to.add("master_host", master.host);
         to.add("master_port", master.port);
         to.add("master_link_status", if node.claimed_leader().is_some() { "up" } else { "down" });
-        if let Some(ago) = consensus.leader_heard_ago() {
-            to.add("master_last_io_seconds_ago", ago.as_secs());
+        to.add(
+            "master_last_io_seconds_ago",
+            consensus.leader_heard_ago().map_or(-1, |ago| ago.as_secs().cast_signed()),
+        );
+        to.add("master_sync_in_progress", u8::from(node.is_storing_received_snapshot()));
+        if node.claimed_leader().is_none() {
+            to.add("master_link_down_since_seconds", node.leaderless_for().as_secs());
         }
+        to.add("slave_read_repl_offset", log.last_index());
         to.add("slave_repl_offset", node.member.stats().applied);
+        // As in Redis, 0 means that it never becomes the master.
+        to.add("slave_priority", if node.member.is_voter() { 100 } else { 0 });
         to.add("slave_read_only", 1);
         to.add("connected_slaves", 0);
     }

@@ -69,8 +69,8 @@ pub(super) fn open(settings: &Settings) -> Result<Source, String> {
     }
     let mut marker = Marker::for_command(settings);
     let options = Replay::options(&identity, skipped, &mut marker);
-    let (_, contents) = opening::read_and_apply(ReadOnly(path), disk::Settings::default(), options)
-        .map_err(|problem| identity::explain_damage(problem, path))?;
+    let (_, contents) = opening::recover(ReadOnly(path), disk::Settings::default(), options, opening::Applying::All)
+        .map_err(|error| identity::with_remedy(error, path))?;
     let (index, keys) = match contents.recovered {
         Some(recovered) => (recovered.consensus.base().index, Replay::finish(recovered).store),
         None => (Index::ZERO, Keyspace::new(identity.seed)),
