@@ -198,6 +198,8 @@ fn a_server_without_room_for_a_snapshot_goes_on_with_reads_and_deletions() {
     let text = "x".repeat(50_000);
     let count = fill(&cluster, "SET", &[&text]);
     cluster.terminate(0);
+    // The history would make room.
+    fs::remove_dir_all(cluster.data_dir(0).join("history")).expect("a history");
     let system = rustix::fs::statvfs(&disks[0].path).expect("a file system");
     let free = (system.f_bavail * system.f_frsize) as usize;
     fs::write(disks[0].path.join("other"), vec![1; free - (1 << 20)]).expect("a file");

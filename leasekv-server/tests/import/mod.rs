@@ -71,7 +71,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         ]
     ));
     all.extend(trials!(
-        redis.and(&Need::program("openssl")),
+        redis.and(&Need::probe("openssl", crate::child::command("openssl").arg("version"))),
         [a_certificate_of_version_1_is_named_with_a_step_that_works]
     ));
     all.extend(trials!(redis.and(&Need::program("python3")), [enter_at_a_terminal_finishes]));
