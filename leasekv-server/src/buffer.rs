@@ -1,4 +1,4 @@
-//! Appends to byte buffers that can grow to many megabytes.
+//! Grows, joins and moves byte buffers, which can have many megabytes.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -6,6 +6,8 @@ use std::sync::Arc;
 /// From this length on, a buffer grows by an eighth instead of doubling. Unused capacity counts towards the limit of a
 /// process's data segment.
 const LARGE_BYTES: usize = 1 << 20;
+/// The allocator gives a longer buffer pages of its own, so moving it would close no holes.
+pub(crate) const MAX_RELOCATED_BYTES: usize = 512 << 10;
 
 /// Makes room for `additional` bytes.
 #[inline]
@@ -42,4 +44,16 @@ pub(crate) fn join(groups: &[&[&[u8]]]) -> Arc<[u8]> {
         rest.split_off_mut(..part.len()).expect("there is room for all parts").copy_from_slice(part);
     }
     bytes
+}
+
+/// A copy of `bytes`, unless they are [too long](MAX_RELOCATED_BYTES).
+pub(crate) fn relocated(bytes: &[u8]) -> Option<Arc<[u8]>> {
+    (bytes.len() <= MAX_RELOCATED_BYTES).then(|| bytes.into())
+}
+
+/// Moves `bytes` to a new allocation, unless they are shared or too long.
+pub(crate) fn relocate(bytes: &mut Arc<[u8]>) {
+    if let Some(copy) = Arc::get_mut(bytes).and_then(|it| relocated(it)) {
+        *bytes = copy;
+    }
 }

@@ -124,6 +124,11 @@ impl Member {
         self.core.keyspace_mut().refuse_flushes(is_refused);
     }
 
+    /// See [`Keyspace::note_resident_bytes`](crate::redis::Keyspace::note_resident_bytes).
+    pub(crate) fn note_resident_bytes(&mut self, resident_bytes: u64) {
+        self.core.keyspace_mut().note_resident_bytes(resident_bytes);
+    }
+
     pub(crate) fn set_quorum_reads(&mut self, is_on: bool) {
         self.core.has_quorum_reads = is_on;
     }

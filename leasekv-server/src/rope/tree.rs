@@ -34,6 +34,11 @@ pub(crate) trait Leaf: Clone + Default + Send + Sync + 'static {
     fn append(&mut self, more: &Self);
     /// Loads what a search reads first into the CPU cache. Returns a meaningless number.
     fn touch(&self) -> usize;
+
+    /// Moves the elements to new allocations.
+    fn relocate(&mut self) {
+        *self = self.clone();
+    }
 }
 
 #[derive(Clone, Default)]
@@ -181,6 +186,11 @@ impl<L: Leaf> Tree<L> {
         }
     }
 
+    /// Moves the nodes that begin at these positions to new allocations, unless a copy of the tree shares them.
+    pub(crate) fn relocate(&mut self, positions: Range<usize>) {
+        self.0.iter_mut().for_each(|root| root.relocate(positions.clone()));
+    }
+
     /// Removes the elements in a range of positions. Positions beyond the end are ignored.
     pub(crate) fn remove(&mut self, range: Range<usize>) {
         self.0.take_if(|root| !root.remove(range));
@@ -311,6 +321,28 @@ impl<L: Leaf> Subtree<L> {
         let right = Subtree::of(right?);
         (self.len, self.bytes) = (self.len - right.len, self.bytes - right.bytes);
         Some(right)
+    }
+
+    fn relocate(&mut self, positions: Range<usize>) {
+        let is_affected = positions.start < positions.end.min(self.len);
+        let Some(node) = is_affected.then(|| Arc::get_mut(&mut self.node)).flatten() else {
+            return;
+        };
+        if let Node::Branch(children) = node {
+            children.iter_mut().fold(positions.clone(), |rest, child| {
+                child.relocate(rest.clone());
+                rest.start.saturating_sub(child.len)..rest.end.saturating_sub(child.len)
+            });
+        }
+        if positions.start == 0 {
+            *self = Subtree::of(match node {
+                Node::Leaf(leaf) => {
+                    leaf.relocate();
+                    Node::Leaf(take(leaf))
+                }
+                Node::Branch(children) => Node::Branch(take(children).to_vec()),
+            });
+        }
     }
 
     /// Removes a range of elements, and returns `true`. If the range covers the whole tree, changes nothing and returns

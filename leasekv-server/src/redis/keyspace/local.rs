@@ -4,6 +4,7 @@ use std::mem::{swap, take};
 use std::sync::{Arc, Mutex};
 
 use super::observing::{CallRecorder, Flush};
+use super::reclaiming::Reclaiming;
 use crate::redis::channels::Channels;
 use crate::redis::request_limits::RequestLimits;
 use crate::redis::script::cache::ScriptCache;
@@ -25,6 +26,7 @@ pub(super) struct Local {
     pub(super) expired_before: u64,
     /// Deleted keys and elements whose memory is not freed yet.
     pub(super) garbage: Garbage,
+    pub(super) reclaiming: Reclaiming,
     pub(super) calls: CallRecorder,
     pub(super) flushes: Vec<Flush>,
     pub(super) refuses_flushes: bool,
@@ -40,6 +42,7 @@ impl Local {
             statistics,
             expired_before,
             garbage,
+            reclaiming,
             calls: _,
             flushes: _,
             refuses_flushes,
@@ -48,6 +51,7 @@ impl Local {
         swap(script_cache, &mut before.script_cache);
         swap(channels, &mut before.channels);
         swap(statistics, &mut before.statistics);
+        swap(reclaiming, &mut before.reclaiming);
         *refuses_flushes = before.refuses_flushes;
         *expired_before = expired_keys;
         garbage.append(take(&mut before.garbage));

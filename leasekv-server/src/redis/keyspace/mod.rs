@@ -8,6 +8,7 @@
 //! | [`limits`] | the limits for keys, values and replies |
 //! | `storage` | the replicated state, and its snapshots |
 //! | `local` | the state that is this member's own |
+//! | `reclaiming` | frees the keys of dropped copies, and defragments the heap |
 //! | `observing` | records changed keys and the calls of scripts, on request |
 //! | `commands` | what each command does to a database |
 //! | `execution` | runs requests: single commands, transactions, scripts and trials |
@@ -21,6 +22,9 @@ mod local;
 pub(crate) mod observing;
 #[cfg(test)]
 mod packing_tests;
+mod reclaiming;
+#[cfg(test)]
+mod size_tests;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -157,14 +161,23 @@ impl Keyspace {
         }
     }
 
-    /// Whether deleted data waits for [`free_some`](Self::free_some).
+    /// Whether [`free_some`](Self::free_some) has work.
     pub(crate) fn has_garbage(&self) -> bool {
-        !self.local.garbage.is_empty()
+        !self.local.garbage.is_empty() || self.local.reclaiming.has_work()
     }
 
-    /// Frees a little of the memory of deleted data.
+    /// Frees a little of the memory of deleted data, or takes a step of defragmenting.
     pub(crate) fn free_some(&mut self) {
-        self.local.garbage.free_some(FREED_AT_ONCE);
+        let Local { garbage, reclaiming, .. } = &mut self.local;
+        if garbage.is_empty() && reclaiming.has_work() {
+            garbage.append(Garbage::collect(|| reclaiming.advance(&mut self.replicated.databases)).1);
+        }
+        garbage.free_some(FREED_AT_ONCE);
+    }
+
+    /// Begins to defragment if the process, of which `resident_bytes` are in RAM, has become too large for the keys.
+    pub(crate) fn note_resident_bytes(&mut self, resident_bytes: u64) {
+        self.local.reclaiming.note_sizes(resident_bytes, self.key_footprint());
     }
 
     /// Advances the keyspace's time to `at_ms`, unless it is already later. Also removes a limited number of expired
@@ -268,7 +281,7 @@ impl Keyspace {
     /// Returns an immutable copy of the keyspace. This takes the same time for any number of keys, because the copy
     /// shares their data. Later writes copy the parts that they change.
     pub fn freeze(&self) -> Frozen {
-        Frozen::new(&self.replicated)
+        Frozen::new(&self.replicated, self.local.reclaiming.owner())
     }
 
     /// Loads `chunk`, the next chunk of a snapshot. Start with a new keyspace, and pass all chunks in order.

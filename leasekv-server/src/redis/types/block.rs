@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::budget::Budget;
-use crate::buffer::join;
+use crate::buffer::{join, relocate};
 use crate::rope::tree::{FULL, Leaf};
 
 /// The size of a full block.
@@ -129,10 +129,12 @@ impl<'a, L: Layout> View<'a, L> {
         Row { tag: self.tag(at), is_narrow: self.is_narrow, bytes, shared }
     }
 
-    /// The position of the first row that is wanted. All rows must be inside the block.
+    /// The position of the first row that is wanted.
     #[inline]
     pub(super) fn position(self, is_wanted: impl Fn(&[u8]) -> bool) -> Option<usize> {
-        debug_assert!(self.shared.is_empty());
+        if !self.shared.is_empty() {
+            return (0..self.len).position(|at| is_wanted(self.row(at).bytes));
+        }
         let (mut start, mut ends) = (0, self.index.chunks_exact(self.width()).map(|entry| read_u16(entry, 0)));
         ends.position(|end| is_wanted(&self.rows[std::mem::replace(&mut start, end)..end]))
     }
@@ -331,6 +333,11 @@ impl<L: Layout> Leaf for Block<L> {
 
     fn touch(&self) -> usize {
         self.bytes.last().map_or(0, |byte| usize::from(*byte))
+    }
+
+    fn relocate(&mut self) {
+        *self = self.clone();
+        self.shared.iter_mut().flatten().for_each(relocate);
     }
 }
 

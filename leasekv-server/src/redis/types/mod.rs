@@ -1,6 +1,6 @@
 //! The collection types: lists, hashes, sets, sorted sets and streams. All keep their elements as rows in blocks of
 //! bytes. The blocks of a large collection are the leaves of a copy-on-write [tree](crate::rope::tree), which shares
-//! memory with snapshots and is freed incrementally. The block of a small one is inside its item.
+//! memory with snapshots and is freed incrementally. A collection of one block is inside its item.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -51,6 +51,22 @@ pub(crate) enum Collection {
     Set(Set),
     SortedSet(SortedSet),
     Stream(Box<Stream>),
+}
+
+impl Collection {
+    /// Moves the blocks that begin at these positions to new allocations. The groups of a stream stay where they are.
+    pub(super) fn relocate(&mut self, positions: std::ops::Range<usize>) {
+        match self {
+            Collection::List(list) => list.0.relocate(positions),
+            Collection::Set(set) => set.0.relocate(positions),
+            Collection::SortedSet(set) => set.relocate(positions),
+            Collection::Hash(hash) => {
+                hash.fields.0.relocate(positions.clone());
+                hash.deadlines.relocate(positions);
+            }
+            Collection::Stream(stream) => stream.entries.rows.relocate(positions),
+        }
+    }
 }
 
 /// The type of a collection.

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::block::{Block, Layout, NewRow, Row, Span, Trailer, View};
-use crate::rope::tree::{Leaf, Tree};
+use crate::rope::tree::Tree;
 
 #[derive(Clone, Debug)]
 pub(super) enum Sequence<L: Layout> {
@@ -63,12 +63,6 @@ impl<L: Layout> Sequence<L> {
             Sequence::Packed(item, span) => span.packed::<L>(item),
             Sequence::Tree(tree) => tree.only_leaf()?.packed(),
         }
-    }
-
-    /// The [fill](Leaf::fill) of the only block, if a changed sequence could be packed.
-    pub(super) fn packable_fill(&self) -> Option<usize> {
-        let Sequence::Tree(tree) = self else { return None };
-        tree.only_leaf().filter(|block| block.packed().is_some()).map(Leaf::fill)
     }
 
     /// See [`Tree::touch_step`].
@@ -134,6 +128,11 @@ impl<L: Layout> Sequence<L> {
 
     pub(super) fn replace(&mut self, at: usize, tag: u32, row: NewRow) {
         self.tree().replace(at, |block, at| block.splice(at..at + 1, Some((tag, row))));
+    }
+
+    /// Moves the blocks that begin at these positions to new allocations.
+    pub(super) fn relocate(&mut self, positions: Range<usize>) {
+        self.tree().relocate(positions);
     }
 
     /// Positions beyond the end are ignored.

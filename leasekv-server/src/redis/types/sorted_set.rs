@@ -3,12 +3,15 @@
 use std::ops::Range;
 
 use super::Text;
-use super::block::{Layout, NewRow, Row, Trailer};
-use super::sequence::{Elements, Sequence};
-use super::table::{ByCursor, Format, Name, Slot, Table};
-use crate::buffer::join;
-use crate::rope::tree::FULL;
+use super::block::{Layout, MAX_INLINE_BYTES, NewRow, Row, Trailer};
+use super::sequence::{Elements, Sequence, Totals};
+use super::table::{ByCursor, Format, Name, Slot, Table, cursor};
+use crate::budget::Budget;
+use crate::buffer::{join, relocated};
 
+/// The most members of a small set, and their greatest total length. Redis packs up to 128 members of 64 bytes.
+const MAX_SMALL_LEN: Budget = Budget { usual: 128, least: 2 };
+const MAX_SMALL_BYTES: usize = 8 << 10;
 /// Both orders of a large set have a copy of a member up to this length. They share a longer one.
 const MAX_COPIED_BYTES: usize = 48;
 
@@ -16,7 +19,7 @@ const MAX_COPIED_BYTES: usize = 48;
 pub(crate) struct SortedSet {
     /// The members in the order of their scores, and then of their names.
     pub(super) ranked: Sequence<Ranks>,
-    /// The same rows. It is empty in a *small* set, which has one block and is searched from end to end.
+    /// The same rows. It is empty in a *small* set, which is searched from end to end.
     by_name: Table<Scores>,
 }
 
@@ -37,13 +40,13 @@ impl Format for Scores {
 pub(super) struct Ranks;
 
 impl Layout for Ranks {
-    /// The row.
-    type Key = Text;
+    /// The row, unless that would be a long copy.
+    type Key = Option<Text>;
 
     const OVERHEAD_BYTES: usize = 12;
 
-    fn key(row: Row) -> Text {
-        row.into()
+    fn key(row: Row) -> Option<Text> {
+        (row.shared.is_some() || Ranks::payload(row.bytes) <= MAX_COPIED_BYTES).then(|| row.into())
     }
 
     #[inline]
@@ -69,12 +72,15 @@ impl SortedSet {
 
     /// Creates a set from different members in the order of their ranks.
     pub(crate) fn from_ranked<'a>(members: impl Iterator<Item = (&'a [u8], f64)>) -> SortedSet {
-        let mut set = SortedSet::default();
+        let (mut set, mut is_large) = (SortedSet::default(), false);
         for (rank, (name, score)) in members.enumerate() {
-            let is_large = rank > 0 && name.len() > MAX_COPIED_BYTES && set.ranked.packed().is_none();
             with_row(name, score, is_large, |row| set.ranked.insert(rank, 0, row));
+            if !is_large && !set.could_be_small(1) {
+                is_large = true;
+                set.store_rows_again(is_large);
+            }
         }
-        if set.ranked.packed().is_none() {
+        if is_large {
             set.build_table();
         }
         set
@@ -117,24 +123,23 @@ impl SortedSet {
         if !self.is_small() {
             return ByCursor::Table(&self.by_name);
         }
-        // Sorting numbers is much quicker. The second sort only orders equal tags.
-        let mut order: Vec<_> =
-            self.iter().zip(0..).map(|(it, rank)| u64::from(Name::new(it.name).tag) << 8 | rank).collect();
+        // Sorting numbers is much quicker. Each has a cursor, and the rank in its lowest byte.
+        let ranked: Vec<_> = self.iter().collect();
+        assert!(ranked.len() <= 256);
+        let mut order: Vec<_> = ranked.iter().zip(0..).map(|(it, rank)| cursor(it.name) << 8 | rank).collect();
         order.sort_unstable();
-        let slot = |it: &u64| Slot {
-            tag: Some((it >> 8) as u32),
-            ..self.at(*it as u8 as usize).expect("a block has few rows")
-        };
-        let mut all: Vec<_> = order.iter().map(slot).collect();
-        all.sort_unstable_by(|a, b| a.hashed_name().compare(b.hashed_name()));
-        ByCursor::Sorted(all)
+        let slot = |it: &u64| Slot { tag: Some((it >> 24) as u32), ..ranked[usize::from(*it as u8)] };
+        let collisions = order.chunk_by_mut(|a, b| a >> 8 == b >> 8).filter(|alike| alike.len() > 1);
+        collisions.for_each(|alike| alike.sort_unstable_by_key(|it| slot(it).name));
+        ByCursor::Sorted(order.iter().map(slot).collect())
     }
 
     /// The rank of the first member for which `is_before` is `false`. It must be `false` for all later ones, too.
     #[inline]
     pub(crate) fn partition_point(&self, is_before: impl Fn(Slot) -> bool) -> usize {
         let is_before = |row: &[u8]| is_before(Scores::decode(row));
-        self.ranked.partition_point(|row| is_before(row), is_before)
+        let (block, start) = self.ranked.block_by(|key| key.as_deref().map(is_before), |row| is_before(row.bytes));
+        start + block.partition_point(|at| is_before(block.row(at).bytes))
     }
 
     /// The rank that a member with this score has, or would have.
@@ -144,11 +149,16 @@ impl SortedSet {
 
     /// Finds a member of a small set, with its rank.
     fn scan(&self, name: &[u8]) -> Option<(usize, Slot<'_>)> {
-        let (block, _) = self.ranked.block_at(0)?;
         // Names of one length often differ only at their ends.
         let is_wanted = |it: &[u8]| it.len() == name.len() && it.last() == name.last() && it == name;
-        let rank = block.position(|row| is_wanted(Scores::decode(row).name))?;
-        Some((rank, Scores::decode(block.row(rank).bytes)))
+        let mut start = 0;
+        loop {
+            let (block, _) = self.ranked.block_at(start)?;
+            if let Some(at) = block.position(|row| is_wanted(Scores::decode(row).name)) {
+                return Some((start + at, Scores::decode(block.row(at).bytes)));
+            }
+            start += block.len();
+        }
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<Slot<'_>> {
@@ -193,13 +203,32 @@ impl SortedSet {
                 }
                 None => self.ranked.insert(rank, 0, row),
             }
-            match place {
-                Some(place) => self.by_name.put(place, row),
-                None if self.ranked.packed().is_none() => self.build_table(),
-                None => {}
+            if let Some(place) = place {
+                self.by_name.put(place, row);
             }
         });
+        if self.is_small() && !self.could_be_small(1) {
+            self.store_rows_again(true);
+            self.build_table();
+        }
         old.is_none()
+    }
+
+    /// Whether a set of `factor` times this size is within the limits of a small one.
+    fn could_be_small(&self, factor: usize) -> bool {
+        let Totals { len, payload } = self.ranked.totals();
+        len * factor <= MAX_SMALL_LEN.get() && payload * factor <= MAX_SMALL_BYTES
+    }
+
+    /// Drops the table, and stores the rows in the way of a large set or of a small one.
+    fn store_rows_again(&mut self, is_large: bool) {
+        for (rank, row) in std::mem::take(self).ranked.range(0..usize::MAX).enumerate() {
+            let (member, mut store) = (Scores::decode(row.bytes), |row: NewRow| self.ranked.insert(rank, 0, row));
+            match row.shared.filter(|it| it.len() > MAX_INLINE_BYTES) {
+                Some(long) => store(NewRow::Shared(long)),
+                None => with_row(member.name, member.score(), is_large, store),
+            }
+        }
     }
 
     fn build_table(&mut self) {
@@ -210,11 +239,25 @@ impl SortedSet {
         }
     }
 
-    /// A set becomes small again only at half a block, so that it does not build its table again and again.
+    /// A set becomes small again only at half the limits, so that it does not build its table again and again.
     fn drop_needless_table(&mut self) {
-        if !self.is_small() && self.ranked.packable_fill().is_some_and(|fill| fill <= FULL / 2) {
-            self.by_name = Table::default();
+        if !self.is_small() && self.could_be_small(2) {
+            self.store_rows_again(false);
         }
+    }
+
+    /// See [`Sequence::relocate`]. A row that both orders share stays shared.
+    pub(super) fn relocate(&mut self, positions: Range<usize>) {
+        for rank in positions.start..positions.end.min(self.len()) {
+            let Some(row) = self.ranked.get(rank).and_then(|it| relocated(it.shared?)) else { continue };
+            self.ranked.replace(rank, 0, NewRow::Shared(&row));
+            if !self.is_small() {
+                let (place, _) = self.by_name.search(Name::new(Scores::decode(&row).name));
+                self.by_name.put(place, NewRow::Shared(&row));
+            }
+        }
+        self.ranked.relocate(positions.clone());
+        self.by_name.0.relocate(positions);
     }
 
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {

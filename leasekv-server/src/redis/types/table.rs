@@ -214,7 +214,7 @@ impl<'a, F: Format> ByCursor<'a, F> {
         let (mut stored, mut sorted) = match self {
             ByCursor::Table(table) => (Some(table.range(table.position_of(first)..usize::MAX)), Vec::new().into_iter()),
             ByCursor::Sorted(mut all) => {
-                all.retain(|it| first == 0 || cursor(it.name) >= first);
+                all.drain(..all.partition_point(|it| first > 0 && cursor(it.name) < first));
                 (None, all.into_iter())
             }
         };

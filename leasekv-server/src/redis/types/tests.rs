@@ -148,3 +148,22 @@ fn a_stream_gives_back_its_entries_whatever_their_names() {
         }
     });
 }
+
+impl Collection {
+    /// Where the rows are stored.
+    pub(crate) fn addresses(&self) -> Vec<usize> {
+        fn of<L: block::Layout>(rows: &sequence::Sequence<L>) -> Vec<usize> {
+            rows.range(0..usize::MAX).map(|row| row.bytes.as_ptr().addr()).collect()
+        }
+        let of_set = |set: &SortedSet| {
+            [of(&set.ranked), set.by_cursor().from(0).map(|it| it.name.as_ptr().addr()).collect()].concat()
+        };
+        match self {
+            Collection::List(list) => of(&list.0),
+            Collection::Set(set) => of(&set.0),
+            Collection::SortedSet(set) => of_set(set),
+            Collection::Hash(hash) => [of(&hash.fields.0), of_set(&hash.deadlines)].concat(),
+            Collection::Stream(stream) => of(&stream.entries.rows),
+        }
+    }
+}

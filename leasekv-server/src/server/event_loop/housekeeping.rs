@@ -1,4 +1,5 @@
-//! The checks that run once a second: they close the connections that are dead, stalled or no longer safe to keep.
+//! The checks that run once a second: they close the connections that are dead, stalled or no longer safe to keep, and
+//! measure the memory.
 
 use std::time::Duration;
 
@@ -6,6 +7,7 @@ use super::closing::{cut_off, select};
 use super::output::Output;
 use super::ports::Ports;
 use super::{clients, members};
+use crate::server::process::system;
 use crate::server::session::{Shared, places};
 use leasekv::consensus::Time;
 
@@ -33,6 +35,8 @@ impl Housekeeping {
         if now < self.next_tick {
             return;
         }
+        system::resident_bytes().inspect(|bytes| shared.node.member.note_resident_bytes(*bytes));
+        recount_shared_messages(shared);
         clients::disconnect_stuck_reader(now, shared);
         members::disconnect_silent(polled_at, shared);
         self.protect_caches(now, shared, output);
@@ -64,6 +68,16 @@ impl Housekeeping {
             false => output.invalidate_caches(shared),
         }
         output.send_all(shared);
+    }
+}
+
+/// Charges the messages that other subscribers have read meanwhile to those that still hold them.
+fn recount_shared_messages(shared: &mut Shared) {
+    for index in select(shared, |it| it.stuck_since.is_some()) {
+        if let Some(mut connection) = shared.connections.take(index) {
+            connection.output.recount();
+            shared.connections.put_back(connection);
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::Shutdown;
+use std::sync::Arc;
 
 use rustls::{ClientConnection, ConnectionCommon, ServerConnection, StreamOwned};
 
@@ -149,12 +150,29 @@ fn flush_tls<S>(connection: &mut ConnectionCommon<S>, socket: &mut TcpStream) ->
     Ok(())
 }
 
+/// Output that is complete. Other connections may have the same bytes.
+#[derive(Debug)]
+struct Part {
+    bytes: Arc<Vec<u8>>,
+    /// How many of the bytes count for other connections.
+    others_bytes: usize,
+}
+
+impl Part {
+    fn count_others_bytes(&mut self) -> usize {
+        self.others_bytes = self.bytes.len() - self.bytes.len().div_ceil(Arc::strong_count(&self.bytes));
+        self.others_bytes
+    }
+}
+
 /// A buffer for bytes that are to be sent.
 #[derive(Debug)]
 pub struct Output {
     /// Buffers that are sent before `bytes`. Long replies wait here, so that they are never copied.
-    earlier: VecDeque<Vec<u8>>,
+    earlier: VecDeque<Part>,
     earlier_bytes: usize,
+    /// The sum over `earlier`.
+    others_bytes: usize,
     bytes: Vec<u8>,
     /// The number of bytes at the beginning of the first buffer that are already sent.
     sent: usize,
@@ -166,7 +184,14 @@ impl Output {
     /// Creates an empty buffer. Whenever everything has been sent, the capacity is reduced to `idle_capacity` if it is
     /// larger.
     pub fn with_idle_capacity(idle_capacity: usize) -> Output {
-        Output { earlier: VecDeque::new(), earlier_bytes: 0, bytes: Vec::new(), sent: 0, idle_capacity }
+        Output {
+            earlier: VecDeque::new(),
+            earlier_bytes: 0,
+            others_bytes: 0,
+            bytes: Vec::new(),
+            sent: 0,
+            idle_capacity,
+        }
     }
 
     /// The underlying vector, to which new output is appended. It may begin with bytes that are already sent.
@@ -178,22 +203,39 @@ impl Output {
     pub fn append(&mut self, bytes: Cow<'_, [u8]>) {
         match bytes {
             Cow::Borrowed(bytes) => buffer::append(&mut self.bytes, bytes),
-            Cow::Owned(long) => {
-                self.earlier_bytes += self.bytes.len() + long.len();
-                let buffers = [std::mem::take(&mut self.bytes), long];
-                self.earlier.extend(buffers.into_iter().filter(|it| !it.is_empty()));
-            }
+            Cow::Owned(long) => self.append_shared(Arc::new(long)),
         }
     }
 
-    /// The number of bytes in memory, including those that were sent but not yet freed.
+    /// Appends bytes without copying them. Their memory counts in equal shares for all who hold them.
+    pub(crate) fn append_shared(&mut self, long: Arc<Vec<u8>>) {
+        for bytes in [Arc::new(std::mem::take(&mut self.bytes)), long].into_iter().filter(|it| !it.is_empty()) {
+            let mut part = Part { bytes, others_bytes: 0 };
+            self.earlier_bytes += part.bytes.len();
+            self.others_bytes += part.count_others_bytes();
+            self.earlier.push_back(part);
+        }
+    }
+
+    /// Divides the shared bytes among those who still hold them.
+    pub(crate) fn recount(&mut self) {
+        self.others_bytes = self.earlier.iter_mut().map(Part::count_others_bytes).sum();
+    }
+
+    /// The number of bytes in memory, including those that were sent but not yet freed. Of bytes that other connections
+    /// hold too, only a share counts.
     pub fn held_bytes(&self) -> usize {
-        self.earlier_bytes + self.bytes.len()
+        self.earlier_bytes + self.bytes.len() - self.others_bytes
     }
 
     /// The number of unsent bytes.
     pub fn len(&self) -> usize {
-        self.held_bytes() - self.sent
+        self.earlier_bytes + self.bytes.len() - self.sent
+    }
+
+    /// Like [`len`](Self::len), but at most [`held_bytes`](Self::held_bytes).
+    pub(crate) fn own_len(&self) -> usize {
+        self.len().min(self.held_bytes())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -208,10 +250,11 @@ impl Output {
     /// If the connection is broken.
     pub fn send(&mut self, to: &mut Stream) -> io::Result<bool> {
         while !self.is_empty() {
-            if let Some(done) = self.earlier.pop_front_if(|it| it.len() == self.sent) {
-                (self.earlier_bytes, self.sent) = (self.earlier_bytes - done.len(), 0);
+            if let Some(done) = self.earlier.pop_front_if(|it| it.bytes.len() == self.sent) {
+                (self.earlier_bytes, self.sent) = (self.earlier_bytes - done.bytes.len(), 0);
+                self.others_bytes -= done.others_bytes;
             }
-            match to.write(&self.earlier.front().unwrap_or(&self.bytes)[self.sent..]) {
+            match to.write(&self.earlier.front().map_or(&self.bytes, |it| &it.bytes)[self.sent..]) {
                 // With TLS this means that its buffer is full, because the socket has blocked.
                 Ok(0) if !matches!(to, Stream::Plain(_)) => {
                     self.drop_sent();
@@ -227,7 +270,7 @@ impl Output {
                 Err(error) => return Err(error),
             }
         }
-        (self.earlier, self.earlier_bytes) = (VecDeque::new(), 0);
+        (self.earlier, self.earlier_bytes, self.others_bytes) = (VecDeque::new(), 0, 0);
         self.bytes.clear();
         self.bytes.shrink_to(self.idle_capacity);
         self.sent = 0;

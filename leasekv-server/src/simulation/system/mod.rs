@@ -119,6 +119,11 @@ pub(crate) fn unix_time() -> Duration {
     with(|system| Duration::from_millis(system.host.wall_clock.read(system.network.now)))
 }
 
+/// The process seems huge in every third second, so that it defragments its keys.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    Some(u64::from(time_since_boot().as_secs().is_multiple_of(3)) << 40)
+}
+
 pub(crate) fn stopwatch() -> Stopwatch {
     Stopwatch::new(|| with(|system| system.read_time(system.stopwatch_tick)))
 }

@@ -52,7 +52,7 @@ impl Databases {
         std::iter::once(&mut self.first).chain(self.others.values_mut())
     }
 
-    pub(super) fn numbered_mut(&mut self) -> impl Iterator<Item = (usize, &mut Items)> {
+    pub(in crate::redis::keyspace) fn numbered_mut(&mut self) -> impl Iterator<Item = (usize, &mut Items)> {
         let others = self.others.iter_mut().map(|(&number, items)| (number, items));
         std::iter::once((0, &mut self.first)).chain(others)
     }

@@ -46,6 +46,7 @@ use crate::redis::database::{DATABASES, split_prefix, with_prefix};
 use crate::redis::keyspace::FREED_AT_ONCE;
 use crate::redis::keyspace::limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES};
 use crate::redis::keyspace::outcome::Part;
+use crate::redis::keyspace::reclaiming::Owner;
 use crate::redis::packed::{pack, unpack};
 use crate::redis::script::Library;
 use crate::redis::types::Collection;
@@ -53,7 +54,7 @@ use crate::rope::garbage::Garbage;
 use crate::trie::Trie;
 
 /// The number of trie leaves to free at a time when a snapshot is discarded.
-const LEAVES_FREED_PER_STEP: usize = 128;
+pub(in crate::redis::keyspace) const LEAVES_FREED_PER_STEP: usize = 128;
 
 /// The target size of one snapshot record, in bytes. A larger collection is split into several records.
 const ITEM_BYTES: usize = 64 << 10;
@@ -74,10 +75,17 @@ pub struct Frozen {
     event_setting: Option<Setting>,
     /// The rest of the collections that [`free_some`](Self::free_some) has dropped.
     garbage: Garbage,
+    owner: Owner,
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        self.owner.hand_back(self.databases.drain(..).map(|(_, keys)| keys));
+    }
 }
 
 impl Frozen {
-    pub(in crate::redis::keyspace) fn new(state: &Replicated) -> Frozen {
+    pub(in crate::redis::keyspace) fn new(state: &Replicated, owner: Owner) -> Frozen {
         let databases = &state.databases;
         let keys = databases.all().filter(|(_, items)| items.len() > 0);
         let keys = keys.map(|(number, items)| (number, items.snapshot()));
@@ -96,6 +104,7 @@ impl Frozen {
             databases: keys.rev().collect(),
             watched: watched.collect(),
             garbage: Garbage::default(),
+            owner,
         }
     }
 

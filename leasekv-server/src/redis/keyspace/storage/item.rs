@@ -6,10 +6,11 @@
 //! Items are copy-on-write, because snapshots share them with the keyspace.
 
 use std::borrow::Cow;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::buffer::join;
+use crate::buffer::{MAX_RELOCATED_BYTES, join, relocate};
 use crate::redis::types::{Collection, CollectionType, Hash, Packed, Size, Stored};
 use crate::trie;
 
@@ -227,7 +228,7 @@ impl Item {
     }
 
     #[inline]
-    pub(super) fn size(&self) -> Size {
+    pub(in crate::redis::keyspace) fn size(&self) -> Size {
         match (self, self.value()) {
             (Item::Packed(bytes), Value::String(_)) => Size::both(OVERHEAD_BYTES + bytes.len()),
             (_, Value::String(value)) => Size::both(OVERHEAD_BYTES + LARGE_BYTES + self.key().len() + value.len()),
@@ -253,6 +254,10 @@ impl Item {
     pub(in crate::redis::keyspace) fn overwrite(&mut self, offset: usize, new: &[u8]) -> usize {
         let write = |value: &mut Vec<u8>| {
             let end = offset + new.len();
+            if end > value.capacity() {
+                // Doubling would waste memory that no count includes.
+                value.reserve_exact((end - value.len()).max(value.len() / 8));
+            }
             value.resize(value.len().max(end), 0);
             value[offset..end].copy_from_slice(new);
             value.len()
@@ -340,6 +345,21 @@ impl Item {
             *self = packed;
         }
         Some(result)
+    }
+
+    /// Moves the parts of the item that begin at these positions of its rows to new allocations. Shared parts stay.
+    pub(super) fn relocate(&mut self, positions: Range<usize>) {
+        let large = match self {
+            Item::Packed(bytes) => return relocate(bytes),
+            Item::Large(large) => large,
+        };
+        let is_long = matches!(&large.value, OwnedValue::String(it) if it.len() > MAX_RELOCATED_BYTES);
+        if positions.start == 0 && !is_long && Arc::strong_count(large) == 1 {
+            *large = Arc::new(Large::clone(large));
+        }
+        if let Some(Large { value: OwnedValue::Collection(collection), .. }) = Arc::get_mut(large) {
+            collection.relocate(positions);
+        }
     }
 
     /// Like [`change_collection`](Self::change_collection). The value must be a hash.

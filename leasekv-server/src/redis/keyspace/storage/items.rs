@@ -269,6 +269,14 @@ impl Items {
         result
     }
 
+    /// Calls [`Item::relocate`] on the first item with this hash or a higher one. Returns it, with its hash.
+    pub(in crate::redis::keyspace) fn relocate(&mut self, hash: u64, positions: Range<usize>) -> Option<(u64, &Item)> {
+        let (hash, _) = self.trie.iter_from_hash(hash).next()?;
+        let item = self.trie.get_mut(&self.trie.find_by(hash, |_| true)?);
+        item.relocate(positions);
+        Some((hash, item))
+    }
+
     /// Removes the item at a position, and returns it if there is one.
     pub(in crate::redis::keyspace) fn remove(&mut self, position: Position) -> Option<Item> {
         position.is_occupied().then(|| {

@@ -427,6 +427,25 @@ impl Client {
         }
     }
 
+    /// Like [`push_message`](Self::push_message), for a message that ends with the encoded bytes `shared`.
+    pub(crate) fn push_long_message(
+        &mut self,
+        output: &mut Output,
+        write_start: impl FnOnce(&mut Reply<'_>),
+        shared: Arc<Vec<u8>>,
+    ) {
+        let is_held = self.backlog.held_replies.len() > self.backlog.held_offset;
+        self.push_message(output, |reply| {
+            write_start(reply);
+            if is_held {
+                reply.encoded(&shared);
+            }
+        });
+        if !is_held {
+            output.append_shared(shared);
+        }
+    }
+
     #[deprecated = "use `answer_with`, which need not copy the reply"]
     pub fn answer(&mut self, reply: &[u8], output: &mut Output) -> Option<PendingRequest> {
         self.answer_with(reply.into(), output)

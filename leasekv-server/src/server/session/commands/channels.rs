@@ -29,6 +29,8 @@ const OVERHEAD_BYTES: usize = 200;
 const MAX_UNREAD_BYTES: usize = 32 << 20;
 /// In a burst, a connection's messages are sent after this many bytes at the latest.
 const BURST_STEP_BYTES: usize = 64 << 10;
+/// The subscribers share one copy of a message of at least this length.
+const MIN_SHARED_BYTES: usize = 16 << 10;
 
 /// Whether this is `SUBSCRIBE`, `PSUBSCRIBE` or `SSUBSCRIBE`.
 pub(super) fn subscribes(command: Command) -> bool {
@@ -179,20 +181,21 @@ impl Allowance {
         if self.slow.contains(&index) {
             return;
         }
-        let (before, held) = (output.len(), client.held_bytes());
+        let (before, own, held) = (output.len(), output.own_len(), client.held_bytes());
         write(client, output);
         let (after, step) = (output.len(), (self.share / 2).clamp(1, BURST_STEP_BYTES));
-        let added = after + client.held_bytes() - before - held;
+        let added = output.own_len() + client.held_bytes() - own - held;
         self.used += added;
         if before / step == after / step && self.excess(client, output, added).is_none() {
             return;
         }
+        self.used = self.used.saturating_sub(output.own_len());
         // An error comes again at the end of the turn.
         let _ = output.send(stream);
         client.sent_early += after - output.len();
-        self.used = self.used.saturating_sub(after - output.len());
+        self.used += output.own_len();
         if let Some(reason) = self.excess(client, output, added) {
-            self.used = self.used.saturating_sub(output.len());
+            self.used -= output.own_len();
             (client.closing_reason, *output) = (Some(reason), Output::with_idle_capacity(0));
             self.slow.insert(index);
         }
@@ -207,9 +210,10 @@ impl Allowance {
             0 => client.invalidation_bytes.min(output.len()),
             _ => output.len() + client.held_bytes(),
         };
+        let own = unread.saturating_sub(output.len() - output.own_len());
         let limit = match unread > MAX_UNREAD_BYTES {
             true => format!("the limit is {MAX_UNREAD_BYTES}"),
-            false if self.used > self.room && unread > self.share => {
+            false if self.used > self.room && own > self.share => {
                 format!("all clients together exceed --max-buffers of {}", self.room)
             }
             false => return None,
@@ -234,7 +238,15 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     for (position, (kind, channel, text)) in all.take_messages().enumerate() {
         let (is_announcement, is_event) =
             (position >= published, kind == ChannelKind::Ordinary && sentinel::is_event(&channel));
+        // All references exist from the beginning, so that the first receiver is charged as little as the last.
+        let mut references = Vec::new();
+        if text.len() >= MIN_SHARED_BYTES {
+            let mut encoded = Vec::new();
+            Reply::new(Protocol::Resp2, &mut encoded).bulk(&text);
+            references.resize(all.receivers_of(kind, &channel).count(), Arc::new(encoded));
+        }
         for (number, pattern) in all.receivers_of(kind, &channel) {
+            let shared_text = references.pop();
             let Some(connection) = connections.by_id(number) else {
                 continue;
             };
@@ -243,16 +255,22 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             if is_hidden {
                 continue;
             }
-            let write = |reply: &mut Reply<'_>| {
+            let write_start = |reply: &mut Reply<'_>| {
                 reply.push(3 + usize::from(pattern.is_some()));
                 reply.bulk(match (kind, pattern) {
                     (ChannelKind::Shard, _) => b"smessage",
                     (_, Some(_)) => b"pmessage",
                     (_, None) => b"message",
                 });
-                pattern.into_iter().chain([&*channel, &*text]).for_each(|word| reply.bulk(word));
+                pattern.into_iter().chain([&*channel]).for_each(|word| reply.bulk(word));
             };
-            allowance.deliver(connection, |client, output| client.push_message(output, write));
+            allowance.deliver(connection, |client, output| match shared_text {
+                Some(text) => client.push_long_message(output, write_start, text),
+                None => client.push_message(output, |reply| {
+                    write_start(reply);
+                    reply.bulk(&text);
+                }),
+            });
             mark_dirty(connection, dirty);
         }
     }
