@@ -51,6 +51,7 @@ const REQUESTS: &str = "GET key:#;SET key:# 256b;MGET key:# key:# key:#;INCR cou
     HINCRBY job:# field1 1;HGET session:# field1;HEXPIRE session:# 9999 FIELDS 1 field1;HGET hash field:#;HSET hash field:# #;\
     SISMEMBER set:# 107;SMEMBERS set:#;SADD set:# 107;SINTER set:# set:#;SRANDMEMBER set:#;SISMEMBER set member:#;SADD set new:#;\
     ZSCORE zset:# member:3;ZRANGE zset:# 0 -1;ZRANGEBYSCORE zset:# 2 5;ZINCRBY zset:# 1 member:3;ZUNIONSTORE union 2 zset:# zset:#;\
+    ZRANDMEMBER board:110;ZSCAN board:110 0;ZRANDMEMBER board:140;ZSCAN board:140 0;\
     ZRANGE zset 100 199 WITHSCORES;ZRANK zset member:#;ZINCRBY zset 1 member:#;\
     LRANGE list:# 0 -1;LMOVE list:# list:# LEFT RIGHT;LRANGE list 0 99;LMOVE list list LEFT RIGHT;LPUSH list #;RPOP list;\
     XRANGE stream - + COUNT 100;XADD stream * sensor #;EVAL redis.call('hincrby',KEYS[1],'n',1) 1 hash:#;\
@@ -92,17 +93,17 @@ pub(crate) fn fill(system: &System, (_, start, element, len): Shape, numbers: Ra
 }
 
 /// The resident memory and `used_memory`.
-fn memory(system: &System) -> [f64; 2] {
+pub(crate) fn memory(system: &System) -> [f64; 2] {
     let info: InfoDict = redis::cmd("INFO").arg("memory").query(&mut connect(system)).expect("a reply");
     [system.memory(0) as f64, info.get("used_memory").expect("a number")]
 }
 
-fn is_selected(name: &str) -> bool {
+pub(crate) fn is_selected(name: &str) -> bool {
     std::env::var("BENCH_ONLY").ok().is_none_or(|only| only.split(';').any(|part| name.contains(part)))
 }
 
 /// Calls `work` for all systems at the same time.
-fn for_each<R: Send>(systems: &[System], work: impl Fn(&System) -> R + Sync) -> Vec<R> {
+pub(crate) fn for_each<R: Send>(systems: &[System], work: impl Fn(&System) -> R + Sync) -> Vec<R> {
     thread::scope(|scope| {
         let threads: Vec<_> = systems.iter().map(|system| scope.spawn(|| work(system))).collect();
         threads.into_iter().map(|thread| thread.join().expect("it works")).collect()
@@ -112,12 +113,12 @@ fn for_each<R: Send>(systems: &[System], work: impl Fn(&System) -> R + Sync) -> 
 /// The name of a shape or a request, and each system's figure for it.
 type Row = (String, Vec<f64>);
 
-fn single(figures: impl IntoIterator<Item = f64>) -> Figures {
+pub(crate) fn single(figures: impl IntoIterator<Item = f64>) -> Figures {
     Figures(figures.into_iter().map(|figure| vec![figure]).collect())
 }
 
 /// Adds the geometric mean of `rows`, and the row that is worst beside each other system. The aims are for the last system.
-fn summarize(results: &mut Comparison, rows: &[Row], [mean_aim, worst_aim]: [&str; 2]) {
+pub(crate) fn summarize(results: &mut Comparison, rows: &[Row], [mean_aim, worst_aim]: [&str; 2]) {
     let Some(count) = rows.first().map(|(_, figures)| figures.len()) else {
         return;
     };
@@ -184,6 +185,9 @@ pub(crate) fn flush() -> Table {
 fn prepare(system: &System) {
     SHAPES.into_iter().for_each(|shape| fill(system, shape, 0..KEYS, false));
     fill(system, ("", "PFADD sketch", "#", 0), 0..20_000, false);
+    for (start, len) in [("ZADD board:110", 110), ("ZADD board:140", 140)] {
+        fill(system, ("", start, "%.5 m%", len), 0..1, false);
+    }
     let mut connection = connect(system);
     let packing = "EVAL redis.call('set',KEYS[1],cmsgpack.pack(cjson.decode(ARGV[1]))) 1 packed JSON";
     for request in ["SET bits 125000b", "SET large 100000b", "SET huge 1000000b", packing] {

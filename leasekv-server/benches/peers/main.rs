@@ -12,6 +12,8 @@
 //! - The PART `shapes` compares the memory for usual shapes of data with the same two, and `grown-shapes` adds their
 //!   elements one at a time. `flush` measures how much memory returns, and `commands` the processor time for about 60
 //!   requests. `costs` runs these four. The variable `BENCH_ONLY` selects the shapes and requests that contain its text.
+//! - The PART `sweep` compares the memory at 60 points of a sweep over types, sizes and ages. `aging` measures the
+//!   memory of a cluster whose data is replaced again and again.
 //! - The PART `pauses` measures what a snapshot, a restart and a flush of 5 million hashes do to a cluster.
 //! - The PART `replicas` compares writes with a `valkey-server` that has two replicas. `sentinels` measures its outage
 //!   with three Sentinels.
@@ -36,10 +38,12 @@ mod load;
 mod memory;
 mod outage;
 mod pauses;
+mod points;
 mod replicas;
 mod requests;
 mod resp;
 mod standalone;
+mod sweep;
 mod systems;
 mod table;
 
@@ -49,7 +53,7 @@ use load::{Load, Measurement, Until};
 use systems::{Kind, System};
 use table::Table;
 
-const PARTS: [&str; 15] = [
+const PARTS: [&str; 17] = [
     "puts",
     "gets",
     "pipeline",
@@ -61,6 +65,8 @@ const PARTS: [&str; 15] = [
     "tradeoffs",
     "shapes",
     "grown-shapes",
+    "sweep",
+    "aging",
     "flush",
     "commands",
     "costs",
@@ -132,6 +138,12 @@ fn main() {
     }
     if names("costs") || names("grown-shapes") {
         println!("{}", costs::shapes(true));
+    }
+    if names("sweep") {
+        println!("{}", sweep::sweep());
+    }
+    if names("aging") {
+        println!("{}", sweep::aging());
     }
     if names("costs") || names("flush") {
         println!("{}", costs::flush());

@@ -131,6 +131,10 @@ impl System {
         if self.standalone_addresses.is_empty() { &self.addresses } else { &self.standalone_addresses }
     }
 
+    pub(crate) fn leader_address(&self) -> SocketAddr {
+        self.addresses[self.leader()]
+    }
+
     fn start_program(kind: Kind, program: &str, standalone_addresses: Vec<SocketAddr>) -> System {
         // Use Cargo's target directory, because the system's temporary directory may be in memory rather than on disk.
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"));
