@@ -65,7 +65,12 @@ fn write(system: &System, point: Point, keys: Range<usize>) {
     send(system, |run| point.write(keys, run));
 }
 
-/// The resident bytes and `used_memory` for a key at each system, while the data triples.
+fn is_new(point: &Point) -> bool {
+    matches!(point.age, Age::Fresh | Age::Grown)
+}
+
+/// The resident bytes and `used_memory` for a key at each system, while the data triples. For older data they are the
+/// totals in MiB, because defragmenting can shrink a process while its data grows.
 fn measure(systems: &[System], point: Point) -> Vec<[f64; 2]> {
     let elements = if point.age == Age::Resized { ELEMENTS / 3 } else { ELEMENTS };
     let third = ((BYTES / (point.bytes() + 100)).min(elements / point.count) / 3).max(1);
@@ -75,14 +80,13 @@ fn measure(systems: &[System], point: Point) -> Vec<[f64; 2]> {
             thread::sleep(SETTLING);
             memory(system)
         });
-        [0, 1].map(|at| (after[at] - before[at]) / (2 * third) as f64)
+        [0, 1].map(|at| if is_new(&point) { (after[at] - before[at]) / (2 * third) as f64 } else { after[at] / MIB })
     })
 }
 
 /// The part `sweep`. The mean and the worst points are those of fresh and grown data.
 pub(crate) fn sweep() -> Table {
     let mut results = Comparison::new(Some(synced_peer()));
-    let is_new = |point: &Point| matches!(point.age, Age::Fresh | Age::Grown);
     let mut random = Xoshiro256PlusPlus::seed_from_u64(1);
     let mut sample = HARD.map(|(kind, count, length, age)| Point { kind, count, length, age }).to_vec();
     sample.extend(points::all().filter(is_new).sample(&mut random, SAMPLE * 3 / 4));
@@ -107,7 +111,8 @@ pub(crate) fn sweep() -> Table {
     let mut rows = Vec::new();
     for (point, (_, figures)) in sample.iter().zip(measured) {
         let resident = Vec::from_iter(figures.iter().map(|[resident, _]| *resident));
-        results.add(&format!("{point}; used_memory {:.0}", figures[0][1]), &single(resident.clone()), "");
+        let unit = if is_new(point) { "bytes a key" } else { "MiB" };
+        results.add(&format!("{point}: {unit}, {:.0} counted", figures[0][1]), &single(resident.clone()), "");
         rows.extend(is_new(point).then(|| (point.to_string(), resident)));
     }
     summarize(&mut results, &rows, ["at most 1.15", "at most 2.5"]);
