@@ -130,6 +130,11 @@ impl<C: Command> Consensus<C> {
         self.core.heard_at(peer)
     }
 
+    /// How long the last measured write took to become durable.
+    pub fn sync_time(&self) -> Duration {
+        self.core.write_tracker.sync_time()
+    }
+
     /// Raft's `matchIndex` for each follower. Empty if this replica is not the leader.
     pub fn match_indices(&self) -> impl Iterator<Item = (Id, Index)> {
         let followers = self.replicator().into_iter().flat_map(Replicator::followers);

@@ -33,7 +33,8 @@ pub struct Options {
     pub max_in_flight: usize,
     /// The size at which an entry takes no further requests, and the size of the parts of an outcome.
     pub entry_bytes: usize,
-    /// Like `max_in_flight`, while further entries are already full. Waiting would then save no sync.
+    /// Like `max_in_flight`, while further entries are already full, or the disk is idle because commits wait for the
+    /// network. Waiting would then save no sync.
     pub max_full_in_flight: usize,
     /// The limit on buffered bytes: requests queued for the next log entry, plus pending replies. While it is exceeded,
     /// [`has_room`](super::Member::has_room) returns `false`, and the server does not read from clients.

@@ -185,6 +185,7 @@ impl Member {
             must_renew: self.reads.must_renew(core) || self.freshness.must_renew(&core.consensus),
             may_read: self.reads.may_run(core),
             may_try: self.clients.replies.bytes() < core.options.max_gathered_bytes,
+            next_entry_at: self.configurator.next_entry_at(core),
         }
     }
 
@@ -215,6 +216,7 @@ impl Member {
             requests.next_timeout(&core.options, &core.progress),
             core.progress.deadline(),
             blocked.next_timeout(),
+            agenda.next_entry_wakeup(core, requests, inbox),
             agenda.next_expiry_wakeup(core, requests, inbox),
             self.forwarding.deadline(core, &self.clients),
             self.succession.deadline(core, requests),

@@ -1,4 +1,4 @@
-//! Measures the commit latency, and chooses a duration for the leader's lease to match.
+//! Measures the commit latency, and chooses the pace of entries and a duration for the leader's lease to match.
 //!
 //! The duration is a trade-off:
 //! - A long lease prolongs outages. After a leader fails, nothing can be committed until its lease expires.
@@ -16,6 +16,9 @@ const OUTLIER_MARGIN: Duration = Duration::from_millis(80);
 const COMMITS_PER_LEASE: u32 = 4;
 /// The smoothing of the moving average: a new sample has the weight `1 / SMOOTHING`.
 const SMOOTHING: u32 = 16;
+/// The most entries that [`CommitLatency::next_entry_at`] spreads over the time of a commit, and their least interval.
+const ENTRIES_PER_COMMIT: u32 = 8;
+const MIN_ENTRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The average time from the creation of an entry until it is committed.
 #[derive(Debug, Default)]
@@ -47,6 +50,15 @@ impl CommitLatency {
         if self.timed.is_none() && last > log.commit_index() {
             self.timed = log.held_since(last).map(|since| (last, since));
         }
+    }
+
+    /// From when a leader may add an entry to those in flight; `None` while its disk is busy with them, or if
+    /// commits are quick. So entries leave at even intervals only if commits usually wait for the network.
+    pub(super) fn next_entry_at(&self, consensus: &Consensus<Batch>) -> Option<Time> {
+        let interval = (self.commit_time / ENTRIES_PER_COMMIT).max(2 * consensus.sync_time()).max(MIN_ENTRY_INTERVAL);
+        let log = consensus.log();
+        let is_paced = 2 * interval < self.commit_time && log.durable_index() == log.last_index();
+        Some(is_paced.then(|| log.held_since(log.last_index()))?? + interval)
     }
 
     /// Chooses a lease duration for the measured commit latency. `present` is the current duration.

@@ -155,6 +155,11 @@ impl Configurator {
         self.commit_latency.measure(&core.consensus);
     }
 
+    /// See [`CommitLatency::next_entry_at`].
+    pub(crate) fn next_entry_at(&self, core: &Core) -> Option<Time> {
+        self.commit_latency.next_entry_at(&core.consensus)
+    }
+
     /// How long a follower may take to acknowledge an entry and still count as healthy.
     fn health_timeout(&self, core: &Core) -> Duration {
         core.consensus.options().timing.quorum_doubt + 4 * self.commit_latency.commit_time

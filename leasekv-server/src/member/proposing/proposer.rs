@@ -32,6 +32,8 @@ pub(crate) struct Agenda {
     pub may_read: bool,
     /// Whether the driver has taken any long replies, so that a trial may add more.
     pub may_try: bool,
+    /// From when an entry need not wait for those in flight.
+    pub next_entry_at: Option<Time>,
 }
 
 impl Agenda {
@@ -42,7 +44,9 @@ impl Agenda {
             Leadership::Following(_) | Leadership::Leaderless => false,
         };
         let next_bytes = requests.gathered().front().map_or(0, Group::bytes) + inbox.bytes();
+        let is_due = self.next_entry_at.is_some_and(|at| at <= core.now());
         let max_in_flight = match next_bytes >= core.options.entry_bytes {
+            _ if is_due => core.options.max_full_in_flight.max(core.options.max_in_flight),
             true => core.options.max_full_in_flight,
             false => core.options.max_in_flight,
         };
@@ -60,6 +64,11 @@ impl Agenda {
         // Requests are left over if long reads have used up the last turn.
         let has_leftovers = has_queued(requests, inbox) && core.has_applied_all();
         (matches!(self.upgrade, Upgrade::Due(_)) || has_leftovers) && self.may_propose(core, requests, inbox)
+    }
+
+    /// The time at which queued requests get their entry, if that lies ahead.
+    pub(crate) fn next_entry_wakeup(self, core: &Core, requests: &Requests, inbox: &Inbox) -> Option<Time> {
+        self.next_entry_at.filter(|at| *at > core.now() && core.is_leading() && has_queued(requests, inbox))
     }
 
     /// The time at which this leader must wake up and create an entry to expire keys. `None` if no key has a TTL, this
