@@ -69,6 +69,15 @@ pub(super) enum NewRow<'a> {
     Shared(&'a Arc<[u8]>),
 }
 
+impl NewRow<'_> {
+    pub(super) fn len(self) -> usize {
+        match self {
+            NewRow::Parts(parts) => total_len(parts),
+            NewRow::Shared(row) => row.len(),
+        }
+    }
+}
+
 /// Read access to a block, wherever it is stored.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct View<'a, L> {

@@ -13,7 +13,7 @@ use super::stream::EntryId;
 use crate::redis::packed::Args;
 
 /// Names are shared only up to this total length, because no count of memory includes them.
-const MAX_NAMES_BYTES: usize = 512;
+pub(super) const MAX_NAMES_BYTES: usize = 512;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Entries {

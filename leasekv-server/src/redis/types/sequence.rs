@@ -12,12 +12,13 @@ use crate::rope::tree::Tree;
 pub(super) enum Sequence<L: Layout> {
     /// One block inside the bytes of a packed item. The first change copies it into a tree.
     Packed(Arc<[u8]>, Span),
-    Tree(Tree<Block<L>>),
+    /// With an upper bound on the length of its rows. That is 0 as long as it has had only one block.
+    Tree(Tree<Block<L>>, usize),
 }
 
 impl<L: Layout> Default for Sequence<L> {
     fn default() -> Self {
-        Sequence::Tree(Tree::default())
+        Sequence::Tree(Tree::default(), 0)
     }
 }
 
@@ -40,14 +41,14 @@ impl<L: Layout> Sequence<L> {
     pub(super) fn narrow(tag: u32, row: NewRow) -> Sequence<L> {
         let mut block = Block::narrow();
         block.splice(0..0, Some((tag, row)));
-        Sequence::Tree(Tree::from_leaf(block))
+        Sequence::Tree(Tree::from_leaf(block), 0)
     }
 
     #[inline]
     pub(super) fn totals(&self) -> Totals {
         match self {
             Sequence::Packed(_, span) => (*span).into(),
-            Sequence::Tree(tree) => Totals { len: tree.len(), payload: tree.bytes() },
+            Sequence::Tree(tree, _) => Totals { len: tree.len(), payload: tree.bytes() },
         }
     }
 
@@ -61,13 +62,13 @@ impl<L: Layout> Sequence<L> {
     pub(super) fn packed(&self) -> Option<(&[u8], Trailer)> {
         match self {
             Sequence::Packed(item, span) => span.packed::<L>(item),
-            Sequence::Tree(tree) => tree.only_leaf()?.packed(),
+            Sequence::Tree(tree, _) => tree.only_leaf()?.packed(),
         }
     }
 
     /// See [`Tree::touch_step`].
     pub(super) fn touch_step(&self, step: usize) -> Option<u64> {
-        let Sequence::Tree(tree) = self else { return None };
+        let Sequence::Tree(tree, _) = self else { return None };
         tree.touch_step(step)
     }
 
@@ -76,7 +77,7 @@ impl<L: Layout> Sequence<L> {
     pub(super) fn block_at(&self, at: usize) -> Option<(View<'_, L>, usize)> {
         match self {
             Sequence::Packed(item, span) => (at < span.len.into()).then(|| (span.view(item), 0)),
-            Sequence::Tree(tree) => tree.leaf_at(at).map(|(block, start)| (block.view(), start)),
+            Sequence::Tree(tree, _) => tree.leaf_at(at).map(|(block, start)| (block.view(), start)),
         }
     }
 
@@ -90,7 +91,7 @@ impl<L: Layout> Sequence<L> {
     ) -> (View<'_, L>, usize) {
         match self {
             Sequence::Packed(item, span) => (span.view(item), 0),
-            Sequence::Tree(tree) => tree
+            Sequence::Tree(tree, _) => tree
                 .leaf_by(|it| by_key(&it.first).unwrap_or_else(|| by_row(it.first_leaf().view().row(0))))
                 .map_or_else(Default::default, |(block, start)| (block.view(), start)),
         }
@@ -116,18 +117,40 @@ impl<L: Layout> Sequence<L> {
 
     fn tree(&mut self) -> &mut Tree<Block<L>> {
         if let Sequence::Packed(item, span) = self {
-            *self = Sequence::Tree(Tree::from_leaf(span.to_block(item)));
+            *self = Sequence::Tree(Tree::from_leaf(span.to_block(item)), 0);
         }
-        let Sequence::Tree(tree) = self else { unreachable!("it has just been copied") };
+        let Sequence::Tree(tree, _) = self else { unreachable!("it has just been copied") };
         tree
     }
 
     pub(super) fn insert(&mut self, at: usize, tag: u32, row: NewRow) {
         self.tree().insert(at, |block, at| block.splice(at..at, Some((tag, row))));
+        self.note_row(row);
     }
 
     pub(super) fn replace(&mut self, at: usize, tag: u32, row: NewRow) {
         self.tree().replace(at, |block, at| block.splice(at..at + 1, Some((tag, row))));
+        self.note_row(row);
+    }
+
+    #[inline]
+    fn note_row(&mut self, row: NewRow) {
+        let new = match &*self {
+            Sequence::Tree(tree, 0) if tree.only_leaf().is_some() => return,
+            Sequence::Tree(_, 0) => self.range(0..usize::MAX).map(|it| it.bytes.len()).fold(1, usize::max),
+            _ => row.len(),
+        };
+        if let Sequence::Tree(_, longest) = self {
+            *longest = new.max(*longest);
+        }
+    }
+
+    /// An upper bound on the length of the rows; `None` if it is unknown. It differs from member to member.
+    pub(super) fn longest_row(&self) -> Option<usize> {
+        match self {
+            Sequence::Tree(_, longest @ 1..) => Some(*longest),
+            _ => None,
+        }
     }
 
     /// Moves the blocks that begin at these positions to new allocations.

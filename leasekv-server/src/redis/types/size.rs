@@ -3,7 +3,7 @@
 use std::ops::{Add, Sub};
 
 use super::block::Layout;
-use super::entries::Identified;
+use super::entries::{Identified, MAX_NAMES_BYTES};
 use super::hash::Fields;
 use super::list::Plain;
 use super::sequence::Totals;
@@ -78,6 +78,17 @@ impl Size {
 }
 
 impl Collection {
+    /// An upper bound on the payload of one element; `None` if it is unknown.
+    pub(crate) fn longest_element(&self) -> Option<usize> {
+        match self {
+            Collection::List(list) => list.0.longest_row(),
+            Collection::Set(set) => set.0.longest_row(),
+            Collection::SortedSet(set) => set.ranked.longest_row(),
+            Collection::Hash(hash) => hash.fields.0.longest_row(),
+            Collection::Stream(stream) => Some(stream.entries.rows.longest_row()? + MAX_NAMES_BYTES),
+        }
+    }
+
     /// The size without the key.
     #[inline]
     pub(crate) fn size(&self) -> Size {

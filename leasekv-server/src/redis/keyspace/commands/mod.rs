@@ -7,6 +7,7 @@
 //! | `field_lifetimes` | the commands for the lifetimes of hash fields |
 //! | `bitmaps`, `hyperloglogs` | the commands for strings with these contents |
 //! | `tables`, `combining`, `sorting`, `arguments` | commands and arguments that several types share |
+//! | `selecting` | how many elements a command returns |
 
 pub(super) mod arguments;
 pub(crate) mod bitmaps;
@@ -21,6 +22,7 @@ pub(crate) mod names;
 pub(crate) mod objects;
 pub(crate) mod ranges;
 pub(crate) mod scans;
+pub(super) mod selecting;
 pub(crate) mod sets;
 pub(crate) mod sorted_sets;
 pub(crate) mod sorting;

@@ -188,6 +188,11 @@ impl Selection {
     }
 }
 
+/// The number of members that [`zrange`] would return.
+pub(crate) fn selected_len(items: &Items, args: &[&[u8]], form: Form) -> Option<usize> {
+    Some(Selection::parse(items, form, args.get(1..).filter(|it| it.len() >= 3)?).ok()?.ranks.len())
+}
+
 /// ZRANGE, ZREVRANGE, and their variants BYSCORE and BYLEX.
 pub(crate) fn zrange(items: &Items, args: &[&[u8]], reply: &mut Reply, form: Form) -> Outcome {
     Selection::parse(items, form, &args[1..])?.write(&*items.collection_or_empty(args[1])?, reply)

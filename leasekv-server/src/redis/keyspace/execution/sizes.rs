@@ -1,6 +1,7 @@
 //! Per-database statistics, such as the average TTL. Also estimates the sizes of values and replies.
 
 use crate::redis::database::split_prefix;
+use crate::redis::keyspace::commands::selecting::selected_len;
 use crate::redis::keyspace::commands::{bitmaps, strings};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::keyspace::{Keyspace, MAX_VALUE_BYTES};
@@ -81,6 +82,14 @@ fn moved_bytes(items: &Items, key: &[u8]) -> usize {
     ELEMENT_BYTES + (list.bytes() / list.len()).max(ends[0]).max(ends[1])
 }
 
+/// An upper bound on the elements of a large collection that a command selects, such as the ten of `LRANGE key 0 9`.
+/// Their mean size would miss a few huge ones. At least one counts, because a pending write may move it into the range.
+fn selected_bytes(items: &Items, spec: &Spec, args: &[&[u8]], all: Stored) -> Option<usize> {
+    let Stored::Trees(trees) = all else { return None };
+    let element_bytes = trees.longest_element()? + 2 * ELEMENT_BYTES;
+    Some(selected_len(items, spec, args, all.row_count())?.max(1).saturating_mul(element_bytes))
+}
+
 impl Keyspace {
     /// Estimates how many bytes of stored data the reply to a request will contain. The estimate is based on the
     /// current values, and ignores pending writes.
@@ -100,11 +109,21 @@ impl Keyspace {
                 items.prefetch(spec.keys(args));
             }
             let found = spec.keys(args).filter_map(|key| items.at(&items.locate(key)));
-            let bytes = found.map(|item| match item.collection().map(Stored::row_count) {
-                Some(rows) => MAX_VALUE_BYTES.min(item.bytes() / rows * rows.min(elements.unwrap_or(rows))),
+            let bytes = found.map(|item| match item.collection() {
+                Some(all) => {
+                    let rows = all.row_count();
+                    let bytes = MAX_VALUE_BYTES.min(item.bytes() / rows * rows.min(elements.unwrap_or(rows)));
+                    elements
+                        .map_or_else(|| selected_bytes(items, spec, args, all), |_| None)
+                        .unwrap_or(bytes)
+                        .min(bytes)
+                }
                 None => item.bytes(),
             });
-            bytes.sum()
+            match spec.name {
+                "sinter" | "zinter" => bytes.min().unwrap_or(0),
+                _ => bytes.sum(),
+            }
         };
         match spec.command {
             Command::Getrange | Command::Substr => strings::range(items, args).map_or(0, <[u8]>::len),
@@ -116,7 +135,7 @@ impl Keyspace {
             _ if spec.tag == Tag::Lmove => args.get(1).map_or(0, |key| moved_bytes(items, key)),
             _ if spec.tag == Tag::FunctionList => self.replicated.libraries.bytes(),
             _ if spec.returns_only_numbers() => 0,
-            // Assume that a command on a collection returns the whole collection. If the command is blocking or in
+            // Assume that a command on a collection returns all that it selects. If the command is blocking or in
             // Redis's `@fast` category (such as HMGET), assume only one element per argument.
             _ if spec.needs_types_version() && spec.properties.accesses_values => {
                 values((spec.properties.is_fast || spec.may_block()).then_some(args.len()))

@@ -201,13 +201,7 @@ pub(crate) fn xlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
 
 /// XRANGE and XREVRANGE.
 pub(crate) fn xrange(items: &Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> Outcome {
-    let is_reversed = order == Order::Descending;
-    let (start, end) = if is_reversed { (args[3], args[2]) } else { (args[2], args[3]) };
-    let ids = bound(start, false)?..=bound(end, true)?;
-    let count = args[4..].chunks(2).try_fold(usize::MAX, |_, option| match option {
-        [word, count] if is(word, "count") => Ok(integer(count)?.max(0) as usize),
-        _ => Err(Error::SYNTAX),
-    })?;
+    let (is_reversed, (ids, count)) = (order == Order::Descending, parse_range(args, order)?);
     match items.stream(args[1])?.map(|stream| stream.entries.range(stream.positions(ids))) {
         None => reply.array(0),
         Some(_) if count == 0 => reply.null_array(),
@@ -215,6 +209,23 @@ pub(crate) fn xrange(items: &Items, args: &[&[u8]], reply: &mut Reply, order: Or
         Some(entries) => write_all(entries.take(count), reply, write_entry)?,
     }
     Ok(())
+}
+
+/// The IDs and the count in the arguments of [`xrange`].
+fn parse_range(args: &[&[u8]], order: Order) -> Result<(std::ops::RangeInclusive<EntryId>, usize), Error> {
+    let (start, end) = if order == Order::Descending { (args[3], args[2]) } else { (args[2], args[3]) };
+    let ids = bound(start, false)?..=bound(end, true)?;
+    let count = args[4..].chunks(2).try_fold(usize::MAX, |_, option| match option {
+        [word, count] if is(word, "count") => Ok(integer(count)?.max(0) as usize),
+        _ => Err(Error::SYNTAX),
+    })?;
+    Ok((ids, count))
+}
+
+/// The number of entries that [`xrange`] would return.
+pub(crate) fn selected_len(items: &Items, args: &[&[u8]], order: Order) -> Option<usize> {
+    let (ids, count) = parse_range(Some(args).filter(|it| it.len() >= 4)?, order).ok()?;
+    Some(items.stream(args[1]).ok()??.positions(ids).len().min(count))
 }
 
 pub(crate) fn xsetid(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
