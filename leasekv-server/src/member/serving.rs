@@ -218,7 +218,7 @@ impl Member {
     ///
     /// The driver must [submit](Self::submit) requests only while the member is [`Open`](super::forwarding::Availability::Open). After a
     /// [costly](crate::redis::Spec::is_costly) read, it must hold back the connection's later requests until that one has
-    /// run.
+    /// run, except further costly reads.
     pub fn open_standalone(&mut self, connection: ConnectionId) {
         self.clients.open_standalone(connection);
         self.keyspace().channels().changed.get_or_insert_default();

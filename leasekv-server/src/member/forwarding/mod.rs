@@ -80,6 +80,8 @@ pub(super) struct Forwarding {
     is_linked: bool,
     /// Whether a snapshot has been installed since the driver last asked.
     has_skipped: bool,
+    /// Whether queued costly reads have used up the last turn. No request is admitted after such a turn, so they skip one.
+    has_filled_turn: bool,
     pub copies: Copies,
 }
 
@@ -97,6 +99,7 @@ impl Forwarding {
             probe_at: now,
             is_linked: false,
             has_skipped: false,
+            has_filled_turn: false,
             copies: Copies::default(),
         }
     }
@@ -225,8 +228,10 @@ impl Forwarding {
         self.answer_questions(core, clients, reads);
         let keyspace = core.keyspace();
         self.origin.run_reads(core.applied(), keyspace, clients);
-        while self.origin.has_costly_read() && reads.has_time() {
+        let must_yield = std::mem::take(&mut self.has_filled_turn);
+        while !must_yield && self.origin.has_costly_read() && reads.has_time() {
             reads.timed(true, keyspace, || self.origin.run_costly_read(keyspace, clients));
+            self.has_filled_turn = !reads.has_time();
         }
         // A read may have added a barrier.
         self.send_requests(core, clients);

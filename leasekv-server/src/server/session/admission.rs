@@ -24,6 +24,8 @@ use leasekv::consensus::Time;
 const MAX_WAITING: Budget = Budget { usual: 8_192, least: 2 };
 /// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
 const MAX_EXPECTED_BYTES: Budget = Budget { usual: 16 << 20, least: 256 };
+/// The most reads of a client among which a costly one may be. Those of other clients wait behind them.
+const MAX_COSTLY_READS: Budget = Budget { usual: 32, least: 2 };
 /// If a client's reply buffer is full and the client stalls for this long, the server refuses its further requests.
 ///
 /// This breaks a deadlock: the server waits for the client to read replies, while the client wants to finish sending
@@ -152,6 +154,11 @@ pub(super) fn decide(
     };
     if client.is_monitor && spec.kind != Kind::Connection {
         return Decision::Refuse(Refusal::Invalid(monitor::NO_KEYS));
+    }
+    if client.awaits_costly_read()
+        && (client.waiting_reads() >= MAX_COSTLY_READS.get() || !submitting::is_costly_read(spec, request.args))
+    {
+        return Decision::Hold(Hold::EarlierReplies);
     }
     if transactions::is_queued(client, spec) {
         return Decision::Run(spec);

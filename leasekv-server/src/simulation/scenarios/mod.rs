@@ -8,6 +8,7 @@ mod failover;
 mod held;
 mod reads;
 mod restarts;
+mod round_trips;
 mod slow_disks;
 mod snapshots;
 mod turns;

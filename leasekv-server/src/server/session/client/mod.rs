@@ -20,6 +20,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use crate::budget::Budget;
 use crate::member::Port;
 use crate::redis::reply::Shape;
 use crate::redis::{Error, Kind, Parser, Protocol, Reply, Spec};
@@ -38,6 +39,8 @@ pub(super) const NO_ROOM: Error = Error::constant("ERR not run: clients must rea
 /// The maximum number of `NO_ROOM` errors that are added to a connection's output buffer at once. Further errors follow
 /// when the buffer is empty again.
 const REFUSED_AT_ONCE: usize = 10_000;
+/// A publisher waits for its replies after causing this many messages for subscribers, so that other clients get a turn.
+const MAX_DELIVERIES: Budget = Budget { usual: 100_000, least: 2 };
 
 pub(super) fn no_room(max_buffer_bytes: usize) -> Error {
     Error::new(format!("{NO_ROOM}: the limit is {max_buffer_bytes} bytes"))
@@ -132,6 +135,12 @@ pub struct Client {
 struct Backlog {
     /// The unanswered requests, oldest first.
     pending: VecDeque<Unanswered>,
+    /// How many of them are reads.
+    reads: usize,
+    /// Whether the last of them is a costly read, which other requests could pass.
+    ends_with_costly_read: bool,
+    /// How many messages the client has caused for subscribers since it last had no unanswered request.
+    deliveries: usize,
     /// The estimated total size of the replies to all unanswered requests.
     expected_bytes: usize,
     /// An upper bound on the size of any unanswered write. Used to estimate reply sizes, because a pipelined read may
@@ -171,6 +180,10 @@ impl Backlog {
     fn pop(&mut self) -> Option<Unanswered> {
         let oldest = self.pending.pop_front()?;
         self.answered += 1;
+        self.reads -= usize::from(!oldest.request.is_write);
+        if self.pending.is_empty() {
+            (self.ends_with_costly_read, self.deliveries) = (false, 0);
+        }
         self.expected_bytes -= oldest.request.reply_bytes;
         self.longest_write.remove_first(self.pending.len());
         Some(oldest)
@@ -295,6 +308,25 @@ impl Client {
         self.backlog.pending.len()
     }
 
+    pub(super) fn waiting_reads(&self) -> usize {
+        self.backlog.reads
+    }
+
+    /// Whether only costly reads may be submitted now. They wait in a queue of their own, which other requests would pass.
+    pub(super) fn awaits_costly_read(&self) -> bool {
+        self.backlog.ends_with_costly_read
+    }
+
+    pub(super) fn note_costly_read(&mut self) {
+        self.backlog.ends_with_costly_read = true;
+    }
+
+    /// Counts the receivers of a message that the client has just published.
+    pub(super) fn note_deliveries(&mut self, count: usize) {
+        self.backlog.deliveries += count;
+        self.must_drain |= self.backlog.deliveries >= MAX_DELIVERIES.get();
+    }
+
     /// The arrival of the oldest request that the Raft layer has not answered yet.
     pub fn waiting_since(&self) -> Option<Time> {
         Some(self.backlog.pending.front()?.request.at)
@@ -329,7 +361,12 @@ impl Client {
     /// estimate for their replies, and any replies that are ready but must wait their turn.
     pub fn held_bytes(&self) -> usize {
         let queue = self.backlog.pending.len() * size_of::<Unanswered>();
-        queue + self.backlog.expected_bytes + self.backlog.held_replies.len() - self.backlog.held_offset
+        queue + self.backlog.expected_bytes + self.finished_bytes()
+    }
+
+    /// The length of the replies and messages that are ready but must wait their turn.
+    pub(super) fn finished_bytes(&self) -> usize {
+        self.backlog.held_replies.len() - self.backlog.held_offset
     }
 
     /// Forgets the client's watches, and returns their requests.
@@ -355,6 +392,7 @@ impl Client {
     pub fn add_pending(&mut self, request: PendingRequest, request_bytes: usize) {
         self.backlog.longest_write.add(if request.is_write { request_bytes } else { 0 });
         self.backlog.expected_bytes += request.reply_bytes;
+        self.backlog.reads += usize::from(!request.is_write);
         self.backlog.pending.push_back(Unanswered {
             request,
             following: 0,
@@ -434,7 +472,7 @@ impl Client {
         write_start: impl FnOnce(&mut Reply<'_>),
         shared: Arc<Vec<u8>>,
     ) {
-        let is_held = self.backlog.held_replies.len() > self.backlog.held_offset;
+        let is_held = self.finished_bytes() > 0;
         self.push_message(output, |reply| {
             write_start(reply);
             if is_held {

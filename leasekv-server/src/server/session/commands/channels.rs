@@ -205,10 +205,10 @@ impl Allowance {
     fn excess(&self, client: &Client, output: &Output, last_bytes: usize) -> Option<String> {
         let unread = match client.subscriptions.count() {
             // Escaping can make a single line longer than the limit.
-            _ if client.is_monitor => (output.len() + client.held_bytes()).saturating_sub(last_bytes),
+            _ if client.is_monitor => (output.len() + client.finished_bytes()).saturating_sub(last_bytes),
             // The replies of a client that only tracks have their own limits.
             0 => client.invalidation_bytes.min(output.len()),
-            _ => output.len() + client.held_bytes(),
+            _ => output.len() + client.finished_bytes(),
         };
         let own = unread.saturating_sub(output.len() - output.own_len());
         let limit = match unread > MAX_UNREAD_BYTES {

@@ -9,8 +9,9 @@ use crate::redis::{Command, Error, Kind, Reply, Spec, find};
 use crate::server::session::client::Client;
 use crate::server::session::shared::Shared;
 
-/// How many requests of a pipeline a follower admits before it has caught up.
-const UNCHECKED_READS: Budget = Budget { usual: 16, least: 1 };
+/// How many unanswered reads a write may follow at a follower that has not caught up. So many of the longest values fit
+/// into [`max_reply_bytes`](crate::member::Options::max_reply_bytes).
+const UNCHECKED_READS: Budget = Budget { usual: 32, least: 1 };
 
 const NO_CLUSTER: Error = Error::constant("ERR This instance has cluster support disabled");
 const FOR_OPERATORS: Error =
@@ -43,16 +44,23 @@ pub(super) fn may_see(caller: &Client, other: &Client, shared: &Shared) -> bool 
 ///
 /// - It separates earlier messages from later ones. A follower could otherwise deliver a message from before a
 ///   subscription, or withhold one from before its end.
-/// - It is a read deep in a pipeline. Such reads are admitted by the size of their keys, which must not be outdated.
+/// - It may write, and follows many reads. These could then no longer be paused, and were admitted by sizes of keys that
+///   may be outdated.
 /// - It asks for the replicated setting.
 pub(crate) fn must_catch_up(client: &Client, args: &[&[u8]], shared: &Shared) -> bool {
-    if !client.is_standalone || !client.is_authenticated || client.transaction.is_some() {
+    if !client.is_standalone || !client.is_authenticated {
         return false;
+    }
+    let follows_many_reads = client.waiting_reads() >= UNCHECKED_READS.get() && !shared.member().is_leader();
+    if let Some(transaction) = &client.transaction {
+        let writes = || transaction.request(&client.watches).is_ok_and(|(spec, _)| spec.kind == Kind::Write);
+        return follows_many_reads && args[0].eq_ignore_ascii_case(b"exec") && writes();
     }
     find(args[0]).is_some_and(|spec| match spec.command {
         command if subscribes(command) => true,
         command if changes_subscriptions(command) || command == Command::Ping => client.subscriptions.count() > 0,
-        _ if spec.kind == Kind::Read => client.waiting() >= UNCHECKED_READS.get() && !shared.member().is_leader(),
+        command if spec.kind == Kind::Read || command == Command::Multi => false,
+        _ if follows_many_reads => true,
         Command::Config => args.len() == 3 && args[2].eq_ignore_ascii_case(SETTING_NAME.as_bytes()),
         // The wait also lets the other members' news of their subscribers arrive.
         _ => spec.name == "pubsub",

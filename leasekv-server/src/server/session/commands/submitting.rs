@@ -4,6 +4,7 @@ use super::caller::Caller;
 use super::{databases, sizes, tracking};
 use crate::member;
 use crate::member::tracking::Interest;
+use crate::redis::channels::ChannelKind;
 use crate::redis::database::with_prefix;
 use crate::redis::transaction::CATCH_UP;
 use crate::redis::{Command, Error, Kind, Spec};
@@ -136,15 +137,17 @@ fn pass_on(
         arrived_at: now,
     };
     shared.node.member.submit_with(request, interest, args);
-    client.must_drain = is_barrier(client, spec, args, || shared.member().has_waiting(request.connection));
+    // A `CONFIG GET` behind the new setting would not wait by itself.
+    client.must_drain = spec.command == Command::SetEvents;
+    if client.is_standalone && is_costly_read(spec, args) && shared.member().has_waiting(request.connection) {
+        client.note_costly_read();
+    }
+    if let (Command::Publish | Command::Spublish, [.., channel, _]) = (spec.command, args) {
+        client.note_deliveries(shared.keyspace().channels().receivers_anywhere(ChannelKind::of(spec.command), channel));
+    }
 }
 
-/// Whether the client's later requests must wait for the reply to this one. They could pass a costly read that `waits`.
-fn is_barrier(client: &Client, spec: &Spec, args: &[&[u8]], waits: impl FnOnce() -> bool) -> bool {
-    match spec.command {
-        // A `CONFIG GET` behind it would not wait by itself.
-        Command::SetEvents => true,
-        Command::Script => false,
-        _ => client.is_standalone && spec.kind != Kind::Write && spec.is_costly(args) && waits(),
-    }
+/// Whether a request from the standalone port joins the member's queue of costly reads.
+pub(crate) fn is_costly_read(spec: &Spec, args: &[&[u8]]) -> bool {
+    spec.kind == Kind::Read && spec.command != Command::Script && spec.is_costly(args)
 }

@@ -87,6 +87,20 @@ const DIALOGUES: &[&[Step]] = &[
         (1, "CLIENT REPLY SKIP; INCR @; PING", "+PONG"),
         (0, "GET @", "6"),
     ],
+    &[
+        (0, "SUBSCRIBE @; UNSUBSCRIBE", "subscribe @ :1 unsubscribe @ :0"),
+        (1, "PUBLISH @ one", ":0"),
+        (0, "PING", "+PONG"),
+    ],
+    &[
+        (0, "ZADD @ 1 a 2 b 3 c 4 d 5 e 6 f 7 g; ZREMRANGEBYRANK @ 0 3; ZSCORE @ a", ":7 :4 null"),
+        (1, "ZMSCORE @ d e; DEL @", "null 5 :1"),
+    ],
+    &[
+        (0, "SADD @ a; SINTER @; SUNION @; SDIFF @ @; SREM @ a; SINTER @; SUNION @; EXISTS @", ":1 a a :1 :0"),
+        (1, "SADD @ b", ":1"),
+        (0, "SINTER @; SUNION @; SINTERCARD 1 @; SCARD @; SDIFF @; DEL @", "b b :1 :1 b :1"),
+    ],
     &[(0, "SET @ 1; QUIT; SET @ 2", "+OK +OK closed"), (1, "GET @", "1")],
     &[(0, "SET @ 1", "+OK"), (1, "CLIENT KILL ADDR ^", ":1"), (0, "PING", "closed")],
 ];
