@@ -16,7 +16,7 @@
 //!   memory of a cluster whose data is replaced again and again.
 //! - The PART `pauses` measures what a snapshot, a restart and a flush of 5 million hashes do to a cluster.
 //! - The PART `replicas` compares writes with a `valkey-server` that has two replicas. `sentinels` measures its outage
-//!   with three Sentinels.
+//!   with three Sentinels. `distance` compares the latency with it and with etcd, at round trips of 2 and 40 ms.
 //! - SECONDS is the length of each measurement (default 2).
 //! - The variable `BENCH_SERVER` names another leasekv-server to measure, such as an older release.
 //!
@@ -32,6 +32,7 @@ mod addresses;
 mod codec;
 mod collections;
 mod costs;
+mod distance;
 mod grpc;
 mod large;
 mod load;

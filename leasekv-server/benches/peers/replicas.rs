@@ -16,7 +16,8 @@ use crate::{KEYS, ROUNDS};
 
 type Part = fn(Duration) -> Table;
 
-pub(crate) const PARTS: [(&str, Part); 2] = [("replicas", writes), ("sentinels", outages)];
+pub(crate) const PARTS: [(&str, Part); 3] =
+    [("replicas", writes), ("sentinels", outages), ("distance", crate::distance::latencies)];
 
 fn table(header: &[&str]) -> Table {
     let mut table = Table::new();

@@ -102,6 +102,8 @@ pub(crate) struct System {
     pub(crate) addresses: Vec<SocketAddr>,
     /// The addresses for connections between the servers, if the system needs separate ones.
     peer_addresses: Vec<SocketAddr>,
+    /// The addresses at which the servers reach each other, if that takes time. Otherwise empty.
+    relays: Vec<SocketAddr>,
     /// The addresses of leasekv's standalone ports; empty if it has none.
     standalone_addresses: Vec<SocketAddr>,
     program: String,
@@ -112,12 +114,18 @@ pub(crate) struct System {
 impl System {
     /// Starts the servers, and waits until there is a leader.
     pub(crate) fn start(kind: Kind) -> System {
-        System::start_program(kind, kind.program(), Vec::new())
+        System::start_program(kind, kind.program(), Vec::new(), Duration::ZERO)
     }
 
     /// Starts leasekv from `program`, and waits until each server takes clients at its standalone port.
     pub(crate) fn start_with_standalone_ports(kind: Kind, program: &str) -> System {
-        let system = System::start_program(kind, program, free_addresses(kind.servers()));
+        System::start_distant(kind, program, Duration::ZERO)
+    }
+
+    /// The same for any system, with this round trip between its servers.
+    pub(crate) fn start_distant(kind: Kind, program: &str, round_trip: Duration) -> System {
+        let ports = if matches!(kind, Kind::Leasekv | Kind::LeasekvAlone) { kind.servers() } else { 0 };
+        let system = System::start_program(kind, program, free_addresses(ports), round_trip);
         let until = Instant::now() + TIMEOUT;
         while !system.standalone_addresses.iter().all(|address| TcpStream::connect(address).is_ok()) {
             assert!(Instant::now() < until, "a standalone port of {program} stays closed");
@@ -135,18 +143,21 @@ impl System {
         self.addresses[self.leader()]
     }
 
-    fn start_program(kind: Kind, program: &str, standalone_addresses: Vec<SocketAddr>) -> System {
+    fn start_program(kind: Kind, program: &str, standalone_addresses: Vec<SocketAddr>, round_trip: Duration) -> System {
         // Use Cargo's target directory, because the system's temporary directory may be in memory rather than on disk.
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"));
         let mut system = System {
             kind,
             addresses: free_addresses(kind.servers()),
             peer_addresses: free_addresses(kind.servers()),
+            relays: free_addresses(if round_trip.is_zero() { 0 } else { kind.servers() }),
             standalone_addresses,
             program: program.to_owned(),
             processes: Vec::new(),
             directory: directory.expect("a directory"),
         };
+        let targets = if kind == Kind::Etcd { &system.peer_addresses } else { &system.addresses };
+        system.relays.iter().zip(targets).for_each(|(from, to)| crate::distance::relay(*from, *to, round_trip));
         for position in 0..kind.servers() {
             let process = system.spawn(position);
             system.processes.push(process);
@@ -160,12 +171,17 @@ impl System {
 
     /// Makes the other Valkeys replicas of the first, and waits until they have its keys.
     fn replicate(&self) {
-        let master = self.addresses[0];
+        let master = self.reached_at(&self.addresses)[0];
         let request = format!("REPLICAOF {} {}\r\nINFO\r\n", master.ip(), master.port());
         for replica in &self.addresses[1..] {
             // A replica rewrites its log after the first transfer, and reports no sync until then.
             wait_for_reply(*replica, &request, &["master_link_status:up", "aof_rewrite_in_progress:0"]);
         }
+    }
+
+    /// Where the servers reach each other if they listen at `addresses`.
+    fn reached_at<'a>(&'a self, addresses: &'a [SocketAddr]) -> &'a [SocketAddr] {
+        if self.relays.is_empty() { addresses } else { &self.relays }
     }
 
     fn spawn(&self, position: usize) -> Child {
@@ -181,10 +197,11 @@ impl System {
         let mut command = Command::new(&self.program);
         match self.kind {
             Kind::Leasekv | Kind::LeasekvAlone => {
-                let members: Vec<String> = self.addresses.iter().map(SocketAddr::to_string).collect();
+                let members: Vec<String> = self.reached_at(&self.addresses).iter().map(SocketAddr::to_string).collect();
                 command
                     .args(["--listen", &address.to_string()])
                     .args(["--members", &members.join(",")])
+                    .args(["--advertise", &members[position]])
                     .arg("--data")
                     .arg(&data);
                 if let Some(address) = self.standalone_addresses.get(position) {
@@ -195,11 +212,14 @@ impl System {
                 let (address, peer_address) = (format!("http://{address}"), format!("http://{peer_address}"));
                 command
                     .args(["--name", &id, "--initial-cluster"])
-                    .arg(named(&self.peer_addresses))
+                    .arg(named(self.reached_at(&self.peer_addresses)))
                     .args(["--listen-client-urls", &address])
                     .args(["--advertise-client-urls", &address])
                     .args(["--listen-peer-urls", &peer_address])
-                    .args(["--initial-advertise-peer-urls", &peer_address])
+                    .args([
+                        "--initial-advertise-peer-urls",
+                        &format!("http://{}", self.reached_at(&self.peer_addresses)[position]),
+                    ])
                     .arg("--data-dir")
                     .arg(&data);
             }
