@@ -13,15 +13,14 @@ static int is_limited(int resource) {
 
 /*
  * `ulimit -d` and `ulimit -v` also count mapped memory that is not in use. Under them, the allocator maps little in
- * advance, and maps each block above 8 MiB by itself, so that freeing unmaps it. Smaller ones can reuse the space of
- * deleted keys, which stays mapped.
+ * advance, and maps each large block by itself, so that freeing unmaps it.
  */
 __attribute__((constructor)) static void spare_address_space(void) {
   if (is_limited(RLIMIT_DATA) || is_limited(RLIMIT_AS)) {
     /* The sizes are in KiB. */
     mi_option_set(mi_option_arena_reserve, 32 << 10);
     mi_option_set(mi_option_arena_eager_commit, 0);
-    mi_option_set(mi_option_arena_max_object_size, 8 << 10);
+    mi_option_set(mi_option_arena_max_object_size, 1 << 10);
     mi_option_set(mi_option_remap_threshold, 0);
   }
 }

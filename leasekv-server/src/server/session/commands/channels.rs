@@ -245,8 +245,12 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             Reply::new(Protocol::Resp2, &mut encoded).bulk(&text);
             references.resize(all.receivers_of(kind, &channel).count(), Arc::new(encoded));
         }
+        // The whole copy counts at once. Each receiver then takes its share over.
+        let share = text.len().checked_div(references.len()).unwrap_or(0);
+        allowance.used += share * references.len();
         for (number, pattern) in all.receivers_of(kind, &channel) {
             let shared_text = references.pop();
+            allowance.used = allowance.used.saturating_sub(share);
             let Some(connection) = connections.by_id(number) else {
                 continue;
             };
