@@ -14,7 +14,7 @@
 //!   requests. `costs` runs these four. The variable `BENCH_ONLY` selects the shapes and requests that contain its text.
 //! - The PART `sweep` compares the memory at 60 points of a sweep over types, sizes and ages. `aging` measures the
 //!   memory of a cluster whose data is replaced again and again.
-//! - The PART `pauses` measures what a snapshot, a restart and a flush of 5 million hashes do to a cluster.
+//! - The PART `pauses` measures what a snapshot, a restart, deletions and a flush of 5 million hashes do to a cluster.
 //! - The PART `replicas` compares writes with a `valkey-server` that has two replicas. `sentinels` measures its outage
 //!   with three Sentinels. `distance` compares the latency with it and with etcd, at round trips of 2 and 40 ms.
 //! - SECONDS is the length of each measurement (default 2).

@@ -1,4 +1,4 @@
-//! Measures how a snapshot, a restart and a flush disturb three members with millions of small hashes, beside an earlier
+//! Measures how a snapshot, a restart, deletions and a flush disturb three members with millions of small hashes, beside an earlier
 //! release. One cluster runs after the other, because each needs gigabytes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,8 @@ use crate::systems::{Kind, System};
 const HASHES: usize = 5_000_000;
 /// How long the cluster is watched after an event, while it frees memory.
 const AFTERMATH: Duration = Duration::from_secs(15);
-const EVENTS: [&str; 3] = ["a snapshot under writes", "a follower's restart", "FLUSHALL"];
+const EVENTS: [&str; 4] =
+    ["a snapshot under writes", "a follower's restart", "deleting a third, and defragmenting", "FLUSHALL"];
 
 /// Runs `event` while a client writes to the leader. Returns that client's longest wait in milliseconds, the number of
 /// elections, and the seconds that `event` has taken.
@@ -44,7 +45,7 @@ fn watch(system: &mut System, event: impl FnOnce(&mut System)) -> [f64; 3] {
 }
 
 /// Returns the figures of [`watch`] for each of the [`EVENTS`].
-fn disturb(program: &str, hashes: usize) -> [[f64; 3]; 3] {
+fn disturb(program: &str, hashes: usize) -> [[f64; 3]; 4] {
     let mut system = System::start_with_standalone_ports(Kind::Leasekv, program);
     fill(&system, SMALL_HASHES, 0..hashes, false);
     // A snapshot begins once the log is long enough. Long values get it there sooner.
@@ -68,8 +69,14 @@ fn disturb(program: &str, hashes: usize) -> [[f64; 3]; 3] {
         system.restart(follower);
         system.wait_until_ready(follower);
     });
+    let thinning = watch(&mut system, |_| {
+        for first in (0..hashes).step_by(3000) {
+            let keys: Vec<_> = (first..first + 3000).step_by(3).map(|number| format!("tiny:{number:012}")).collect();
+            redis::cmd("DEL").arg(keys).exec(&mut connection).expect("a reply");
+        }
+    });
     let flush = watch(&mut system, |system| redis::cmd("FLUSHALL").exec(&mut connect(system)).expect("a reply"));
-    [snapshot, restart, flush]
+    [snapshot, restart, thinning, flush]
 }
 
 /// The part `pauses`. With a duration below a second, there are fewer hashes.
