@@ -88,7 +88,8 @@ fn the_memory_returns_after_a_flush_during_a_backup() {
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn long_values_can_follow_short_ones_under_a_limit_for_the_data_segment() {
     let mut cluster = Cluster::start(1, &["--max-memory", "192mb"]);
-    cluster.set_shell_prelude("ulimit -c 0; ulimit -d 397312; ");
+    // The manual asks for this much at rest.
+    cluster.set_shell_prelude(&format!("ulimit -c 0; ulimit -d {}; ", (3 * 192 + 100) << 10));
     cluster.kill(0);
     cluster.restart(0);
     let mut client = cluster.leader_client();
