@@ -111,6 +111,12 @@ impl Member {
         self.requests.waiting_for_log() + self.forwarding.origin.len()
     }
 
+    #[cfg(test)]
+    pub(crate) fn has_paced_entries(&self) -> bool {
+        self.requests.proposed().len() > self.core.options.max_in_flight + 1
+            && self.configurator.next_entry_at(&self.core).is_some()
+    }
+
     pub(crate) fn tracking_stats(&self) -> TrackingStats {
         self.clients.tracking.stats()
     }

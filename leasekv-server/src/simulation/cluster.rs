@@ -311,6 +311,9 @@ impl Cluster {
     /// Takes note of a turn's end. Between the parts of an outcome, sometimes causes a snapshot or an interruption.
     pub(crate) fn note_turn(&mut self, index: usize) {
         self.note_service(index);
+        if self.member(index).has_paced_entries() {
+            self.coverage.count(Case::PacedEntries);
+        }
         let log = self.member(index).consensus().log();
         if self.plan.is_varied && log.id_at(log.commit_index()).map(|it| it.term) < self.leader_term(index) {
             self.schedule(Duration::ZERO, Event::NewLeader { index });

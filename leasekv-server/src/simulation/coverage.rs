@@ -65,6 +65,9 @@ pub(crate) enum Case {
     RefusedForBuffers,
     /// A dialogue was played to its end.
     Dialogue,
+    /// A leader whose commits wait for others has had more than the usual entries in flight.
+    PacedEntries,
+    ReadAtCutOffLeaderWithLease,
     /// A lifetime was checked after a new leader had taken the time from times of day.
     LifetimeAfterDowntime,
 }

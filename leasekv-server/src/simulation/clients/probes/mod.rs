@@ -8,6 +8,7 @@
 //! | `subscribers` | that a subscriber gets each message once, or is disconnected |
 //! | `dialogues` | what a session remembers: watches, databases, subscriptions and tracking |
 //! | `readers` | that a new leader serves no outdated keys |
+//! | `stranded` | that with `--reads quorum`, a leader which is cut off answers no read |
 //! | `hoarder` | that a pipeline which fills `--max-buffers` is paused or refused, in order |
 //! | `bystander` | that a former leader disconnects its clients |
 
@@ -17,6 +18,7 @@ mod fields;
 mod hoarder;
 mod lifetimes;
 mod readers;
+mod stranded;
 mod subscribers;
 mod workers;
 
@@ -72,6 +74,11 @@ impl Probes {
         ];
         all.retain(|_| cluster.rng.random());
         all.push(Box::new(bystander::Bystander::default()));
+        // With changes of members, one that is cut off may have a majority.
+        let plan = cluster.plan;
+        if plan.has_quorum_reads && plan.has_faults && plan.members > 1 && !plan.has_changes {
+            all.push(Box::new(stranded::Stranded::default()));
+        }
         (0..all.len()).for_each(|number| cluster.schedule(Duration::from_millis(300), Event::Probe { number }));
         Probes(all)
     }
