@@ -83,7 +83,7 @@ impl Store {
         audience.end_entry(&mut self.keyspace);
         self.log_flushes(index);
         if let Some(id) = batch.checkpoint() {
-            self.checkpoint = Some(Checkpoint { id, index, keys: self.keyspace.freeze() });
+            self.checkpoint = Some(Checkpoint { id, index, keys: self.keyspace.lend() });
         }
     }
 

@@ -281,7 +281,13 @@ impl Keyspace {
     /// Returns an immutable copy of the keyspace. This takes the same time for any number of keys, because the copy
     /// shares their data. Later writes copy the parts that they change.
     pub fn freeze(&self) -> Frozen {
-        Frozen::new(&self.replicated, self.local.reclaiming.owner())
+        Frozen::new(&self.replicated, self.local.reclaiming.owner(false))
+    }
+
+    /// Like [`freeze`](Self::freeze), for a copy that another thread drops. [`free_some`](Self::free_some) then frees its
+    /// keys, because the allocator would keep what that thread frees in this thread's pages.
+    pub(crate) fn lend(&self) -> Frozen {
+        Frozen::new(&self.replicated, self.local.reclaiming.owner(true))
     }
 
     /// Loads `chunk`, the next chunk of a snapshot. Start with a new keyspace, and pass all chunks in order.

@@ -5,7 +5,6 @@
 //! and all others become empty.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::thread::{self, ThreadId};
 
 use log::debug;
 
@@ -24,7 +23,7 @@ const MIN_ITEM_BYTES: usize = 512;
 /// The rows of a collection that are moved together.
 const ROWS: usize = 64;
 
-/// The keys of the copies that other threads have dropped.
+/// The keys of the [lent](super::Keyspace::lend) copies that were dropped.
 type Returned = Mutex<Vec<Trie<Item>>>;
 
 fn lock(returned: &Returned) -> MutexGuard<'_, Vec<Trie<Item>>> {
@@ -33,12 +32,15 @@ fn lock(returned: &Returned) -> MutexGuard<'_, Vec<Trie<Item>>> {
 
 /// The way from a [copy](super::Frozen) back to its keyspace.
 #[derive(Debug)]
-pub(super) struct Owner(Weak<Returned>, ThreadId);
+pub(super) struct Owner {
+    returned: Weak<Returned>,
+    has_lent: bool,
+}
 
 impl Owner {
-    /// Leaves it to the keyspace's thread to free `keys`. What another thread frees would stay in that thread's pages.
+    /// Frees `keys`, or leaves that to the keyspace if it has lent them.
     pub(super) fn hand_back(&self, keys: impl Iterator<Item = Trie<Item>>) {
-        if let Some(returned) = self.0.upgrade().filter(|_| thread::current().id() != self.1) {
+        if let Some(returned) = self.returned.upgrade().filter(|_| self.has_lent) {
             lock(&returned).extend(keys);
         }
     }
@@ -62,8 +64,8 @@ pub(super) struct Reclaiming {
 }
 
 impl Reclaiming {
-    pub(super) fn owner(&self) -> Owner {
-        Owner(Arc::downgrade(&self.returned), thread::current().id())
+    pub(super) fn owner(&self, has_lent: bool) -> Owner {
+        Owner { returned: Arc::downgrade(&self.returned), has_lent }
     }
 
     /// Begins to defragment if the ratio of the sizes has grown. So a pass that gains nothing is not repeated.

@@ -120,7 +120,7 @@ fn the_keys_of_a_copy_that_another_thread_drops_are_freed_by_the_keyspace() {
     let mut keyspace = Keyspace::latest(1);
     let point = Point { kind: Type::String, count: 1, length: 300, age: Age::Fresh };
     let full = allocated(&mut keyspace, |it| write(it, point, 0..20_000));
-    let frozen = keyspace.freeze();
+    let frozen = keyspace.lend();
     assert!(allocated(&mut keyspace, |it| _ = run(it, "flushall")) > -full / 100);
     std::thread::spawn(move || drop(frozen)).join().expect("it is dropped");
     assert!(allocated(&mut keyspace, |_| {}) < -full * 9 / 10);

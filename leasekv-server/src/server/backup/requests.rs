@@ -48,7 +48,7 @@ impl Export {
     pub fn begin(keyspace: &Keyspace, max_request_bytes: usize) -> Option<Export> {
         let is_allowed = EXPORTS.fetch_add(1, Ordering::Relaxed) < MAX_EXPORTS;
         // Create the `Export` even if the limit is reached, because dropping it undoes the increment above.
-        let (keys, format) = (keyspace.freeze(), Format::of(keyspace));
+        let (keys, format) = (keyspace.lend(), Format::of(keyspace));
         let export = Export { keys, max_request_bytes, label: None, format, hides_format: false };
         is_allowed.then_some(export)
     }
