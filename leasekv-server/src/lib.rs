@@ -7,6 +7,7 @@
 //! | module | contents | I/O |
 //! | --- | --- | --- |
 //! | `budget` | limits that the simulation lowers | no |
+//! | `line_limit` | bounds the rate of the log's lines | no |
 //! | [`buffer`] | appends to large byte buffers | no |
 //! | [`trie`] | an ordered map that is cheap to copy | no |
 //! | [`rope`] | a sequence that is cheap to copy | no |
@@ -20,6 +21,7 @@
 mod budget;
 pub mod buffer;
 pub mod launcher;
+mod line_limit;
 pub mod member;
 pub mod redis;
 pub mod rope;

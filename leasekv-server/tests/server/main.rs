@@ -13,6 +13,7 @@ mod pods;
 mod proxy;
 mod stalls;
 
+mod auditing;
 mod backup;
 mod blocking;
 mod caches;

@@ -18,7 +18,7 @@ const HAS_DESCRIPTION: u8 = 0x80;
 
 /// A library's text, and the functions that it registers.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::redis) struct Library {
+pub(crate) struct Library {
     pub name: Box<[u8]>,
     pub text: Box<[u8]>,
     pub functions: Vec<Declaration>,
@@ -27,7 +27,7 @@ pub(in crate::redis) struct Library {
 
 /// What a library says about one of its functions.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::redis) struct Declaration {
+pub(crate) struct Declaration {
     pub name: Box<[u8]>,
     pub description: Option<Box<[u8]>>,
     /// A bit for each of [`FLAGS`].
@@ -90,7 +90,7 @@ impl Library {
     ///
     /// # Errors
     /// If the line is invalid. The error messages match those of Redis.
-    pub(in crate::redis) fn name_in(text: &[u8]) -> Result<Box<[u8]>, Error> {
+    pub(crate) fn name_in(text: &[u8]) -> Result<Box<[u8]>, Error> {
         const INVALID: Error = Error::constant("ERR Invalid library metadata");
         if !text.starts_with(b"#!") {
             return Err(Error::constant("ERR Missing library metadata"));

@@ -47,7 +47,7 @@ use super::table::Spec;
 use super::version::LogVersion;
 use commands::Rules;
 pub use frozen::{RunCommand, budget, eval};
-pub(super) use functions::{Declaration, Library};
+pub(crate) use functions::{Declaration, Library};
 
 /// A slice of a request's arguments.
 type Words<'a> = &'a [&'a [u8]];

@@ -4,9 +4,11 @@
 //! | module | contents |
 //! | --- | --- |
 //! | this one | counts calls, errors and lookups, and times commands |
+//! | `audit` | logs who has done what |
 //! | `histogram` | the distribution of a command's durations |
 //! | `slow_log` | the requests that have taken longest |
 
+pub(crate) mod audit;
 mod histogram;
 mod slow_log;
 
@@ -19,6 +21,7 @@ use super::database::split_prefix;
 use super::request_limits::Stopwatch;
 use super::specs::SPECS;
 use super::table::{Command, Spec, find, look_up};
+use audit::Audit;
 
 pub use histogram::Histogram;
 pub(crate) use slow_log::is_secret;
@@ -120,6 +123,7 @@ pub struct Statistics {
     /// The longest durations since they were last taken, in nanoseconds: of commands that Redis calls fast, and of others.
     longest_ns: [Counter; 2],
     slow_log: Mutex<SlowLog>,
+    audit: Mutex<Audit>,
     stopwatch: OnceLock<Stopwatch>,
 }
 
@@ -134,6 +138,7 @@ impl Default for Statistics {
             errors_by_code: Mutex::default(),
             longest_ns: Default::default(),
             slow_log: Mutex::default(),
+            audit: Mutex::default(),
             stopwatch: OnceLock::new(),
         }
     }
@@ -163,6 +168,10 @@ impl Statistics {
 
     pub fn slow_log(&self) -> MutexGuard<'_, SlowLog> {
         self.slow_log.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn audit(&self) -> MutexGuard<'_, Audit> {
+        self.audit.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets the least duration of a request in the slow log; `None` turns the log off.

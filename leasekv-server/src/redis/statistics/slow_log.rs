@@ -34,6 +34,8 @@ struct Entry {
     words: Vec<Vec<u8>>,
     connection: u64,
     sender: Option<Sender>,
+    /// Whether others than operators may see it. They may not until its sender is known.
+    is_public: bool,
 }
 
 #[derive(Debug)]
@@ -68,38 +70,58 @@ impl SlowLog {
 
     pub(super) fn add(&mut self, duration: Duration, spec: &Spec, args: &[&[u8]], connection: u64) {
         let words = words(spec, args);
-        self.entries.push_front(Entry { id: self.next_id, duration, words, connection, sender: None });
+        self.entries.push_front(Entry {
+            id: self.next_id,
+            duration,
+            words,
+            connection,
+            sender: None,
+            is_public: false,
+        });
         self.entries.truncate(self.max_len.min(MAX_ENTRIES));
         self.next_id += 1;
     }
 
     /// Completes the new entries. `describe` gets the ID of a connection.
     pub fn add_senders(&mut self, describe: impl Fn(u64) -> Sender) {
+        self.complete(|connection| (describe(connection), true));
+    }
+
+    /// Like [`add_senders`](Self::add_senders). `describe` also says whether others than operators may see the entry.
+    pub(crate) fn complete(&mut self, describe: impl Fn(u64) -> (Sender, bool)) {
         for entry in self.entries.iter_mut().take_while(|entry| entry.sender.is_none()) {
-            entry.sender = Some(describe(entry.connection));
+            let (sender, is_public) = describe(entry.connection);
+            (entry.sender, entry.is_public) = (Some(sender), is_public);
         }
     }
 
     /// Answers a subcommand of `SLOWLOG`.
     pub fn answer(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        self.answer_for(true, spec, args, reply);
+    }
+
+    /// Like [`answer`](Self::answer). Operators' entries exist only if the caller `is_operator`.
+    pub(crate) fn answer_for(&mut self, is_operator: bool, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        let is_visible = |entry: &&Entry| is_operator || entry.is_public;
+        let visible = self.entries.iter().filter(is_visible);
         match (spec.tag, &args[2..]) {
-            (Tag::SlowlogLen, _) => reply.count(self.entries.len()),
+            (Tag::SlowlogLen, _) => reply.count(visible.count()),
             (Tag::SlowlogReset, _) => {
-                self.entries = VecDeque::new();
+                self.entries.retain(|entry| !is_visible(&entry));
                 reply.ok();
             }
-            (_, []) => self.list(10, reply),
+            (_, []) => Self::list(visible.take(10), reply),
             (_, [count]) => match integer(count) {
-                Some(count @ -1..) => self.list(usize::try_from(count).unwrap_or(usize::MAX), reply),
+                Some(count @ -1..) => Self::list(visible.take(usize::try_from(count).unwrap_or(usize::MAX)), reply),
                 _ => reply.error(&Error::constant("ERR count should be greater than or equal to -1")),
             },
             _ => reply.error(&Error::wrong_subcommand(args)),
         }
     }
 
-    fn list(&self, count: usize, reply: &mut Reply) {
-        reply.array(count.min(self.entries.len()));
-        for entry in self.entries.iter().take(count) {
+    fn list<'e>(entries: impl Iterator<Item = &'e Entry> + Clone, reply: &mut Reply) {
+        reply.array(entries.clone().count());
+        for entry in entries {
             let sender = entry.sender.clone().unwrap_or_default();
             reply.array(6);
             reply.integer(entry.id);

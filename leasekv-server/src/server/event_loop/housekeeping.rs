@@ -48,6 +48,7 @@ impl Housekeeping {
         }
         disconnect_late(now, shared);
         shared.connections.closings.tick();
+        shared.statistics().audit().tick();
         ports.accept_all(shared, &mut output.lingering);
     }
 

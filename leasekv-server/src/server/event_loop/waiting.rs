@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -18,6 +19,7 @@ use signal_hook::flag;
 use super::reloading::{Contents, Group, Reloader};
 use super::standalone::Port;
 use super::tokens::{FIRST_CONNECTION, HTTP, LISTENER};
+use crate::redis::statistics::audit::Audit;
 use crate::redis::{Limits, Parser};
 use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
@@ -157,9 +159,11 @@ struct WaitingRoom<'s> {
     reason: String,
     /// Whether the directory's history has data. Then no other server may take this one for empty.
     has_history: bool,
+    audit: Audit,
 }
 
 struct Visitor {
+    from: SocketAddr,
     stream: Stream,
     is_http: bool,
     is_authenticated: bool,
@@ -185,6 +189,7 @@ impl WaitingRoom<'_> {
             next_token: FIRST_CONNECTION,
             reason,
             has_history: false,
+            audit: Audit::default(),
         })
     }
 
@@ -201,7 +206,7 @@ impl WaitingRoom<'_> {
         let asker = std::thread::Builder::new().name("members".to_owned()).spawn(move || ask(&own, &sender));
         let asker = asker.map_err(Fatal::passing)?;
         let (mut reloader, mut settings, mut has_reloaded) = (Reloader::new(Group::Tls), self.settings.clone(), false);
-        let (started, mut level) = (Instant::now(), Level::Info);
+        let (started, mut level, mut seconds) = (Instant::now(), Level::Info, 0);
         while !asker.is_finished() {
             if signals.wants_stop() {
                 return Ok(None);
@@ -222,6 +227,10 @@ impl WaitingRoom<'_> {
                 level = Level::Warn;
                 warn!("not ready: {}", self.reason);
             }
+            if started.elapsed().as_secs() > seconds {
+                seconds += 1;
+                self.audit.tick();
+            }
             self.turn();
         }
         // The event loop reads the other files again.
@@ -239,7 +248,9 @@ impl WaitingRoom<'_> {
         }
         for token in events.iter().map(Event::token) {
             let visitor = self.visitors.get_mut(&token);
-            if visitor.is_some_and(|it| !it.serve(self.settings, &self.reason, self.has_history).unwrap_or(false)) {
+            if visitor.is_some_and(|it| {
+                !it.serve(self.settings, &self.reason, self.has_history, &mut self.audit).unwrap_or(false)
+            }) {
                 self.visitors.remove(&token);
             }
         }
@@ -251,7 +262,7 @@ impl WaitingRoom<'_> {
 
     fn accept(&mut self, position: usize) -> io::Result<()> {
         let (kind, listener) = &self.listeners[position];
-        let ((socket, _), is_http) = (listener.accept()?, *kind == HTTP);
+        let ((socket, from), is_http) = (listener.accept()?, *kind == HTTP);
         let mut stream = match &self.tls {
             Some(tls) if !is_http => tls.accept(socket).map_err(io::Error::other)?,
             _ => Stream::Plain(socket),
@@ -263,6 +274,7 @@ impl WaitingRoom<'_> {
             self.visitors.pop_first();
         }
         let visitor = Visitor {
+            from,
             stream,
             is_http,
             is_authenticated: self.settings.password.is_none(),
@@ -279,14 +291,15 @@ impl WaitingRoom<'_> {
 
 impl Visitor {
     /// Reads and answers all that has arrived. Returns whether the connection stays open.
-    fn serve(&mut self, settings: &Settings, reason: &str, has_history: bool) -> io::Result<bool> {
+    fn serve(&mut self, settings: &Settings, reason: &str, has_history: bool, audit: &mut Audit) -> io::Result<bool> {
         let mut buffer = [0; 4_096];
         while !self.is_closing {
             match self.stream.read(&mut buffer) {
                 Ok(0) => self.is_closing = true,
                 Ok(count) => {
                     self.input.extend_from_slice(&buffer[..count]);
-                    self.is_closing = !self.answer(settings, reason, has_history) || self.input.len() > MAX_INPUT_BYTES;
+                    self.is_closing =
+                        !self.answer(settings, reason, has_history, audit) || self.input.len() > MAX_INPUT_BYTES;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -298,7 +311,7 @@ impl Visitor {
     }
 
     /// Answers the complete requests. Returns whether more may follow.
-    fn answer(&mut self, settings: &Settings, reason: &str, has_history: bool) -> bool {
+    fn answer(&mut self, settings: &Settings, reason: &str, has_history: bool, audit: &mut Audit) -> bool {
         if self.is_http {
             let page = |path: &str| match path {
                 "/live" => Some(("200 OK", "it lives\n".to_owned())),
@@ -315,7 +328,8 @@ impl Visitor {
             let limits = Limits { is_authenticated: self.is_authenticated, ..Limits::default() };
             match self.parser.next(&self.input, &mut self.answered, &limits) {
                 Ok(Some(args)) => {
-                    let reply = reply(&args, &mut self.is_authenticated, settings, reason, has_history);
+                    let note_failure = || audit.note_failed_login(self.from, Some("default"));
+                    let reply = reply(&args, &mut self.is_authenticated, settings, reason, has_history, note_failure);
                     self.output.buffer_mut().extend_from_slice(format!("{reply}\r\n").as_bytes());
                 }
                 Ok(None) => return true,
@@ -326,12 +340,20 @@ impl Visitor {
 }
 
 /// The reply to a request, without its last line break.
-fn reply(args: &[&[u8]], is_authenticated: &mut bool, settings: &Settings, reason: &str, has_history: bool) -> String {
+fn reply(
+    args: &[&[u8]],
+    is_authenticated: &mut bool,
+    settings: &Settings,
+    reason: &str,
+    has_history: bool,
+    note_failed_login: impl FnOnce(),
+) -> String {
     let is = |name: &str| args[0].eq_ignore_ascii_case(name.as_bytes());
     let reason = reason.replace(char::is_control, " ");
     match args[1..] {
         [guess] | [b"default", guess] if is("AUTH") => {
             if settings.password.as_ref().is_some_and(|it| !it.matches(guess)) {
+                note_failed_login();
                 return "-WRONGPASS invalid username-password pair or user is disabled.".to_owned();
             }
             *is_authenticated = true;

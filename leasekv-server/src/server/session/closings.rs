@@ -4,30 +4,23 @@ use std::net::SocketAddr;
 
 use log::warn;
 
+use crate::line_limit::LineLimit;
 use leasekv::text::printable;
 
-const LINES_PER_TICK: usize = 10;
-
 #[derive(Debug, Default)]
-pub(crate) struct Closings {
-    /// The number since the last tick.
-    count: usize,
-    last_unlogged: Option<String>,
-}
+pub(crate) struct Closings(LineLimit);
 
 impl Closings {
     pub(crate) fn log(&mut self, from: SocketAddr, reason: &str) {
-        self.count += 1;
-        match self.count <= LINES_PER_TICK {
-            true => warn!("closing {from}: {}", printable(reason)),
-            false => self.last_unlogged = Some(printable(reason)),
+        if let Some(reason) = self.0.admit(printable(reason)) {
+            warn!("closing {from}: {reason}");
         }
     }
 
     /// Is called once a second.
     pub(crate) fn tick(&mut self) {
-        if let Closings { count, last_unlogged: Some(reason) } = std::mem::take(self) {
-            warn!("further connections that were closed: {}; the last because {reason}", count - LINES_PER_TICK);
+        if let Some((count, reason)) = self.0.tick() {
+            warn!("further connections that were closed: {count}; the last because {reason}");
         }
     }
 }

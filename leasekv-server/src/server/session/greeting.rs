@@ -163,6 +163,7 @@ fn authenticate(hello: &Hello<'_>, is_certified: bool, shared: &Shared) -> Resul
         return Err("it has sent no certificate".to_owned());
     }
     if password.is_some_and(|password| !password.matches(hello.password.as_bytes())) {
+        shared.statistics().audit().failed_logins += 1;
         return Err("its password is wrong".to_owned());
     }
     Ok(())

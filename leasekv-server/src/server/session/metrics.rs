@@ -217,14 +217,15 @@ impl Metrics {
         for (name, help, histogram) in histograms {
             registry.register(name, help, histogram.clone());
         }
-        let mut text = self.counters(connections);
+        let mut text = self.counters(node, connections);
         encode(&mut text, &registry).expect("writing to a string cannot fail");
         text
     }
 
     /// Formats the counters by hand, in the classic Prometheus text format. `prometheus_client` would write
     /// OpenMetrics, which omits the suffix `_total` in the `# TYPE` line.
-    fn counters(&self, connections: &Connections) -> String {
+    fn counters(&self, node: &Node, connections: &Connections) -> String {
+        let audit = node.member.keyspace().statistics().audit();
         let counters = [
             ("connections_accepted", "Connections since the start", connections.total),
             (
@@ -233,6 +234,7 @@ impl Metrics {
                 self.rejected_connections,
             ),
             ("commands_served", "Clients' requests since the start", self.commands),
+            ("logins_failed", "Logins with a wrong user or password", audit.failed_logins),
             ("log_lines_dropped", "Lines of the log that stderr has not taken", logging::dropped_lines()),
         ];
         let lines = counters.map(|(name, help, value)| {

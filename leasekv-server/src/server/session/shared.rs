@@ -28,6 +28,11 @@ impl Shared {
         self.keyspace().statistics()
     }
 
+    /// Whether only operators may see and close the connections of operators. Otherwise all have the same password.
+    pub(super) fn hides_operators(&self) -> bool {
+        !self.settings.standalone_passwords.is_empty()
+    }
+
     pub(crate) fn member(&self) -> &Member {
         &self.node.member
     }

@@ -73,7 +73,8 @@ impl Runner for Run<'_> {
         let (timer, start) = (statistics.start(spec), reply.position());
         match spec.command {
             Command::Help => answer_command(spec, args, reply),
-            Command::Slowlog => statistics.slow_log().answer(spec, args, reply),
+            // The leader does not know whether an operator has sent a forwarded script.
+            Command::Slowlog => statistics.slow_log().answer_for(false, spec, args, reply),
             Command::Select => match database::parse_number(args[1]) {
                 Ok(database) => {
                     self.database = database;

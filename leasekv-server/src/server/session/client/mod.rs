@@ -294,6 +294,20 @@ impl Client {
         }
     }
 
+    /// Whether the client has sent the members' password to `--listen`, or has yet to log in there.
+    pub(super) fn is_operator(&self) -> bool {
+        !self.is_standalone
+    }
+
+    pub(super) fn user_name(&self) -> &str {
+        "default"
+    }
+
+    /// Names the client, which has connected `from` this address, for the log.
+    pub(super) fn label(&self, from: SocketAddr) -> String {
+        format!("{from} (user {}{})", self.user_name(), if self.is_operator() { ", operator" } else { "" })
+    }
+
     pub(super) fn port(&self) -> Port {
         if self.is_standalone { Port::Standalone } else { Port::Listen }
     }

@@ -23,6 +23,11 @@ impl Caller<'_> {
     pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Reply<'_>)) {
         self.client.reply(self.output, write);
     }
+
+    /// The client's address and user, for the log.
+    pub(crate) fn label(&self) -> String {
+        self.client.label(self.from)
+    }
 }
 
 /// Converts an argument to a string. Invalid UTF-8 is replaced by replacement characters.

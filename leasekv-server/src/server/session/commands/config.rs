@@ -116,6 +116,11 @@ pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Resu
     Ok(())
 }
 
+/// Whether `CONFIG SET` can change the setting of this name.
+pub(super) fn can_change(name: &[u8]) -> bool {
+    NUMBERS.iter().map(|it| it.name).chain([events::SETTING_NAME]).any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+}
+
 /// The value for `notify-keyspace-events`, if this is a `CONFIG SET` with one. That setting is the whole cluster's.
 pub(crate) fn new_event_setting<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     let (pairs, _) = args.get(2..).filter(|_| spec.command == Command::ConfigSet)?.as_chunks();

@@ -2,7 +2,7 @@
 
 use super::caller::Caller;
 use super::submitting::submit;
-use super::{answering, config, exec, monitor, scripts, transactions};
+use super::{answering, auditing, config, exec, monitor, scripts, transactions};
 use crate::redis::transaction::{SCRIPT_READ, SET_EVENTS};
 use crate::redis::{Command, Error, Kind, Spec};
 use crate::server::session::shared::Shared;
@@ -18,6 +18,7 @@ pub(crate) fn run(
     shared: &mut Shared,
     now: Time,
 ) -> bool {
+    auditing::note_request(caller, spec, args, shared);
     if transactions::is_queued(caller.client, spec) {
         match transactions::queue(caller.client, spec, args, shared, now) {
             Ok(()) => caller.reply(|reply| reply.simple("QUEUED")),

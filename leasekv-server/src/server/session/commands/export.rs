@@ -154,6 +154,7 @@ pub fn send(connection: Connection, registry: &Registry) {
     let Some(export) = client.export.take() else {
         return;
     };
+    let label = client.label(from);
     let forget = move || receivers().retain(|it| it.id != id);
     let copy = move |stream| {
         machine::lower_thread_priority();
@@ -161,8 +162,8 @@ pub fn send(connection: Connection, registry: &Registry) {
         drop(export);
         forget();
         match copied {
-            Ok(()) => info!("{from} was sent a dump of all keys"),
-            Err(error) => warn!("a dump for {from} was interrupted: {error}"),
+            Ok(()) => info!("{label} was sent a dump of all keys"),
+            Err(error) => warn!("a dump for {label} was interrupted: {error}"),
         }
     };
     let begun = registry.deregister(stream.socket()).and_then(|()| {

@@ -164,6 +164,8 @@ fn stats(shared: &Shared, to: &mut Lines) {
     to.add("tracking_total_items", tracking.items);
     to.add("tracking_total_prefixes", tracking.prefixes);
     to.add("total_error_replies", statistics.errors.get());
+    let audit = statistics.audit();
+    to.add("acl_access_denied_auth", audit.failed_logins);
 }
 
 fn processor(to: &mut Lines) {

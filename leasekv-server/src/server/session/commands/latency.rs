@@ -14,19 +14,21 @@ use crate::server::session::shared::Shared;
 const BAR_COLUMNS: u64 = 60;
 
 /// Adds the time and the client to the new entries of the slow log. `caller` is not in `connections` while it is served.
-pub(crate) fn complete_slow_log(statistics: &Statistics, connections: &Connections, caller: Option<&Caller<'_>>) {
-    statistics.slow_log().add_senders(|id| {
+pub(crate) fn complete_slow_log(shared: &Shared, caller: Option<&Caller<'_>>) {
+    shared.statistics().slow_log().complete(|id| {
         let own = caller.filter(|it| it.connection_id == id).map(|it| (it.from, &*it.client));
-        let other = connections.get(Connections::index_of(id)).filter(|it| it.id == id);
+        let other = shared.connections.get(Connections::index_of(id)).filter(|it| it.id == id);
         let found = own.or(other.and_then(|it| Some((it.from, it.client()?))));
         let (address, name) = found.map(|(from, client)| (from.to_string(), client.name.clone())).unwrap_or_default();
-        Sender { unix_seconds: unix_time().as_secs(), address, name }
+        let is_public = !shared.hides_operators() || found.is_some_and(|(_, client)| !client.is_operator());
+        (Sender { unix_seconds: unix_time().as_secs(), address, name }, is_public)
     });
 }
 
 pub(super) fn slow_log(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &Shared) {
-    complete_slow_log(shared.statistics(), &shared.connections, Some(caller));
-    caller.reply(|reply| shared.statistics().slow_log().answer(spec, args, reply));
+    complete_slow_log(shared, Some(caller));
+    let is_operator = caller.client.is_operator();
+    caller.reply(|reply| shared.statistics().slow_log().answer_for(is_operator, spec, args, reply));
 }
 
 /// Answers a subcommand of `LATENCY`.

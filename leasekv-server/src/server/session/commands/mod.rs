@@ -26,9 +26,11 @@
 //! | [`transactions`] | `MULTI`, `WATCH`, and the queue of a transaction |
 //! | `answering` | picks among these for a command that the server answers itself |
 //! | `exec` | `EXEC` |
+//! | `auditing` | logs who has sent a flush, or changes settings, functions or members |
 //! | `dispatch` | queues, submits or answers a request |
 
 mod answering;
+mod auditing;
 pub(super) mod caller;
 pub mod channels;
 mod cluster;

@@ -27,18 +27,19 @@ pub(super) fn auth(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> 
         [_, user, password] => (*user, *password),
         _ => return Err(Error::SYNTAX),
     };
-    authenticate(caller.client, user, password, shared)?;
+    authenticate(caller, user, password, shared)?;
     caller.reply(|reply| reply.ok());
     Ok(())
 }
 
-fn authenticate(client: &mut Client, user: &[u8], password: &[u8], shared: &Shared) -> Result<(), Error> {
-    let expected = shared.settings.client_passwords(client.is_standalone);
+fn authenticate(caller: &mut Caller<'_>, user: &[u8], password: &[u8], shared: &Shared) -> Result<(), Error> {
+    let expected = shared.settings.client_passwords(caller.client.is_standalone);
     let is_right = expected.is_empty() || expected.iter().any(|expected| expected.matches(password));
     if !is_right || user != USER {
+        shared.statistics().audit().note_failed_login(caller.from, (user == USER).then_some("default"));
         return Err(Error::new("WRONGPASS invalid username-password pair or user is disabled."));
     }
-    client.is_authenticated = true;
+    caller.client.is_authenticated = true;
     Ok(())
 }
 
@@ -62,7 +63,7 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
     while let Some((word, after)) = rest.split_first() {
         rest = match (word.to_ascii_uppercase().as_slice(), after) {
             (b"AUTH", [user, password, after @ ..]) => {
-                authenticate(caller.client, user, password, shared)?;
+                authenticate(caller, user, password, shared)?;
                 after
             }
             (b"SETNAME", [given, after @ ..]) => {

@@ -35,9 +35,9 @@ pub(crate) fn check(client: &Client, spec: &'static Spec, args: &[&[u8]]) -> Res
     }
 }
 
-/// Whether `caller` may list and close the connection of `other`. A password for applications does not reach `--listen`.
+/// Whether `caller` may list and close the connection of `other`.
 pub(super) fn may_see(caller: &Client, other: &Client, shared: &Shared) -> bool {
-    other.is_standalone || !caller.is_standalone || shared.settings.standalone_passwords.is_empty()
+    caller.is_operator() || !other.is_operator() || !shared.hides_operators()
 }
 
 /// Whether a request must wait until this member is up to date. There are three reasons:

@@ -1,0 +1,74 @@
+//! Logs who has done what, and counts what was denied. No client can reset these counts.
+
+use std::fmt::Display;
+
+use log::{Level, log};
+
+use crate::line_limit::LineLimit;
+
+/// A request counts as repeated if it has last come within so many ticks.
+const REPETITION_TICKS: u8 = 10;
+
+/// Each topic has its own limit of lines, so that a flood of one hides nothing of the others.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Topic {
+    FailedLogins,
+    Flushes,
+    Settings,
+    Functions,
+    Members,
+}
+
+/// The name and the level of each [`Topic`].
+const TOPICS: [(&str, Level); 5] = [
+    ("failed logins", Level::Warn),
+    ("flushes", Level::Info),
+    ("changes of settings", Level::Info),
+    ("changes of functions", Level::Info),
+    ("changes of members", Level::Info),
+];
+
+#[derive(Debug, Default)]
+pub(crate) struct Audit {
+    limits: [LineLimit; TOPICS.len()],
+    /// The last argument of `is_repeated`, and the ticks for which it still counts.
+    last_request: (String, u8),
+    pub(crate) failed_logins: u64,
+}
+
+impl Audit {
+    /// `line` must have only [`quoted`] words of clients, and no password.
+    pub(crate) fn log(&mut self, topic: Topic, line: String) {
+        if let Some(line) = self.limits[topic as usize].admit(line) {
+            log!(TOPICS[topic as usize].1, "{line}");
+        }
+    }
+
+    /// `user` must be `None` unless it exists: people type passwords in its place.
+    pub(crate) fn note_failed_login(&mut self, from: impl Display, user: Option<&str>) {
+        self.failed_logins += 1;
+        let user = user.map_or("an unknown user".to_owned(), |name| format!("user {name}"));
+        self.log(Topic::FailedLogins, format!("failed login from {from} as {user}"));
+    }
+
+    pub(crate) fn is_repeated(&mut self, request: String) -> bool {
+        let (last, ticks) = std::mem::replace(&mut self.last_request, (request, REPETITION_TICKS));
+        ticks > 0 && last == self.last_request.0
+    }
+
+    /// Is called once a second.
+    pub(crate) fn tick(&mut self) {
+        self.last_request.1 = self.last_request.1.saturating_sub(1);
+        for (limit, (name, level)) in self.limits.iter_mut().zip(TOPICS) {
+            if let Some((count, last)) = limit.tick() {
+                log!(level, "further {name}: {count}; the last: {last}");
+            }
+        }
+    }
+}
+
+/// A client's word for the log: shortened, escaped and in quotes.
+pub(crate) fn quoted(word: &[u8]) -> String {
+    let (shown, rest) = word.split_at(word.len().min(100));
+    format!("\"{}\"{}", shown.escape_ascii(), if rest.is_empty() { "" } else { "..." })
+}
