@@ -21,6 +21,7 @@ use leasekv_server::server::config::safeguards::Safeguards;
 use leasekv_server::server::config::settings::{
     ADDRESSES, Purpose, Settings, read_address, read_addresses, read_id, read_indices, read_seconds,
 };
+use leasekv_server::server::config::users::UsersFile;
 use leasekv_server::server::event_loop;
 use leasekv_server::server::process::{logging, service};
 use leasekv_server::server::storage::replay::marker;
@@ -61,7 +62,7 @@ fn server(arguments: Arguments) -> ExitCode {
     if !matches!(task, Ok(Task::Serve(..))) {
         end_on_signals();
     }
-    let (settings, safeguards, warnings) = match task {
+    let (settings, safeguards, users, warnings) = match task {
         Ok(Task::CheckBackup(file)) => return check_backup(&file),
         Ok(Task::Dump { settings, at, timeout }) => return dump(&settings, at, timeout),
         Ok(Task::DumpUntil { settings, until }) => {
@@ -75,7 +76,7 @@ fn server(arguments: Arguments) -> ExitCode {
                 std::io::stdout().lock(),
             ));
         }
-        Ok(Task::Serve(settings, safeguards, warnings)) => (settings, safeguards, warnings),
+        Ok(Task::Serve(settings, safeguards, users, warnings)) => (settings, safeguards, users, warnings),
         Err(fatal) if is_tool => return complain(&fatal.to_string(), 2),
         Err(fatal) => return complain(&fatal.to_string(), service::exit_status(&fatal)),
     };
@@ -84,7 +85,7 @@ fn server(arguments: Arguments) -> ExitCode {
     for warning in warnings.into_iter().chain(marker::warning(&settings)) {
         log::warn!("{warning}");
     }
-    match event_loop::run_server(settings, safeguards) {
+    match event_loop::run_server(settings, safeguards, users) {
         Ok(()) => ExitCode::SUCCESS,
         Err(fatal) => complain(&fatal.to_string(), service::exit_status(&fatal)),
     }
@@ -115,7 +116,7 @@ fn end_on_signals() {
 /// What the command line asks for.
 enum Task {
     /// With the warnings on its options.
-    Serve(Settings, Safeguards, Vec<String>),
+    Serve(Settings, Safeguards, Option<UsersFile>, Vec<String>),
     Dump {
         settings: Settings,
         at: Option<Vec<String>>,
@@ -154,11 +155,12 @@ fn read(mut arguments: Arguments) -> Result<Task, Fatal> {
             let at = is_remote.then(|| read_at(&found, &settings)).transpose()?;
             Ok(Task::Dump { settings, at, timeout: read_timeout(&found, &dump::TIMEOUT.as_secs().to_string())? })
         }
-        (None, false) => match ["at", "timeout"].into_iter().find(|name| found.contains_key(name)) {
+        (None, false) => match ["at", "user", "timeout"].into_iter().find(|name| found.contains_key(name)) {
             Some(name) => Err(format!("--{name} works only with --dump, or after `member` or `import`").into()),
             None => {
                 let (warnings, safeguards) = (given.warnings(), Safeguards::take(&mut given)?);
-                Ok(Task::Serve(read_settings(given, &found, Purpose::Serve)?, safeguards, warnings))
+                let users = UsersFile::take(&mut given)?;
+                Ok(Task::Serve(read_settings(given, &found, Purpose::Serve)?, safeguards, users, warnings))
             }
         },
     }
@@ -229,12 +231,15 @@ fn check_backup(file: &str) -> ExitCode {
     }
 }
 
-/// Checks the options, including `--skip-entry` in `found`.
+/// Checks the options, including `--user` and `--skip-entry` in `found`.
 fn read_settings(given: GivenOptions, found: &BTreeMap<&str, String>, purpose: Purpose) -> Result<Settings, Fatal> {
     let mut settings = Settings::from_options(given, |name| std::env::var_os(name), purpose)?;
     // A server has these in its log.
     for warning in settings.password_warnings().filter(|_| purpose != Purpose::Serve) {
         let _ = writeln!(std::io::stderr(), "leasekv-server: {warning}");
+    }
+    if let Some(user) = found.get("user") {
+        settings.log_in_as(user)?;
     }
     if let Some(indices) = found.get(SKIP_ENTRY.name) {
         if purpose != Purpose::Dump {

@@ -47,11 +47,11 @@ impl Audience for Answering<'_> {
         run_each(keyspace, next, |keyspace, spec, args, request| {
             number += 1;
             if self.clients.must_pause(request, args) && last_writes.get(&request.connection) < Some(&number) {
-                return self.clients.paused.push(**request, args);
+                return self.clients.paused.push((*request).clone(), args);
             }
             self.clients.run(request, args, keyspace, |keyspace, reply| match spec.kind {
                 Kind::Write => keyspace.write(spec, args, reply),
-                Kind::Read | Kind::Connection => keyspace.read(spec, args, self.now_ms, reply),
+                Kind::Read | Kind::Connection => request.read(args, keyspace, self.now_ms, reply),
             });
         });
         group.logged_bytes

@@ -1,14 +1,18 @@
 //! Takes the clients' requests, sends each on its way, and gives out the replies.
 
+use std::sync::Arc;
+
 use ::log::debug;
 
 use super::clients::tracking::Mode;
 use super::clients::{
-    ConnectionId, Delivery, Interest, Outgoing, Packed, Port, REPLY_BYTES_PER_TURN, Request, Route, Submitted, may_wait,
+    ConnectionId, Delivery, Interest, Outgoing, Packed, REPLY_BYTES_PER_TURN, Request, Route, Submitted, Viewers,
+    may_wait,
 };
 use super::log::{Leadership, is_confirmed};
 use super::state::Member;
 use crate::redis::keyspace::observing::Calls;
+use crate::redis::rights::Requester;
 use crate::redis::{Command, Error, unpack};
 use leasekv::consensus::Time;
 
@@ -19,12 +23,23 @@ impl Member {
     /// Handles a client's request. If it is a blocking one, such as `BLPOP`, the event loop must hold back the
     /// connection's later requests until this one is answered.
     pub fn submit(&mut self, request: Request, args: &[&[u8]]) {
-        self.submit_with(request, Interest::default(), args);
+        self.submit_with(request, Interest::default(), None, args);
     }
 
-    /// Like [`submit`](Self::submit), for a request that may be tracked or monitored.
-    pub(crate) fn submit_with(&mut self, request: Request, interest: Interest, args: &[&[u8]]) {
-        let request = Submitted::new(request, interest);
+    /// Like [`submit`](Self::submit), for a request that may be tracked, monitored or restricted.
+    pub(crate) fn submit_with(
+        &mut self,
+        request: Request,
+        interest: Interest,
+        requester: Option<Arc<Requester>>,
+        args: &[&[u8]],
+    ) {
+        let is_restricted = requester.as_ref().is_some_and(|it| it.rights.is_some());
+        assert!(
+            !is_restricted || self.core.version().has_rights(),
+            "an earlier release could lead, and ignore the rights"
+        );
+        let request = Submitted::new(request, interest, requester);
         // Check who leads before serving the request. A write on the leader can skip the check: the write is only
         // queued here, and the turn checks before appending it to the log.
         if !(request.is_write() && self.core.is_leading()) {
@@ -106,13 +121,12 @@ impl Member {
 
     fn read(&mut self, request: &Submitted, args: &[&[u8]]) {
         if self.clients.must_pause(request, args) {
-            return self.clients.paused.push(*request, args);
+            return self.clients.paused.push(request.clone(), args);
         }
         self.reads.has_readers = true;
         let (keyspace, now_ms) = (self.core.keyspace(), self.core.log_ms());
         self.reads.timed(request.spec.is_costly(args), keyspace, || {
-            self.clients
-                .run(request, args, keyspace, |keyspace, reply| keyspace.read(request.spec, args, now_ms, reply));
+            self.clients.run(request, args, keyspace, |keyspace, reply| request.read(args, keyspace, now_ms, reply));
         });
     }
 
@@ -251,8 +265,8 @@ impl Member {
         self.clients.replies.drain_all(give);
     }
 
-    /// Takes the calls of scripts that monitors are to see, each with the port of its client.
-    pub(crate) fn take_calls(&mut self) -> Vec<(Port, Calls)> {
+    /// Takes the calls of scripts that monitors are to see.
+    pub(crate) fn take_calls(&mut self) -> Vec<(Viewers, Calls)> {
         std::mem::take(&mut self.clients.tracking.calls)
     }
 }

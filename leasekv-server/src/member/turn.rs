@@ -164,7 +164,7 @@ impl Member {
                 Step::Append if proposer.append(agenda, core, requests, inbox, space, clock) => reads.note_entry(),
                 Step::Read => {
                     for group in requests.take_gathered(&mut self.clients) {
-                        group.each_read().for_each(|(request, args)| self.serve(*request, &args));
+                        group.each_read().for_each(|(request, args)| self.serve(request.clone(), &args));
                     }
                     // `serve` queues a read again if it needs a log entry first, for example because its key has expired.
                     if !self.proposer.needs_entry {

@@ -13,6 +13,7 @@
 //! | [`table`], `specs` | the description of a command, and the table of all commands |
 //! | `gate` | finds the requests that need a later version of the log |
 //! | [`marks`] | the encoding of the places and replies of forwarded requests in the log |
+//! | `rights` | named users, and what they may do |
 //! | [`about`] | the replies to COMMAND and HELP |
 //! | [`statistics`] | the counts and durations of commands, and the slow log |
 //! | [`reply`], [`errors`] | the encoding of replies, and the errors |
@@ -41,6 +42,7 @@ pub mod packed;
 pub mod parse;
 pub mod reply;
 pub mod request_limits;
+pub(crate) mod rights;
 pub mod script;
 mod sketch;
 pub mod slot;

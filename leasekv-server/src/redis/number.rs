@@ -65,6 +65,12 @@ fn with_fraction_text(number: f64, write: impl FnOnce(&[u8])) {
     write(&text[start - usize::from(number < 0.0)..=end]);
 }
 
+/// Bytes as hexadecimal digits in lower case.
+pub(super) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;

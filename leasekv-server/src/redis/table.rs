@@ -166,6 +166,11 @@ pub enum Command {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Tag {
     None,
+    Acl,
+    AclCat,
+    AclDryrun,
+    AclUsers,
+    AclWhoami,
     Bitop,
     ClientCaching,
     ClientGetredir,
@@ -453,6 +458,26 @@ impl Spec {
     /// it has Redis' flag, but no key specification can describe its other keys.
     pub fn has_movable_keys(&self) -> bool {
         self.properties.has_movable_keys && self.command != Command::Sort
+    }
+
+    pub(crate) fn needs_no_login(&self) -> bool {
+        matches!(self.command, Command::Auth | Command::Hello | Command::Quit | Command::Reset)
+    }
+
+    /// Whether a request runs a script or a function, itself or in its `ONCE`. `args` may have the prefix of a database.
+    #[inline]
+    pub(crate) fn is_script(&self, args: &[&[u8]]) -> bool {
+        let spec = if self.command == Command::Once { self.inner(split_prefix(args).1).0 } else { self };
+        matches!(spec.command, Command::Eval | Command::EvalRo | Command::Evalsha | Command::EvalshaRo)
+    }
+
+    /// Like [`is_script`](Self::is_script), but also looks into a transaction.
+    #[inline]
+    pub(crate) fn has_script(&self, args: &[&[u8]]) -> bool {
+        match self.command {
+            Command::Exec => commands(split_prefix(args).1).any(|(spec, args)| spec.is_script(&args)),
+            _ => self.is_script(args),
+        }
     }
 
     pub(crate) fn is_flush(&self) -> bool {

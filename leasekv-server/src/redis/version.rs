@@ -9,6 +9,7 @@
 //! | 5 | trials, forwarding, checkpoints, the cluster's ID, databases in a cluster, and corrections of commands |
 //! | 6 | Redis 7.4: lifetimes of hash fields, functions, consumers that empty polls create, and a few options |
 //! | 7 | the second count of memory; expired keys go before expired fields, and `WATCH` removes those of its keys |
+//! | 8 | nothing in the log; every leader checks the rights that come with a script |
 //!
 //! A cluster switches to a later version by a log entry, and never goes back. Each entry keeps the meaning that it had
 //! in its version, mistakes included, because a script may have stored what it saw. The table of commands has the first
@@ -30,6 +31,7 @@ impl LogVersion {
     pub(crate) const REDIS_7_4: LogVersion = LogVersion(6);
     pub(crate) const SECOND_COUNT: LogVersion = LogVersion(7);
     pub(crate) const KEYS_BEFORE_FIELDS: LogVersion = LogVersion(7);
+    const RIGHTS: LogVersion = LogVersion(8);
     pub(crate) const LATEST: LogVersion = LogVersion(7);
 
     pub(crate) const fn new(number: u32) -> LogVersion {
@@ -133,6 +135,11 @@ impl LogVersion {
     /// Whether `WATCH` removes the overdue fields of its keys, so that their late removal aborts no transaction.
     pub(crate) fn has_cleaning_watches(self) -> bool {
         self >= Self::KEYS_BEFORE_FIELDS
+    }
+
+    /// Whether every member that can lead checks the rights of a restricted user's script.
+    pub(crate) fn has_rights(self) -> bool {
+        self >= Self::RIGHTS
     }
 
     /// Whether the version has all commands and options that this program knows.

@@ -67,6 +67,10 @@ pub(crate) enum Case {
     Dialogue,
     /// A leader whose commits wait for others has had more than the usual entries in flight.
     PacedEntries,
+    /// A restricted user's script was refused a key, in a later term than it was sent in.
+    DeniedAcrossFailover,
+    /// Such a script was refused as a whole, because the log's version was too old.
+    ScriptBeforeRights,
     ReadAtCutOffLeaderWithLease,
     /// A lifetime was checked after a new leader had taken the time from times of day.
     LifetimeAfterDowntime,

@@ -66,6 +66,12 @@ fn assert_found_in_forwarding(mistake: forwarding::Mistake) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn rights_that_are_dropped_when_a_request_is_sent_again_are_found() {
+    assert_found_in_forwarding(forwarding::Mistake::RightsOnlyOnce);
+}
+
+#[test]
 #[ignore = "slow"]
 fn mistakes_in_forwarding_are_found() {
     use forwarding::Mistake::{AcceptGaps, NoFence, ResendAfterSnapshot};

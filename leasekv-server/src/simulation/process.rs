@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 
+use super::clients::probes::restricted;
 use super::cluster::{Cluster, LISTEN_PORT, id};
 use super::coverage::Case;
 use super::event::Event;
@@ -196,7 +197,9 @@ impl Cluster {
         let mut process = machine.process.take().expect("it runs");
         let Stage::Starting(starting) = process.stage else { unreachable!() };
         let (node, _, settings, ports) = *starting;
-        let (server, _) = enter(machine.host, || Server::new(settings, ports, process.signals.clone(), None, node));
+        let (server, _) = enter(machine.host, || {
+            Server::new(settings, ports, process.signals.clone(), None, Some(restricted::users(index)), node)
+        });
         let server = server.expect("the ports are free");
         if let Some(bytes) = self.limits.link_bytes {
             lock(&server.links).max_waiting_bytes = bytes;

@@ -25,6 +25,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             slow_syncs_and_hanging_ones_have_alerts,
             limits_and_forgotten_options_have_alerts,
             a_certificate_and_a_short_disk_have_alerts,
+            members_with_different_users_have_an_alert,
             a_failed_reload_and_an_unread_log_have_alerts,
         ]
     );
@@ -185,4 +186,20 @@ fn a_failed_reload_and_an_unread_log_have_alerts() {
         Some(watched.scrape()).filter(|all| all[0].value("leasekv_log_lines_dropped_total") > 0.0)
     });
     assert_alerts(rules(), &before, &after, &["LeasekvReloadFailed", "LeasekvLogUnread"]);
+}
+
+fn members_with_different_users_have_an_alert() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [users, password] = ["users", "password"].map(|name| directory.path().join(name).display().to_string());
+    fs::write(&users, "user default off").and_then(|()| fs::write(&password, "secret")).expect("files");
+    let watched = Watched::start(Cluster::launch(0, &["--users-file", &users, "--password-file", &password], None), 3);
+    let before = watched.scrape_when("all have switched", |all| {
+        all.iter().all(|it| it.value("leasekv_links") > 1.0 && it.value("leasekv_log_version") > 1.0)
+    });
+    assert_alerts(rules(), &before, &before, &[]);
+    fs::write(&users, "user default on ~* +get").expect("a file");
+    watched.cluster.signal(0, Signal::HUP);
+    watched.cluster.await_log(0, "SIGHUP: users");
+    let after = watched.scrape();
+    assert_alerts(rules(), &after, &after, &["LeasekvUsersDiffer"]);
 }

@@ -23,6 +23,7 @@ mod queues;
 mod script;
 mod standalone;
 mod traefik;
+mod users;
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -139,7 +140,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         traefik::trial(),
     ]);
     // The tests of job queue libraries are slow, so start them first.
-    let trials = queues::trials().chain(haproxy::trials()).chain(trials);
+    let trials = queues::trials().chain(haproxy::trials()).chain(users::trials()).chain(trials);
     trials.collect()
 }
 

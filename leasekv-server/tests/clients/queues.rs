@@ -9,7 +9,6 @@ use std::env;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::Write;
-use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
@@ -20,7 +19,7 @@ use tempfile::TempDir;
 use super::haproxy::{self, Haproxy};
 use super::standalone::{Members, url};
 use super::{CLIENTS, interpreter, node_packages, path_of, python_modules};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, USERS_PAGE, users_of_manual, wait_until};
 use crate::import::follower::Follower;
 use crate::import::programs::{Redis, import};
 use crate::needs::{Need, slow};
@@ -101,14 +100,56 @@ pub(crate) fn trials() -> impl Iterator<Item = Trial> {
         let name = format!("queues/{kills}_kills/{}", STREAQ.example);
         STREAQ.need().trial(&name, move || a_member_that_stays_hides_kills(STREAQ, kills))
     };
-    failovers.chain([moving, streaq(2), slow(streaq(20))])
+    let restricted = LIBRARIES.into_iter().filter_map(|library| {
+        let patterns = match library.package {
+            "bullmq" => "~bull:*",
+            "celery" => "~celery* ~_kombu.* ~unacked* ~*.pidbox* &*",
+            _ => return None,
+        };
+        Some(
+            library
+                .need()
+                .trial(&format!("users/{}", library.example), move || runs_as_a_restricted_user(library, patterns)),
+        )
+    });
+    failovers.chain(restricted).chain([moving, streaq(2), slow(streaq(20))])
+}
+
+/// Jobs run through a failover, and through the manual's change of a password.
+fn runs_as_a_restricted_user(library: Library, patterns: &str) {
+    assert!(USERS_PAGE.contains(&format!("`{patterns}`")));
+    let users = users_of_manual().replace("~app:* &app:*", patterns);
+    let mut cluster = Cluster::with_users(3, &users, &[]);
+    let (leader, own) = (cluster.leader(), (cluster.leader() + 1) % 3);
+    cluster.standalone_client(own);
+    let url = format!("redis://app:APP-PASSWORD@{}", cluster.standalone_address(own));
+    let mut queue = Queue::new(library, &cluster, Some(url.clone()));
+    queue.start_worker();
+    queue.request(2 * JOBS);
+    queue.wait("jobs flow", |jobs| !jobs.runs.is_empty());
+    queue.request(JOBS);
+    cluster.kill(leader);
+    cluster.reload_users(&users.replace(">APP-", ">NEW-PASSWORD >APP-"));
+    let all = queue.add(JOBS);
+    queue.wait("all jobs have run", |jobs| jobs.runs.len() == all && is_drained(library, &cluster));
+
+    queue.stop_worker();
+    queue.stop_producer();
+    queue.command.env("REDIS_URL", url.replace("APP-", "NEW-"));
+    queue.start_producer();
+    queue.start_worker();
+    cluster.reload_users(&users.replace(">APP-", ">NEW-"));
+    let all = queue.add(JOBS);
+    let jobs = queue.wait("all jobs have run", |jobs| jobs.runs.len() == all);
+    assert_eq!((jobs.added.len(), jobs.repeats()), (all, 0));
+    assert!((0..3).all(|position| !cluster.log(position).contains(") is refused")));
 }
 
 /// Takes the steps of `docs/server/migrating.md`.
 fn an_application_moves_in_with_jobs_in_flight() {
     let (source, members) = (Redis::start(&[]), Members::start());
     let count = |command, state| source.client().submit(&[command, &format!("bull:example:{state}")]).text();
-    let mut queue = Queue::new(MOVING, &members.cluster, Some(source.address));
+    let mut queue = Queue::new(MOVING, &members.cluster, Some(url(source.address)));
     queue.command.env("HOLD_FROM", "201");
     queue.start_worker();
     queue.add(50);
@@ -140,7 +181,7 @@ fn a_member_that_stays_hides_kills(library: Library, kills: usize) {
     let mut members = Members::start();
     let own = (members.cluster.leader() + 1) % 3;
     let library = Library { restart: Restart::Never, ..library };
-    let mut queue = Queue::new(library, &members.cluster, Some(members.standalone[own]));
+    let mut queue = Queue::new(library, &members.cluster, Some(url(members.standalone[own])));
     queue.start_worker();
     for _ in 0..kills {
         let before = queue.requested;
@@ -170,7 +211,7 @@ enum Route {
 fn jobs_outlive_leaders(library: Library, route: Route) {
     let mut members = Members::start();
     let haproxy = (route == Route::Haproxy).then(|| Haproxy::start(&members));
-    let mut queue = Queue::new(library, &members.cluster, haproxy.as_ref().map(|it| it.address));
+    let mut queue = Queue::new(library, &members.cluster, haproxy.as_ref().map(|it| url(it.address)));
 
     // Kill the leader while jobs are queued and no worker has started yet. Each job must still run exactly once.
     queue.add(JOBS);
@@ -272,7 +313,7 @@ impl Jobs {
 }
 
 /// A child process in its own process group. Dropping this value kills the whole group.
-struct Process(Child);
+pub(super) struct Process(pub(super) Child);
 
 impl Process {
     fn has_ended(&mut self) -> bool {
@@ -300,8 +341,8 @@ struct Queue {
 }
 
 impl Queue {
-    /// Starts the producer. The library uses a plain URL with the address `standalone`, or else Sentinel.
-    fn new(library: Library, cluster: &Cluster, standalone: Option<SocketAddr>) -> Queue {
+    /// Starts the producer. The library uses the plain `url`, or else Sentinel.
+    fn new(library: Library, cluster: &Cluster, url: Option<String>) -> Queue {
         let output = TempDir::new().expect("a directory");
         let [stdout, stderr] = ["stdout", "stderr"].map(|name| {
             let path = output.path().join(name);
@@ -309,8 +350,8 @@ impl Queue {
         });
         let mut command = library.interpreter();
         command.arg(path_of("queues").join(library.example));
-        match standalone {
-            Some(address) => command.env("REDIS_URL", url(address)),
+        match url {
+            Some(url) => command.env("REDIS_URL", url),
             None => command.env_remove("REDIS_URL").args((0..3).map(|it| cluster.address(it).port().to_string())),
         };
         command.stdin(Stdio::piped()).stdout(stdout).stderr(stderr);

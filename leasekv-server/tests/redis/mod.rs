@@ -28,6 +28,7 @@ mod options;
 mod parsing;
 pub(crate) mod releases;
 mod requests;
+mod rights;
 mod scripts;
 mod server;
 mod types;
@@ -68,6 +69,13 @@ pub(crate) fn trials() -> Vec<Trial> {
         against_redis("scripts_are_answered_alike_in_resp3", || scripts::compare(Protocol::Resp3)),
         against_redis("chosen_scripts_are_answered_alike", scripts::compare_handwritten),
         Release::REDIS_7_4.need().trial("functions_are_answered_alike", functions::compare),
+        redis_7_4.trial("rights_are_those_of_redis_7_4", rights::compare),
+        Need::NOTHING.trial("commands_that_redis_7_4_lacks_need_their_rights", rights::check_own_commands),
+        redis
+            .and(&redis_7_4)
+            .and(&redis_8)
+            .and(&Release::VALKEY_9.need())
+            .trial("the_output_of_acl_list_is_read", rights::read_lists),
         against_redis("statistics_count_alike", connections::compare_statistics),
         against_redis("command_tells_the_same", answers::compare_command_info),
         against_redis("decimal_sums_are_the_same", answers::compare_sums),

@@ -119,6 +119,17 @@ impl Client {
         reply.unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
 
+    /// Like [`submit`](Self::submit), for words that are separated by spaces.
+    pub(crate) fn submit_line(&mut self, line: &str) -> Value {
+        self.submit(&line.split(' ').collect::<Vec<_>>())
+    }
+
+    /// Logs in with a password of the manual's form, such as `APP-PASSWORD`.
+    pub(crate) fn logged_in(mut self, user: &str) -> Client {
+        assert_eq!(self.submit(&["AUTH", user, &format!("{}-PASSWORD", user.to_uppercase())]), Value::ok());
+        self
+    }
+
     /// Reads the next reply.
     pub(crate) fn read(&mut self) -> io::Result<Value> {
         let mut line = String::new();

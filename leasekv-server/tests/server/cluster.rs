@@ -22,6 +22,13 @@ use crate::client::{Client, Value};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) const STANDALONE: &str = "--listen-standalone";
+pub(crate) const MEMBERS_PASSWORD: &str = "MEMBERS-PASSWORD";
+pub(crate) const USERS_PAGE: &str = include_str!("../../../docs/server/users.md");
+
+/// The file of users, as the manual prints it.
+pub(crate) fn users_of_manual() -> &'static str {
+    USERS_PAGE.split("```").find_map(|block| block.strip_prefix("text\n")).expect("the file")
+}
 
 /// Whether a test's connections are encrypted.
 #[derive(Clone, Copy, Debug)]
@@ -68,8 +75,10 @@ pub(crate) struct Cluster {
     shell_prelude: String,
     /// The settings for encrypted connections of clients; `None` for plain connections.
     tls: Option<Arc<ClientConfig>>,
-    /// The directory of the TLS files, if the cluster has made them itself.
-    certificates: Option<TempDir>,
+    /// The directory of the TLS files or the users, if the cluster has made them itself.
+    files: Option<TempDir>,
+    /// What clients send to log in at `--listen`.
+    password: Option<&'static str>,
     processes: Vec<Option<Child>>,
 }
 
@@ -90,8 +99,34 @@ impl Cluster {
         let files = ["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &ca];
         let options = [options, &files].concat();
         let mut cluster = Cluster::start_with(count, &options, Some(authority.client_config()));
-        cluster.certificates = Some(directory);
+        cluster.files = Some(directory);
         cluster
+    }
+
+    /// Like [`start`](Self::start), with standalone ports and these `users`. [`client`](Self::client) is an operator.
+    pub(crate) fn with_users(count: usize, users: &str, options: &[&str]) -> Cluster {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [users, password] = [("users", users), ("password", MEMBERS_PASSWORD)].map(|(name, text)| {
+            fs::write(directory.path().join(name), text).expect("a file");
+            directory.path().join(name).display().to_string()
+        });
+        let mut cluster = Cluster::start(
+            count,
+            &[&[STANDALONE, "--users-file", &users, "--password-file", &password], options].concat(),
+        );
+        (cluster.files, cluster.password) = (Some(directory), Some(MEMBERS_PASSWORD));
+        cluster
+    }
+
+    /// Replaces the file of users, and waits until the running servers have read it.
+    pub(crate) fn reload_users(&self, users: &str) {
+        fs::write(self.files.as_ref().expect("it has users").path().join("users"), users).expect("a file");
+        for position in self.running() {
+            let reloads = || self.log(position).matches(" users: ").count();
+            let before = reloads();
+            self.signal(position, Signal::HUP);
+            wait_until("the users are read", || (reloads() > before).then_some(()));
+        }
     }
 
     /// Like [`start`](Self::start), but clients use encrypted connections if `tls` is given.
@@ -120,7 +155,8 @@ impl Cluster {
             options: options.iter().filter(|word| **word != STANDALONE).map(|&word| word.to_owned()).collect(),
             shell_prelude: String::new(),
             tls,
-            certificates: None,
+            files: None,
+            password: None,
             processes: (0..count).map(|_| None).collect(),
         };
         (0..count).for_each(|position| cluster.restart(position));
@@ -282,7 +318,11 @@ impl Cluster {
     }
 
     fn try_client(&self, position: usize) -> io::Result<Client> {
-        Client::connect_with(self.addresses[position], self.tls.as_ref())
+        let mut client = Client::connect_with(self.addresses[position], self.tls.as_ref())?;
+        if let Some(password) = self.password {
+            client.try_submit(&["AUTH", password])?;
+        }
+        Ok(client)
     }
 
     pub(crate) fn client(&self, position: usize) -> Client {

@@ -75,5 +75,6 @@ mod together;
 mod transactions;
 mod transferring;
 mod upgrading;
+mod users;
 mod values;
 mod verifying;

@@ -262,7 +262,7 @@ impl Clients {
     }
 
     fn block_if_null(&mut self, request: &Submitted, wait: BlockingRequest) {
-        self.replies.withhold(|reply| self.blocked.note_run(*request, wait, Shape::of(reply)));
+        self.replies.withhold(|reply| self.blocked.note_run(request.clone(), wait, Shape::of(reply)));
     }
 
     /// Answers a blocking request that has timed out or was cancelled.

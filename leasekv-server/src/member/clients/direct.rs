@@ -183,7 +183,7 @@ impl Requests {
         let gathered = take(group);
         let once: [&[u8]; 2] = [b"once", b""];
         for (request, args) in gathered.each(&gathered.writes) {
-            let mut request = *request;
+            let mut request = request.clone();
             match is_too_new(&request, &args) {
                 true => {
                     // A transaction that is too new for the log format never runs. Keep only the command for its error.
@@ -267,12 +267,12 @@ impl Requests {
             let writers: BTreeSet<ConnectionId> = writes.map(|write| write.connection).collect();
             let reads = proposed.iter().flat_map(|it| it.group.each_read());
             let reads = reads.filter(|(read, _)| !writers.contains(&read.connection));
-            all.extend(reads.map(|(read, args)| packed(*read, &args)));
+            all.extend(reads.map(|(read, args)| packed(read.clone(), &args)));
             self.close(&writers, clients);
         }
         let gathered = take(&mut self.gathered);
         let requests = gathered.iter().flat_map(|group| group.each(&group.writes));
-        all.extend(requests.map(|(request, args)| packed(*request, &args)));
+        all.extend(requests.map(|(request, args)| packed(request.clone(), &args)));
         all.extend(self.unconfirmed.take_all());
         all.extend(take(&mut self.held));
         self.held_bytes = 0;
@@ -364,7 +364,7 @@ impl Requests {
             let all = take(group);
             let kept = all.each(&all.writes);
             for (request, args) in kept.filter(|(it, _)| !connections.contains(&it.connection)) {
-                group.add(*request, &args);
+                group.add(request.clone(), &args);
             }
         }
         self.gathered.retain(|group| !group.is_empty());
@@ -407,6 +407,7 @@ mod tests {
             spec: find(args(line)[0]).expect("a command"),
             arrived_at: Time::ZERO,
             interest: Interest::default(),
+            requester: None,
         }
     }
 

@@ -100,7 +100,7 @@ impl Group {
         let mut halves = [Group::default(), Group::default()];
         if count < self.requests.len() {
             for (number, (request, args)) in self.each(&self.writes).enumerate() {
-                halves[usize::from(number >= count)].add(*request, &args);
+                halves[usize::from(number >= count)].add(request.clone(), &args);
             }
             std::mem::swap(self, &mut halves[0]);
         }

@@ -32,6 +32,6 @@ pub(super) use group::{Group, Load, TriedReplies};
 pub(crate) use paused::REPLY_BYTES_PER_TURN;
 pub(crate) use replies::Delivery;
 pub use replies::{Outgoing, SHORT_REPLY_BYTES};
-pub(crate) use request::Port;
 pub use request::{ConnectionId, NOBODY, Request};
 pub(super) use request::{Interest, Packed, Submitted};
+pub(crate) use request::{Port, Viewers};

@@ -1,7 +1,10 @@
 //! A client's request, and the connection that it came from.
 
+use std::sync::Arc;
+
+use crate::redis::rights::Requester;
 use crate::redis::statistics::Timer;
-use crate::redis::{Keyspace, Kind, Protocol, Spec, pack};
+use crate::redis::{Keyspace, Kind, Protocol, Reply, Spec, pack};
 use leasekv::consensus::Time;
 
 /// The ID of a client connection. IDs are never reused within a process.
@@ -36,6 +39,13 @@ pub struct Request {
     pub arrived_at: Time,
 }
 
+/// The monitors that may see a client's requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Viewers {
+    All,
+    Operators,
+}
+
 /// What the driver wants to know about a request, besides its reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Interest {
@@ -43,8 +53,8 @@ pub(crate) struct Interest {
     pub(crate) is_of_tracker: bool,
     /// Whether its client may cache the reply.
     pub(crate) tracks_reads: bool,
-    /// If monitors are to see the calls of its scripts, the port of its client.
-    pub(crate) shows_calls: Option<Port>,
+    /// The monitors that are to see the calls of its scripts.
+    pub(crate) shows_calls: Option<Viewers>,
 }
 
 impl Interest {
@@ -59,7 +69,7 @@ impl Interest {
 }
 
 /// A [`Request`] with its [`Interest`], as a member keeps it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Submitted {
     pub connection: ConnectionId,
     pub protocol: Protocol,
@@ -67,12 +77,20 @@ pub(crate) struct Submitted {
     pub spec: &'static Spec,
     pub arrived_at: Time,
     pub interest: Interest,
+    /// `None` unless it is a client's request with a script.
+    pub requester: Option<Arc<Requester>>,
 }
 
 impl Submitted {
-    pub(crate) fn new(request: Request, interest: Interest) -> Submitted {
+    pub(crate) fn new(request: Request, interest: Interest, requester: Option<Arc<Requester>>) -> Submitted {
         let Request { connection, protocol, is_readonly, spec, arrived_at } = request;
-        Submitted { connection, protocol, is_readonly, spec, arrived_at, interest }
+        Submitted { connection, protocol, is_readonly, spec, arrived_at, interest, requester }
+    }
+
+    /// Runs this read, with the rights of its client.
+    #[inline]
+    pub(crate) fn read(&self, args: &[&[u8]], keyspace: &Keyspace, now_ms: u64, reply: &mut Reply<'_>) {
+        keyspace.read_as(self.requester.as_deref(), self.spec, args, now_ms, reply);
     }
 
     pub(crate) fn is_write(&self) -> bool {

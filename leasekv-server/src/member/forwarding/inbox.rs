@@ -5,6 +5,7 @@
 //! and the two kinds alternate. So a request of the others waits for one long script, however many are queued.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ::log::warn;
@@ -22,6 +23,7 @@ use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::trial::Trial;
 use crate::redis::marks::{Mark, Ticket};
+use crate::redis::rights::Requester;
 use crate::redis::transaction::{self, SCRIPT_READ};
 use crate::redis::{Command, Kind, Spec, find_write, look_up, pack, unpack};
 use leasekv::consensus::{Index, Term};
@@ -44,6 +46,8 @@ struct Accepted {
     load: Load,
     /// As in [`Appendix::Tracked`].
     tracked: Vec<u64>,
+    /// The restricted senders of scripts, by the numbers of their requests.
+    requesters: BTreeMap<u64, Requester>,
 }
 
 /// The waiting parcels of one origin, in the order of their arrival. There is at least one.
@@ -124,8 +128,12 @@ impl Inbox {
         self.accepted.insert(run, first + items.len() as u64);
         self.bytes += load.bytes;
         let next = Ticket { run, number: first };
-        let tracked = if let Some(Appendix::Tracked(numbers)) = appendix { numbers } else { Vec::new() };
-        let parcel = Accepted { next, items: items.into(), writes, logged: 0, load, tracked };
+        let (tracked, requesters) = match appendix {
+            Some(Appendix::Restricted(tracked, restrictions)) => (tracked, restrictions.by_number()),
+            Some(Appendix::Tracked(tracked)) => (tracked, BTreeMap::new()),
+            Some(Appendix::Accesses(_)) | None => Default::default(),
+        };
+        let parcel = Accepted { next, items: items.into(), writes, logged: 0, load, tracked, requesters };
         match self.queues.iter_mut().find(|queue| queue.from == from) {
             Some(queue) => queue.parcels.push_back(parcel),
             None => self.queues.push_back(Queue { from, parcels: [parcel].into() }),
@@ -293,7 +301,7 @@ impl Inbox {
         let is_observed = self.observed == Some(from);
         let is_recorded = is_observed || parcel.tracked.binary_search(&ticket.number).is_ok();
         is_recorded.then(|| trial.keyspace().record_calls());
-        trial.forwarded(ticket, spec, &args, protocol);
+        trial.forwarded_as(parcel.requesters.remove(&ticket.number).map(Arc::new), ticket, spec, &args, protocol);
         match is_recorded.then(|| trial.keyspace().take_calls()).flatten() {
             Some(calls) if is_observed => self.calls.push((ticket, calls)),
             Some(calls) => self.report_accesses(from, ticket, Accesses::of(&calls)),

@@ -1,5 +1,7 @@
 //! The messages between a member that serves clients and the leader. They are sent only from log version 5 on.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -8,6 +10,7 @@ use crate::member::clients::Claim;
 use crate::member::clients::tracking::Accesses;
 use crate::redis::Protocol;
 use crate::redis::channels::Topic;
+use crate::redis::rights::{MAX_LINE_BYTES, Requester, Rights};
 use leasekv::consensus::{Index, LogId, Term, bytes};
 use leasekv::id::Id;
 
@@ -75,13 +78,52 @@ impl Parcel {
     }
 }
 
-/// What an origin and the leader tell each other for the sake of clients with caches.
+/// What an origin and the leader tell each other for the sake of clients with caches, and of restricted users.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Appendix {
     /// To the leader: the ascending numbers of the parcel's requests whose replies may be cached.
     Tracked(Vec<u64>),
     /// From the leader: the keys that the scripts of such requests have used. Each is named by its run and its number.
     Accesses(Vec<(u64, u64, Accesses)>),
+    /// To the leader, from log version 8 on: the same as `Tracked`, and the rights of scripts.
+    Restricted(Vec<u64>, Restrictions),
+}
+
+impl Appendix {
+    pub(super) fn for_leader(tracked: Vec<u64>, restrictions: Restrictions) -> Option<Appendix> {
+        match restrictions.0.is_empty() {
+            true => (!tracked.is_empty()).then_some(Appendix::Tracked(tracked)),
+            false => Some(Appendix::Restricted(tracked, restrictions)),
+        }
+    }
+}
+
+/// The rights of each restricted user with scripts in a parcel, and the number and the [label](Requester::label) of each
+/// such request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Restrictions(Vec<(Rights, Vec<(u64, String)>)>);
+
+impl Restrictions {
+    /// Returns about how many bytes the parcel may have grown.
+    pub(super) fn add(&mut self, number: u64, requester: &Requester) -> usize {
+        let Requester { label, rights: Some(rights) } = requester else {
+            return 0;
+        };
+        if let Some((_, requests)) = self.0.iter_mut().find(|(known, _)| known == &**rights) {
+            requests.push((number, label.clone()));
+            return label.len();
+        }
+        self.0.push((Rights::clone(rights), vec![(number, label.clone())]));
+        label.len() + MAX_LINE_BYTES
+    }
+
+    pub(super) fn by_number(self) -> BTreeMap<u64, Requester> {
+        let all = self.0.into_iter().flat_map(|(rights, requests)| {
+            let rights = Some(Arc::new(rights));
+            requests.into_iter().map(move |(number, label)| (number, Requester { label, rights: rights.clone() }))
+        });
+        all.collect()
+    }
 }
 
 /// A request in a parcel.

@@ -11,6 +11,8 @@ pub(crate) enum Mistake {
     ResendAfterSnapshot,
     /// A leader accepts a parcel although an earlier one is missing.
     AcceptGaps,
+    /// An origin sends a script's rights only the first time.
+    RightsOnlyOnce,
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use std::time::Duration;
 use ::log::error;
 use siphasher::sip::SipHasher13;
 
-use super::message::{Appendix, Item, Message, Parcel};
+use super::message::{Appendix, Item, Message, Parcel, Restrictions};
+use super::mistakes::{Mistake, makes};
 use crate::budget::Budget;
 use crate::member::clients::tracking::{Accesses, Scripts};
 use crate::member::clients::{Clients, ConnectionId, Interest, NOBODY, Submitted, may_wait};
@@ -111,6 +112,8 @@ pub(crate) struct Origin {
     random: SipHasher13,
     /// The number of requests at the front of the queue whose place is being applied.
     placed: u64,
+    /// Whether the outcome of the first request in the queue is being applied.
+    is_in_outcome: bool,
 }
 
 impl Origin {
@@ -133,6 +136,7 @@ impl Origin {
             observed_below: first_serial,
             random,
             placed: 0,
+            is_in_outcome: false,
         }
     }
 
@@ -208,9 +212,9 @@ impl Origin {
         let run = self.run.as_mut().filter(|run| run.term == term && run.sent < self.queue.len())?;
         let first = run.first + run.sent as u64;
         let (mut items, mut writes, mut padding) = (Vec::new(), Vec::new(), 0);
-        let mut tracked = Vec::new();
+        let (mut tracked, mut restrictions) = (Vec::new(), Restrictions::default());
         for pending in self.queue.range_mut(run.sent..) {
-            let request = pending.request;
+            let request = &pending.request;
             // A client may close its sending side right after the request, so the first attempt counts all the same.
             let is_late = pending.serial < self.old_below && run.sent >= run.exposed;
             let is_abandoned = || may_wait(request.spec, &pending.args()) && !is_waiting(request.connection);
@@ -224,6 +228,10 @@ impl Origin {
                 if request.interest.tracks_reads && request.spec.is_costly(&pending.args()) {
                     tracked.push(run.first + run.sent as u64);
                 }
+                if let Some(requester) = &request.requester {
+                    padding += restrictions.add(run.first + run.sent as u64, requester);
+                }
+                pending.request.requester.take_if(|_| makes(Mistake::RightsOnlyOnce));
             } else {
                 items.push(Item::Place);
             }
@@ -233,7 +241,7 @@ impl Origin {
             }
         }
         run.exposed = run.exposed.max(run.sent);
-        let appendix = (!tracked.is_empty()).then_some(Appendix::Tracked(tracked));
+        let appendix = Appendix::for_leader(tracked, restrictions);
         Some(Parcel { term, run: run.id, first, items, writes, appendix })
     }
 
@@ -340,7 +348,12 @@ impl Origin {
             count += 1;
             if keyspace.read_needs_entry(read.request.spec, &read.args(), at_ms) {
                 if self.queue.back().is_none_or(|last| last.serial < read.serial) {
-                    let request = Submitted { connection: NOBODY, interest: Interest::default(), ..read.request };
+                    let request = Submitted {
+                        connection: NOBODY,
+                        interest: Interest::default(),
+                        requester: None,
+                        ..read.request
+                    };
                     let barrier = self.pending(request, Vec::new(), Role::Barrier);
                     self.queue.push_back(barrier);
                 }
@@ -377,10 +390,10 @@ impl Origin {
         if self.finish(read, clients) {
             let (request, args) = (&read.request, read.args());
             if clients.must_pause(request, &args) {
-                return clients.paused.push(*request, &args);
+                return clients.paused.push(request.clone(), &args);
             }
             let now_ms = read.point.map_or(0, |(_, at_ms)| at_ms).max(keyspace.time_ms());
-            clients.run(request, &args, keyspace, |keyspace, reply| keyspace.read(request.spec, &args, now_ms, reply));
+            clients.run(request, &args, keyspace, |keyspace, reply| request.read(&args, keyspace, now_ms, reply));
         }
     }
 
@@ -402,13 +415,14 @@ impl Origin {
         match Mark::decode(spec, args) {
             Some(Mark::Place(ticket, count)) if self.is_next(ticket, count, clients) => {
                 self.run_earlier_reads(keyspace, clients);
-                self.placed = count;
+                (self.placed, self.is_in_outcome) = (count, count == 0);
                 // The writes up to the next mark are the outcome of one request.
                 if let Some(first) = self.queue.front().filter(|first| count == 0 && first.request.interest.is_any()) {
                     clients.tracking.begin_request(&first.request, keyspace);
                 }
             }
             Some(Mark::Reply(ticket, bytes)) if self.is_next(ticket, 1, clients) => {
+                self.is_in_outcome = false;
                 let mut write = self.take_first(keyspace, clients);
                 if let Some(took) = write.took.filter(|_| write.request.has_client()) {
                     let Submitted { spec, connection, .. } = write.request;
@@ -425,7 +439,15 @@ impl Origin {
                 self.recycle(write);
             }
             Some(_) => {}
-            None if self.placed == 0 => return false,
+            None if self.placed == 0 => {
+                if self.is_in_outcome
+                    && spec.is_flush()
+                    && let Some(requester) = self.queue.front().and_then(|first| first.request.requester.as_ref())
+                {
+                    keyspace.statistics().audit().note_flush(requester, spec);
+                }
+                return false;
+            }
             None => {
                 self.placed -= 1;
                 let write = self.take_first(keyspace, clients);
@@ -506,7 +528,7 @@ impl Origin {
 
     /// Makes all queued requests be sent as new ones.
     pub(super) fn forget_run(&mut self) {
-        (self.run, self.placed) = (None, 0);
+        (self.run, self.placed, self.is_in_outcome) = (None, 0, false);
     }
 }
 

@@ -38,18 +38,18 @@ pub(super) fn try_group(
             let start = request.interest.is_any().then(|| trial.outcome_bytes());
             request.interest.needs_calls().then(|| trial.keyspace().record_calls());
             let timer = trial.keyspace().statistics().start(request.spec);
-            let run = |reply: &mut Reply| trial.request(request.spec, &args, reply);
+            let run = |reply: &mut Reply| trial.request_as(request.requester.clone(), request.spec, &args, reply);
             (tried.replies).add(request.connection, request.protocol, run);
             request.stop_timer(timer, &args, trial.keyspace());
             if let Some(start) = start {
                 let (calls, writes) = (trial.keyspace().take_calls(), start..trial.outcome_bytes());
-                tried.observed.push(Tried::new(*request, &args, tried.replies.last(), calls, writes));
+                tried.observed.push(Tried::new(request.clone(), &args, tried.replies.last(), calls, writes));
             }
             if request.spec.may_block()
                 && let Some(wait) = trial.keyspace().blocking_request(request.spec, &args)
             {
                 tried.replies.withhold(|reply| {
-                    tried.blocking.push((*request, wait, reply.to_vec()));
+                    tried.blocking.push((request.clone(), wait, reply.to_vec()));
                     true
                 });
             }

@@ -78,6 +78,7 @@ fn a_leader_without_a_trial_logs_nothing_that_an_earlier_release_rejects() {
             let transaction = exec(&[words("incr n"), elsewhere.clone()], &[]);
             for (outer, form) in [(spec, request), (spec, elsewhere), (&EXEC_WRITES, transaction)] {
                 let submitted = Submitted {
+                    requester: None,
                     connection: ConnectionId(1),
                     protocol: Protocol::Resp2,
                     is_readonly: false,

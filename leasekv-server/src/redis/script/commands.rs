@@ -19,11 +19,8 @@ use crate::redis::table::{Command, Kind, Spec, Tag, find, look_up};
 const MAX_LOGGED_BYTES: usize = 1024;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
-    // There is one user, who may run all commands.
-    ("acl_check_cmd", |args, host| match find_for(host, &args.text(1)?) {
-        Some(_) => true.into_lua_multi(args.lua),
-        None => raise("ERR Invalid command passed to redis.acl_check_cmd()"),
-    }),
+    // A frozen script may run all commands. The other interpreter replaces this function.
+    ("acl_check_cmd", |args, host| command_to_check(args, host).and_then(|_| true.into_lua_multi(args.lua))),
     ("breakpoint", |args, _| false.into_lua_multi(args.lua)),
     ("debug", |_, _| Ok(MultiValue::new())),
     ("error_reply", error_reply),
@@ -163,6 +160,11 @@ fn set_protocol(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(MultiValue::new())
 }
 
+/// The command in the arguments of `redis.acl_check_cmd`.
+pub(super) fn command_to_check(args: &Arguments, host: &Host) -> Result<&'static Spec> {
+    find_for(host, &args.text(1)?).map_or_else(|| raise("ERR Invalid command passed to redis.acl_check_cmd()"), Ok)
+}
+
 /// Finds a command by its name.
 fn find_for(host: &Host, name: &[u8]) -> Option<&'static Spec> {
     find(name).filter(|spec| exists_for(host, spec))
@@ -176,7 +178,8 @@ fn exists_for(host: &Host, spec: &Spec) -> bool {
         || matches!(spec.command, LeasekvDump | LeasekvMember | Help | ClientKill | Wait | Waitaof | Slowlog | Latency)
         || matches!(spec.command, Ssubscribe | Sunsubscribe | PubsubShardchannels | PubsubShardnumsub)
         || spec.tag.is_about_tracking()
-        || matches!(spec.tag, Tag::ClientReply | Tag::Monitor);
+        || matches!(spec.tag, Tag::ClientReply | Tag::Monitor)
+        || matches!(spec.tag, Tag::Acl | Tag::AclCat | Tag::AclDryrun | Tag::AclUsers | Tag::AclWhoami);
     !(is_newer && host.is_frozen())
 }
 
@@ -268,8 +271,20 @@ impl Rules {
     /// Returns the command that the caller must run. If the call is refused, or needs no keys, this writes the reply
     /// instead.
     pub(super) fn admit(self, words: &[&[u8]], host: &Host, reply: &mut Reply<'_>) -> Option<&'static Spec> {
-        match allowed_command(words, self.is_readonly, host) {
-            Err(problem) => reply.error(&Error::constant(problem)),
+        self.admit_if(words, host, reply, |_| Ok(()))
+    }
+
+    /// Like [`admit`](Self::admit), but also refuses a call for which `authorize` fails.
+    pub(super) fn admit_if(
+        self,
+        words: &[&[u8]],
+        host: &Host,
+        reply: &mut Reply<'_>,
+        authorize: impl FnOnce(&Spec) -> std::result::Result<(), Error>,
+    ) -> Option<&'static Spec> {
+        let allowed = allowed_command(words, self.is_readonly, host).map_err(Error::constant);
+        match allowed.and_then(|spec| authorize(spec).map(|()| spec)) {
+            Err(error) => reply.error(&error),
             Ok(spec) if has_forbidden_block(spec, words, host) => {
                 let problem = b" command is not allowed with BLOCK option from scripts";
                 reply.error(&Error::new([b"ERR ", words[0], problem].concat()));

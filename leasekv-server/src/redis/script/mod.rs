@@ -41,7 +41,7 @@ use std::time::Duration;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::errors::Error;
-use super::number::integer;
+use super::number::{hex, integer};
 use super::reply::Reply;
 use super::table::Spec;
 use super::version::LogVersion;
@@ -71,6 +71,19 @@ pub trait Runner {
     /// The version of the cluster's log. It decides which version of Redis the script sees.
     fn log_version(&self) -> u32 {
         LogVersion::LATEST.number()
+    }
+
+    /// Is asked before each call of a command.
+    ///
+    /// # Errors
+    /// The call's error, if the script's user has no right to it.
+    fn authorize(&self, _spec: &Spec, _args: &[&[u8]]) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Whether [`authorize`](Self::authorize) would succeed.
+    fn would_authorize(&self, _spec: &Spec, _args: &[&[u8]]) -> bool {
+        true
     }
 
     /// Reads the monotonic clock behind `os.clock`.
@@ -108,9 +121,7 @@ pub fn run(
 
 /// Returns the SHA-1 of a text in hexadecimal digits.
 pub fn sha1(text: &[u8]) -> String {
-    let digest = digest(&SHA1_FOR_LEGACY_USE_ONLY, text);
-    let digits = digest.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
-    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
+    hex(digest(&SHA1_FOR_LEGACY_USE_ONLY, text).as_ref())
 }
 
 /// Checks a script, as `SCRIPT LOAD` does.

@@ -6,7 +6,7 @@ mod functions;
 mod properties;
 mod server;
 
-pub(crate) use properties::{Group, Properties};
+pub(crate) use properties::{Access, CATEGORIES, Group, Properties};
 
 use properties::derived;
 

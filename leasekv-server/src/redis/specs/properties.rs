@@ -1,6 +1,43 @@
 //! What the texts of a [`Spec`] say about its command, as types. They are derived at compile time.
 
-use crate::redis::table::Spec;
+use serde::{Deserialize, Serialize};
+
+use crate::redis::table::{Command, Spec};
+
+/// Redis' categories of commands. Members send each other positions in this list, so new ones go at its end.
+#[rustfmt::skip]
+pub(crate) const CATEGORIES: [&str; 21] = [
+    "keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo", "stream",
+    "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction", "scripting",
+];
+
+/// What a user may do with a key, or a command does. A command such as EXISTS neither reads nor writes the value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Access {
+    reads: bool,
+    writes: bool,
+}
+
+impl Access {
+    pub(crate) const READ: Access = Access { reads: true, writes: false };
+    pub(crate) const WRITE: Access = Access { reads: false, writes: true };
+    pub(crate) const ALL: Access = Access { reads: true, writes: true };
+
+    const fn of(flags: &str) -> Access {
+        Access {
+            reads: has(flags, "access"),
+            writes: has(flags, "insert") || has(flags, "update") || has(flags, "delete"),
+        }
+    }
+
+    pub(crate) fn with(self, other: Access) -> Access {
+        Access { reads: self.reads | other.reads, writes: self.writes | other.writes }
+    }
+
+    pub(crate) fn covers(self, needed: Access) -> bool {
+        self.with(needed) == self
+    }
+}
 
 /// The [groups](Spec::group) whose commands are treated in a way of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +69,10 @@ pub(crate) struct Properties {
     pub(crate) accesses_values: bool,
     /// The key flag `not_key`.
     pub(crate) has_channels_as_keys: bool,
+    /// The key flags of the first key, and of the later ones.
+    pub(crate) key_access: [Access; 2],
+    /// A bit for each position in [`CATEGORIES`].
+    categories: u32,
     pub(crate) group: Group,
     /// The position of the argument `numkeys` in a request.
     pub(crate) numkeys_position: Option<usize>,
@@ -40,6 +81,10 @@ pub(crate) struct Properties {
 impl Properties {
     /// The placeholder in a `Spec` that has not passed through [`derived`] yet.
     pub(super) const NONE: Properties = Properties::of("", "", "", "", "");
+
+    pub(crate) fn has_category(&self, position: usize) -> bool {
+        position < CATEGORIES.len() && self.categories & 1 << position != 0
+    }
 
     const fn of(flags: &str, categories: &str, key_flags: &str, group: &str, syntax: &str) -> Properties {
         Properties {
@@ -52,6 +97,8 @@ impl Properties {
             may_block: has(categories, "blocking"),
             accesses_values: has(key_flags, "access"),
             has_channels_as_keys: has(key_flags, "not_key"),
+            key_access: key_access(key_flags),
+            categories: category_bits(categories),
             group: match group.as_bytes() {
                 b"bitmap" => Group::Bitmap,
                 b"hyperloglog" => Group::HyperLogLog,
@@ -69,7 +116,41 @@ impl Properties {
 
 /// Returns `spec` with the properties that its texts state.
 pub(super) const fn derived(spec: Spec) -> Spec {
-    Spec { properties: Properties::of(spec.flags, spec.categories, spec.key_flags, spec.group, spec.syntax), ..spec }
+    let mut properties = Properties::of(spec.flags, spec.categories, spec.key_flags, spec.group, spec.syntax);
+    // The texts are those of Redis 7.0, but rights follow 7.4.
+    if matches!(spec.command, Command::Wait | Command::Waitaof) {
+        properties.categories |= category_bits("blocking");
+    }
+    Spec { properties, ..spec }
+}
+
+const fn key_access(key_flags: &str) -> [Access; 2] {
+    let (first, later) = split_once(key_flags, b'|');
+    [Access::of(first), Access::of(if later.is_empty() { first } else { later })]
+}
+
+/// An unknown category does not compile.
+const fn category_bits(names: &str) -> u32 {
+    if names.is_empty() {
+        return 0;
+    }
+    let ((name, others), mut position) = (split_once(names, b' '), 0);
+    while !CATEGORIES[position].eq_ignore_ascii_case(name) {
+        position += 1;
+    }
+    1 << position | category_bits(others)
+}
+
+/// The second part is empty if there is no `separator`.
+const fn split_once(text: &str, separator: u8) -> (&str, &str) {
+    let (bytes, mut at) = (text.as_bytes(), 0);
+    while at < bytes.len() {
+        if bytes[at] == separator {
+            return (text.split_at(at).0, text.split_at(at + 1).1);
+        }
+        at += 1;
+    }
+    (text, "")
 }
 
 const fn has(text: &str, word: &str) -> bool {

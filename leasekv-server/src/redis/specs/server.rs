@@ -13,6 +13,20 @@ const fn help(name: &'static str, group: &'static str, since: &'static str, cate
 
 #[rustfmt::skip]
 pub(super) const SPECS: &[Spec] = &[
+    Spec { name: "acl", tag: Tag::Acl, arity: -2, flags: "", categories: "slow", group: "server", since: "6.0.0",
+        summary: "About the users of --users-file", ..special(Plain, Connection) },
+    Spec { name: "acl|cat", tag: Tag::AclCat, arity: -2, flags: "noscript loading stale",
+        categories: "slow", group: "server", since: "6.0.0", syntax: "[category]",
+        summary: "The categories of commands, or the commands of one", ..special(Plain, Connection) },
+    Spec { name: "acl|dryrun", tag: Tag::AclDryrun, arity: -4, flags: "admin noscript loading stale",
+        categories: "admin slow dangerous", group: "server", since: "7.0.0", syntax: "username command [arg ...]",
+        summary: "Whether a user may run a command", ..special(Plain, Connection) },
+    Spec { name: "acl|users", tag: Tag::AclUsers, arity: 2, flags: "admin noscript loading stale",
+        categories: "admin slow dangerous", group: "server", since: "6.0.0", syntax: "",
+        summary: "The names of all users; only --users-file changes them", ..special(Plain, Connection) },
+    Spec { name: "acl|whoami", tag: Tag::AclWhoami, arity: 2, flags: "noscript loading stale",
+        categories: "slow", group: "server", since: "6.0.0", syntax: "",
+        summary: "The user of this connection", ..special(Plain, Connection) },
     Spec { name: "asking", arity: 1, flags: "fast", keys: (0, 0, 0),
         key_flags: "", categories: "fast connection",
         group: "cluster", since: "3.0.0", syntax: "",
@@ -322,6 +336,7 @@ pub(super) const SPECS: &[Spec] = &[
         group: "generic", since: "7.2.0", syntax: "numlocal numreplicas timeout",
         summary: "Like WAIT, and also for this member's disk", ..special(Waitaof, Connection) },
     WATCH,
+    help("acl|help", "server", "6.0.0", "slow"),
     help("client|help", "connection", "5.0.0", "slow connection"),
     help("cluster|help", "cluster", "5.0.0", "slow"),
     help("command|help", "server", "5.0.0", "slow connection"),

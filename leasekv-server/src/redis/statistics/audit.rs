@@ -5,6 +5,8 @@ use std::fmt::Display;
 use log::{Level, log};
 
 use crate::line_limit::LineLimit;
+use crate::redis::Spec;
+use crate::redis::rights::{Denial, Requester};
 
 /// A request counts as repeated if it has last come within so many ticks.
 const REPETITION_TICKS: u8 = 10;
@@ -13,6 +15,7 @@ const REPETITION_TICKS: u8 = 10;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Topic {
     FailedLogins,
+    Refusals,
     Flushes,
     Settings,
     Functions,
@@ -20,8 +23,9 @@ pub(crate) enum Topic {
 }
 
 /// The name and the level of each [`Topic`].
-const TOPICS: [(&str, Level); 5] = [
+const TOPICS: [(&str, Level); 6] = [
     ("failed logins", Level::Warn),
+    ("refusals", Level::Warn),
     ("flushes", Level::Info),
     ("changes of settings", Level::Info),
     ("changes of functions", Level::Info),
@@ -34,6 +38,9 @@ pub(crate) struct Audit {
     /// The last argument of `is_repeated`, and the ticks for which it still counts.
     last_request: (String, u8),
     pub(crate) failed_logins: u64,
+    pub(crate) denied_commands: u64,
+    pub(crate) denied_keys: u64,
+    pub(crate) denied_channels: u64,
 }
 
 impl Audit {
@@ -49,6 +56,23 @@ impl Audit {
         self.failed_logins += 1;
         let user = user.map_or("an unknown user".to_owned(), |name| format!("user {name}"));
         self.log(Topic::FailedLogins, format!("failed login from {from} as {user}"));
+    }
+
+    /// `who` names the client, or its script.
+    pub(crate) fn note_denial(&mut self, who: impl Display, command: &str, denial: Denial<'_>) {
+        let (count, what) = match denial {
+            Denial::Command(name) => (&mut self.denied_commands, name.to_owned()),
+            Denial::Key(key) => (&mut self.denied_keys, format!("{command} on the key {}", quoted(key))),
+            Denial::SortOption(option) => (&mut self.denied_keys, format!("{command} with {option}")),
+            Denial::Channel(name) => (&mut self.denied_channels, format!("{command} on the channel {}", quoted(name))),
+        };
+        *count += 1;
+        self.log(Topic::Refusals, format!("{who} is refused {what}"));
+    }
+
+    pub(crate) fn note_flush(&mut self, requester: &Requester, flush: &Spec) {
+        let (who, name) = (&requester.label, flush.name.to_uppercase());
+        self.log(Topic::Flushes, format!("{who} has run {name} in a request with a script"));
     }
 
     pub(crate) fn is_repeated(&mut self, request: String) -> bool {

@@ -107,6 +107,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "password-file",
             "second-password-file",
             "standalone-password-file",
+            "users-file",
             "insecure",
             "tls-cert",
             "tls-key",
@@ -115,7 +116,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     ("Request limits", &["max-clients", "max-request", "max-request-time", "max-outcome", "refuse-flush"]),
     ("Memory and disk", &["max-buffers", "max-memory", "disk-reserve", "keep-history", "max-history"]),
-    ("Backups", &["dump", "at", "timeout", "check-backup", "list-writes", "since", "until", "skip-entry"]),
+    ("Backups", &["dump", "at", "user", "timeout", "check-backup", "list-writes", "since", "until", "skip-entry"]),
 ];
 
 /// The options that are allowed on the server's command line, but not in a config file.
@@ -124,6 +125,7 @@ const COMMAND_LINE_OPTIONS: &[OptionSpec] = &[
     option("config", "FILE", "Read options from this file; the command line takes precedence"),
     option("dump", "", "Print a backup of all keys, as requests for import or redis-cli --pipe, and exit"),
     option("at", "HOST:PORT,...", "With --dump: any members of the cluster; no directory is needed [default: the member in --data]"),
+    option("user", "NAME", "With --dump: log in as this user, whose password is in --password-file"),
     option("timeout", "SECONDS", "With --dump: give up if no leader is found in this time [default: 30]"),
     option("check-backup", "FILE", "Verify that a backup from --dump is whole, say when and where it was made, and exit; - is the standard input"),
     option("list-writes", "", "Print the writes in the history of --data, with index, time, database, command and keys, and exit"),
@@ -153,6 +155,7 @@ const MEMBER_OPTIONS: &[OptionSpec] = &[
     option("at", "HOST:PORT,...", "Any members of the cluster [default: the server at --listen]"),
     option("config", "FILE", "A server's config file, for its address, password, TLS files and directory"),
     option("timeout", "SECONDS", "Give up after this time [default: 600]"),
+    option("user", "NAME", "With `member list`: log in as this user, whose password is in --password-file"),
     option("force", "", "With `member recover`: continue even if a former member answers"),
     SKIP_ENTRY,
 ];
@@ -166,6 +169,7 @@ const IMPORT_OPTIONS: &[OptionSpec] = &[
     option("at", "HOST:PORT,...", "Any members of the cluster that gets the keys [default: the server at --listen]"),
     option("config", "FILE", "A server's config file, for its address, password and TLS files"),
     option("timeout", "SECONDS", "Give up when either side is unavailable for this time [default: 120]"),
+    option("user", "NAME", "Log in to the cluster as this user, whose password is in --password-file"),
     option("follow", "", "Copy while the source is being written, and stay close behind until SIGUSR1 or Enter says to finish"),
     option("database", "N", "Copy only this database; the cluster's other databases may have keys"),
     option("into", "N", "With --database: put its keys into this database; the cluster may be in use"),
@@ -491,6 +495,7 @@ fn described(placeholder: &str) -> String {
         "DIR" => "a directory",
         "FILE" => "a file",
         "ID" => "an ID",
+        "NAME" => "a name",
         "N" => "a number",
         "BYTES" => "a number of bytes",
         "SECONDS" => "a number of seconds",

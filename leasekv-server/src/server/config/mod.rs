@@ -15,6 +15,7 @@
 //! | `limits` | reads the limits |
 //! | `reading` | makes the settings from these three parts |
 //! | [`safeguards`] | the settings for the history, for flushes and for reads |
+//! | [`users`] | reads the file with named users |
 
 mod addresses;
 pub mod command_line;
@@ -28,4 +29,5 @@ mod released;
 pub mod safeguards;
 mod security;
 pub mod settings;
+pub mod users;
 pub(crate) mod values;

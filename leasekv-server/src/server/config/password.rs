@@ -22,6 +22,8 @@ const SECOND_VARIABLE: &str = "LEASEKV_SECOND_PASSWORD";
 #[derive(Clone)]
 pub struct Password {
     text: String,
+    /// The user as whom a tool logs in with it.
+    pub(crate) user: Option<String>,
     file: Option<PathBuf>,
     /// Another password that is accepted, but never sent.
     second: Option<String>,
@@ -40,7 +42,7 @@ impl Password {
             lines(text).nth(1).map(|_| format!("{origin}: line 2 has more text, which counts as part of the password"))
         };
         let warnings = white_space_warning(origin, line, text).or_else(of_lines).into_iter().collect();
-        Ok(Password { text: text.to_owned(), file: None, second: None, second_file: None, warnings })
+        Ok(Password { text: text.to_owned(), user: None, file: None, second: None, second_file: None, warnings })
     }
 
     /// Reads the password of `--listen`. All lines of the text are one password.
@@ -113,17 +115,20 @@ fn read_secret(
     (name, variable): (&str, Option<OsString>),
 ) -> Result<Option<(String, String)>, Fatal> {
     Ok(Some(match (file, variable) {
-        (Some(path), _) => {
-            let origin = format!("{option} {}", text::printable(&path.to_string_lossy()));
-            let bytes = std::fs::read(path).map_err(|error| Fatal::of_option(&origin, &error))?;
-            let text = text::decode(&bytes).map_err(|problem| format!("{origin}: {problem}"))?;
-            (origin, text.to_owned())
-        }
+        (Some(path), _) => read_text(option, path)?,
         (None, Some(value)) => {
             (name.to_owned(), value.into_string().map_err(|_| format!("{name} is not valid UTF-8"))?)
         }
         (None, None) => return Ok(None),
     }))
+}
+
+/// Reads the file that `option` names. Returns its text behind its origin.
+pub(super) fn read_text(option: &str, path: &Path) -> Result<(String, String), Fatal> {
+    let origin = format!("{option} {}", text::printable(&path.to_string_lossy()));
+    let bytes = std::fs::read(path).map_err(|error| Fatal::of_option(&origin, &error))?;
+    let text = text::decode(&bytes).map_err(|problem| format!("{origin}: {problem}"))?;
+    Ok((origin, text.to_owned()))
 }
 
 /// Refuses pipes and devices, which give their contents only once, and may block.

@@ -29,6 +29,10 @@ pub(super) fn read(
         settings.password = password.unwrap_or(None);
         return Ok(());
     }
+    // A program that embeds the server must not run with wider rights than its options say.
+    if given.take("users-file", FILE, read_path)?.is_some() {
+        return Err("--users-file is not supported by this program".to_owned().into());
+    }
     settings.password = Password::with_second(password?, second.as_deref(), &variable)?;
     let file = settings.standalone_password_file.as_deref();
     if settings.listen_standalone.is_some() {

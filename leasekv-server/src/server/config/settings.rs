@@ -115,6 +115,18 @@ impl Settings {
         self.password.iter().chain(&self.standalone_passwords).flat_map(Password::warnings)
     }
 
+    /// Makes the tools send their password as that of a named user.
+    ///
+    /// # Errors
+    ///
+    /// If there is no password.
+    pub fn log_in_as(&mut self, user: &str) -> Result<(), String> {
+        let missing = || format!("--user needs that user's password, from --password-file FILE or {PASSWORD_VARIABLE}");
+        let password = self.password.as_mut().ok_or_else(|| self.password_error.clone().unwrap_or_else(missing))?;
+        password.user = Some(user.to_owned());
+        Ok(())
+    }
+
     /// The passwords of which a client must send one. Empty if it needs none.
     pub fn client_passwords(&self, is_standalone: bool) -> &[Password] {
         match is_standalone && !self.standalone_passwords.is_empty() {

@@ -57,7 +57,8 @@ use log::{info, warn};
 
 use crate::server::config::fatal::{Cause, Fatal};
 use crate::server::config::safeguards::Safeguards;
-use crate::server::config::settings::Settings;
+use crate::server::config::settings::{PASSWORD_VARIABLE, Settings};
+use crate::server::config::users::UsersFile;
 use crate::server::process::node::Node;
 use crate::server::process::signals::Requested;
 use crate::server::process::system::{Events, Signals};
@@ -98,23 +99,31 @@ pub fn serve(settings: Settings) -> Result<(), Problem> {
 ///
 /// If the server cannot start, or its disk fails.
 pub fn serve_with(settings: Settings, safeguards: Safeguards) -> Result<(), Problem> {
-    run_server(settings, safeguards).map_err(|Fatal { cause, text }| match cause {
+    run_server(settings, safeguards, None).map_err(|Fatal { cause, text }| match cause {
         Cause::Failed => Problem::Failed(text),
         _ => Problem::Unusable(text),
     })
 }
 
-/// Like [`serve_with`], with an error that keeps its cause.
+/// Like [`serve_with`], with named users, and an error that keeps its cause.
 ///
 /// # Errors
 ///
 /// If the server cannot start, or its disk fails.
-pub fn run_server(settings: Settings, safeguards: Safeguards) -> Result<(), Fatal> {
+pub fn run_server(settings: Settings, safeguards: Safeguards, users: Option<UsersFile>) -> Result<(), Fatal> {
+    if users.is_some() && settings.password.is_none() {
+        return Err(format!(
+            "--users-file needs the members' password, from --password-file FILE or {PASSWORD_VARIABLE}: without one, \
+             anyone can connect as a member"
+        )
+        .into());
+    }
+    users.iter().flat_map(|file| &file.warnings).for_each(|warning| warn!("{warning}"));
     let signals = EarlySignals::catch().map_err(Fatal::passing)?;
     settings.password_warnings().for_each(|warning| warn!("{warning}"));
     let data = settings.data.clone();
     let Some(mut server) =
-        start(settings, safeguards, &signals).map_err(|error| identity::with_remedy(error, &data))?
+        start(settings, safeguards, users, &signals).map_err(|error| identity::with_remedy(error, &data))?
     else {
         info!("ending");
         return Ok(());
@@ -139,7 +148,12 @@ fn run(server: &mut Server) -> Result<(), Failure> {
 }
 
 /// Starts the server. `None` if a stop is requested before it has an identity.
-fn start(mut settings: Settings, safeguards: Safeguards, early: &EarlySignals) -> Result<Option<Server>, Fatal> {
+fn start(
+    mut settings: Settings,
+    safeguards: Safeguards,
+    users: Option<UsersFile>,
+    early: &EarlySignals,
+) -> Result<Option<Server>, Fatal> {
     if settings.ends_with_parent {
         machine::end_with_parent()?;
     }
@@ -186,5 +200,5 @@ fn start(mut settings: Settings, safeguards: Safeguards, early: &EarlySignals) -
         asking::announce(&settings, &node).map_err(Fatal::passing)?;
     }
     enrolling::claim_vote(&settings, &node).map_err(Fatal::passing)?;
-    Server::new(settings, ports, signals, tls, node).map(Some)
+    Server::new(settings, ports, signals, tls, users, node).map(Some)
 }

@@ -1,15 +1,19 @@
-//! Reads the TLS files and the password files again after SIGHUP.
+//! Reads the TLS files, the password files and the users again after SIGHUP.
 //!
 //! Threads do the reading, because a file system may hang. Each group of files has its own, so that it delays no other.
 
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use log::{info, warn};
 
+use super::closing::{cut_off, select};
+use crate::redis::rights::Users;
 use crate::server::config::password::{Password, check_readable_again, read_standalone_passwords};
 use crate::server::config::settings::Settings;
+use crate::server::config::users::UsersFile;
 use crate::server::process::keep_alive::lock;
 use crate::server::process::links::Links;
 use crate::server::process::system;
@@ -24,11 +28,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const MAX_THREADS: usize = 16;
 
 /// Files that are used together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Group {
     Tls,
     Passwords,
     StandalonePasswords,
+    Users(PathBuf),
 }
 
 /// What a [`Group`] of files contains.
@@ -37,14 +42,13 @@ pub(super) enum Contents {
     Tls(Tls),
     Passwords(Password),
     StandalonePasswords(Vec<Password>),
+    Users(UsersFile),
 }
 
 /// `None` if the settings name no such files.
 type Outcome = Result<Option<Contents>, String>;
 
 impl Group {
-    const ALL: [Group; 3] = [Group::Tls, Group::Passwords, Group::StandalonePasswords];
-
     fn read(self, settings: &Settings) -> Outcome {
         match (self, &settings.tls, &settings.password, &settings.standalone_password_file) {
             (Group::Tls, Some(files), ..) => {
@@ -55,6 +59,10 @@ impl Group {
             (Group::StandalonePasswords, .., Some(file)) => {
                 check_readable_again([file])?;
                 Ok(Some(Contents::StandalonePasswords(read_standalone_passwords(Some(file), None)?)))
+            }
+            (Group::Users(file), ..) => {
+                check_readable_again([&file])?;
+                Ok(Some(Contents::Users(UsersFile::read(&file)?)))
             }
             _ => Ok(None),
         }
@@ -112,7 +120,7 @@ impl Reloader {
     fn begin(&mut self, settings: Settings) {
         self.is_requested = false;
         self.abandoned.extend(self.reader.take());
-        let group = self.group;
+        let group = self.group.clone();
         match thread::Builder::new().name("reload".to_owned()).spawn(move || group.read(&settings)) {
             Ok(reader) => (self.reader, self.deadline) = (Some(reader), Some(system::now() + TIMEOUT)),
             Err(error) => self.fail(&format!("cannot start a thread: {error}")),
@@ -124,6 +132,7 @@ impl Reloader {
         match self.group {
             Group::Tls => warn!("SIGHUP: cannot reload the TLS files, keeping the previous ones: {problem}"),
             Group::Passwords => warn!("SIGHUP: keeping the previous passwords of --listen: {problem}"),
+            Group::Users(_) => warn!("SIGHUP: keeping the previous users: {problem}"),
             Group::StandalonePasswords => {
                 warn!("SIGHUP: keeping the previous passwords of --listen-standalone: {problem}");
             }
@@ -134,15 +143,17 @@ impl Reloader {
 /// The reloads of all files of a running server.
 #[derive(Debug)]
 pub(super) struct Reloads {
-    reloaders: [Reloader; Group::ALL.len()],
+    reloaders: Vec<Reloader>,
     /// Shares its certificates with the ports and the links.
     tls: Option<Tls>,
     links: Arc<Mutex<Links>>,
 }
 
 impl Reloads {
-    pub(super) fn new(tls: Option<Tls>, links: Arc<Mutex<Links>>) -> Reloads {
-        Reloads { reloaders: Group::ALL.map(Reloader::new), tls, links }
+    pub(super) fn new(tls: Option<Tls>, users: Option<PathBuf>, links: Arc<Mutex<Links>>) -> Reloads {
+        let groups =
+            [Group::Tls, Group::Passwords, Group::StandalonePasswords].into_iter().chain(users.map(Group::Users));
+        Reloads { reloaders: groups.map(Reloader::new).collect(), tls, links }
     }
 
     /// The time until the next call of [`advance`](Self::advance), if that is urgent.
@@ -158,9 +169,9 @@ impl Reloads {
         self.advance(shared);
     }
 
-    /// Uses the files that have been read again for new connections.
+    /// Uses the files that have been read again.
     pub(super) fn advance(&mut self, shared: &mut Shared) {
-        let node = &shared.node;
+        let (node, mut users) = (&shared.node, None);
         let warn_of = |password: &Password| password.warnings().for_each(|warning| warn!("{warning}"));
         for reloader in &mut self.reloaders {
             reloader.advance(&mut shared.settings, |contents, settings| {
@@ -180,10 +191,30 @@ impl Reloads {
                         info!("SIGHUP: passwords for --listen-standalone: {}", new.len());
                         settings.standalone_passwords = new;
                     }
+                    Contents::Users(new) => {
+                        new.warnings.iter().for_each(|warning| warn!("{warning}"));
+                        users = Some(new.users);
+                    }
                 }
                 Ok(())
             });
         }
+        if let Some(users) = users {
+            replace_users(users, shared);
+        }
         shared.metrics.has_reload_failed = self.reloaders.iter().any(|it| it.has_failed);
     }
+}
+
+/// Closes the connections whose rights have changed. That also ends their transactions, subscriptions and blocked requests.
+fn replace_users(users: Users, shared: &mut Shared) {
+    let outdated =
+        select(shared, |it| it.client().and_then(|it| it.user()).is_some_and(|user| !users.still_have(user)));
+    info!(
+        "SIGHUP: users: {}; connections closed because their rights have changed: {}",
+        users.names().len(),
+        outdated.len()
+    );
+    outdated.into_iter().for_each(|index| cut_off(index, shared));
+    shared.connections.users = Some(users);
 }

@@ -18,6 +18,7 @@ use super::tokens::{FIRST_CONNECTION, FIRST_LINK, HTTP, LISTENER, SIGNALS, STAND
 use super::{clients, members, resuming};
 use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
+use crate::server::config::users::UsersFile;
 use crate::server::process::keep_alive::{self, KeepAlive, LONG_TURN, lock};
 use crate::server::process::links::Links;
 use crate::server::process::node::Node;
@@ -79,6 +80,7 @@ impl Server {
         ports: Ports,
         signals: Signals,
         tls: Option<Tls>,
+        users: Option<UsersFile>,
         node: Node,
     ) -> Result<Server, Fatal> {
         let registry = || ports.poll.registry().try_clone().map_err(Fatal::passing);
@@ -95,6 +97,8 @@ impl Server {
         let housekeeping = Housekeeping::new(node.now());
         let (metrics, connections) = (Metrics::default(), Connections::starting_at(system::random()));
         let mut shared = Shared { settings, node, metrics, connections, is_shutdown_requested: false };
+        let users_path = users.as_ref().map(|file| file.path.clone());
+        shared.connections.users = users.map(|file| file.users);
         shared.metrics.max_clients = shared.settings.max_clients;
         // What has happened while the log was replayed does not count.
         shared.metrics.reset_all(&shared.node, &shared.connections);
@@ -110,7 +114,7 @@ impl Server {
             output,
             waiters: Waiters::default(),
             housekeeping,
-            reloads: Reloads::new(tls, Arc::clone(&links)),
+            reloads: Reloads::new(tls, users_path, Arc::clone(&links)),
             links,
             shutdown: Shutdown::default(),
             turn: Turn::default(),

@@ -359,6 +359,8 @@ fn reply(
             *is_authenticated = true;
             "+OK".to_owned()
         }
+        // Only a member serves named users.
+        [_, _] if is("AUTH") => format!("-CLUSTERDOWN {reason}"),
         _ if !*is_authenticated => "-NOAUTH Authentication required.".to_owned(),
         [] if is("PING") => "+PONG".to_owned(),
         // All releases take an error for a reason to wait, and show it.

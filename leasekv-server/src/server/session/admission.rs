@@ -15,6 +15,7 @@ use crate::budget::Budget;
 use crate::member::forwarding::Availability;
 use crate::member::{ConnectionId, REPLY_BYTES_PER_TURN, SHORT_REPLY_BYTES};
 use crate::redis::database::with_prefix;
+use crate::redis::rights::Denial;
 use crate::redis::table::Tag;
 use crate::redis::{self, Command, Error, Kind, Spec};
 use leasekv::consensus::Time;
@@ -37,7 +38,7 @@ const REFUSED_AFTER: Duration = Duration::from_secs(1);
 pub(super) struct Request<'a> {
     /// The words that the client has sent.
     pub sent: &'a [&'a [u8]],
-    /// The words to run. They differ if a script's source has replaced its SHA-1.
+    /// The words to run. They differ if a script's source has replaced its SHA-1, or a user's token that of `ONCE`.
     pub args: &'a [&'a [u8]],
     /// Its command, or the error if the client's port has no such command, or the number of arguments is wrong.
     pub spec: Result<&'static Spec, Error>,
@@ -46,12 +47,12 @@ pub(super) struct Request<'a> {
 }
 
 #[derive(Debug)]
-pub(super) enum Decision {
+pub(super) enum Decision<'a> {
     Run(&'static Spec),
     /// The request is parsed and decided again later.
     Hold(Hold),
     /// The request gets an error.
-    Refuse(Refusal),
+    Refuse(Refusal<'a>),
 }
 
 /// What a request needs before it can run.
@@ -70,13 +71,15 @@ pub(super) enum Hold {
 }
 
 #[derive(Debug)]
-pub(super) enum Refusal {
+pub(super) enum Refusal<'a> {
     /// The unread replies take too much memory.
     NoRoom,
     /// The client has an operator's place, and this is an application's request.
     NoPlace,
     /// It is not a command that this client can send. This also aborts its transaction.
     Invalid(Error),
+    /// Its user has no right to it. This also aborts its transaction.
+    Denied(Denial<'a>, Error),
     /// The client must first authenticate, or end its subscriptions.
     NotNow(Error),
 }
@@ -112,20 +115,34 @@ impl Load {
 }
 
 /// Decides what becomes of a request. `admission` is what [`admit`] has said before it was parsed.
-pub(super) fn decide(
+pub(super) fn decide<'a>(
     client: &Client,
-    request: &Request<'_>,
+    request: &Request<'a>,
     admission: Admission,
     load: Load,
     shared: &Shared,
     now: Time,
-) -> Decision {
+) -> Decision<'a> {
     let sent = request.sent;
     if admission == Admission::Refuse {
         return Decision::Refuse(Refusal::NoRoom);
     }
     if !client.is_counted && !places::is_for_operators(sent) {
         return Decision::Refuse(Refusal::NoPlace);
+    }
+    if let (Some(user), Ok(spec)) = (client.user(), &request.spec) {
+        // The right to `EVALSHA` is not that to `EVAL`, which may have replaced it.
+        let spec = if std::ptr::eq(sent, request.args) { spec } else { redis::look_up(sent).unwrap_or(spec) };
+        if let Err(denial) = user.rights.check(spec, sent) {
+            return Decision::Refuse(Refusal::Denied(denial, denial.error(&user.rights)));
+        }
+        // A new cluster gets its databases and the check of rights by the same switch.
+        if versions::needs_rights(client, spec, sent, shared)
+            && client.awaits_databases_until.is_none()
+            && databases::are_awaited(shared)
+        {
+            return Decision::Hold(Hold::Databases);
+        }
     }
     if load.is_full(shared)
         && client.wanted_bytes == 0
@@ -163,8 +180,7 @@ pub(super) fn decide(
     if transactions::is_queued(client, spec) {
         return Decision::Run(spec);
     }
-    let needs_no_password = matches!(spec.command, Command::Auth | Command::Hello | Command::Quit | Command::Reset);
-    if !client.is_authenticated && !needs_no_password {
+    if !client.is_authenticated && !spec.needs_no_login() {
         return Decision::Refuse(Refusal::NotNow(Error::NO_AUTH));
     }
     if let Some(error) = channels::refusal(client, spec) {
@@ -196,9 +212,9 @@ fn long_reply_bytes(client: &Client, args: &[&[u8]], shared: &Shared) -> Option<
 /// Whether this command about the server or the connection must wait for the connection's earlier reads and writes.
 /// Either it must see their effects, or they and the messages that they publish must not see its own.
 fn follows_earlier_requests(spec: &Spec, client: &Client) -> bool {
-    use Command::{ClientKill, ConfigResetstat, ConfigSet, Hello, Info, Latency, Ping, Reset, Shutdown, Slowlog};
+    use Command::{Auth, ClientKill, ConfigResetstat, ConfigSet, Hello, Info, Latency, Ping, Reset, Shutdown, Slowlog};
     match spec.command {
-        ClientKill | ConfigResetstat | ConfigSet | Hello | Info | Latency | Reset | Shutdown | Slowlog => true,
+        Auth | ClientKill | ConfigResetstat | ConfigSet | Hello | Info | Latency | Reset | Shutdown | Slowlog => true,
         Ping => client.subscriptions.count() > 0,
         command => channels::changes_subscriptions(command) || matches!(spec.tag, Tag::ClientTracking | Tag::Monitor),
     }

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use super::client::Client;
 use super::closings::Closings;
 use super::monitors::Monitors;
+use crate::redis::rights::Users;
 use crate::server::process::liveness::Incoming;
 use crate::server::process::stream::{Output, Stream};
 use leasekv::consensus::Time;
@@ -189,6 +190,8 @@ pub struct Connections {
     serial: u64,
     pub(crate) places: Places,
     pub(crate) closings: Closings,
+    /// Who may log in; `None` without `--users-file`.
+    pub(crate) users: Option<Users>,
     pub(crate) monitors: Monitors,
     /// The memory that the buffers of all clients use, as last measured.
     pub buffer_usage: BufferUsage,

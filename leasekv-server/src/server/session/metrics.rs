@@ -13,6 +13,7 @@ use prometheus_client::registry::Registry;
 use super::connections::Connections;
 use super::delays::{Delays, Event};
 use crate::redis::keyspace::clock::LATEST_VERSION;
+use crate::redis::rights::Users;
 use crate::server::process::links::Links;
 use crate::server::process::node::Node;
 use crate::server::process::system;
@@ -235,6 +236,11 @@ impl Metrics {
             ),
             ("commands_served", "Clients' requests since the start", self.commands),
             ("logins_failed", "Logins with a wrong user or password", audit.failed_logins),
+            (
+                "commands_denied",
+                "Commands that their user had no right to",
+                audit.denied_commands + audit.denied_keys + audit.denied_channels,
+            ),
             ("log_lines_dropped", "Lines of the log that stderr has not taken", logging::dropped_lines()),
         ];
         let lines = counters.map(|(name, help, value)| {
@@ -292,6 +298,7 @@ impl Metrics {
             ("history_bytes", "Disk space for the history's replaced snapshots and log", space.history().bytes as f64),
             ("certificate_expiry_seconds", "The time until the certificate in use or one of its issuers expires; infinite without TLS", expires_at - machine::unix_time().as_secs() as f64),
             ("reload_failed", "1 if the last SIGHUP could not read or use a file", f64::from(u8::from(self.has_reload_failed))),
+            ("users_digest", "A digest of the users' names and rights; 0 without --users-file", connections.users.as_ref().map_or(0, Users::digest).into()),
             ("ready", "1 if /ready returns 200", f64::from(u8::from(node.problem().is_none()))),
             ("voter", "1 if this member has a vote", f64::from(u8::from(consensus.members().is_voter(member.id())))),
             ("voters", "Members that have a vote", voters as f64),

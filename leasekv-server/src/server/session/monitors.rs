@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use smallvec::SmallVec;
 
 use super::client::HasRun;
+use crate::member::Viewers;
 use leasekv::consensus::Time;
 
 #[derive(Debug, Default)]
@@ -22,7 +23,7 @@ pub(crate) struct Monitors {
 #[derive(Debug)]
 pub(super) struct Lines {
     pub(super) texts: SmallVec<[Vec<u8>; 1]>,
-    pub(super) is_of_standalone: bool,
+    pub(super) viewers: Viewers,
     /// The ID of the connection that has sent the request. If that is a monitor, it has the line already.
     pub(super) sender: Option<u64>,
     /// For a transaction: the outcome, and the time of `EXEC`.

@@ -74,7 +74,11 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
             }
         };
         let source = scripts::cached_source(sent, caller, shared);
-        let replaced = source.as_ref().map(|text| scripts::with_source(sent, text));
+        let token = own_token(caller.client, sent);
+        let mut replaced = source.as_ref().map(|text| scripts::with_source(sent, text));
+        if let Some(token) = &token {
+            replaced.get_or_insert_with(|| sent.into())[1] = token;
+        }
         let args = replaced.as_deref().unwrap_or(sent);
         let spec = redis::look_up(args).and_then(|spec| standalone::check(caller.client, spec, args));
         let request = Request { sent, args, spec, has_caught_up };
@@ -114,6 +118,11 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     // This comes after the loop, so that every request in the pipeline still gets a reply.
     connection.is_closing |= is_closing || ignores_redirects(caller.client, now);
     at
+}
+
+/// What replaces the token, if this is a named user's `ONCE`.
+fn own_token(client: &Client, sent: &[&[u8]]) -> Option<Vec<u8>> {
+    client.user().filter(|_| sent[0].eq_ignore_ascii_case(b"once"))?.own_token(sent.get(1)?)
 }
 
 fn limits(client: &Client, shared: &Shared) -> Limits {
@@ -161,7 +170,13 @@ fn hold(caller: &mut Caller<'_>, request: &Request<'_>, reason: Hold, shared: &m
 }
 
 /// Replies with an error. Returns whether the connection ends after it.
-fn refuse(caller: &mut Caller<'_>, request: &Request<'_>, refusal: Refusal, shared: &mut Shared, now: Time) -> bool {
+fn refuse(
+    caller: &mut Caller<'_>,
+    request: &Request<'_>,
+    refusal: Refusal<'_>,
+    shared: &mut Shared,
+    now: Time,
+) -> bool {
     caller.client.reply_mode.begin_request();
     let error = match refusal {
         Refusal::NoRoom => {
@@ -183,6 +198,11 @@ fn refuse(caller: &mut Caller<'_>, request: &Request<'_>, refusal: Refusal, shar
             return true;
         }
         Refusal::Invalid(error) => {
+            transactions::abort(caller.client, request.args[0], error, &mut shared.node.member, now)
+        }
+        Refusal::Denied(denial, error) => {
+            let command = request.spec.as_ref().map_or("", |spec| spec.name);
+            shared.statistics().audit().note_denial(caller.label(), command, denial);
             transactions::abort(caller.client, request.args[0], error, &mut shared.node.member, now)
         }
         Refusal::NotNow(error) => error,

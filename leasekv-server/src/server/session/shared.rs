@@ -30,7 +30,7 @@ impl Shared {
 
     /// Whether only operators may see and close the connections of operators. Otherwise all have the same password.
     pub(super) fn hides_operators(&self) -> bool {
-        !self.settings.standalone_passwords.is_empty()
+        self.connections.users.is_some() || !self.settings.standalone_passwords.is_empty()
     }
 
     pub(crate) fn member(&self) -> &Member {

@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use crate::server::config::settings::Settings;
+use crate::server::config::settings::{Password, Settings};
 use crate::server::process::tls;
 
 /// The maximum size of a reply that is read into memory, in bytes.
@@ -195,6 +195,7 @@ impl Server {
         };
         let mut server = Server { address, wire: BufReader::new(wire), socket: handle };
         let reply = match &settings.password {
+            Some(password @ Password { user: Some(user), .. }) => server.request(&["AUTH", user, password.text()]),
             Some(password) => server.request(&["AUTH", password.text()]),
             None => server.request(&["PING"]),
         };

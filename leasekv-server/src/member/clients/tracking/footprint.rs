@@ -22,11 +22,6 @@ pub(super) fn has_run(spec: &Spec, reply: &[u8]) -> bool {
     }
 }
 
-fn is_script(spec: &Spec, args: &[&[u8]]) -> bool {
-    let (spec, _) = spec.inner(split_prefix(args).1);
-    matches!(spec.command, Command::Eval | Command::EvalRo | Command::Evalsha | Command::EvalshaRo)
-}
-
 /// The keys that a command names. `args` may have the prefix of a database.
 fn keys<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
     let args = split_prefix(args).1;
@@ -98,11 +93,11 @@ impl Footprint {
             Command::Exec => commands(split_prefix(args).1).collect(),
             _ => vec![(spec, args.into())],
         };
-        let scripts: Vec<usize> = (0..all.len()).filter(|at| is_script(all[*at].0, &all[*at].1)).collect();
+        let scripts: Vec<usize> = (0..all.len()).filter(|at| all[*at].0.is_script(&all[*at].1)).collect();
         let is_incomplete = !scripts.is_empty() && accesses.is_none_or(|it| it.is_incomplete);
         let mut footprint = Footprint { is_incomplete, ..Footprint::default() };
         for (at, (spec, args)) in all.iter().enumerate() {
-            if !is_script(spec, args) {
+            if !spec.is_script(args) {
                 footprint.add(spec, args, &is_changed);
             } else if scripts.first() == Some(&at) || scripts.last() == Some(&at) {
                 // The calls of several scripts are not told apart. Counting all at both ends errs on the safe side.

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use super::replies::Replies;
-use super::request::{ConnectionId, Port, Submitted};
+use super::request::{ConnectionId, Submitted, Viewers};
 use crate::redis::keyspace::observing::{Calls, Change};
 use crate::redis::packed::packed_len;
 use crate::redis::{Keyspace, pack, unpack};
@@ -86,7 +86,7 @@ impl Tried {
     ) -> Tried {
         let mut packed = Vec::new();
         pack(if request.interest.tracks_reads { args } else { &args[..1] }, &mut packed);
-        Tried { request, args: packed, calls, has_run: has_run(request.spec, reply), writes }
+        Tried { has_run: has_run(request.spec, reply), request, args: packed, calls, writes }
     }
 }
 
@@ -117,7 +117,7 @@ pub(crate) struct Tracking {
     /// While the replies to tried requests are outstanding, the number of bytes of their outcome that are applied.
     applied_bytes: Option<usize>,
     /// The calls for monitors, until the driver takes them.
-    pub calls: Vec<(Port, Calls)>,
+    pub calls: Vec<(Viewers, Calls)>,
 }
 
 impl Default for Tracking {
@@ -253,7 +253,9 @@ impl Tracking {
             let (args, _) = unpack(&done.args).expect("this process packed the request");
             self.end(&done.request, &args, done.has_run, done.calls.map(Scripts::Recorded), keyspace);
         }
-        if let Some(request) = self.tried.front().filter(|next| next.writes.start == position).map(|it| it.request) {
+        if let Some(request) =
+            self.tried.front().filter(|next| next.writes.start == position).map(|it| it.request.clone())
+        {
             self.begin_request(&request, keyspace);
         }
     }

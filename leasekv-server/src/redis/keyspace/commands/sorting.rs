@@ -248,6 +248,19 @@ pub(crate) fn destination<'a>(args: &'a [&'a [u8]]) -> Option<&'a [&'a [u8]]> {
     found
 }
 
+/// The first option of a SORT request for which Redis asks for the right to read all keys.
+pub(crate) fn option_with_pattern(args: &[&[u8]]) -> Option<&'static str> {
+    let mut rest = args.get(2..)?;
+    loop {
+        match rest.split_off_first()? {
+            word if is(word, "get") => return Some("GET"),
+            word if is(word, "by") && rest.first()?.contains(&b'*') => return Some("BY"),
+            word if is(word, "by") || is(word, "store") => _ = rest.split_off_first(),
+            _ => {}
+        }
+    }
+}
+
 /// Runs SORT_RO, or SORT without `STORE`.
 pub(crate) fn sort(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let options = Options::parse(&args[2..], false)?;

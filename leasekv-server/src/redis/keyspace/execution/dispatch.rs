@@ -18,6 +18,7 @@ use crate::redis::keyspace::storage::known_scripts::{KnownScripts, Origin};
 use crate::redis::keyspace::storage::{events, watched};
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::request_limits::Guard;
+use crate::redis::rights::Requester;
 use crate::redis::table::{Command, Handler, Kind, Spec, Tag, look_up};
 use crate::redis::transaction::commands;
 
@@ -71,7 +72,7 @@ impl Keyspace {
                 run_or_reply_error(outcome, reply);
                 keyspace.publish_events();
             }),
-            Kind::Read => self.run_read(spec, args, self.time_ms(), reply),
+            Kind::Read => self.run_read(None, spec, args, self.time_ms(), reply),
             Kind::Connection => reply.error(&not_a_data_command(spec)),
         }
     }
@@ -232,12 +233,31 @@ impl Keyspace {
     /// `now_ms` is the caller's estimate of the current time on the keyspace's clock. TTLs
     /// are computed from it, because the clock itself stands still between log entries.
     pub fn read(&self, spec: &Spec, args: &[&[u8]], now_ms: u64, reply: &mut Reply) {
+        self.read_as(None, spec, args, now_ms, reply);
+    }
+
+    /// Like [`read`](Self::read). Scripts have the rights of `requester`.
+    pub(crate) fn read_as(
+        &self,
+        requester: Option<&Requester>,
+        spec: &Spec,
+        args: &[&[u8]],
+        now_ms: u64,
+        reply: &mut Reply,
+    ) {
         reply.guard = Some(Guard::new(&self.local.limits));
-        self.run_read(spec, args, now_ms, reply);
+        self.run_read(requester, spec, args, now_ms, reply);
         reply.guard = None;
     }
 
-    pub(super) fn run_read(&self, spec: &Spec, args: &[&[u8]], now_ms: u64, reply: &mut Reply) {
+    pub(super) fn run_read(
+        &self,
+        requester: Option<&Requester>,
+        spec: &Spec,
+        args: &[&[u8]],
+        now_ms: u64,
+        reply: &mut Reply,
+    ) {
         let (database, args) = split_prefix(args);
         let items = self.replicated.databases.get(database);
         let outcome = |reply: &mut Reply| {
@@ -268,12 +288,12 @@ impl Keyspace {
                     scans::random_key(items, random, reply)
                 }
                 Command::Exec => transactions::run(args, &self.local.statistics, reply, |spec, args, reply| {
-                    self.run_read(spec, args, now_ms, reply);
+                    self.run_read(requester, spec, args, now_ms, reply);
                 }),
                 Command::Script => self.answer_script(args, reply),
                 Command::Function => self.describe_libraries(spec, args, reply),
                 Command::EvalRo | Command::EvalshaRo if self.clock().log_version().has_trials() => {
-                    self.read_by_script(database, spec, args, now_ms, reply)
+                    self.read_by_script(requester, database, spec, args, now_ms, reply)
                 }
                 Command::EvalRo => self.eval_ro(database, args, now_ms, reply),
                 Command::EvalshaRo => Err(NO_SCRIPT),

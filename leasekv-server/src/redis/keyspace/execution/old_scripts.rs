@@ -37,7 +37,7 @@ impl Keyspace {
         let unix_ms = self.clock().to_unix_ms(now_ms);
         let mut run = |spec: &Spec, args: &[&[u8]], reply: &mut Reply| {
             let visits = self.visit_steps(database);
-            self.run_read(spec, &with_prefix(database, args), now_ms, reply);
+            self.run_read(None, spec, &with_prefix(database, args), now_ms, reply);
             self.steps(database, spec, args) + self.visit_steps(database).wrapping_sub(visits)
         };
         script::eval(version, args, true, unix_ms, &mut run, reply)

@@ -11,6 +11,7 @@ use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::limits::Outcome;
 use crate::redis::reply::Reply;
 use crate::redis::request_limits::{Guard, Limit};
+use crate::redis::rights::Requester;
 use crate::redis::script::{self, Failure, Library, Runner, Script};
 use crate::redis::table::{Command, Spec, Tag, look_up};
 
@@ -20,6 +21,8 @@ pub(super) const NO_SCRIPT: Error = Error::constant("NOSCRIPT No matching script
 /// Where a script's commands run: in a trial, or in a keyspace that is only read.
 pub(super) trait Host {
     fn keyspace(&self) -> &Keyspace;
+
+    fn requester(&self) -> Option<&Requester>;
 
     /// The time that the script sees, on the keyspace's clock.
     fn now_ms(&self) -> u64;
@@ -33,6 +36,7 @@ pub(super) trait Host {
 
 struct Reader<'k> {
     keyspace: &'k Keyspace,
+    requester: Option<&'k Requester>,
     now_ms: u64,
 }
 
@@ -41,12 +45,16 @@ impl Host for Reader<'_> {
         self.keyspace
     }
 
+    fn requester(&self) -> Option<&Requester> {
+        self.requester
+    }
+
     fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
     fn call(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
-        self.keyspace.run_read(spec, args, self.now_ms, reply);
+        self.keyspace.run_read(self.requester, spec, args, self.now_ms, reply);
     }
 
     fn held_bytes(&self) -> usize {
@@ -97,6 +105,21 @@ impl Runner for Run<'_> {
         statistics.stop(timer, spec, args, None);
         self.error = reply.since(start).strip_prefix(b"-").map(<[u8]>::to_vec);
         statistics.note_script_call(spec, self.error.is_some());
+    }
+
+    fn authorize(&self, spec: &Spec, args: &[&[u8]]) -> Result<(), Error> {
+        let Some(Requester { label, rights: Some(rights) }) = self.host.requester() else {
+            return Ok(());
+        };
+        rights.check(spec, args).map_err(|denial| {
+            let statistics = &self.host.keyspace().local.statistics;
+            statistics.audit().note_denial(format_args!("a script of {label}"), spec.name, denial);
+            denial.error_in_script(rights)
+        })
+    }
+
+    fn would_authorize(&self, spec: &Spec, args: &[&[u8]]) -> bool {
+        self.host.requester().and_then(|it| it.rights.as_ref()).is_none_or(|rights| rights.check(spec, args).is_ok())
     }
 
     fn allowance(&mut self, _: usize) -> Option<usize> {
@@ -199,6 +222,7 @@ impl Keyspace {
     /// Runs EVAL_RO, EVALSHA_RO or FCALL_RO. `now_ms` is the caller's estimate of the time on the keyspace's clock.
     pub(super) fn read_by_script(
         &self,
+        requester: Option<&Requester>,
         database: usize,
         spec: &Spec,
         args: &[&[u8]],
@@ -206,7 +230,8 @@ impl Keyspace {
         reply: &mut Reply,
     ) -> Outcome {
         let program = self.program_named(spec, args[1])?;
-        let outcome = run_program(&mut Reader { keyspace: self, now_ms }, &program, database, args, true, reply);
+        let outcome =
+            run_program(&mut Reader { keyspace: self, requester, now_ms }, &program, database, args, true, reply);
         if let (Err(_), Program::Script(sha1, text)) = (&outcome, &program) {
             self.forget_if_invalid(sha1, text, reply);
         }

@@ -7,6 +7,8 @@
 //! Applying the outcome must give the state that the trial had. So every write passes through `Trial::log`, failed
 //! ones too: random choices depend on the number of earlier writes in the entry.
 
+use std::sync::Arc;
+
 use super::dispatch::run_or_reply_error;
 use super::outcome::{OutcomeWriter, PART_BYTES};
 use super::scripts::{Host, Program, run_program};
@@ -26,6 +28,7 @@ use crate::redis::keyspace::storage::tokens;
 use crate::redis::marks::{Mark, Ticket};
 use crate::redis::reply::{Protocol, Reply, Shape};
 use crate::redis::request_limits::{DiskRoom, Guard, Limit};
+use crate::redis::rights::Requester;
 use crate::redis::script;
 use crate::redis::specs::{FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN};
 use crate::redis::table::{Command, Kind, Spec, look_up};
@@ -141,6 +144,8 @@ pub struct Trial<'k> {
     bytes_at_start: usize,
     /// Whether the present request is a forwarded one whose reply will be added to the outcome.
     logs_reply: bool,
+    /// Who has sent the present request.
+    requester: Option<Arc<Requester>>,
 }
 
 impl Trial<'_> {
@@ -152,6 +157,7 @@ impl Trial<'_> {
             usage: Usage::default(),
             lacks_disk: false,
             logs_reply: false,
+            requester: None,
             disk_room: DiskRoom::UNLIMITED,
         }
     }
@@ -174,12 +180,24 @@ impl Trial<'_> {
     /// Runs a [request](Self::request) that its origin answers when it applies the outcome. If the outcome has anything
     /// but the request itself, the origin cannot compute the reply, so the outcome gets that too.
     pub fn forwarded(&mut self, ticket: Ticket, spec: &Spec, args: &[&[u8]], protocol: Protocol) {
+        self.forwarded_as(None, ticket, spec, args, protocol);
+    }
+
+    /// Like [`forwarded`](Self::forwarded). Scripts have the rights of `requester`.
+    pub(crate) fn forwarded_as(
+        &mut self,
+        requester: Option<Arc<Requester>>,
+        ticket: Ticket,
+        spec: &Spec,
+        args: &[&[u8]],
+        protocol: Protocol,
+    ) {
         let is_rewritten = spec.is_costly(args) || matches!(spec.command, Command::Exec | Command::Once);
         let start = self.outcome.len();
         self.mark(Mark::Place(ticket, u64::from(!is_rewritten)));
         let (marked, mut reply) = (self.outcome.len(), Vec::new());
         self.logs_reply = is_rewritten;
-        self.request(spec, args, &mut Reply::new(protocol, &mut reply));
+        self.request_as(requester, spec, args, &mut Reply::new(protocol, &mut reply));
         self.logs_reply = false;
         let has_no_effect = self.outcome.len() == marked;
         if has_no_effect {
@@ -192,10 +210,22 @@ impl Trial<'_> {
 
     /// Runs a client's request. If it reaches a limit, it changes nothing, and its reply is an error.
     pub fn request(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        self.request_as(None, spec, args, reply);
+    }
+
+    /// Like [`request`](Self::request). Scripts have the rights of `requester`.
+    pub(crate) fn request_as(
+        &mut self,
+        requester: Option<Arc<Requester>>,
+        spec: &Spec,
+        args: &[&[u8]],
+        reply: &mut Reply,
+    ) {
+        self.requester = requester;
         let is_full = (self.keyspace.local.limits.max_memory).is_some_and(|max| self.keyspace.used_memory() > max);
         let is_costly = spec.is_costly(args);
         if !is_costly && spec.kind != Kind::Write {
-            return (self.keyspace).read(spec, args, self.keyspace.time_ms(), reply);
+            return self.keyspace.read_as(self.requester(), spec, args, self.keyspace.time_ms(), reply);
         }
         // A plain write may take the keys beyond the limit, as in Redis. Its own size bounds the excess.
         let may_fill_disk = || {
@@ -287,7 +317,7 @@ impl Trial<'_> {
             _ if spec.changes_libraries() => self.change_libraries(spec, args, reply),
             _ if spec.kind == Kind::Write => self.write(spec, prefixed, reply),
             _ => {
-                (self.keyspace).run_read(spec, prefixed, self.keyspace.time_ms(), reply);
+                self.keyspace.run_read(self.requester(), spec, prefixed, self.keyspace.time_ms(), reply);
                 Ok(())
             }
         };
@@ -298,6 +328,13 @@ impl Trial<'_> {
     fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         if spec.is_flush() && self.keyspace.local.refuses_flushes {
             return Err(Error::FLUSH_REFUSED);
+        }
+        // The origin of a forwarded request logs this when it applies the outcome.
+        if spec.is_flush()
+            && !self.logs_reply
+            && let Some(requester) = &self.requester
+        {
+            self.keyspace.local.statistics.audit().note_flush(requester, spec);
         }
         // Check before the command as well, because its arguments may be far too large.
         let length = args.iter().map(|arg| arg.len()).sum();
@@ -436,6 +473,10 @@ impl Trial<'_> {
 impl Host for Trial<'_> {
     fn keyspace(&self) -> &Keyspace {
         self.keyspace
+    }
+
+    fn requester(&self) -> Option<&Requester> {
+        self.requester.as_deref()
     }
 
     fn now_ms(&self) -> u64 {

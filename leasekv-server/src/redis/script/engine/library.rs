@@ -15,7 +15,7 @@ use crate::redis::script::error::{LIBRARY, SCRIPT, ScriptError, Uncaught, from_m
 use crate::redis::script::host::{Account, Function, Host, return_string};
 use crate::redis::script::replies::{error_table, until_nul};
 use crate::redis::script::{json, msgpack, numbers, structs};
-use crate::redis::table::{Command, Tag};
+use crate::redis::table::{Command, Spec, Tag, look_up};
 
 /// The longest text that is compiled. Lua's lexer counts in 32 bits.
 const MAX_SOURCE_BYTES: usize = 512 << 20;
@@ -102,7 +102,9 @@ pub(super) fn install(state: &MeteredLua, context: &Rc<Context>) -> Result<mlua:
     library("cmsgpack", &[msgpack::FUNCTIONS])?;
     library("struct", &[structs::FUNCTIONS])?;
     library("cjson", &[json::FUNCTIONS, json::MORE_FUNCTIONS])?.raw_set("null", Value::NULL)?;
-    commands::add_constants(&library("redis", &[commands::FUNCTIONS])?)?;
+    let redis = library("redis", &[commands::FUNCTIONS])?;
+    redis.raw_set("acl_check_cmd", wrap(lua, context, "acl_check_cmd", acl_check_cmd)?)?;
+    commands::add_constants(&redis)?;
     let chunk = lua.load(include_str!("library.lua")).set_name(LIBRARY);
     chunk.call::<()>(&own)?;
     own.raw_get("failed")
@@ -148,7 +150,9 @@ fn call(args: &Arguments, context: &Context, raises: bool) -> Result<MultiValue>
     meter.hold(words.iter().map(|word| word.len()).sum())?;
     let mut bytes = context.reply.take();
     let mut reply = Reply::new(host.protocol.get(), &mut bytes);
-    if let Some(spec) = context.rules.get().admit(&words, host, &mut reply) {
+    // Without a runner, no command runs.
+    let authorize = |spec: &Spec| meter.with_runner(|runner| runner.authorize(spec, &words)).unwrap_or(Ok(()));
+    if let Some(spec) = context.rules.get().admit_if(&words, host, &mut reply, authorize) {
         let position = match (spec.command, spec.tag) {
             (Command::Scan, _) => Some(1),
             (_, Tag::CollectionScan) => Some(2),
@@ -170,6 +174,20 @@ fn call(args: &Arguments, context: &Context, raises: bool) -> Result<MultiValue>
         context.reply.set(bytes);
     }
     result
+}
+
+fn acl_check_cmd(args: &Arguments, context: &Context) -> Result<MultiValue> {
+    let named = commands::command_to_check(args, &context.host)?;
+    let texts = match words(args) {
+        Ok(texts) => texts,
+        Err(problem) => return refused(args, problem, true),
+    };
+    let words: Vec<&[u8]> = texts.iter().map(|text| &**text).collect();
+    context.meter.hold(words.iter().map(|word| word.len()).sum())?;
+    let is_allowed =
+        context.meter.with_runner(|runner| runner.would_authorize(look_up(&words).unwrap_or(named), &words));
+    context.meter.check()?;
+    is_allowed.unwrap_or(false).into_lua_multi(args.lua)
 }
 
 /// Undoes `tostring(tonumber(cursor))`, which rounds a cursor of 15 digits to 14, as in `2.8147497671066e+14`.

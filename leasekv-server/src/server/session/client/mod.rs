@@ -21,8 +21,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use crate::budget::Budget;
-use crate::member::Port;
+use crate::member::{Port, Viewers};
 use crate::redis::reply::Shape;
+use crate::redis::rights::{DEFAULT_USER, Requester, Rights, User};
 use crate::redis::{Error, Kind, Parser, Protocol, Reply, Spec};
 use crate::server::backup::requests::Export;
 use crate::server::process::stream::Output;
@@ -54,6 +55,10 @@ pub struct Client {
     pub protocol: Protocol,
     /// Whether the client has sent the password, or needs none.
     pub is_authenticated: bool,
+    /// The user of `--users-file` as whom it has logged in.
+    user: Option<Arc<User>>,
+    /// What goes with its scripts, once it has sent one.
+    requester: Option<Arc<Requester>>,
     /// Whether the client has connected to the standalone port.
     pub is_standalone: bool,
     /// Whether it counts towards `--max-clients`. If not, it has an operator's place.
@@ -254,6 +259,8 @@ impl Client {
             parser: Parser::new(),
             protocol: Protocol::Resp2,
             is_authenticated,
+            user: None,
+            requester: None,
             is_standalone: false,
             is_counted: true,
             must_drain: false,
@@ -296,11 +303,35 @@ impl Client {
 
     /// Whether the client has sent the members' password to `--listen`, or has yet to log in there.
     pub(super) fn is_operator(&self) -> bool {
-        !self.is_standalone
+        !self.is_standalone && self.user.is_none()
+    }
+
+    pub(super) fn viewers(&self) -> Viewers {
+        if self.is_operator() { Viewers::Operators } else { Viewers::All }
+    }
+
+    pub(crate) fn user(&self) -> Option<&User> {
+        self.user.as_deref()
+    }
+
+    pub(super) fn set_user(&mut self, user: Option<Arc<User>>) {
+        (self.user, self.requester) = (user, None);
+    }
+
+    /// The rights that its scripts must keep to; `None` if they may call anything.
+    pub(super) fn restrictions(&self) -> Option<&Arc<Rights>> {
+        self.user().map(|user| &user.rights).filter(|rights| rights.are_restricted())
+    }
+
+    pub(super) fn requester(&mut self, from: SocketAddr) -> Arc<Requester> {
+        let known = self.requester.take();
+        let requester = known
+            .unwrap_or_else(|| Arc::new(Requester { label: self.label(from), rights: self.restrictions().cloned() }));
+        Arc::clone(self.requester.insert(requester))
     }
 
     pub(super) fn user_name(&self) -> &str {
-        "default"
+        self.user().map_or(DEFAULT_USER, User::name)
     }
 
     /// Names the client, which has connected `from` this address, for the log.

@@ -4,7 +4,7 @@ use super::caller::Caller;
 use super::{
     channels, cluster, config, databases, export, info, kill, latency, members, monitor, own, scripts, sentinel,
 };
-use super::{standalone, tracking, transactions, wait};
+use super::{standalone, tracking, transactions, users, wait};
 use crate::redis::table::Tag;
 use crate::redis::{self, Command, Error, Protocol, Reply, Spec};
 use crate::server::process::machine;
@@ -58,7 +58,10 @@ pub(super) fn answer(
 ) -> Result<(), Error> {
     sentinel::note_command(caller.client, spec);
     match spec.command {
-        Command::Auth => return own::auth(caller, args, shared),
+        Command::Auth => return users::auth(caller, args, shared),
+        _ if matches!(spec.tag, Tag::AclCat | Tag::AclDryrun | Tag::AclUsers | Tag::AclWhoami) => {
+            return users::acl(caller, spec, args, shared);
+        }
         Command::Hello => return own::hello(caller, args, shared),
         Command::Select => return databases::select(caller, args, shared),
         Command::ClientSetinfo => return own::set_info(caller, args),
@@ -80,6 +83,7 @@ pub(super) fn answer(
         }
         Command::Reset => {
             caller.client.subscriptions.unsubscribe_all(caller.connection_id, shared.member());
+            latency::complete_slow_log(shared, Some(caller));
             own::reset(caller.client, shared);
         }
         command if channels::changes_subscriptions(command) => return channels::run(caller, spec, &args[1..], shared),

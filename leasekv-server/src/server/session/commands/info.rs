@@ -166,6 +166,9 @@ fn stats(shared: &Shared, to: &mut Lines) {
     to.add("total_error_replies", statistics.errors.get());
     let audit = statistics.audit();
     to.add("acl_access_denied_auth", audit.failed_logins);
+    to.add("acl_access_denied_cmd", audit.denied_commands);
+    to.add("acl_access_denied_key", audit.denied_keys);
+    to.add("acl_access_denied_channel", audit.denied_channels);
 }
 
 fn processor(to: &mut Lines) {

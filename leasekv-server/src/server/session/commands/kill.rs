@@ -3,8 +3,7 @@
 use std::net::SocketAddr;
 
 use super::caller::Caller;
-use super::own::{self, USER};
-use super::standalone;
+use super::{own, standalone, users};
 use crate::redis::Error;
 use crate::redis::number::integer;
 use crate::server::session::client::Client;
@@ -17,13 +16,14 @@ struct Filter<'a> {
     id: Option<u64>,
     address: Option<&'a [u8]>,
     local_address: Option<&'a [u8]>,
+    user: Option<&'a [u8]>,
     is_of_type: Option<fn(&Client) -> bool>,
     min_age_seconds: u64,
     includes_caller: bool,
 }
 
 impl<'a> Filter<'a> {
-    fn parse(words: &[&'a [u8]]) -> Result<Filter<'a>, Error> {
+    fn parse(words: &[&'a [u8]], shared: &Shared) -> Result<Filter<'a>, Error> {
         let mut filter = Filter::default();
         if let [address] = words {
             return Ok(Filter { address: Some(address), includes_caller: true, ..filter });
@@ -40,7 +40,7 @@ impl<'a> Filter<'a> {
                 b"addr" => filter.address = Some(value),
                 b"laddr" => filter.local_address = Some(value),
                 b"type" => filter.is_of_type = Some(own::client_type(value)?),
-                b"user" if value == USER => {}
+                b"user" if users::exists(value, shared) => filter.user = Some(value),
                 b"user" => return Err(Error::from_template("ERR No such user '%'", &[value])),
                 b"skipme" if value.eq_ignore_ascii_case(b"yes") => filter.includes_caller = false,
                 b"skipme" if value.eq_ignore_ascii_case(b"no") => filter.includes_caller = true,
@@ -60,13 +60,14 @@ impl<'a> Filter<'a> {
             && self.address.is_none_or(|wanted| is(wanted, from))
             && self.local_address.is_none_or(|wanted| client.local_address.is_some_and(|local| is(wanted, local)))
             && self.is_of_type.is_none_or(|is_of_type| is_of_type(client))
+            && self.user.is_none_or(|wanted| wanted == client.user_name().as_bytes())
             && age_seconds >= self.min_age_seconds
     }
 }
 
 /// Replies, and notes the [connections to close](Client::killed).
 pub(super) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {
-    let filter = Filter::parse(&args[2..])?;
+    let filter = Filter::parse(&args[2..], shared)?;
     let own = filter.includes_caller.then_some((caller.connection_id, caller.from, caller.since, &*caller.client));
     let others = shared.connections.iter().filter_map(|it| Some((it.id, it.from, it.since, it.client()?)));
     let dumps = super::export::receivers();

@@ -17,7 +17,8 @@
 //! | `latency` | `SLOWLOG` and `LATENCY` |
 //! | `members` | the requests of `leasekv-server member` and of new members |
 //! | [`export`] | the requests of `leasekv-server --dump` |
-//! | `own` | `AUTH`, `HELLO`, `RESET` and `CLIENT` |
+//! | `users` | `AUTH` and `ACL` |
+//! | `own` | `HELLO`, `RESET` and `CLIENT` |
 //! | `kill` | `CLIENT KILL` |
 //! | [`scripts`] | `SCRIPT`, and the sources for `EVALSHA` |
 //! | [`wait`] | `WAIT` and `WAITAOF` |
@@ -52,6 +53,7 @@ pub(crate) mod standalone;
 pub(super) mod submitting;
 pub(crate) mod tracking;
 pub mod transactions;
+mod users;
 pub(super) mod versions;
 pub mod wait;
 

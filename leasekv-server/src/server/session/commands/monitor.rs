@@ -11,14 +11,14 @@ use smallvec::SmallVec;
 
 use super::caller::Caller;
 use super::channels::Allowance;
-use crate::member::Port;
+use crate::member::Viewers;
 use crate::redis::database::{parse_number, split_prefix};
 use crate::redis::statistics::is_secret;
 use crate::redis::transaction::commands;
 use crate::redis::{Command, Error, Spec, look_up};
 use crate::server::process::system::unix_time;
-use crate::server::session::client::HasRun;
 use crate::server::session::client::transaction::Transaction;
+use crate::server::session::client::{Client, HasRun};
 use crate::server::session::connections::mark_dirty;
 use crate::server::session::monitors::Lines;
 use crate::server::session::shared::Shared;
@@ -82,17 +82,16 @@ fn show_own(
     if caller.client.is_monitor {
         caller.reply(|reply| reply.encoded(&texts.concat()));
     }
-    let (is_of_standalone, sender) = (caller.client.is_standalone, Some(caller.connection_id));
-    show(Lines { texts, is_of_standalone, sender, transaction }, shared);
+    let (viewers, sender) = (caller.client.viewers(), Some(caller.connection_id));
+    show(Lines { texts, viewers, sender, transaction }, shared);
 }
 
 fn show_calls(shared: &mut Shared) {
-    for (port, calls) in shared.node.member.take_calls() {
+    for (viewers, calls) in shared.node.member.take_calls() {
         for (spec, args) in calls.iter() {
             let (database, args) = split_prefix(&args);
             if let Some(text) = line(database, "lua", spec, args) {
-                let is_of_standalone = port == Port::Standalone;
-                show(Lines { texts: [text].into(), is_of_standalone, sender: None, transaction: None }, shared);
+                show(Lines { texts: [text].into(), viewers, sender: None, transaction: None }, shared);
             }
         }
     }
@@ -146,7 +145,8 @@ fn send(lines: &Lines, shared: &mut Shared) {
     allowance.slow = monitors.slow;
     let receivers = monitors.ids.iter().filter(|id| Some(**id) != lines.sender);
     for (id, text) in receivers.flat_map(|id| lines.texts.iter().map(move |text| (id, text))) {
-        if let Some(connection) = shared.connections.by_id(*id).filter(|it| lines.is_of_standalone || !it.is_standalone)
+        if let Some(connection) = shared.connections.by_id(*id)
+            && (lines.viewers == Viewers::All || connection.client().is_some_and(Client::is_operator))
         {
             allowance.deliver(connection, |client, output| client.push_message(output, |reply| reply.encoded(text)));
         }

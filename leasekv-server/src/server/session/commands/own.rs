@@ -1,47 +1,16 @@
-//! Commands about client connections: `AUTH`, `HELLO`, `RESET` and `CLIENT`.
+//! Commands about client connections: `HELLO`, `RESET` and `CLIENT`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::caller::{Caller, text};
-use super::{databases, standalone, tracking, versions};
+use super::{databases, standalone, tracking, users, versions};
 use crate::redis::{Command, Error, Protocol};
 use crate::server::session::client::Client;
 use crate::server::session::client::subscriptions::Subscriptions;
 use crate::server::session::connections::{BufferUsage, Connections};
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
-
-/// The name of the only user.
-pub(super) const USER: &[u8] = b"default";
-
-pub(super) fn auth(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
-    let (user, password) = match args {
-        [_, _] if shared.settings.client_passwords(caller.client.is_standalone).is_empty() => {
-            return Err(Error::constant(
-                "ERR AUTH <password> called without any password configured for the default user. \
-                 Are you sure your configuration is correct?",
-            ));
-        }
-        [_, password] => (USER, *password),
-        [_, user, password] => (*user, *password),
-        _ => return Err(Error::SYNTAX),
-    };
-    authenticate(caller, user, password, shared)?;
-    caller.reply(|reply| reply.ok());
-    Ok(())
-}
-
-fn authenticate(caller: &mut Caller<'_>, user: &[u8], password: &[u8], shared: &Shared) -> Result<(), Error> {
-    let expected = shared.settings.client_passwords(caller.client.is_standalone);
-    let is_right = expected.is_empty() || expected.iter().any(|expected| expected.matches(password));
-    if !is_right || user != USER {
-        shared.statistics().audit().note_failed_login(caller.from, (user == USER).then_some("default"));
-        return Err(Error::new("WRONGPASS invalid username-password pair or user is disabled."));
-    }
-    caller.client.is_authenticated = true;
-    Ok(())
-}
 
 /// Replies to `HELLO [version [AUTH user password] [SETNAME name]]`. On an error, the protocol and the name stay
 /// unchanged. But if `AUTH` had already succeeded, the client stays logged in.
@@ -63,7 +32,7 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
     while let Some((word, after)) = rest.split_first() {
         rest = match (word.to_ascii_uppercase().as_slice(), after) {
             (b"AUTH", [user, password, after @ ..]) => {
-                authenticate(caller, user, password, shared)?;
+                users::log_in(caller, user, password, shared)?;
                 after
             }
             (b"SETNAME", [given, after @ ..]) => {
@@ -119,6 +88,7 @@ pub(super) fn reset(client: &mut Client, shared: &Shared) {
     client.database = 0;
     client.is_in_wrong_database = false;
     client.is_authenticated = shared.settings.client_passwords(client.is_standalone).is_empty();
+    client.set_user(None);
     client.name.clear();
     tracking::switch_off(client);
 }
@@ -263,13 +233,13 @@ fn line(
     let protocol = if client.protocol == Protocol::Resp3 { 3 } else { 2 };
     let local = client.local_address.map(|it| it.to_string()).unwrap_or_default();
     let (name, (library, version)) = (&client.name, &client.library);
-    let BufferUsage { requests, replies } = held;
+    let (BufferUsage { requests, replies }, user) = (held, client.user_name());
     let (queued, queued_bytes) =
         client.transaction.as_ref().map_or((-1, 0), |it| (it.count().cast_signed(), it.bytes()));
     format!(
         "id={id} addr={from} laddr={local} fd={slot} name={name} age={age} idle={idle} flags={flags} db={} sub={} psub={} \
          ssub={} multi={queued} qbuf={requests} qbuf-free=0 argv-mem={argument_bytes} multi-mem={queued_bytes} rbs=0 rbp=0 \
-         obl=0 oll=0 omem={replies} tot-mem={} events=r cmd={command} user=default redir={redirect} resp={protocol} \
+         obl=0 oll=0 omem={replies} tot-mem={} events=r cmd={command} user={user} redir={redirect} resp={protocol} \
          lib-name={library} lib-ver={version}\n",
         client.database,
         channels.len(),

@@ -136,7 +136,8 @@ fn pass_on(
         spec,
         arrived_at: now,
     };
-    shared.node.member.submit_with(request, interest, args);
+    let requester = spec.has_script(args).then(|| client.requester(caller.from));
+    shared.node.member.submit_with(request, interest, requester, args);
     // A `CONFIG GET` behind the new setting would not wait by itself.
     client.must_drain = spec.command == Command::SetEvents;
     if client.is_standalone && is_costly_read(spec, args) && shared.member().has_waiting(request.connection) {

@@ -29,7 +29,7 @@ pub(crate) fn interest(client: &Client, shared: &Shared) -> Interest {
     Interest {
         is_of_tracker: client.tracking.is_some(),
         tracks_reads: client.tracking.as_deref().is_some_and(tracks_reads),
-        shows_calls: shared.connections.monitors.are_present().then_some(client.port()),
+        shows_calls: shared.connections.monitors.are_present().then(|| client.viewers()),
     }
 }
 

@@ -184,6 +184,8 @@ fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now:
     if spec.kind == Kind::Connection {
         return match spec.command {
             Command::Ping | Command::Echo | Command::Select | Command::Unwatch => Ok(()),
+            // A transaction has the rights of one user.
+            Command::Auth if shared.connections.users.is_some() => Err(NOT_ALLOWED),
             // These change how replies are encoded, or have no single reply.
             Command::Hello
             | Command::Shutdown

@@ -46,6 +46,9 @@ pub(crate) fn check(
 ) -> Verdict {
     let member = shared.member();
     let applied = LogVersion::new(member.version());
+    if needs_rights(client, spec, args, shared) {
+        return before_rights(client, spec, args, has_caught_up, shared);
+    }
     if applied.has_all_commands() || !client.is_authenticated {
         return Verdict::Run(spec);
     }
@@ -73,5 +76,28 @@ pub(crate) fn check(
         true => Verdict::Refuse(error),
         false if client.is_standalone => Verdict::CatchUp(error),
         false => Verdict::Run(spec),
+    }
+}
+
+/// Whether this is a restricted user's script, and this member has not applied the switch after which every leader checks
+/// its calls.
+#[inline]
+pub(crate) fn needs_rights(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared) -> bool {
+    spec.is_script(args) && client.restrictions().is_some() && !LogVersion::new(shared.member().version()).has_rights()
+}
+
+/// The verdict on a request that [`needs_rights`]. It never runs, even if this member may only have missed the switch.
+fn before_rights(client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool, shared: &Shared) -> Verdict {
+    let member = shared.member();
+    let error = match client.is_standalone || member.is_leader() && !member.stored_log_version().has_rights() {
+        true => Error::constant(
+            "ERR scripts of a restricted user need an upgrade of all members, and none may run with --hold-version",
+        ),
+        false => member.redirect(spec, args).unwrap_or(Error::CLUSTER_DOWN),
+    };
+    match has_caught_up {
+        _ if member.is_switching() => Verdict::AwaitSwitch,
+        true => Verdict::Refuse(error),
+        false => Verdict::CatchUp(error),
     }
 }

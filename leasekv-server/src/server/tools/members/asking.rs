@@ -225,6 +225,9 @@ pub(crate) fn explained(error: &str, address: &str) -> String {
         ErrorReply::NeedsPassword | ErrorReply::WrongPassword => format!(
             "the server at {address} needs its password, from --password-file FILE or LEASEKV_PASSWORD: {error}"
         ),
+        ErrorReply::NoPermission => format!(
+            "the server at {address}: {error}. Its log names the missing right. Only `member list`, --dump and import work with --user"
+        ),
         _ => format!("the server at {address}: {error}"),
     }
 }

@@ -9,6 +9,7 @@
 //! | `dialogues` | what a session remembers: watches, databases, subscriptions and tracking |
 //! | `readers` | that a new leader serves no outdated keys |
 //! | `stranded` | that with `--reads quorum`, a leader which is cut off answers no read |
+//! | `restricted` | that a restricted user neither reads nor changes a foreign key |
 //! | `hoarder` | that a pipeline which fills `--max-buffers` is paused or refused, in order |
 //! | `bystander` | that a former leader disconnects its clients |
 
@@ -18,6 +19,7 @@ mod fields;
 mod hoarder;
 mod lifetimes;
 mod readers;
+pub(crate) mod restricted;
 mod stranded;
 mod subscribers;
 mod workers;
@@ -71,6 +73,7 @@ impl Probes {
             Box::new(dialogues::Dialogues::default()),
             Box::new(hoarder::Hoarder::default()),
             Box::new(readers::Readers::default()),
+            Box::new(restricted::Restricted::default()),
         ];
         all.retain(|_| cluster.rng.random());
         all.push(Box::new(bystander::Bystander::default()));

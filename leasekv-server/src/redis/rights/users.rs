@@ -1,0 +1,80 @@
+//! Named users and their passwords.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use ring::digest::{SHA256, digest};
+use subtle::ConstantTimeEq;
+
+use super::{Rights, TOKEN_PREFIX};
+use crate::redis::keyspace::MAX_TOKEN_BYTES;
+
+/// The user of a login without a name.
+pub(crate) const DEFAULT_USER: &str = "default";
+
+#[derive(Default)]
+pub(crate) struct User {
+    pub(crate) rights: Arc<Rights>,
+    pub(crate) is_enabled: bool,
+    /// The [`hash`] of each password.
+    pub(super) passwords: Vec<String>,
+}
+
+impl fmt::Debug for User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.rights.fmt(f)
+    }
+}
+
+impl User {
+    pub(crate) fn name(&self) -> &str {
+        &self.rights.user
+    }
+
+    /// The token that replaces the user's own in `ONCE`, so that nobody gets another user's reply. `None` keeps it: `default`
+    /// has had its tokens before there were users, and one that is too long must still be refused.
+    pub(crate) fn own_token(&self, token: &[u8]) -> Option<Vec<u8>> {
+        (self.name() != DEFAULT_USER && token.len() <= MAX_TOKEN_BYTES).then(|| {
+            // No name has a space.
+            [TOKEN_PREFIX, hash(&[self.name().as_bytes(), b" ", token].concat()).as_bytes()].concat()
+        })
+    }
+}
+
+/// All users by name. [`DEFAULT_USER`] is among them.
+#[derive(Debug)]
+pub(crate) struct Users(pub(super) BTreeMap<String, Arc<User>>);
+
+impl Users {
+    pub(crate) fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
+        self.0.get(str::from_utf8(name).ok()?)
+    }
+
+    pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
+    /// The user who has this name and this password.
+    pub(crate) fn with_password(&self, name: &[u8], password: &[u8]) -> Option<&Arc<User>> {
+        let guess = hash(password);
+        self.get(name).filter(|user| user.passwords.iter().any(|it| it.as_bytes().ct_eq(guess.as_bytes()).into()))
+    }
+
+    /// Whether a user of an earlier file is still enabled, and has the same rights.
+    pub(crate) fn still_have(&self, user: &User) -> bool {
+        self.0.get(user.name()).is_some_and(|now| now.is_enabled && now.rights == user.rights)
+    }
+
+    /// A digest of all but the passwords.
+    pub(crate) fn digest(&self) -> u32 {
+        let all: Vec<(bool, &Rights)> = self.0.values().map(|user| (user.is_enabled, &*user.rights)).collect();
+        let encoded = postcard::to_stdvec(&all).expect("writing to memory cannot fail");
+        u32::from_be_bytes(*digest(&SHA256, &encoded).as_ref().first_chunk().expect("it has 32 bytes"))
+    }
+}
+
+/// SHA-256 in lower-case hex, as in the file.
+pub(super) fn hash(text: &[u8]) -> String {
+    crate::redis::number::hex(digest(&SHA256, text).as_ref())
+}

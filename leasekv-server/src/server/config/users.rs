@@ -1,0 +1,36 @@
+//! Reads `--users-file`.
+
+use std::path::{Path, PathBuf};
+
+use super::fatal::Fatal;
+use super::options::GivenOptions;
+use super::password::read_text;
+use super::values::read_path;
+use crate::redis::rights::Users;
+
+/// The users of `--users-file`, as they were last read.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct UsersFile {
+    pub(crate) path: PathBuf,
+    pub(crate) users: Users,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl UsersFile {
+    /// Takes the option out of `given`, and reads its file.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read, or has a rule that is not understood.
+    pub fn take(given: &mut GivenOptions) -> Result<Option<UsersFile>, Fatal> {
+        given.take("users-file", "the path of a file", read_path)?.as_deref().map(UsersFile::read).transpose()
+    }
+
+    pub(crate) fn read(path: &Path) -> Result<UsersFile, Fatal> {
+        let (origin, text) = read_text("--users-file", path)?;
+        let placed = |text| format!("{origin}: {text}");
+        let (users, warnings) = Users::parse(&text).map_err(placed)?;
+        Ok(UsersFile { path: path.to_owned(), users, warnings: warnings.into_iter().map(placed).collect() })
+    }
+}

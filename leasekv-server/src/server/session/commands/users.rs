@@ -1,0 +1,100 @@
+//! `AUTH` and `ACL`.
+
+use super::caller::Caller;
+use super::latency;
+use crate::redis::rights::{CATEGORIES, DEFAULT_USER, User};
+use crate::redis::table::{self, Tag};
+use crate::redis::{Error, Spec, find, look_up};
+use crate::server::session::shared::Shared;
+
+pub(super) fn auth(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
+    let (user, password) = match args {
+        [_, _] if shared.settings.client_passwords(caller.client.is_standalone).is_empty() => {
+            return Err(Error::constant(
+                "ERR AUTH <password> called without any password configured for the default user. \
+                 Are you sure your configuration is correct?",
+            ));
+        }
+        [_, password] => (DEFAULT_USER.as_bytes(), *password),
+        [_, user, password] => (*user, *password),
+        _ => return Err(Error::SYNTAX),
+    };
+    log_in(caller, user, password, shared)?;
+    caller.reply(|reply| reply.ok());
+    Ok(())
+}
+
+/// After an error, the client keeps its earlier login.
+pub(super) fn log_in(caller: &mut Caller<'_>, name: &[u8], password: &[u8], shared: &Shared) -> Result<(), Error> {
+    let client = &*caller.client;
+    let of_port = shared.settings.client_passwords(client.is_standalone);
+    let has_port_password =
+        name == DEFAULT_USER.as_bytes() && (of_port.is_empty() || of_port.iter().any(|it| it.matches(password)));
+    let fail = || {
+        let shown = str::from_utf8(name).ok().filter(|_| exists(name, shared));
+        shared.statistics().audit().note_failed_login(caller.from, shown);
+        Error::constant("WRONGPASS invalid username-password pair or user is disabled.")
+    };
+    let user = match &shared.connections.users {
+        Some(users) if client.is_standalone || !has_port_password => {
+            let found = if has_port_password { users.get(name) } else { users.with_password(name, password) };
+            Some(found.filter(|user| user.is_enabled).ok_or_else(fail)?)
+        }
+        _ if has_port_password => None,
+        _ => return Err(fail()),
+    };
+    if client.is_authenticated && client.user().map(User::name) != user.map(|it| it.name()) {
+        if client.subscriptions.count() > 0 || client.is_monitor || client.tracking.is_some() {
+            return Err(Error::constant(
+                "ERR a client cannot change its user while it is subscribed, monitors or tracks keys",
+            ));
+        }
+        latency::complete_slow_log(shared, Some(caller));
+    }
+    caller.client.is_authenticated = true;
+    caller.client.set_user(user.cloned());
+    Ok(())
+}
+
+pub(super) fn exists(name: &[u8], shared: &Shared) -> bool {
+    name == DEFAULT_USER.as_bytes() || shared.connections.users.as_ref().is_some_and(|users| users.get(name).is_some())
+}
+
+/// Answers a subcommand of `ACL`.
+pub(super) fn acl(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
+    let names: Vec<&str> = match (spec.tag, &args[2..]) {
+        (Tag::AclWhoami, _) => {
+            let name = caller.client.user_name().to_owned();
+            caller.reply(|reply| reply.bulk(name.as_bytes()));
+            return Ok(());
+        }
+        (Tag::AclDryrun, [name, request @ ..]) => return dry_run(caller, name, request, shared),
+        (Tag::AclUsers, _) => shared.connections.users.as_ref().map_or(vec![DEFAULT_USER], |it| it.names().collect()),
+        (Tag::AclCat, []) => CATEGORIES.into(),
+        (Tag::AclCat, [category]) => {
+            let position = CATEGORIES.iter().position(|it| category.eq_ignore_ascii_case(it.as_bytes()));
+            let position = position.ok_or_else(|| Error::from_template("ERR Unknown category '%'", &[category]))?;
+            table::all().iter().filter(|it| it.properties.has_category(position)).map(|it| it.name).collect()
+        }
+        _ => return Err(Error::wrong_subcommand(args)),
+    };
+    caller.reply(|reply| {
+        reply.array(names.len());
+        names.iter().for_each(|name| reply.bulk(name.as_bytes()));
+    });
+    Ok(())
+}
+
+fn dry_run(caller: &mut Caller<'_>, name: &[u8], request: &[&[u8]], shared: &Shared) -> Result<(), Error> {
+    if !exists(name, shared) {
+        return Err(Error::from_template("ERR User '%' not found", &[name]));
+    }
+    find(request[0]).ok_or_else(|| Error::from_template("ERR Command '%' not found", &request[..1]))?;
+    let spec = look_up(request)?;
+    let user = shared.connections.users.as_ref().and_then(|users| users.get(name));
+    match user.and_then(|user| Some(user.rights.check(spec, request).err()?.explanation(&user.rights))) {
+        Some(explanation) => caller.reply(|reply| reply.bulk(&explanation)),
+        None => caller.reply(|reply| reply.ok()),
+    }
+    Ok(())
+}
