@@ -32,7 +32,7 @@ impl LogVersion {
     pub(crate) const SECOND_COUNT: LogVersion = LogVersion(7);
     pub(crate) const KEYS_BEFORE_FIELDS: LogVersion = LogVersion(7);
     const RIGHTS: LogVersion = LogVersion(8);
-    pub(crate) const LATEST: LogVersion = LogVersion(7);
+    pub(crate) const LATEST: LogVersion = LogVersion(8);
 
     pub(crate) const fn new(number: u32) -> LogVersion {
         LogVersion(number)

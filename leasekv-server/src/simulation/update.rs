@@ -21,6 +21,7 @@ impl Update {
     /// Most clusters use the latest version from the beginning.
     pub(crate) fn pick(plan: &Plan, rng: &mut Xoshiro256PlusPlus) -> Update {
         let earlier_version = match rng.random::<f64>() {
+            0.5..0.55 => LogVersion::SECOND_COUNT.number(),
             0.55..0.65 => LogVersion::REDIS_7_4.number(),
             0.65..0.8 => OUTCOME_VERSION,
             0.8.. if !plan.has_changes && plan.has_scripts => SCRIPT_FIXES_VERSION,

@@ -107,7 +107,7 @@ fn a_target_that_has_not_switched_gets_no_hash_without_its_lifetimes() {
     target.set_options(&[]);
     target.restart(0);
     wait_until("it has switched", || {
-        target.submit_with_retries(&["INFO"]).text().contains("log_version:7").then_some(())
+        target.submit_with_retries(&["INFO"]).text().contains("log_version:8").then_some(())
     });
     run_with_input(PROGRAM, &line, b"", 0);
     assert_eq!(ends(&target, "timed"), [0, -1, -2]);

@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, STANDALONE};
 fn assert_quiet(cluster: &Cluster) {
     for position in cluster.running() {
         cluster.await_log(position, "] ready: ");
-        cluster.await_log(position, "contents have version 7");
+        cluster.await_log(position, "contents have version 8");
     }
     for position in cluster.running() {
         let log = cluster.log(position);

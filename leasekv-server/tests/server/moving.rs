@@ -27,7 +27,7 @@ fn a_directory_of_the_old_format_needs_peers_only_until_it_is_migrated() {
     cluster.set_options(&[]);
     restart_all(&mut cluster);
     for position in 0..3 {
-        cluster.await_log(position, "contents have version 7");
+        cluster.await_log(position, "contents have version 8");
     }
     cluster.assert_works();
     cluster.set_peers(&[]);

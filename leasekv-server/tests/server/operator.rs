@@ -33,7 +33,7 @@ impl Cluster {
     pub(crate) fn with_data(count: usize, options: &[&str]) -> Cluster {
         let cluster = Cluster::start(count, options);
         if !options.contains(&"--hold-version") {
-            (0..count).for_each(|position| cluster.await_log(position, "contents have version 7"));
+            (0..count).for_each(|position| cluster.await_log(position, "contents have version 8"));
         }
         cluster.submit_with_retries(&["SET", "first", "kept"]);
         (0..count).for_each(|position| cluster.await_value(position, "first", "kept"));

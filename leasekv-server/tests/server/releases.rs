@@ -239,6 +239,8 @@ fn a_cluster_of_0_5_0_keeps_its_contents() {
     let cluster = Cluster::from_archive("0.5.0/directories.tar.xz", &["1", "2", "", "4"], &[]);
     assert_remembers_token(&cluster);
     assert_contents(&cluster, "0.5.0", "cluster");
+    cluster.await_log(0, "contents have version 8");
+    assert_eq!(cluster.disk_format(0), 9);
 }
 
 #[test]
@@ -284,9 +286,9 @@ fn a_held_cluster_keeps_the_format_and_the_count_of_memory_of_0_4_0_until_it_swi
 
     assert!(cluster.terminate(0).success());
     cluster.restart(0);
-    (0..2).for_each(|position| cluster.await_log(position, "contents have version 7"));
+    (0..2).for_each(|position| cluster.await_log(position, "contents have version 8"));
     assert!(used_memory(&cluster) < before);
-    assert_eq!([0, 1].map(|position| cluster.disk_format(position)), [8; 2]);
+    assert_eq!([0, 1].map(|position| cluster.disk_format(position)), [9; 2]);
     // Now the logs have entries of both versions.
     (0..2).for_each(|position| cluster.kill(position));
     (0..2).for_each(|position| cluster.restart(position));

@@ -96,7 +96,7 @@ impl Cluster {
         assert_eq!(client.submit(&["EVAL", "return redis.REDIS_VERSION", "0"]), Value::bulk("7.4.0"));
         assert_eq!(consumers_after_an_empty_poll(&mut client), 1);
         assert_eq!(reported_versions(&mut client), ["7.4.0"; 2]);
-        assert_eq!(self.disk_format(position), 8);
+        assert_eq!(self.disk_format(position), 9);
     }
 }
 
@@ -119,7 +119,7 @@ fn a_held_cluster_works_without_the_newer_commands_and_then_switches() {
 
     assert!(cluster.terminate(0).success());
     cluster.restart(0);
-    cluster.await_log(0, "contents have version 7");
+    cluster.await_log(0, "contents have version 8");
     // The other member may not know of the switch yet.
     (0..2).rev().for_each(|position| cluster.assert_has_switched(position));
     cluster.run_member("verify");

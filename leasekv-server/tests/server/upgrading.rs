@@ -26,11 +26,13 @@ const FIFTH_RELEASE: &str = "0.4.0";
 const SIXTH_RELEASE: &str = "0.5.0";
 /// The message that a server prints when it upgrades the log format. From then on, earlier releases cannot read the
 /// data.
-const FORMAT_UPGRADED: &str = "the log's contents have version 7";
+const FORMAT_UPGRADED: &str = "the log's contents have version 8";
 /// The same message of the third and the fourth release.
 const HAS_VERSION_5: &str = "the log's contents have version 5";
 /// That of the fifth release.
 const HAS_VERSION_6: &str = "the log's contents have version 6";
+/// That of the sixth release.
+const HAS_VERSION_7: &str = "the log's contents have version 7";
 
 /// Returns the path of a release's server binary: the one in a variable such as `LEASEKV_RELEASE_e7062f87`, or else one
 /// that is built from the Git history.
@@ -172,7 +174,7 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
     assert_eq!(cluster.await_exit(0).code(), Some(2));
     let log = cluster.log(0);
     let last = log.lines().last().unwrap_or_default();
-    assert!(last.contains("format 8"), "{last}");
+    assert!(last.contains("format 9"), "{last}");
 }
 
 /// Appends a number to a list, and counts it in a hash.
@@ -256,7 +258,7 @@ fn update_from(cluster: &mut Cluster, earlier: &str, assert_is_held: fn(&Cluster
     select_binary(cluster, Some(earlier));
     cluster.spawn(0, &[]);
     assert_eq!(cluster.await_exit(0).code(), Some(2));
-    assert!(cluster.log(0).lines().last().is_some_and(|last| last.contains("format 8")), "{}", cluster.log(0));
+    assert!(cluster.log(0).lines().last().is_some_and(|last| last.contains("format 9")), "{}", cluster.log(0));
     select_binary(cluster, None);
     cluster.restart(0);
 }
@@ -298,21 +300,13 @@ fn an_update_from_the_fifth_release_loses_nothing() {
     update_under_scripts_and_transactions(cluster, |it| update_from(it, FIFTH_RELEASE, assert_is_held));
 }
 
-/// The sixth release has today's formats, so the way back stays open.
 #[test]
 #[ignore = "builds the sixth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
-fn an_update_from_the_sixth_release_and_back_loses_nothing() {
+fn an_update_from_the_sixth_release_loses_nothing() {
     let cluster = old_cluster(SIXTH_RELEASE);
-    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
-    update_under_scripts_and_transactions(cluster, |cluster| {
-        for (release, position) in
-            [None, Some(SIXTH_RELEASE), None].into_iter().flat_map(|it| (0..3).map(move |at| (it, at)))
-        {
-            restart_on_binary(cluster, position, release);
-            (1..=3).for_each(|id| drop(cluster.run_member(&format!("transfer {id}"))));
-            cluster.run_member("verify");
-        }
-    });
+    (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_7));
+    let assert_is_held = |cluster: &Cluster, position| assert_eq!(cluster.disk_format(position), 8);
+    update_under_scripts_and_transactions(cluster, |it| update_from(it, SIXTH_RELEASE, assert_is_held));
 }
 
 #[test]
@@ -391,7 +385,7 @@ fn members_of_the_fifth_release_stay_equal_under_random_commands() {
 #[test]
 #[ignore = "builds the sixth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn members_of_the_sixth_release_stay_equal_under_random_commands() {
-    assert_equal_under_random_commands(SIXTH_RELEASE, FORMAT_UPGRADED);
+    assert_equal_under_random_commands(SIXTH_RELEASE, HAS_VERSION_7);
 }
 
 /// Every member runs commands such as `SPOP` itself. `has_switched` is the release's message about its log version.

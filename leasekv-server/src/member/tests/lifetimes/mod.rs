@@ -48,13 +48,13 @@ fn the_switch_waits_for_permission_and_reaches_every_member() {
     machines.allow_version(99);
     machines.run(SECOND);
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
-    assert_eq!(machines.formats(), [8; 3]);
+    assert_eq!(machines.formats(), [9; 3]);
     assert_eq!(machines.submit("ttl a"), ":99");
     // The log format is never downgraded, even if the members now allow only version 1. So the data directories stay in
-    // format 8, which is the one for the latest log format.
+    // format 9, which is the one for the latest log format.
     machines.allow_version(FIRST_VERSION);
     machines.restart_all(SECOND);
-    assert_eq!(machines.formats(), [8; 3]);
+    assert_eq!(machines.formats(), [9; 3]);
     assert_eq!(machines.submit("exists a"), ":1");
     machines.run(SECOND);
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
