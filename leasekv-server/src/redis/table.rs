@@ -179,6 +179,7 @@ pub(crate) enum Tag {
     ClientTrackinginfo,
     /// HSCAN, SSCAN or ZSCAN.
     CollectionScan,
+    Delifeq,
     /// A read of only the fields that follow its key, such as HGET.
     FieldRead,
     /// HTTL, HPTTL, HEXPIRETIME or HPEXPIRETIME.

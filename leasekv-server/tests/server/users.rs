@@ -36,7 +36,8 @@ fn a_login_needs_an_enabled_user_or_an_operator() {
         assert_reply(client, "MULTI; AUTH admin ADMIN-PASSWORD; EXEC", "EXECABORT");
         assert_reply(client, "CLIENT TRACKING ON; AUTH reader READER-PASSWORD", "cannot change its user");
         assert_reply(client, "RESET; GET app:1", "NOAUTH");
-        assert_reply(client, "AUTH reader READER-PASSWORD; GET app:1", "Null");
+        assert_reply(client, "AUTH reader READER-PASSWORD; MULTI; GET app:1; EXEC", "List([Null])");
+        assert_reply(client, "ONCE token SETT app:1 1", "unknown command");
         assert_reply(client, "SET app:1 1", "NOPERM User reader has no permissions to run the 'set' command");
     }
     cluster.reload_users("user default on >DEFAULT-PASSWORD ~a +get");
@@ -136,6 +137,7 @@ fn a_reload_closes_only_connections_whose_rights_have_changed() {
     assert_reply(&mut reader, "AUTH reader READER-PASSWORD", "WRONGPASS");
     assert_reply(&mut reader, "AUTH reader NEW-PASSWORD", "OK");
     assert_reply(&mut cluster.client(0), "RPUSH app:jobs 1; LLEN app:jobs", "1");
+    assert_reply(&mut cluster.client(0), "CLIENT KILL USER default SKIPME no", "0");
     assert_reply(&mut cluster.client(0), "CLIENT KILL USER reader", "1");
     assert!(reader.is_closed());
 }

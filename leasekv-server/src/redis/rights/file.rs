@@ -21,8 +21,8 @@ impl Users {
         for (line, number) in lines.zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#')) {
             let warn = |warning| warnings.push(format!("line {number}: {warning}"));
             let user = parse_user(line, warn).map_err(|problem| format!("line {number}: {problem}"))?;
-            if let Some(earlier) = users.insert(user.name().to_owned(), Arc::new(user)) {
-                return Err(format!("line {number}: user {} has an earlier line", earlier.name()));
+            if users.insert(user.name().to_owned(), Arc::new(user)).is_some() {
+                return Err(format!("line {number}: this user has an earlier line"));
             }
         }
         match users.contains_key(DEFAULT_USER) {
@@ -42,12 +42,16 @@ fn parse_user(line: &str, mut warn: impl FnMut(String)) -> Result<User, String> 
     }
     let line = unquoted(line).unwrap_or_else(|| line.to_owned());
     // Such a character could join a denial to the pattern before it.
-    if line.contains(|it: char| (it.is_control() || it.is_whitespace()) && !matches!(it, ' ' | '\t')) {
-        return Err("it has a control character, or a special space such as a non-breaking one".to_owned());
+    if line.contains(is_invisible) {
+        return Err("it has an invisible character, such as a non-breaking space".to_owned());
     }
     let mut words = line.split_whitespace();
     let name = match (words.next(), words.next()) {
-        (Some(first), Some(name)) if first.eq_ignore_ascii_case("user") && !name.starts_with(['>', '#']) => name,
+        (Some(first), Some(name))
+            if first.eq_ignore_ascii_case("user") && !name.contains('>') && !name.starts_with('#') =>
+        {
+            name
+        }
         _ => return Err("expected `user NAME RULE...`".to_owned()),
     };
     let mut draft = Draft::default();
@@ -57,16 +61,28 @@ fn parse_user(line: &str, mut warn: impl FnMut(String)) -> Result<User, String> 
         draft.warning.take().map(placed).into_iter().for_each(&mut warn);
     }
     let Draft { rights, is_enabled, passwords, has_nopass, .. } = draft;
+    if is_enabled.is_none() && !passwords.is_empty() {
+        warn("this user cannot log in: it needs the rule on".to_owned());
+    }
+    let is_enabled = is_enabled.unwrap_or(false);
     if is_enabled && passwords.is_empty() {
         match name {
             DEFAULT_USER if has_nopass => {
                 warn("nopass is ignored: user default still needs its port's password".to_owned())
             }
             DEFAULT_USER => {}
-            _ => warn(format!("user {name} cannot log in: it needs >PASSWORD, and nopass is ignored")),
+            _ => warn("this user cannot log in: it needs >PASSWORD, and nopass is ignored".to_owned()),
         }
     }
     Ok(User { rights: Arc::new(Rights { user: name.to_owned(), ..rights }), is_enabled, passwords })
+}
+
+fn is_invisible(character: char) -> bool {
+    match character {
+        ' ' | '\t' => false,
+        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}' => true,
+        _ => character.is_control() || character.is_whitespace(),
+    }
 }
 
 /// The text of a line such as `1) "user default off"`, as `redis-cli` prints it to a terminal.
@@ -82,7 +98,8 @@ fn unquoted(line: &str) -> Option<String> {
 #[derive(Default)]
 struct Draft {
     rights: Rights,
-    is_enabled: bool,
+    /// `None` without `on` and `off`.
+    is_enabled: Option<bool>,
     passwords: Vec<String>,
     has_nopass: bool,
     /// The warning on the last rule.
@@ -91,6 +108,9 @@ struct Draft {
 
 impl Draft {
     fn apply(&mut self, rule: &str) -> Result<(), String> {
+        if rule.ends_with(['"', '\'']) || rule.starts_with(['~', '%', '&']) && rule.contains(',') {
+            self.warning = Some("quotes and commas count as a part of it; only spaces separate rules".to_owned());
+        }
         match rule.split_at_checked(1).unwrap_or_default() {
             (">", "") => return Err("expected a password right after >".to_owned()),
             (">", password) => self.passwords.push(hash(password.as_bytes())),
@@ -120,7 +140,7 @@ impl Draft {
 
     fn apply_keyword(&mut self, keyword: &str) -> Result<(), String> {
         match keyword {
-            "on" | "off" => self.is_enabled = keyword == "on",
+            "on" | "off" => self.is_enabled = Some(keyword == "on"),
             "nopass" | "resetpass" => (self.passwords, self.has_nopass) = (Vec::new(), keyword == "nopass"),
             "allkeys" => self.apply("~*")?,
             "allchannels" => self.apply("&*")?,

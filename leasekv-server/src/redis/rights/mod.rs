@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::glob;
 use super::keyspace::commands::sorting;
-use super::table::{Command, Spec, look_up};
+use super::table::{Command, Spec, Tag, look_up};
 
 pub(crate) use super::specs::{Access, CATEGORIES};
 pub(crate) use denial::Denial;
@@ -151,6 +151,8 @@ fn needed_access(spec: &Spec, args: &[&[u8]]) -> [Access; 2] {
         Command::Set if !has_option(3, ["get", "ifeq"]) => [Access::WRITE; 2],
         Command::Bitfield if !has_option(2, ["set", "incrby"]) => [Access::READ; 2],
         Command::Sort => [Access::READ, Access::WRITE],
+        // Its reply confirms a guess of the value.
+        _ if spec.tag == Tag::Delifeq => [Access::ALL; 2],
         _ => spec.properties.key_access,
     }
 }

@@ -35,12 +35,13 @@ fn a_rule_that_is_not_understood_is_refused_with_its_place() {
         ("> secret", "right after >"),
         ("<secret", "does not have"),
         ("+@all ~a\u{a0}-flushall", "non-breaking"),
+        ("+@all ~a\u{200b}-flushall", "invisible"),
         (&"+get ".repeat(2_000), "more than 8192 bytes"),
     ] {
         let problem = parse(rules).expect_err(rules);
         assert!(problem.starts_with("line 2: ") && problem.contains(expected), "{problem}");
     }
-    assert_eq!(parse("on\nuser app off").expect_err("twice"), "line 3: user app has an earlier line");
+    assert_eq!(parse("on\nuser app off").expect_err("twice"), "line 3: this user has an earlier line");
     assert!(Users::parse("user app on").expect_err("no default").contains("user default off"));
 }
 
@@ -50,6 +51,21 @@ fn what_this_server_lacks_may_be_denied_and_grants_nothing() {
         parse("on >a -debug -@geo -@json -ft.search -config|rewrite +geoadd +gett ~*").expect("valid");
     assert!(!allows(&users, "app", "get a"));
     assert!(matches!(&warnings[..], [a, b] if a.contains("+geoadd") && b.ends_with("+get?")), "{warnings:?}");
+}
+
+#[test]
+fn likely_slips_get_a_message_without_the_password() {
+    for (line, expected) in [
+        ("user app>s3cret on", "expected `user NAME"),
+        ("user app:s3cret on", "needs >PASSWORD"),
+        ("user app >s3cret", "needs the rule on"),
+        ("user app on >'s3cret'", "quotes"),
+        ("user app on >s3cret +@all ~a,-flushall", "commas"),
+    ] {
+        let said =
+            Users::parse(&format!("user default off\n{line}")).map_or_else(|it| it, |(_, warnings)| warnings.concat());
+        assert!(said.contains(expected) && !said.contains("s3cret"), "{line}: {said}");
+    }
 }
 
 #[test]

@@ -38,7 +38,7 @@ pub(super) const SPECS: &[Spec] = &[
         key_flags: "RW access update", categories: "write string fast",
         group: "string", since: "1.0.0", syntax: "key decrement",
         summary: "Take from an integer", ..write(strings::decrement) },
-    Spec { name: "delifeq", version: OUTCOME_VERSION, arity: 3, flags: "write fast", keys: (1, 1, 1),
+    Spec { name: "delifeq", tag: Tag::Delifeq, version: OUTCOME_VERSION, arity: 3, flags: "write fast", keys: (1, 1, 1),
         key_flags: "RM delete", categories: "write string fast",
         group: "string", since: "9.0.0", syntax: "key value",
         summary: "Delete a key if it has this value", ..write(strings::delifeq) },

@@ -360,7 +360,7 @@ fn reply(
             "+OK".to_owned()
         }
         // Only a member serves named users.
-        [_, _] if is("AUTH") => format!("-CLUSTERDOWN {reason}"),
+        [_, _] if is("AUTH") => "-CLUSTERDOWN this server is no member yet".to_owned(),
         _ if !*is_authenticated => "-NOAUTH Authentication required.".to_owned(),
         [] if is("PING") => "+PONG".to_owned(),
         // All releases take an error for a reason to wait, and show it.

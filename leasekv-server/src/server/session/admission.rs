@@ -134,7 +134,10 @@ pub(super) fn decide<'a>(
         // The right to `EVALSHA` is not that to `EVAL`, which may have replaced it.
         let spec = if std::ptr::eq(sent, request.args) { spec } else { redis::look_up(sent).unwrap_or(spec) };
         if let Err(denial) = user.rights.check(spec, sent) {
-            return Decision::Refuse(Refusal::Denied(denial, denial.error(&user.rights)));
+            let mistake = if spec.command == Command::Once { redis::look_up(&sent[2..]).err() } else { None };
+            return Decision::Refuse(
+                mistake.map_or_else(|| Refusal::Denied(denial, denial.error(&user.rights)), Refusal::Invalid),
+            );
         }
         // A new cluster gets its databases and the check of rights by the same switch.
         if versions::needs_rights(client, spec, sent, shared)

@@ -40,7 +40,10 @@ impl<'a> Filter<'a> {
                 b"addr" => filter.address = Some(value),
                 b"laddr" => filter.local_address = Some(value),
                 b"type" => filter.is_of_type = Some(own::client_type(value)?),
-                b"user" if users::exists(value, shared) => filter.user = Some(value),
+                // Without the file, every client is `default`. With it, an operator is none of its users.
+                b"user" if users::exists(value, shared) => {
+                    filter.user = shared.connections.users.as_ref().and(Some(value))
+                }
                 b"user" => return Err(Error::from_template("ERR No such user '%'", &[value])),
                 b"skipme" if value.eq_ignore_ascii_case(b"yes") => filter.includes_caller = false,
                 b"skipme" if value.eq_ignore_ascii_case(b"no") => filter.includes_caller = true,
@@ -60,7 +63,7 @@ impl<'a> Filter<'a> {
             && self.address.is_none_or(|wanted| is(wanted, from))
             && self.local_address.is_none_or(|wanted| client.local_address.is_some_and(|local| is(wanted, local)))
             && self.is_of_type.is_none_or(|is_of_type| is_of_type(client))
-            && self.user.is_none_or(|wanted| wanted == client.user_name().as_bytes())
+            && self.user.is_none_or(|wanted| client.user().is_some_and(|user| wanted == user.name().as_bytes()))
             && age_seconds >= self.min_age_seconds
     }
 }

@@ -223,10 +223,11 @@ pub(crate) fn explained(error: &str, address: &str) -> String {
         }
         ErrorReply::Refused(reason) => reason.to_owned(),
         ErrorReply::NeedsPassword | ErrorReply::WrongPassword => format!(
-            "the server at {address} needs its password, from --password-file FILE or LEASEKV_PASSWORD: {error}"
+            "the server at {address} needs its password, from --password-file FILE or LEASEKV_PASSWORD (with --user, that user's): {error}"
         ),
         ErrorReply::NoPermission => format!(
-            "the server at {address}: {error}. Its log names the missing right. Only `member list`, --dump and import work with --user"
+            "the server at {address}: {error}. Grant that in its --users-file. To change or verify members, leave out \
+             --user, and give the members' password"
         ),
         _ => format!("the server at {address}: {error}"),
     }
