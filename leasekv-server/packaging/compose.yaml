@@ -1,0 +1,49 @@
+# A cluster of three members on one machine. See "Docker Compose" in docs/server/running.md.
+name: leasekv
+
+x-member: &member
+  build:
+    context: ../..
+    dockerfile: leasekv-server/packaging/Dockerfile
+  entrypoint:
+    - leasekv-server
+    - --config=/etc/leasekv/server.conf
+    - --members=kv1:6379,kv2:6379,kv3:6379
+    - --listen-standalone=0.0.0.0:6380
+    - --http=127.0.0.1:7080
+  environment:
+    LEASEKV_PASSWORD: ${LEASEKV_PASSWORD:?set the password of members and operators in .env}
+    LEASEKV_STANDALONE_PASSWORD: ${LEASEKV_STANDALONE_PASSWORD:?set the password of applications in .env}
+  restart: unless-stopped
+  healthcheck:
+    # The image has no HTTP client.
+    test:
+      - CMD
+      - bash
+      - -c
+      - exec 3<>/dev/tcp/127.0.0.1/7080 && printf 'GET /ready HTTP/1.0\r\n\r\n' >&3 && grep '^HTTP/1.. 200' <&3
+    interval: 15s
+    # A member is not ready while it loads its directory or catches up.
+    start_period: 5m
+
+services:
+  kv1:
+    <<: *member
+    command: ["--advertise=kv1:6379"]
+    ports: ["127.0.0.1:6381:6380"]
+    volumes: ["kv1:/data"]
+  kv2:
+    <<: *member
+    command: ["--advertise=kv2:6379"]
+    ports: ["127.0.0.1:6382:6380"]
+    volumes: ["kv2:/data"]
+  kv3:
+    <<: *member
+    command: ["--advertise=kv3:6379"]
+    ports: ["127.0.0.1:6383:6380"]
+    volumes: ["kv3:/data"]
+
+volumes:
+  kv1:
+  kv2:
+  kv3:
