@@ -83,10 +83,11 @@ const CHANGES: &[Change] = &[
 
 fn main() {
     println!("cargo::rerun-if-changed=lua");
+    println!("cargo::rustc-check-cfg=cfg(sanitized)");
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
     let changed = out.join("changed");
     fs::create_dir_all(&changed).expect("a directory for Lua");
-    let mut files = vec![PathBuf::from("lua/meter.c")];
+    let mut files = Vec::new();
     for entry in fs::read_dir(source_directory(&out)).expect("Lua's sources") {
         let path = entry.expect("a file of Lua").path();
         let name = path.file_name().expect("a name");
@@ -107,12 +108,12 @@ fn main() {
     if matches!(env::var("OPT_LEVEL").as_deref(), Ok("0" | "1")) {
         build.opt_level(2);
     }
+    build.define("LUA_USE_LINUX", None).flag_if_supported("-fno-common").includes([Path::new("lua"), &changed]);
+    let meter = build.clone().warnings(true).file("lua/meter.c").compile_intermediates();
     build
-        .define("LUA_USE_LINUX", None)
-        .flag_if_supported("-fno-common")
         .warnings(false)
-        .includes([Path::new("lua"), &changed])
         .files(files)
+        .objects(meter)
         // The linker comes to `mlua` after this library.
         .link_lib_modifier("+whole-archive")
         .compile("lua");
@@ -122,7 +123,7 @@ fn main() {
 fn link_allocator_settings() {
     println!("cargo::rerun-if-changed=src/allocator.c");
     let headers = env::var_os("DEP_MIMALLOC_INCLUDE").expect("libmimalloc-sys names its headers");
-    for object in cc::Build::new().include(headers).file("src/allocator.c").compile_intermediates() {
+    for object in cc::Build::new().warnings(true).include(headers).file("src/allocator.c").compile_intermediates() {
         println!("cargo::rustc-link-arg-bins={}", object.display());
     }
     // The object comes after all libraries, and some linkers do not look back.

@@ -16,6 +16,14 @@
 #include "lstate.h"
 #include "lstring.h"
 
+/* AddressSanitizer must treat a spare block as freed. */
+#ifdef __SANITIZE_ADDRESS__
+#include <sanitizer/asan_interface.h>
+#else
+#define ASAN_POISON_MEMORY_REGION(block, bytes) ((void)0)
+#define ASAN_UNPOISON_MEMORY_REGION(block, bytes) ((void)0)
+#endif
+
 /* An instruction costs one more unit of work for this many bytes of the largest value. */
 #define WEIGHT_BYTES 8192
 /* Longer strings are hashed a word at a time. */
@@ -89,6 +97,7 @@ void meter_free_spare(lua_State *L) {
   void *block;
   for (bytes = 0; bytes <= SPARE_BLOCK_BYTES; bytes++) {
     while ((block = spare->first[bytes])) {
+      ASAN_UNPOISON_MEMORY_REGION(block, bytes);
       spare->first[bytes] = *(void **)block;
       G(L)->frealloc(G(L)->ud, block, bytes, 0);
     }
@@ -101,6 +110,7 @@ void *meter_realloc(lua_State *L, void *block, size_t old_bytes, size_t new_byte
   void *new_block = NULL;
   if (may_be_spare(new_bytes) && spare->first[new_bytes]) {
     new_block = spare->first[new_bytes];
+    ASAN_UNPOISON_MEMORY_REGION(new_block, new_bytes);
     spare->first[new_bytes] = *(void **)new_block;
     spare->bytes -= new_bytes;
     if (block) memcpy(new_block, block, old_bytes < new_bytes ? old_bytes : new_bytes);
@@ -110,6 +120,7 @@ void *meter_realloc(lua_State *L, void *block, size_t old_bytes, size_t new_byte
   if (may_be_spare(old_bytes)) {
     if (spare->bytes > MAX_SPARE_BYTES) meter_free_spare(L);
     *(void **)block = spare->first[old_bytes];
+    ASAN_POISON_MEMORY_REGION(block, old_bytes);
     spare->first[old_bytes] = block;
     spare->bytes += old_bytes;
   } else if (block) {

@@ -29,7 +29,8 @@ use leasekv_server::server::tools::import::{self, Destination};
 use leasekv_server::server::tools::{dump, history, members, remote};
 
 /// Lua allocates through it, too. Unlike glibc's, it can return memory to the system without locking the heap.
-/// `allocator.c` has its early settings.
+/// `allocator.c` has its early settings. AddressSanitizer sees only the blocks of the system's allocator.
+#[cfg(not(sanitized))]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
