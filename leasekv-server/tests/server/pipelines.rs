@@ -102,8 +102,10 @@ fn short_writes_with_long_replies_are_not_all_run_at_once(transport: Transport) 
     assert!(count.parse::<u32>().expect("a number") < 100, "{count}");
 }
 
+/// The pipeline arrives in one read, because a follower disconnects a client that it has redirected for some seconds.
+/// `simulation/scenarios/waits.rs` has a long one, in virtual time.
 fn a_pipeline_to_a_follower_is_sent_to_the_leader(transport: Transport) {
-    const COUNT: usize = 100_000;
+    const COUNT: usize = 500;
     let cluster = Cluster::start_over(transport, 3, &[]);
     let leader = cluster.leader();
     let mut client = cluster.client((leader + 1) % 3);

@@ -213,3 +213,18 @@ fn the_watches_of_clients_that_have_left_displace_no_others() {
     world.run_for(SECOND / 20);
     assert_eq!(world.replies(client).last().map(String::as_str), Some("*1\r\n:1\r\n"));
 }
+
+#[test]
+fn a_follower_redirects_all_of_a_pipeline_that_lasts_for_seconds() {
+    let mut world = quiet_world(1, Plan::default());
+    let follower = (world.cluster.leader() + 1) % 3;
+    let client = world.connect(follower);
+    for _ in 0..10 {
+        world.send_all(client, &vec![words("INCR a"); 10_000]);
+        world.run_for(SECOND / 2);
+    }
+    world.await_replies(100_000);
+    let replies = world.replies(client);
+    assert!(replies[0].starts_with("-MOVED 15495 "), "{}", replies[0]);
+    assert_eq!(replies.iter().find(|it| **it != replies[0]), None);
+}
