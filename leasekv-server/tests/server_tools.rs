@@ -1,4 +1,6 @@
 //! The server's tests that need something that a machine may lack: see [`needs`]. All others are in `server`.
+//!
+//! Only `--features all-tests` builds this program.
 
 #[path = "../../tests/child/mod.rs"]
 mod child;

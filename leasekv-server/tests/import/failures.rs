@@ -99,13 +99,6 @@ pub(crate) fn an_import_is_not_continued_among_the_keys_of_others() {
     assert_equal(source.client(), target.client(0));
 }
 
-pub(crate) fn a_cluster_is_not_imported_into_itself() {
-    let target = Cluster::start(1, &[]);
-    target.leader();
-    run(&mut import(&format!("redis://{}", target.address(0)), target.address(0)), 1, &["are the same"]);
-    assert_eq!(target.client(0).submit(&["DBSIZE"]), Value::Integer(0));
-}
-
 /// Database 15 is copied after database 0, and is large enough to hold the import up.
 pub(crate) fn writes_during_the_import_are_noticed() {
     let (source, target) = (Redis::start(&[]), Cluster::start(1, &[]));

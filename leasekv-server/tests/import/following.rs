@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use super::contents::{assert_equal, call, fill, repeat, send};
 use super::follower::Follower;
 use super::memory::evict;
-use super::programs::{Redis, import, run};
+use super::programs::{Redis, import};
 use crate::child;
 use crate::client::{Client, Value};
 use crate::cluster::{Cluster, wait_until};
@@ -369,9 +369,4 @@ pub(crate) fn a_foreign_key_in_the_target_fails_the_finish() {
         follower.expect(1, &[r#""order" in database 4: only the target has it"#]);
         assert_eq!(client.submit(&["GET", "order"]), Value::bulk("1"));
     }
-}
-
-pub(crate) fn a_file_cannot_be_followed() {
-    let (file, target) = (tempfile::NamedTempFile::new().expect("a file"), Cluster::start(1, &[]));
-    run(import(&file.path().display().to_string(), target.address(0)).arg("--follow"), 2, &["--follow"]);
 }

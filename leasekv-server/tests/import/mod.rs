@@ -6,7 +6,6 @@ mod contents;
 mod evidence;
 mod failures;
 mod fields;
-mod files;
 pub(crate) mod follower;
 mod following;
 mod hazards;
@@ -23,7 +22,6 @@ use crate::needs::{Need, slow, trials};
 use crate::redis::releases::Release;
 use evidence::*;
 use failures::*;
-use files::*;
 use following::*;
 use libraries::*;
 use memory::*;
@@ -103,18 +101,6 @@ pub(crate) fn trials() -> Vec<Trial> {
             evictions_between_two_runs_are_noticed,
             a_scan_that_ends_early_is_noticed,
             expired_keys_of_a_paused_source_are_not_missed,
-        ]
-    ));
-    all.extend(trials!(
-        Need::NOTHING,
-        [
-            a_backup_is_restored_only_if_it_is_whole,
-            a_backup_of_an_earlier_release_is_restored,
-            a_restore_counts_the_keys_that_have_expired,
-            a_backup_fits_into_the_memory_that_its_keys_had,
-            a_restore_is_continued_only_among_its_own_keys,
-            a_cluster_is_not_imported_into_itself,
-            a_file_cannot_be_followed,
         ]
     ));
     let newer = [("redis_7_4", Release::REDIS_7_4), ("redis_8", Release::REDIS_8), ("valkey_9", Release::VALKEY_9)];

@@ -9,3 +9,4 @@ mod import {
 
 mod page;
 mod putting_back;
+mod restoring;

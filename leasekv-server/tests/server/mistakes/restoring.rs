@@ -1,14 +1,15 @@
-//! Restores backups.
+//! Imports that need no Redis, mostly of backups.
 
 use std::fs;
 use std::io::Write;
 
-use super::contents::{assert_equal, call, info_number, repeat, send};
-use super::programs::{Running, import, run};
+use super::import::contents::{assert_equal, call, info_number, repeat, send};
+use super::import::programs::{Running, import, run};
 use crate::client::{Value, request};
 use crate::cluster::{Cluster, wait_until};
 
-pub(crate) fn a_backup_is_restored_only_if_it_is_whole() {
+#[test]
+fn a_backup_is_restored_only_if_it_is_whole() {
     let (source, target) = (Cluster::start(1, &[]), Cluster::start(1, &["--max-request", "4096"]));
     let mut client = source.client(0);
     call(&mut client, &[b"SET", b"", &[0xff; 10_000]]);
@@ -45,7 +46,8 @@ fn file_with(bytes: &[u8]) -> tempfile::NamedTempFile {
     file
 }
 
-pub(crate) fn a_restore_counts_the_keys_that_have_expired() {
+#[test]
+fn a_restore_counts_the_keys_that_have_expired() {
     let old =
         "SET a 1;PEXPIREAT a 1000;SET b 1;PEXPIREAT b 4000000000000;SET c 1;SELECT 2;DEL l;RPUSH l a;PEXPIREAT l 1";
     let requests = old.split(';').flat_map(|words| request(&words.split(' ').collect::<Vec<_>>()));
@@ -71,7 +73,8 @@ pub(crate) fn a_restore_counts_the_keys_that_have_expired() {
     run(&mut import(&file.path().display().to_string(), target.address(0)), 0, &["restored 2 keys; 1 key had expired"]);
 }
 
-pub(crate) fn a_backup_fits_into_the_memory_that_its_keys_had() {
+#[test]
+fn a_backup_fits_into_the_memory_that_its_keys_had() {
     let source = Cluster::start(1, &[]);
     repeat(&mut source.client(0), 5_000, "r('SET', i, i)");
     let file = file_with(&source.dump(0));
@@ -80,7 +83,8 @@ pub(crate) fn a_backup_fits_into_the_memory_that_its_keys_had() {
     run(&mut import(&file.path().display().to_string(), target.address(0)), 0, &["restored 5,000 keys"]);
 }
 
-pub(crate) fn a_restore_is_continued_only_among_its_own_keys() {
+#[test]
+fn a_restore_is_continued_only_among_its_own_keys() {
     let (source, mut target) = (Cluster::start(1, &[]), Cluster::start(1, &["--max-memory", "1500000"]));
     repeat(&mut source.client(0), 30, "r('SET', i, string.rep('x', 100000))");
     let file = file_with(&source.dump(0));
@@ -101,7 +105,8 @@ pub(crate) fn a_restore_is_continued_only_among_its_own_keys() {
 }
 
 /// Earlier releases write no checksum, and claim pending entries at the end.
-pub(crate) fn a_backup_of_an_earlier_release_is_restored() {
+#[test]
+fn a_backup_of_an_earlier_release_is_restored() {
     let requests = "SET a b;APPEND a c;PEXPIREAT a 4000000000000;DEL l;RPUSH l a b;SELECT 2;DEL x;XADD x 1-1 a b;\
         XSETID x 1-1 ENTRIESADDED 1 MAXDELETEDID 0-0;XGROUP CREATE x g 1-1 ENTRIESREAD -1;XGROUP CREATECONSUMER x g c;\
         XCLAIM x g c 0 1-1 TIME 1700000000000 RETRYCOUNT 2 JUSTID FORCE;SELECT 0";
@@ -113,4 +118,18 @@ pub(crate) fn a_backup_of_an_earlier_release_is_restored() {
     }
     run(&mut import(&file.path().display().to_string(), target.address(0)), 0, &["no checksum", "restored 3 keys"]);
     assert_equal(expected.client(0), target.client(0));
+}
+
+#[test]
+fn a_cluster_is_not_imported_into_itself() {
+    let target = Cluster::start(1, &[]);
+    target.leader();
+    run(&mut import(&format!("redis://{}", target.address(0)), target.address(0)), 1, &["are the same"]);
+    assert_eq!(target.client(0).submit(&["DBSIZE"]), Value::Integer(0));
+}
+
+#[test]
+fn a_file_cannot_be_followed() {
+    let (file, target) = (tempfile::NamedTempFile::new().expect("a file"), Cluster::start(1, &[]));
+    run(import(&file.path().display().to_string(), target.address(0)).arg("--follow"), 2, &["--follow"]);
 }
