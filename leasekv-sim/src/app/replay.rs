@@ -27,8 +27,7 @@ pub fn command(config_argument: &str, replica: Option<&str>, options: &str, is_v
 
 /// Whether a command from [`command`] selects a replica other than the built-in one.
 pub fn names_other_replica(command: &str) -> bool {
-    let replica = command.split_once(" -r ");
-    replica.is_some_and(|(_, rest)| rest.split(' ').next() != Some(BUILT_IN_REPLICA))
+    crate::verdict::stored::replica_of(command).is_some_and(|it| it != BUILT_IN_REPLICA)
 }
 
 /// Returns the shell command that turns a trace file into an HTML page.

@@ -19,6 +19,7 @@ use crate::drivers::real::signals::Signals;
 use crate::drivers::real::watchdog::Watchdog;
 use crate::show::paint::Paint;
 use crate::show::reasons::Told;
+use crate::show::repeats::Repeats;
 use crate::show::terminal::Terminal;
 use crate::show::{output, strip, summary, table, why};
 use crate::trace::{results, without_source};
@@ -142,6 +143,7 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
         failed: Vec::new(),
         complete: 0,
         told: None,
+        repeats: Repeats::default(),
         all_good: true,
         reports: Vec::new(),
         sweeps: Vec::new(),
@@ -167,6 +169,7 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
         complete,
         mut all_good,
         reports,
+        repeats,
         sweeps,
         mut written,
         ..
@@ -178,7 +181,8 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
     if plan.is_suite && !plan.is_repeated {
         let columns = context.terminal.columns();
         let table = table::table(&reports, total, paint, columns);
-        context.terminal.text(format!("\n{table}{}", output::fitted(plan.outputs.caveat, columns)));
+        let repeats = output::fitted(&repeats.summary(), columns);
+        context.terminal.text(format!("\n{repeats}{table}{}", output::fitted(plan.outputs.caveat, columns)));
         if complete < total {
             let note =
                 format!("Interrupted: {complete} {} run.\n", if complete == 1 { "test was" } else { "tests were" });
@@ -271,6 +275,7 @@ struct ResultCollector<'p> {
     complete: usize,
     /// What stands above the verdict of the present run; `None` until that is printed.
     told: Option<Told>,
+    repeats: Repeats,
     /// Whether all runs so far have passed or are excused, without a violation.
     all_good: bool,
     /// The reports for the table at the end of a suite.
@@ -368,6 +373,11 @@ impl ResultCollector<'_> {
             }
         }
         let (found, told) = (finished.violations.first(), self.told.take().unwrap_or(Told::All));
+        let is_grouped = self.is_suite && !self.is_repeated && finished.broken_invariant.is_none();
+        let cause = report.main_cause().and(causes.first()).filter(|_| is_grouped);
+        if let Some(first) = cause.and_then(|it| self.repeats.add(&report.config.name, it)) {
+            return terminal.text(format!("{} as for {first}\n", paint.bad("Why: ")));
+        }
         terminal.text(why::explanation((report, causes), found, &finished.circumstances.command, told, paint));
     }
 
@@ -383,6 +393,8 @@ impl ResultCollector<'_> {
         if (self.is_suite || self.is_repeated) && report.complete {
             let purpose = report.config.purpose.as_deref().filter(|_| self.is_suite).unwrap_or_default();
             let description = description.map_or_else(|| excerpt(purpose, MAX_PURPOSE), str::to_owned);
+            let is_known = report.main_cause().and(run.1.first()).is_some_and(|it| self.repeats.knows(it));
+            let run = if is_known { (report, &[][..]) } else { run };
             return terminal.text(output::line_of_test(&description, run, told, paint, terminal.columns()));
         }
         let mut end = [output::verdict(run, paint), self.chart(report, terminal)];

@@ -71,8 +71,8 @@ mod tests {
     use crate::grading::tests::examples;
     use crate::trace::without_source;
     use crate::verdict::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
-    use crate::verdict::samples::main_cause;
     use crate::verdict::scoring::Tier;
+    use crate::verdict::stored::main_cause;
 
     /// Grades two runs that have passed: one with each tier once, and one with full credit and an early answer.
     fn graded(rules: &str) -> Value {

@@ -134,7 +134,11 @@ mod tests {
 
     #[test]
     fn of_too_much_source_the_files_that_ran_stay() {
-        let file = |name: &str| Source { name: name.to_owned(), text: Some("x = 1 < 2\n".repeat(50_000)) };
+        let file = |name: &str| Source {
+            name: name.to_owned(),
+            text: Some("x = 1 < 2\n".repeat(50_000)),
+            statements: Vec::new(),
+        };
         let sight =
             Sight { sources: vec![file("data.py"), file("raft.py")], stacks: vec![vec![place(1)]], ..Sight::default() };
         let files = sources(&sight);

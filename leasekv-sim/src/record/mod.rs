@@ -9,6 +9,7 @@
 //! | [`exchange`] | the texts of the messages between replicas, to explain a failure |
 //! | [`observed`] | observations that help to explain the result |
 //! | `sight` | the lines and variables of Python replicas in virtual time |
+//! | `syntax` | their statements |
 //! | [`host_delays`] | delays of the machine, in real time |
 //! | [`status`] | the present state of a run |
 //! | [`time`] | times in files |
@@ -26,5 +27,6 @@ pub mod run_data;
 pub(crate) mod sight;
 pub mod stats;
 pub mod status;
+pub(crate) mod syntax;
 pub mod time;
 pub mod timeline;

@@ -1,15 +1,17 @@
 //! What the bench saw inside Python replicas in virtual time: the lines that sent, read and waited, and in a watched
 //! replay the variables. All names are the program's own, and nothing here says what a variable means.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::exchange::Exchange;
 use super::journal::MessageNumber;
+use super::syntax::Statement;
 use leasekv::id::Id;
 
 /// An index into [`Sight::stacks`].
@@ -41,6 +43,8 @@ pub(crate) struct Source {
     pub name: String,
     /// `None` if the file is too large, or cannot be read.
     pub text: Option<String>,
+    /// In the order of their lines. Empty if no process lived to describe them.
+    pub statements: Vec<Statement>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -82,18 +86,20 @@ pub(crate) struct Replica {
     pub exceptions: Vec<Exception>,
     /// Where the program called `sys.exit` or `os._exit`.
     pub exit: Option<(Duration, StackNumber)>,
+    /// The message that its functions held when it crashed, as an index into `reads`.
+    pub held_read: Option<usize>,
     /// Where it hangs.
     pub hang: Option<StackNumber>,
     /// This and the following lists are empty without a watched replay.
     pub variables: Vec<Variable>,
     pub changes: Vec<Change>,
-    /// The branches whose condition was tested, in the order of the first test.
-    pub branches: Vec<Branch>,
+    /// When each statement last ran, by its source and line.
+    pub last_runs: HashMap<(usize, u32), Duration>,
     /// Between two sends, reads or changes, only the last probe of each statement is kept.
     pub probes: Vec<Probe>,
 }
 
-/// What a condition, or a statement that raised an exception, named when it ran.
+/// What a condition, an assignment, or a statement that raised an exception, named when it ran.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Probe {
     pub time: Duration,
@@ -107,7 +113,7 @@ pub(crate) struct Probe {
     pub expressions: Vec<Expression>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 pub(crate) struct Expression {
     pub span: Span,
     /// `None` if it is no condition, or its outcome is not known.
@@ -117,7 +123,7 @@ pub(crate) struct Expression {
 }
 
 /// A part of a source file. Lines count from 1, and columns are bytes of UTF-8 from 0. The last column is excluded.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Span {
     pub line: u32,
     pub column: usize,
@@ -240,25 +246,6 @@ pub(crate) enum Value {
     Dict(Vec<(Value, Value)>),
     /// An object of the program's own class inside a list or dict, such as an entry of a log.
     Object(Arc<str>, Vec<(Arc<str>, Value)>),
-}
-
-/// A branch of an `if`, `while`, `for` or `match`. The rest of a block is one too, if it follows an `if` that ends with
-/// `return`, `continue`, `break` or `raise`.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Branch {
-    /// The line of the condition.
-    pub test: Place,
-    /// The first line of the branch.
-    pub line: u32,
-    /// Its last line.
-    pub end: u32,
-    /// How often the condition's line ran.
-    pub tests: u64,
-    pub last_test: Duration,
-    /// `None` if the branch never ran.
-    pub last_run: Option<Duration>,
-    /// How many datagrams the replica had read when that line first ran.
-    pub reads_before: usize,
 }
 
 impl Place {

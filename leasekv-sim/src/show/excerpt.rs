@@ -24,7 +24,11 @@ pub(super) fn lines(excerpt: &Excerpt, paint: Paint) -> Vec<String> {
     let margin = " ".repeat(digits(&all));
     let mut lines = vec![sanitize(&format!(" {margin}--> {file}:{line}{function}, replica {replica} at {time}"))];
     for (at, run) in all.chunk_by(|a, b| a.0 + 1 == b.0).enumerate() {
-        lines.extend((at > 0).then(|| " ...".to_owned()));
+        // A gap is shown in the margin of the label above it, or else by the numbers alone.
+        let blank = format!(" {margin} |");
+        if let Some(last) = lines.last_mut().filter(|it| at > 0 && console::strip_ansi_codes(it).starts_with(&blank)) {
+            *last = format!(" {}{}", ".".repeat(margin.len()), last.replacen(' ', "", margin.len() + 1));
+        }
         let margin = " ".repeat(digits(&all) - digits(run));
         let drawn = draw(excerpt, run, common_indent(&all), paint);
         let mut labels: Vec<Vec<String>> = excerpt.marks.iter().map(|it| label(it, common_indent(&all))).collect();
@@ -78,7 +82,7 @@ fn draw(excerpt: &Excerpt, run: &[(u32, &str)], cut: usize, paint: Paint) -> Str
             (offset(mark.span.line, mark.span.column)?, offset(mark.span.end_line, mark.span.end_column)?);
         let kind = if rank == 0 { AnnotationKind::Primary } else { AnnotationKind::Context };
         let label = label(mark, cut).into_iter().next();
-        Some(kind.span(start..end.max(start)).label(label))
+        (rank == 0 || label.is_some()).then(|| kind.span(start..end.max(start)).label(label))
     });
     // The renderer shows the control characters of ASCII as pictures. The others keep their number of bytes.
     let source = texts.join("\n").replace(|it: char| it.is_control() && !it.is_ascii(), "¿").replace('\r', " ");
@@ -124,8 +128,7 @@ mod tests {
         let expected = [
             "    --> raft.py:99 in vote, replica 0002 at 1.500 s",
             "  99 | if '日本' and größe > 5:",
-            "     |               ^^^^^^^^^ false: größe = 5",
-            " ...",
+            " ... |               ^^^^^^^^^ false: größe = 5",
             " 103 |     lead()",
             "     |     ------ never ran",
         ];

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`output`] | a run as text |
 //! | `reasons` | the causes of a run's result |
+//! | `repeats` | the tests of a suite that fail for one cause |
 //! | `why`, `excerpt` | the explanation of a failure, and the source in it |
 //! | [`strip`] | a chart of a run: leaders, faults, waiting requests |
 //! | [`table`] | the table that the command `all` prints after its last test |
@@ -24,6 +25,7 @@ pub mod output;
 pub mod paint;
 pub mod progress;
 pub(crate) mod reasons;
+pub(crate) mod repeats;
 pub mod strip;
 pub mod summary;
 pub mod table;

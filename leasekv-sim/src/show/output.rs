@@ -19,7 +19,7 @@ use crate::verdict::causes::Diagnosis;
 use crate::verdict::history_check::Linearizability;
 use crate::verdict::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
 use crate::verdict::report::Report;
-use crate::verdict::scoring::{Tier, UNPASSABLE, percent};
+use crate::verdict::scoring::{MORE_INCORRECT, Tier, UNPASSABLE, incorrect_count, percent};
 use leasekv::text::printable;
 
 /// Formats a duration like `1.250 ms`. `None` gives `-`.
@@ -411,19 +411,21 @@ fn write_errors(
     // The causes cover some of the errors, and the first death stands for all.
     let incorrect = |error: &String| {
         let texts = report.evidence.incorrect.iter();
-        error == "  and more like these" || texts.clone().any(|text| error.trim_start() == text)
+        error == MORE_INCORRECT || texts.clone().any(|text| error.trim_start() == text)
     };
     let is_shown = |error: &&String| {
         report.evidence.deaths.iter().skip(1).any(|it| it == *error)
             || report.causes.iter().any(|it| it.text == **error)
             || incorrect(error)
     };
-    for error in report.verdict.errors.iter().filter(|error| !is_shown(error)) {
+    let (errors, counters) = (&report.verdict.errors, &report.counters);
+    for (at, error) in errors.iter().enumerate().filter(|it| !is_shown(&it.1)) {
         // The list that such a heading announces is among the causes.
-        let error =
-            error.strip_suffix("or values:").map_or_else(|| error.clone(), |it| format!("{it}or values in all"));
+        let is_heading = counters.incorrect > 0 && at == report.evidence.deaths.len();
+        let error = if is_heading { incorrect_count(counters) + " in all" } else { error.clone() };
+        let is_excusable = at + 1 == errors.len() && report.draw().has_failed(counters);
         let error = error.split('\n').map(printable).collect::<Vec<_>>().join(&format!("\n{indent}"));
-        let style = if error.starts_with(UNPASSABLE) { Style::new().yellow() } else { Style::new().red() };
+        let style = if is_excusable { Style::new().yellow() } else { Style::new().red() };
         writeln!(text, "{indent}{}", paint.apply(style, &error))?;
     }
     if has_failed {

@@ -83,9 +83,12 @@ pub(super) fn write_rest(
     write_hints(text, (report, causes), paint)
 }
 
-/// Writes the first hint that was seen in the variables.
+/// Writes the first hint that was seen in the variables, or else the one on followers that store nothing.
 pub(super) fn write_broken_rule(text: &mut String, causes: &[Diagnosis], paint: Paint) -> std::fmt::Result {
-    causes.iter().find(|it| it.kind == "raft_rule").map_or(Ok(()), |it| write_hint(text, it, paint))
+    ["raft_rule", "not_replicated"]
+        .iter()
+        .find_map(|kind| causes.iter().find(|it| it.kind == *kind))
+        .map_or(Ok(()), |it| write_hint(text, it, paint))
 }
 
 /// Writes a "Hint:" line for each problem that the simulator suspects in a run, but cannot prove.

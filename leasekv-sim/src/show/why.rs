@@ -6,7 +6,7 @@ use super::reasons::{self, Told, sanitize};
 use crate::fault::FaultKind;
 use crate::record::time::nanoseconds;
 use crate::trace::Violation;
-use crate::verdict::causes::{Diagnosis, Excerpt, Finding};
+use crate::verdict::causes::{Diagnosis, Finding};
 use crate::verdict::report::Report;
 
 /// Beside an excerpt, further findings are told only while the text stays within these limits. The verdict above it
@@ -15,7 +15,6 @@ const MAX_LINES: usize = 18;
 const MAX_WORDS: usize = 225;
 /// So many are told in any case.
 const MIN_FINDINGS: usize = 2;
-const STEP_NS: u64 = 100_000;
 const INDENT: &str = "      ";
 
 /// Explains a run. `found` is its first violation, if any, and `told` is what stands above the verdict. Returns an
@@ -74,17 +73,12 @@ fn body(cause: &Diagnosis, fits: impl Fn(&str) -> bool, paint: Paint) -> String 
     let first = format!("{}{}\n", if cause.hint { "probably: " } else { "" }, sentences.next().unwrap_or_default());
     let gaps = cause.gaps.iter().map(|it| format!("- {}", sanitize(it)));
     let last: String = gaps.chain(sentences).map(|it| format!("{INDENT}{it}\n")).collect();
-    // The background matters only if it is the step of the excerpt.
-    let excerpt = shown.and_then(|at| cause.seen[at].excerpt.as_ref());
-    let matters = |it: &Finding| {
-        let is_then = |of: &Excerpt| {
-            it.replica == Some(of.replica) && it.time_ns.is_some_and(|it| it.abs_diff(of.time_ns) < STEP_NS)
-        };
-        !it.is_background || excerpt.is_none_or(is_then)
-    };
     let with = |count: usize| {
-        let findings =
-            cause.seen.iter().enumerate().filter(|(at, it)| *at < count && matters(it) || Some(*at) == shown);
+        let findings = cause
+            .seen
+            .iter()
+            .enumerate()
+            .filter(|(at, it)| *at < count && !(it.is_background && shown.is_some()) || Some(*at) == shown);
         let findings: String = findings.map(|(at, it)| finding(it, Some(at) == shown, paint)).collect();
         format!("{first}{findings}{last}")
     };

@@ -10,8 +10,9 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use crate::config::Metric;
-use crate::verdict::samples::{RunMode, Sample, Sweep, main_cause};
+use crate::verdict::samples::{RunMode, Sample, Sweep};
 use crate::verdict::scoring::Tier;
+use crate::verdict::stored::main_cause;
 use leasekv::text::Lines;
 
 /// The maximum number of runs in all result files together. At this limit, the results take about 5 GB of memory.

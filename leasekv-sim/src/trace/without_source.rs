@@ -1,15 +1,15 @@
 //! Removes a program's source code and the values of its variables from a run's records, for `--no-source`.
 //!
 //! They occur in what a cause has seen inside the program, and in the tracebacks that replicas print. All else that a
-//! replica prints or sends remains. The functions read only text, so they also work for stored traces and results.
+//! replica prints or sends remains. The functions also work for stored traces and results.
 
 use std::collections::HashMap;
 
 use serde_json::{Value, json};
 
 use super::record::Trace;
-use crate::verdict::causes::{SEEN, fact_of};
-use crate::verdict::samples::{ALSO, Sample, Sweep};
+use crate::verdict::samples::{Sample, Sweep};
+use crate::verdict::stored;
 
 /// The kind of the causes that consist of variables.
 const RAFT_RULE: &str = "raft_rule";
@@ -33,9 +33,7 @@ pub(crate) fn trace(trace: &Trace) -> Trace {
 pub(crate) fn sweeps(sweeps: &[Sweep]) -> Vec<Sweep> {
     let mut sweeps = sweeps.to_vec();
     for Sample { main_cause, early_answer, .. } in sweeps.iter_mut().flat_map(|it| &mut it.samples) {
-        let mut causes: Vec<String> = main_cause.split(ALSO).map(str::to_owned).collect();
-        early_answer.iter_mut().chain(&mut causes).for_each(clear_cause);
-        *main_cause = causes.join(ALSO);
+        early_answer.iter_mut().chain([main_cause]).for_each(clear_cause);
     }
     sweeps
 }
@@ -48,7 +46,7 @@ pub(crate) fn results(results: &mut Value) {
         match (key.as_str(), value) {
             ("text" | "fact", Value::String(text)) => clear_cause(text),
             ("evidence", Value::Array(evidence)) => {
-                evidence.retain(|it| !it["text"].as_str().is_some_and(|text| text.starts_with(SEEN)));
+                evidence.retain(|it| !stored::is_seen(it));
             }
             ("quote", Value::Array(lines)) => clear_tracebacks(lines.iter_mut().filter_map(text_of).collect()),
             _ => {}
@@ -61,10 +59,7 @@ fn text_of(value: &mut Value) -> Option<&mut String> {
 }
 
 fn clear_cause(text: &mut String) {
-    let fact = fact_of(text);
-    if let Some(start) = fact.find(&format!("; {SEEN}")) {
-        text.replace_range(start..fact.len(), "");
-    }
+    *text = stored::without_seen(text);
     clear_tracebacks(vec![text]);
 }
 

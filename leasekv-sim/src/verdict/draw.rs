@@ -29,6 +29,11 @@ impl Draw {
         Draw { forced: forced as u64, allowed: allowed as u64 }
     }
 
+    /// Whether a run broke the rule, and could not avoid it. That is the last error of its verdict.
+    pub(crate) fn has_failed(self, counters: &Counters) -> bool {
+        self.is_unpassable() && counters.failed_to_generate_get > self.allowed
+    }
+
     /// Whether every replica breaks the rule in this draw.
     pub(crate) fn is_unpassable(self) -> bool {
         self.forced > self.allowed

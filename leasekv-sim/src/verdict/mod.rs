@@ -12,6 +12,7 @@
 //! | [`costs`] | the reasons why a metric missed the best grade |
 //! | [`report`] | a run with all of these results |
 //! | [`samples`] | the results of many runs |
+//! | `stored` | the facts that stored results and released types have only as text |
 //! | [`comparison`] | significant changes compared with earlier runs |
 //! | [`noise`] | statistical tests for differences |
 //!
@@ -29,4 +30,5 @@ pub mod report;
 pub mod samples;
 pub mod scoring;
 pub(crate) mod seen;
+pub(crate) mod stored;
 pub mod violation;

@@ -73,7 +73,7 @@ impl Report {
         let is_otherwise_correct = other_rules.passed() && linearizability.is_linearizable() != Some(false);
         let draw = Draw::of(&run.config, run.seed, &run.counters);
         let mut verdict = other_rules.clone().with_rule_on_gets(&run.config, &run.counters, Some(draw));
-        if is_otherwise_correct && verdict.is_excused() {
+        if is_otherwise_correct && verdict.is_excused(&run.counters, draw) {
             verdict.grant_tiers(&run.config);
         }
         let input = RuleInput {
@@ -136,7 +136,10 @@ impl Report {
     /// Whether the course would fail the run only for its draw, which no replica can pass. Such a run has not passed,
     /// but it is no failure of the replica, and keeps its tiers.
     pub(crate) fn is_excused(&self) -> bool {
-        self.complete && self.verdict.is_excused() && !self.violates_linearizability()
+        self.complete
+            && !self.verdict.passed()
+            && self.verdict.is_excused(&self.counters, self.draw())
+            && !self.violates_linearizability()
     }
 
     /// Whether the run passed without a violation of linearizability, or is excused.

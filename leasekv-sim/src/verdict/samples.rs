@@ -2,18 +2,13 @@
 
 use std::time::Duration;
 
-use super::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
 use super::report::Report;
-use super::scoring::{Tier, UNPASSABLE, lost_tiers};
+use super::scoring::{Tier, lost_tiers};
+use super::stored::main_cause;
 use super::violation::{Violation, violation};
 use crate::config::{Config, Metric};
 use crate::record::history::HistoryEvent;
 use crate::record::stats::percentile;
-
-/// Joins the excuse of a run to its main problem.
-const AND: &str = "; and ";
-/// Joins the main problem of a failed run to a cluster that never recovered.
-pub(crate) const ALSO: &str = "\nAlso: ";
 
 /// The results of one run.
 #[derive(Clone, Debug)]
@@ -122,49 +117,9 @@ impl Sample {
         }
     }
 
-    /// Whether the course would fail the run only for its draw, which no replica can pass.
-    pub(crate) fn is_excused(&self) -> bool {
-        let rest = self.main_cause.strip_prefix(UNPASSABLE);
-        !self.passed && self.violation.is_none() && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(AND))
-    }
-
-    /// Describes how the cluster never recovered, if it did not.
-    pub(crate) fn no_recovery(&self) -> Option<&str> {
-        let after_excuse = self.main_cause.strip_prefix(UNPASSABLE).and_then(|rest| rest.strip_prefix(AND));
-        let after_failure = self.main_cause.rsplit_once(ALSO).map(|(_, rest)| rest);
-        let text = after_excuse.or(after_failure).unwrap_or(&self.main_cause);
-        text.starts_with(DID_NOT_RECOVER).then_some(text)
-    }
-
     /// Whether the run has not passed, and is not excused.
     pub(crate) fn has_failed(&self) -> bool {
         !self.passed && !self.is_excused()
-    }
-
-    /// Returns what a failed run's `Why:` line says: a broken invariant, or else the main cause. For what the clients
-    /// saw, the violation's own text has only the raw values.
-    pub fn why(&self) -> &str {
-        let clients_saw = |text: &str| ["incorrect: ", "not linearizable"].iter().any(|start| text.starts_with(start));
-        let violation = self.violation.as_deref();
-        let cause = self.main_cause.rsplit_once(ALSO).map_or(&*self.main_cause, |(first, _)| first);
-        violation.filter(|text| !clients_saw(text) || cause.is_empty()).unwrap_or(cause)
-    }
-}
-
-/// Chooses [`Sample::main_cause`] from a run's causes, which are given as (kind, text).
-pub(crate) fn main_cause<'a>(
-    mut causes: impl Iterator<Item = (&'a str, &'a str)> + Clone,
-    is_correct: bool,
-    is_excused: bool,
-) -> Option<String> {
-    match causes.clone().find(|(kind, _)| *kind == NO_RECOVERY) {
-        Some((_, text)) if is_excused => Some(format!("{UNPASSABLE}{AND}{text}")),
-        None if is_excused => Some(UNPASSABLE.to_owned()),
-        Some((_, text)) if is_correct => Some(text.to_owned()),
-        stuck => causes.next().map(|(kind, first)| match stuck {
-            Some((_, text)) if kind != NO_RECOVERY => format!("{first}{ALSO}{text}"),
-            _ => first.to_owned(),
-        }),
     }
 }
 

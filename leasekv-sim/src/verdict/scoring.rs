@@ -13,6 +13,8 @@ use crate::record::stats::Counters;
 pub(crate) const VERDICT_VERSION: u32 = 2;
 /// The beginning of the error that is excused.
 pub(crate) const UNPASSABLE: &str = "no replica can pass this draw";
+/// Ends a list of incorrect messages that is not complete.
+pub(crate) const MORE_INCORRECT: &str = "  and more like these";
 
 /// The grade that a run earns for one metric, such as latency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,8 +98,8 @@ impl Verdict {
     }
 
     /// Whether the only error is one that no replica could have avoided.
-    pub(super) fn is_excused(&self) -> bool {
-        matches!(&self.errors[..], [only] if only.starts_with(UNPASSABLE))
+    pub(super) fn is_excused(&self, counters: &Counters, draw: Draw) -> bool {
+        self.errors.len() == 1 && draw.has_failed(counters)
     }
 
     /// Gives the run the tiers that its metrics have reached, in spite of its errors.
@@ -182,13 +184,17 @@ pub(super) fn min_messages(config: &Config) -> f64 {
         * (1.0 - config.maximum_appends_batched_fraction)
 }
 
+pub(crate) fn incorrect_count(counters: &Counters) -> String {
+    format!("{} incorrect messages or values", counters.incorrect)
+}
+
 fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<String> {
     let mut errors = evidence.deaths.clone();
     if counters.incorrect > 0 {
-        errors.push(format!("{} incorrect messages or values:", counters.incorrect));
+        errors.push(incorrect_count(counters) + ":");
         errors.extend(evidence.incorrect.iter().map(|text| format!("  {text}")));
         if counters.incorrect > evidence.incorrect.len() as u64 {
-            errors.push("  and more like these".to_owned());
+            errors.push(MORE_INCORRECT.to_owned());
         }
     }
     if config.requests == 0 {

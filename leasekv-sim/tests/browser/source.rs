@@ -71,6 +71,23 @@ impl Program {
     }
 }
 
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+fn a_failure_has_its_slice_in_the_whole_width_and_counts_what_it_leaves_out() {
+    let program = Program::with(&[]);
+    let waits = include_str!("../patches/with_class.py").replace("time.time() + 1 +", "time.time() + 500 +");
+    fs::write(program.path("replica.py"), waits).unwrap();
+    program.bench("-r @replica.py dead-follower --virtual --seed 1 --report @report.html");
+    let browser = Browser::start();
+    browser.open(&program.path("report.html"));
+    let story = browser.text("#story");
+    for part in ["time.time() + 500 +", " (in 48", " more"] {
+        assert!(story.contains(part) && !story.contains('`'), "{part} in {story}");
+    }
+    assert!(browser.number("document.querySelector('.annotated').getBoundingClientRect().left") < 100.0);
+    browser.screenshot("slice");
+}
+
 /// Selects the first message of a type, as a click on its arrow does.
 fn select(browser: &Browser, kind: &str) {
     browser.run(&format!(

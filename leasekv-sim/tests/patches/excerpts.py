@@ -42,7 +42,8 @@ def sendto(self, data, *rest, send=socket.socket.sendto, sleep=time.sleep):
         sleep(0.01)
     return sent
 socket.socket.sendto = sendto
-exec(compile(open("replica.py").read(), "replica.py", "exec"))
+__file__ = "replica.py"
+exec(compile(open(__file__).read(), __file__, "exec"))
 """
 
 

@@ -31,7 +31,7 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
 const KEEPS_FIRST_VALUE: (&str, &str) =
     ("self.store[entry[\"key\"]] = entry[\"value\"]", "self.store.setdefault(entry['key'], entry['value'])");
 const KEEPS_VOTE: (&str, &str) = ("        self.voted_for = None\n", "");
-const REDIRECTS_SLOWLY: (&str, &str) = (
+pub(super) const REDIRECTS_SLOWLY: (&str, &str) = (
     "self.send(request[\"src\"], \"redirect\"",
     "time.sleep(0.01)\n            self.send(request[\"src\"], \"redirect\"",
 );
@@ -75,7 +75,7 @@ fn a_condition_has_the_outcome_and_the_values_of_its_test() {
         let output = student.play(&json!({"events": events(&[("kill_leader", 1.0)])}));
         assert_says(
             why(&output),
-            &["false: granted = False", "- false: message['src'] = '", "self.voted_for = '"],
+            &["true: message['voteGranted'] = False", ": false: message['src'] = '", "self.voted_for = '"],
             &[],
         );
         student.seen()

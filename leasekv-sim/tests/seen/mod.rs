@@ -2,6 +2,7 @@
 //! with a few edits, and looks for the lines and variables of the mistake.
 
 mod excerpts;
+mod slices;
 
 use std::fs;
 use std::io::Write as _;
@@ -40,6 +41,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
         ]
     ));
     all.extend(excerpts::trials());
+    all.extend(slices::trials());
     all
 }
 
@@ -246,7 +248,7 @@ fn the_branch_behind_the_read_never_ran() {
         ],
     );
     let output = student.play(&json!({}));
-    let first: Vec<&str> = why(&output).lines().skip(1).take(5).collect();
+    let first: Vec<&str> = why(&output).lines().skip(1).take(7).collect();
     let parts =
         [" in run, replica ", "| while b'\\n' in self.buffer:", "^ false: self.buffer = b'{", ".split(", "- never ran"];
     assert_says(&first.join("\n"), &parts, &[]);

@@ -11,9 +11,13 @@ import os
 import re
 import sys
 import time
+from collections import deque
 from collections.abc import Iterator
 from types import CodeType, FrameType, TracebackType
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from leasekv_statements import Outline
 
 # The innermost frames of the program that a stack keeps, and the frames of any kind that are searched for them.
 MAX_STACK, MAX_FRAMES = 24, 100
@@ -22,6 +26,8 @@ MAX_SOURCE = 1 << 20
 MAX_ERROR_TEXT = 300
 # Further datagrams of one turn get no place.
 MAX_SENDS_PER_TURN = 10_000
+# The message of a crash is looked for among so many reads.
+MAX_BATCH = 300
 # An exit follows from an exception if it comes this soon, without a read or a blocking wait between them.
 EXIT_AFTER_NS = 10_000_000
 
@@ -100,6 +106,16 @@ def _outwards(frame: FrameType | None) -> Iterator[tuple[CodeType, int]]:
         frame = frame.f_back
 
 
+def _fields(message: Any) -> dict[str, object]:
+    """The plain fields of a message, which is a dict or its JSON. Comparing them runs no code of the program."""
+    try:
+        message = json.loads(message) if type(message) is bytes or type(message) is str else message
+    except (ValueError, RecursionError):
+        return {}
+    items = message.items() if type(message) is dict else ()
+    return {key: value for key, value in items if type(key) is str and _is_plain(value)}
+
+
 class Places:
     """The notes of every run. The watched replay and the debugger are subclasses."""
 
@@ -110,12 +126,16 @@ class Places:
         self.bench = bench
         self.notes: list[str] = bench.notes
         self.sources: dict[str, int] = {}
+        # The files that the watcher has parsed, and `None` for those of libraries.
+        self.outlines: dict[str, Outline | None] = {}
         self.stacks: dict[tuple[tuple[str, int, str], ...], int] = {(): 0}
         # Stacks by the addresses and offsets of their code, which are quicker to get than lines. `codes` keeps the
         # addresses from being used again.
         self.known: dict[tuple[int, ...], int] = {}
         self.codes: dict[int, CodeType] = {}
         self.reads = 0
+        # The last datagrams that were read, the newest first.
+        self.datagrams: deque[bytes] = deque(maxlen=MAX_BATCH)
         # The last exception that was caught: its note's fields, and the program's progress at that moment.
         self.caught: tuple[int, str, int] | None = None
         self.caught_at = (0, 0)
@@ -179,6 +199,7 @@ class Places:
 
     def read(self, frame: FrameType, datagram: bytes, size: int) -> None:
         self.reads += 1
+        self.datagrams.appendleft(datagram)
         self.notes.append(f'{{"read":[{self.now()},{min(max(size, 0), 1 << 31)},{self.stack(frame)}]}}')
 
     def before_turn(self, frame: FrameType) -> None:
@@ -217,14 +238,28 @@ class Places:
         if error is not None:
             stack = self.stack_of_error(getattr(sys, "last_traceback", None))
             self.note("ending", self.now(), describe(error), stack, False)
-            return
-        if self.exit and self.exit[2] == self.progress():
-            self.note("exit", *self.exit[:2])
-        if self.caught and self.caught_at == self.progress() and self.now() - self.caught[0] < EXIT_AFTER_NS:
-            self.note("ending", *self.caught, True)
+            self.note_held(getattr(sys, "last_traceback", None))
+        else:
+            if self.exit and self.exit[2] == self.progress():
+                self.note("exit", *self.exit[:2])
+            if self.caught and self.caught_at == self.progress() and self.now() - self.caught[0] < EXIT_AFTER_NS:
+                self.note("ending", *self.caught, True)
+        self.note_syntax()
+
+    def note_held(self, traceback: TracebackType | None) -> None:
+        """Notes the message that was being handled: the outermost one that is an argument in a traceback."""
+        messages = [_fields(it) for it in self.datagrams]
+        while traceback:
+            frame, traceback = traceback.tb_frame, traceback.tb_next
+            for name in frame.f_code.co_varnames[: frame.f_code.co_argcount]:
+                fields = _fields(frame.f_locals.get(name))
+                if fields and fields in messages:
+                    self.note("held", messages.index(fields))
+                    return
 
     def hangs(self, frame: FrameType, line: int) -> None:
         self.note("hang", self.stack(frame, line))
+        self.note_syntax()
 
     def is_stopped(self, frame: FrameType, since: int, is_for_socket: bool, has_timeout: bool) -> None:
         """Runs when the bench is about to end the process, which waits in `frame`."""
@@ -234,6 +269,21 @@ class Places:
     def finish(self) -> None:
         """Adds the notes that are made once, at the end."""
         self.note_processor_time()
+
+    def note_syntax(self) -> None:
+        """Describes the files that the notes name. It runs last, so that the program cannot notice the imports."""
+        try:
+            from leasekv_statements import Outline
+            from leasekv_syntax import describe
+
+            for path, number in self.sources.items():
+                text = read_source(path) or ""
+                statements = (self.outlines.get(path) or Outline(text)).statements.values()
+                lines = text.encode().split(b"\n")
+                self.note("syntax", number, [describe(it, lines) for it in dict.fromkeys(statements)])
+        except Exception:  # noqa: BLE001
+            # The program may have its own `ast.py`, or an expression that is nested too deeply.
+            return
 
     def note_processor_time(self) -> None:
         self.note("used", int(_process_time() * 1e9))

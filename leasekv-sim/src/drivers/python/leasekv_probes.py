@@ -16,7 +16,7 @@ from types import FrameType
 from typing import Any, NamedTuple
 
 from leasekv_places import Places, bases_of, encode, members_of
-from leasekv_statements import Statement
+from leasekv_statements import Statement, span_of
 from leasekv_terms import MAX_WIDTH, SIZED, Term, Terms, outdated, show
 from leasekv_values import MISSING, is_own_class
 
@@ -99,10 +99,6 @@ def _is_plain_enum(kind: type) -> bool:
     return _plain_enums[id(kind)][0]
 
 
-def _span(first: Any, last: Any) -> tuple[int, int, int, int]:
-    return first.lineno, first.col_offset, last.end_lineno, last.end_col_offset
-
-
 def _is_fork(node: Any) -> bool:
     """Whether an expression may skip some of its operands."""
     return isinstance(node, (ast.BoolOp, ast.IfExp)) or isinstance(node, ast.Compare) and len(node.ops) > 1
@@ -140,7 +136,7 @@ class Site:
         if key not in self.parts:
             nodes, terms = self.operands[operands], [it for terms in self.by_operand[operands] for it in terms]
             unseen = {it for node in skipped for it in ast.walk(node)}
-            self.parts[key] = _span(nodes[0], nodes[-1]), _in_order([it for it in terms if it.node not in unseen])
+            self.parts[key] = span_of(nodes[0], nodes[-1]), _in_order([it for it in terms if it.node not in unseen])
         return self.parts[key]
 
     def evaluate(self, node: Any, values: dict[str, Any]) -> Any:
@@ -315,7 +311,7 @@ class Probes:
             line, last_line, start, end = next(islice(frame.f_code.co_positions(), frame.f_lasti // 2, None))
             if start is not None and line in statement.lines and last_line in statement.lines:
                 span = line, start, last_line, end
-                terms = [it for it in terms if _overlap(_span(it.node, it.node), span)] or terms
+                terms = [it for it in terms if _overlap(span_of(it.node, it.node), span)] or terms
         # A local whose item is used may show which item was meant.
         for term in list(terms):
             if term.is_local and term.whole and term.whole.text not in probe.values:

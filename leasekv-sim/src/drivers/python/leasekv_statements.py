@@ -1,10 +1,11 @@
-"""Reads from a source file what each statement may change, and which branches there are, and what to probe."""
+"""Reads from a source file what each statement may change, on which condition it depends, and what to probe."""
 
 from __future__ import annotations
 
 import ast
 import re
 import sys
+import warnings
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
@@ -21,8 +22,9 @@ _JUMPS = (ast.Return, ast.Continue, ast.Break, ast.Raise)
 _SILENT: tuple[type, ...] = (ast.Global, ast.Nonlocal)
 if sys.version_info < (3, 10):
     _SILENT += (ast.Pass, ast.Continue, ast.Break)
-# Why a statement is probed: it has a condition, begins a `for`, assigns a local that is tested, or returns a value.
-TEST, LOOP, ASSIGNMENT, RETURN = "test", "loop", "assignment", "return"
+# Why a statement is probed: it has a condition, begins a `for`, assigns a local that is tested or stored, stores a value
+# in an attribute or a global, or returns a value.
+TEST, LOOP, ASSIGNMENT, STORE, RETURN = "test", "loop", "assignment", "store", "return"
 
 
 class Target(NamedTuple):
@@ -39,9 +41,10 @@ class Target(NamedTuple):
 
 
 class Statement:
-    """A simple statement, or the head of a compound one. It also counts how often it has run."""
+    """A simple statement, or the head of a compound one. It also knows when it last ran."""
 
-    def __init__(self, line: int, scope: _Scope) -> None:
+    def __init__(self, node: Any, line: int, scope: _Scope) -> None:
+        self.node = node
         self.line, self.function, self.is_in_loop, self.scope = line, scope.function, scope.is_in_loop, scope
         self.lines = range(line, line + 1)
         self.is_silent = False
@@ -57,19 +60,10 @@ class Statement:
         self.globals: list[str] = []
         self.targets: list[Target] = []
         self.may_change = False
-        self.runs = self.last_run = 0
-        # When it first ran: the number of statements that had run before, and of datagrams that had been read.
-        self.first_run = (0, 0)
+        self.last_run: int | None = None
 
     def mangled(self, name: str) -> str:
         return _mangled(name, self.scope)
-
-
-class Branch(NamedTuple):
-    test: Statement
-    line: int
-    end: int
-    body: list[Statement]
 
 
 class _Scope(NamedTuple):
@@ -79,8 +73,16 @@ class _Scope(NamedTuple):
     globals: frozenset[str] = frozenset()
     nonlocals: frozenset[str] = frozenset()
     is_in_loop: bool = False
-    # The locals on which the function's conditions depend.
+    # The locals on which the function's conditions and stored values depend.
     tested: frozenset[str] = frozenset()
+    # The line of the function.
+    line: int = 0
+    # The line of the innermost condition, and the outcome that leads here.
+    guard: tuple[int, bool] | None = None
+
+
+def span_of(first: Any, last: Any) -> tuple[int, int, int, int]:
+    return first.lineno, first.col_offset, last.end_lineno, last.end_col_offset
 
 
 def _is_block(value: object) -> bool:
@@ -107,7 +109,7 @@ def _mangled(name: str, scope: _Scope) -> str:
     return f"_{scope.owner.lstrip('_')}{name}" if is_private else name
 
 
-def _key(node: ast.Subscript) -> str | None:
+def key_of(node: ast.Subscript) -> str | None:
     """The string in a subscript such as `state["log"]`."""
     index = node.slice if sys.version_info >= (3, 9) else getattr(node.slice, "value", None)
     return index.value if isinstance(index, ast.Constant) and isinstance(index.value, str) else None
@@ -120,8 +122,8 @@ def _targets(node: ast.AST, scope: _Scope, attribute: str | None = None) -> list
         if isinstance(node, ast.Attribute):
             path.append(_mangled(node.attr, scope))
             node = node.value
-        elif isinstance(node, ast.Subscript) and _key(node):
-            path.append(_key(node) or "")
+        elif isinstance(node, ast.Subscript) and key_of(node):
+            path.append(key_of(node) or "")
             node = node.value
         elif isinstance(node, (ast.Subscript, ast.Call)):
             path, is_inside = [], True
@@ -144,7 +146,7 @@ def _add_effects(statement: Statement, nodes: Iterable[ast.AST], scope: _Scope) 
         elif isinstance(node, ast.ClassDef) and scope.function == "<module>":
             statement.globals.append(node.name)
         elif isinstance(node, ast.Subscript) and is_stored:
-            statement.targets += _targets(node.value, scope, _key(node))
+            statement.targets += _targets(node.value, scope, key_of(node))
         elif isinstance(node, ast.AugAssign) and not isinstance(node.value, ast.Constant):
             statement.targets += _targets(node.target, scope)
         elif isinstance(node, ast.Call):
@@ -173,6 +175,8 @@ def _bare_names(node: ast.AST) -> set[str]:
 def _tested(function: ast.AST) -> frozenset[str]:
     nodes: list[Any] = list(ast.walk(function))
     names = {name for it in nodes if isinstance(it, (ast.If, ast.While)) for name in _bare_names(it.test)}
+    stored = [it.value for it in nodes if isinstance(it, ast.Assign) and isinstance(it.targets[0], ast.Attribute)]
+    names.update(*map(_bare_names, stored))
     sources = [it.value for it in nodes if _assigned_name(it) in names and it.value]
     return frozenset(names.union(*map(_bare_names, sources)))
 
@@ -181,13 +185,15 @@ def _add_probe(statement: Statement, node: Any) -> None:
     value = getattr(node, "value", None)
     # A mere copy, such as `term = message["term"]`, explains nothing.
     is_computed = value and not isinstance(value, (ast.Constant, ast.Name, ast.Attribute))
-    is_computed = is_computed and not (isinstance(value, ast.Subscript) and _key(value))
+    is_computed = is_computed and not (isinstance(value, ast.Subscript) and key_of(value))
     if isinstance(node, (ast.If, ast.While)) and not isinstance(node.test, ast.Constant):
         statement.probed, statement.role = node.test, TEST
     elif isinstance(node, (ast.For, ast.AsyncFor)):
         statement.probed, statement.role = node.iter, LOOP
     elif is_computed and _assigned_name(node) in statement.scope.tested:
         statement.probed, statement.role = value, ASSIGNMENT
+    elif isinstance(node, ast.Assign) and not statement.locals and isinstance(value, (ast.BinOp, ast.Call, ast.Name)):
+        statement.probed, statement.role = value, STORE
     elif is_computed and isinstance(node, ast.Return):
         statement.probed, statement.role = value, RETURN
     if statement.role in (TEST, LOOP) and node.body[0].lineno not in statement.lines:
@@ -196,28 +202,29 @@ def _add_probe(statement: Statement, node: Any) -> None:
 
 
 class Outline:
-    """The statements of a file by line, and its branches. Statements on one line count as one."""
+    """The statements of a file by line. Statements on one line count as one."""
 
     def __init__(self, text: str | None) -> None:
         self.statements: dict[int, Statement] = {}
-        self.branches: list[Branch] = []
         try:
-            self.add_block(ast.parse(text or "").body, _Scope())
+            # Python has printed its warnings on this file already.
+            with warnings.catch_warnings():
+                warnings.simplefilter("ignore")
+                self.add_block(ast.parse(text or "").body, _Scope())
         except (SyntaxError, ValueError, RecursionError):
-            self.statements, self.branches = {}, []
+            self.statements = {}
         # The globals that the file assigns, in its order. Imports and functions are not among them.
         self.globals = dict.fromkeys(name for it in self.statements.values() for name in it.globals)
 
     def add_block(self, block: list[Any], scope: _Scope) -> None:
         for node in block:
             self.add(node, scope)
-        for at, node in enumerate(block):
             if isinstance(node, ast.If) and not node.orelse and isinstance(node.body[-1], _JUMPS):
-                self.add_branch(node.lineno, block[at + 1 :])
+                scope = scope._replace(guard=(node.lineno, False))
 
     def add_head(self, node: ast.AST, line: int, scope: _Scope) -> None:
         is_first = line not in self.statements
-        statement = Statement(line, scope) if is_first else self.statements[line]
+        statement = Statement(node, line, scope) if is_first else self.statements[line]
         nodes = list(_head(node))
         own = nodes[1:] if _has_blocks(node) else nodes
         last = max((getattr(it, "end_lineno", None) or line for it in own), default=line)
@@ -237,35 +244,21 @@ class Outline:
         inner = scope
         if isinstance(node, _FUNCTION_DEFINITIONS):
             declared = _declared(node, ast.Global), _declared(node, ast.Nonlocal)
-            inner = _Scope(node.name, scope.owner, *declared, tested=_tested(node).difference(*declared))
+            inner = _Scope(node.name, scope.owner, *declared, tested=_tested(node).difference(*declared), line=node.lineno)
         elif isinstance(node, ast.ClassDef):
-            inner = _Scope(node.name, node.name)
+            inner = _Scope(node.name, node.name, line=node.lineno)
         elif isinstance(node, _LOOPS):
             inner = scope._replace(is_in_loop=True)
         for field in ("body", "orelse", "finalbody"):
+            if isinstance(node, (ast.If, *_LOOPS)):
+                inner = inner._replace(guard=(node.lineno, field == "body"))
             self.add_block(getattr(node, field, []), inner)
         for handler in getattr(node, "handlers", []):
             self.add_head(handler, handler.lineno, scope)
             self.add_block(handler.body, scope)
         for case in getattr(node, "cases", []):
             self.add_head(case, case.pattern.lineno, scope)
-            self.add_block(case.body, scope)
-            self.add_branch(case.pattern.lineno, case.body)
-        if isinstance(node, (ast.If, *_LOOPS)):
-            self.add_branch(node.lineno, node.body)
-        # An `elif` has branches of its own.
-        if isinstance(node, ast.If) and node.orelse and node.orelse[0].col_offset != node.col_offset:
-            self.add_branch(node.lineno, node.orelse)
-
-    def add_branch(self, test_line: int, block: list[ast.stmt]) -> None:
-        if all(map(_is_silent, block)):
-            return
-        line, end = block[0].lineno, block[-1].end_lineno or block[-1].lineno
-        test = self.statements[test_line]
-        body = [self.statements[each] for each in range(line, end + 1) if each in self.statements]
-        # Lines cannot tell whether a branch on the line of its condition ran.
-        if test not in body:
-            self.branches.append(Branch(test, line, end, body))
+            self.add_block(case.body, scope._replace(guard=(case.pattern.lineno, True)))
 
 
 def _has_blocks(node: ast.AST) -> bool:

@@ -58,8 +58,9 @@ MAX_DATAGRAM = 65_507
 MAX_LINE = 4_096
 # The kinds of report that this process sends to the bench.
 WAITS, ENDS, REFUSES, DEBUGS, HANGS, BINDS, NOTES, PROMPTS, QUITS = range(9)
-# In place of a number of datagrams: the bench is about to end the process, and asks for its last notes.
-STOP = 2**32 - 1
+# In place of a number of datagrams: the bench is about to end the process, and asks for its last notes, with or
+# without the syntax of its files.
+STOP_WITH_SYNTAX, STOP = 2**32 - 2, 2**32 - 1
 REPORT, RESUMPTION = struct.Struct("<BQQII"), struct.Struct("<QI")
 # A program hangs if it does not wait for this many seconds of real time. Starting may take longer on a busy machine.
 HANG_SECONDS, STARTUP_SECONDS = 10, 25
@@ -159,12 +160,14 @@ class _Bench:
         self.busy_seconds = 0
         return line.decode("utf-8", "replace")
 
-    def stop(self, now: int) -> NoReturn:
+    def stop(self, now: int, wants_syntax: bool) -> NoReturn:
         """Reports where the program waits, and waits for the end of the process."""
         self.stopped_at = now
         since, is_ready, timeout = self.waiting
         self.received.append(b"")
         places.is_stopped(sys._getframe(), since, is_ready(), timeout is not None)
+        if wants_syntax:
+            places.note_syntax()
         self.tell(WAITS, FOREVER)
         self.read(1)
         _real_exit(0)
@@ -201,8 +204,8 @@ class _Bench:
         # Not `tell`: with one more call on the stack, a program would reach the recursion limit earlier.
         self.write(self.report(WAITS, until))
         resumed, count = RESUMPTION.unpack(self.read(RESUMPTION.size))
-        if count == STOP:
-            self.stop(resumed)
+        if count >= STOP_WITH_SYNTAX:
+            self.stop(resumed, count != STOP)
         self.resumed = resumed
         # The bench resumes a paused program later than it has asked for. That time is not caught up.
         self.granted = min(self.resumed, until) if more > 1 else 0
@@ -830,6 +833,8 @@ outputs = _Output(1), _Output(2)
 keyboard = _Keyboard()
 signal.signal(signal.SIGALRM, _HangWatch().tick)
 signal.setitimer(signal.ITIMER_REAL, 1, 1)
+# Empty notes tell the bench that Python has started, so that its timeout and that of the hang watch begin together.
+bench.write(struct.pack("<BI", NOTES, 0))
 atexit.register(_end)
 _replace(sys, stdin=keyboard, stdout=outputs[0], stderr=outputs[1], __stdout__=outputs[0], __stderr__=outputs[1])
 _replace(os, write=_write, _exit=_exit_at_once)

@@ -16,7 +16,7 @@ from typing import Any
 
 from leasekv_places import Places, describe, is_idle, is_program, members_of, name_of, read_source
 from leasekv_probes import Probe, Probes
-from leasekv_statements import ASSIGNMENT, LOOP, RETURN, TEST, Outline, Statement, Target
+from leasekv_statements import ASSIGNMENT, LOOP, RETURN, STORE, TEST, Outline, Statement, Target
 from leasekv_values import ANY, MISSING, kind_of
 from leasekv_variables import GLOBAL, LOCAL, Blame, Namespace, Variables
 
@@ -76,12 +76,11 @@ class _Call:
                         self.end_probe(self.probe, last, statement, frame.f_lineno)
                     self.statement = statement
                     if statement:
-                        if not statement.runs:
-                            self.watch.runs_first(statement)
-                        statement.runs += 1
                         statement.last_run = now = self.watch.bench.now
                         if statement.role and now >= self.watch.probes_from and self.is_probed(statement, last):
                             self.probe = self.watch.probes.take(statement, frame, self.origins)
+                            if statement.role is STORE:
+                                self.watch.probes.add(self.probe)
             elif event == "return":
                 self.settle()
                 if (self.probe or self.asker) and not self.is_unwinding and not self.is_suspended():
@@ -107,7 +106,7 @@ class _Call:
         if statement.role is ASSIGNMENT:
             if len(statement.locals) == 1:
                 self.origins[statement.locals[0]] = probe.shortened()
-        elif statement.role is not RETURN:
+        elif statement.role in (TEST, LOOP):
             # Before Python 3.10, the jump at the end of a block may have the line of its `pass`.
             is_unclear = following and following.is_silent and line in (statement.block or ())
             if statement.role is TEST and statement.block and not is_unclear:
@@ -217,8 +216,6 @@ class Watch(Places):
         self.probes_from = probes_from
         self.probes = Probes(self)
         self.variables = Variables(self, self.probes.flush)
-        # `None` for the files of libraries.
-        self.outlines: dict[str, Outline | None] = {}
         self.modules: dict[int, Namespace] = {}
         self.watched: list[_Call] = []
         self.suspended: dict[_Call, None] = {}
@@ -229,7 +226,7 @@ class Watch(Places):
         self.protocol: object = None
         # By stack: the last time, the last text, and the count.
         self.exceptions: dict[int, tuple[int, str, int]] = {}
-        self.statements_run = self.looks = self.events_at_look = self.idle_until = 0
+        self.looks = self.events_at_look = self.idle_until = 0
         self.reported_time = 0.0
         self.is_on = True
         self.tracer = self.enter
@@ -247,6 +244,7 @@ class Watch(Places):
                 outline = self.outlines[path] = Outline(read_source(path)) if is_program(path) else None
                 if outline is None:
                     return None
+                self.source(path)
             try:
                 sys._getframe(sys.getrecursionlimit() - HEADROOM)
             except ValueError:
@@ -293,10 +291,6 @@ class Watch(Places):
     def compare_global(self, names: dict[str, Any], name: str, blame: Blame) -> None:
         if id(names) in self.modules:
             self.variables.compare_key(self.modules[id(names)], name, blame)
-
-    def runs_first(self, statement: Statement) -> None:
-        self.statements_run += 1
-        statement.first_run = self.statements_run, self.reads
 
     def raises(self, call: _Call, error: BaseException, traceback: Any) -> None:
         frame, kind = call.frame, type(error)
@@ -421,11 +415,10 @@ class Watch(Places):
         self.is_on = False
         for stack, (when, text, count) in self.exceptions.items():
             self.note("caught", when, text, stack, count)
-        tested = [(path, it) for path, file in self.outlines.items() if file for it in file.branches if it.test.runs]
-        for path, (test, line, end, body) in sorted(tested, key=lambda it: it[1].test.first_run):
-            last_run = max((it.last_run for it in body if it.runs), default=None)
-            place = self.source(path), test.line, test.function
-            self.note("branch", place, line, end, test.runs, test.first_run[1], test.last_run, last_run)
+        for path, file in self.outlines.items():
+            if file:
+                runs = {it.line: it.last_run for it in file.statements.values() if it.last_run is not None}
+                self.note("ran", self.source(path), list(runs.items()))
         super().finish()
 
 

@@ -11,7 +11,8 @@
 //! | `leasekv_virtual_time.py` | the simulated clocks, random numbers and sockets |
 //! | `leasekv_places.py` | notes the lines that send, read, wait and crash |
 //! | `leasekv_watch.py` | traces the program in a watched replay |
-//! | `leasekv_statements.py` | what each statement of a file may change, and its branches |
+//! | `leasekv_statements.py` | what each statement of a file may change, and its condition |
+//! | `leasekv_syntax.py` | describes those statements for the bench |
 //! | `leasekv_probes.py` | the outcome of a condition, and the values of a statement |
 //! | `leasekv_terms.py` | reads what an expression names without running the program's code |
 //! | `leasekv_variables.py` | the variables by name, and their changes |

@@ -9,19 +9,19 @@ use std::sync::Arc;
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-use crate::record::sight::{self, Value};
+use crate::record::sight::{self, Expression, Value};
+use crate::record::syntax::Statement;
 
 /// A file's number, a line, and a function.
 pub(super) type Place = (usize, u32, String);
-
-/// A span, an outcome, and names with their values.
-pub(super) type Expression = ((u32, usize, u32, usize), Option<bool>, Vec<(String, String)>);
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Note {
     /// A name and a text.
     Source(String, Option<String>),
+    /// A file's number and its statements.
+    Syntax(usize, Vec<Statement>),
     Stack(Vec<Place>),
     /// The datagram's position in the turn, the stack that sent it, and the one that queued it.
     Send(usize, usize, usize),
@@ -34,6 +34,8 @@ pub(super) enum Note {
     /// A time and a stack.
     Exit(u64, usize),
     Hang(usize),
+    /// The program crashed while it held the message that it had read this many reads before its last one.
+    Held(usize),
     /// The processor time that the process has used so far.
     Used(u64),
     /// This and the following notes come only from a watched replay.
@@ -42,8 +44,8 @@ pub(super) enum Note {
     Change(u64, usize, usize, Edit),
     /// The last time, the last text, a stack, and a count.
     Caught(u64, String, usize, u64),
-    /// The test, the first and last line, the number of tests, the reads before the first, the last test and last run.
-    Branch(Place, u32, u32, u64, usize, u64, Option<u64>),
+    /// A file's number, and lines with the times at which they last ran.
+    Ran(usize, Vec<(u32, u64)>),
     /// A time, a stack, whether an exception was raised, and expressions.
     Probe(u64, usize, bool, Vec<Expression>),
     /// The process has stopped watching, because there is too much.

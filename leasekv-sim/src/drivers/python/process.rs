@@ -23,12 +23,13 @@ use leasekv::course::state;
 use leasekv::id::Id;
 
 /// The names and sources of the modules that Python loads into each replica's process to put it on virtual time.
-pub(super) const MODULES: [(&str, &str); 11] = [
+pub(super) const MODULES: [(&str, &str); 12] = [
     ("sitecustomize.py", include_str!("sitecustomize.py")),
     ("leasekv_virtual_time.py", include_str!("leasekv_virtual_time.py")),
     ("leasekv_places.py", include_str!("leasekv_places.py")),
     ("leasekv_watch.py", include_str!("leasekv_watch.py")),
     ("leasekv_statements.py", include_str!("leasekv_statements.py")),
+    ("leasekv_syntax.py", include_str!("leasekv_syntax.py")),
     ("leasekv_probes.py", include_str!("leasekv_probes.py")),
     ("leasekv_terms.py", include_str!("leasekv_terms.py")),
     ("leasekv_variables.py", include_str!("leasekv_variables.py")),
@@ -42,8 +43,9 @@ const REFUSAL_FILE: &str = "refusal";
 const VARIABLE: &str = "LEASEKV_VIRTUAL_TIME";
 /// The environment variable that asks for more than places.
 const LOOK_VARIABLE: &str = "LEASEKV_LOOK";
-/// In place of a number of datagrams: asks the process for its last notes.
+/// In place of a number of datagrams: asks the process for its last notes, without or with its syntax.
 const STOP: u32 = u32::MAX;
+const STOP_WITH_SYNTAX: u32 = STOP - 1;
 /// A replica counts as hung if it does not block for this much real time. Normally its process reports the hang
 /// earlier, with the line. It cannot do so while it is stuck in native code.
 const HANG_TIMEOUT: Duration = Duration::from_secs(20);
@@ -217,8 +219,9 @@ impl Process {
     }
 
     /// Ends the process at virtual time `now`. Returns its last notes.
-    pub(super) fn stop(mut self, now: Duration) -> Vec<u8> {
-        let frame = [&nanoseconds(now).to_le_bytes()[..], &STOP.to_le_bytes()].concat();
+    pub(super) fn stop(mut self, now: Duration, wants_syntax: bool) -> Vec<u8> {
+        let stop = if wants_syntax { STOP_WITH_SYNTAX } else { STOP };
+        let frame = [&nanoseconds(now).to_le_bytes()[..], &stop.to_le_bytes()].concat();
         if self.is_waiting && self.stream.get_ref().write_all(&frame).is_ok() {
             // Without an answer, only notes are missing.
             let _ = self.read_kind();
@@ -242,7 +245,8 @@ impl Process {
                 }
                 match matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) {
                     false => without_report(Next::Ends(self.wait_for_exit())),
-                    true if self.has_begun => without_report(Next::Hangs(format!(
+                    // Python sends notes as soon as it has started.
+                    true if self.has_begun || !self.notes.is_empty() => without_report(Next::Hangs(format!(
                         ": it has not waited for a message or a timeout in {} s of real time",
                         HANG_TIMEOUT.as_secs()
                     ))),
@@ -437,24 +441,38 @@ impl Drop for Process {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_replica_that_sends_too_much_ends_with_the_reason() {
-        let (stream, mut theirs) = UnixStream::pair().unwrap();
+    fn connected() -> (Process, UnixStream) {
+        let (stream, theirs) = UnixStream::pair().unwrap();
         let directory = tempfile::tempdir().unwrap();
-        let mut process = Process {
+        let process = Process {
             child: Command::new("true").spawn().unwrap(),
             stream: BufReader::new(stream),
             timeout: None,
             raw_outputs: [(); 2].map(|()| RawOutput::create(directory.path()).unwrap().0),
             raw_outputs_read: Duration::ZERO,
             refusal_file: directory.path().join(REFUSAL_FILE),
-            has_begun: true,
+            has_begun: false,
             has_flooded: false,
             is_waiting: false,
             has_debugged: false,
             notes: Vec::new(),
             console: None,
         };
+        (process, theirs)
+    }
+
+    #[test]
+    fn silence_is_a_hang_once_python_has_started() {
+        let (mut process, mut theirs) = connected();
+        process.set_timeout(Some(Duration::from_millis(1))).unwrap();
+        assert!(process.wait_for_turn(Duration::ZERO).unwrap_err().contains("starts no Python"));
+        theirs.write_all(&[6, 0, 0, 0, 0]).unwrap();
+        assert!(matches!(process.wait_for_turn(Duration::ZERO).unwrap().next, Next::Hangs(_)));
+    }
+
+    #[test]
+    fn a_replica_that_sends_too_much_ends_with_the_reason() {
+        let (mut process, mut theirs) = connected();
         // Send the start of a report that announces one datagram too many. The 17 bytes before that number are the
         // report's type (1 byte) and two times (8 bytes each).
         theirs.write_all(&[0; 17]).unwrap();

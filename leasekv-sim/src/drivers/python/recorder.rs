@@ -9,8 +9,7 @@ use std::time::Duration;
 use super::notes::{self, Note};
 use crate::record::journal::MessageNumber;
 use crate::record::sight::{
-    Branch, Change, Edit, Exception, Expression, Gap, Order, Place, Probe, Read, Replica, Sent, Sight, Source, Span,
-    StackNumber, Variable, Wait,
+    Change, Edit, Exception, Gap, Order, Place, Probe, Read, Replica, Sent, Sight, Source, StackNumber, Variable, Wait,
 };
 use leasekv::id::Id;
 
@@ -38,8 +37,6 @@ struct Process {
     variables: Vec<usize>,
     /// The datagrams that it has been given and has not read.
     unread: VecDeque<(Rc<[u8]>, Option<MessageNumber>)>,
-    /// The reads of the replica's earlier processes.
-    earlier_reads: usize,
     used: Duration,
 }
 
@@ -74,7 +71,7 @@ impl Recorder {
         let gone = (0..exists.len()).filter(|&variable| exists[variable]);
         replica.changes.extend(gone.map(|variable| Change { order, time, variable, stack: None, edit: Edit::Gone }));
         replica.wait = None;
-        self.processes[index] = Process { earlier_reads: replica.reads.len(), ..Process::default() };
+        self.processes[index] = Process::default();
     }
 
     pub(super) fn note_delivered(&mut self, index: usize, datagram: Rc<[u8]>, number: Option<MessageNumber>) {
@@ -142,6 +139,10 @@ impl Recorder {
         self.sight
     }
 
+    pub(super) fn lacks_syntax(&self) -> bool {
+        self.sight.sources.is_empty() || self.sight.sources.iter().any(|it| it.statements.is_empty())
+    }
+
     fn has_room(&self) -> bool {
         self.message_bytes < MAX_MESSAGE_BYTES
     }
@@ -183,7 +184,14 @@ impl Recorder {
                 let sources = &mut self.sight.sources;
                 let known = sources.iter().position(|it| it.name == name);
                 self.processes[index].sources.push(known.unwrap_or(sources.len()));
-                sources.extend(known.is_none().then_some(Source { name, text }));
+                sources.extend(known.is_none().then_some(Source { name, text, statements: Vec::new() }));
+            }
+            Note::Syntax(source, mut statements) => {
+                if let Some(&source) = self.processes[index].sources.get(source) {
+                    statements.iter_mut().for_each(|it| it.source = source);
+                    statements.sort_by_key(|it| it.line);
+                    self.sight.sources[source].statements = statements;
+                }
             }
             Note::Stack(places) => {
                 let places: Vec<Place> = places.into_iter().filter_map(|it| self.place(index, it)).collect();
@@ -221,6 +229,10 @@ impl Recorder {
             }
             Note::Exit(time, stack) => self.sight.replicas[index].exit = Some((at(time), self.stack(index, stack))),
             Note::Hang(stack) => self.sight.replicas[index].hang = Some(self.stack(index, stack)),
+            Note::Held(back) => {
+                let replica = &mut self.sight.replicas[index];
+                replica.held_read = (0..replica.reads.len()).nth_back(back);
+            }
             Note::Used(time) => {
                 let before = std::mem::replace(&mut self.processes[index].used, at(time));
                 self.used += at(time).saturating_sub(before);
@@ -249,23 +261,16 @@ impl Recorder {
                         .for_each(|it| it.changes += 1);
                 }
             }
-            Note::Branch(test, line, end, tests, reads, last_test, last_run) => {
-                if let Some(test) = self.place(index, test) {
-                    let reads_before = reads.saturating_add(self.processes[index].earlier_reads);
-                    let (last_test, last_run) = (at(last_test), last_run.map(at));
-                    self.add_branch(index, Branch { test, line, end, tests, last_test, last_run, reads_before });
+            Note::Ran(source, lines) => {
+                if let Some(&source) = self.processes[index].sources.get(source) {
+                    let runs = lines.into_iter().map(|(line, time)| ((source, line), at(time)));
+                    self.sight.replicas[index].last_runs.extend(runs);
                 }
             }
             Note::Probe(time, stack, is_raised, expressions) => {
                 let stack = self.stack(index, stack);
-                let expressions =
-                    expressions.into_iter().map(|((line, column, end_line, end_column), outcome, values)| Expression {
-                        span: Span { line, column, end_line, end_column },
-                        outcome,
-                        values,
-                    });
                 let replica = &mut self.sight.replicas[index];
-                let (order, changes, expressions) = (next_order(replica), replica.changes.len(), expressions.collect());
+                let (order, changes) = (next_order(replica), replica.changes.len());
                 replica.probes.push(Probe { time: at(time), order, changes, stack, is_raised, expressions });
             }
             Note::Full => self.sight.gaps.push(Gap::Size(start)),
@@ -285,18 +290,6 @@ impl Recorder {
             None => exceptions.push(new),
         }
         exceptions.sort_by_key(|it| it.time);
-    }
-
-    /// Adds a branch, or adds to what the replica's earlier processes have reported of it.
-    fn add_branch(&mut self, index: usize, new: Branch) {
-        let branches = &mut self.sight.replicas[index].branches;
-        match branches.iter_mut().find(|it| it.line == new.line && it.test == new.test) {
-            Some(old) => {
-                old.tests = old.tests.saturating_add(new.tests);
-                (old.last_test, old.last_run) = (new.last_test, new.last_run.or(old.last_run));
-            }
-            None => branches.push(new),
-        }
     }
 }
 
@@ -320,7 +313,7 @@ mod tests {
 {"probe":[3,1,false,[[[7,3,7,9],false,[["index","5"]]]]]}
 {"send":[1,1,0]}
 {"caught":[4,"KeyError: 1",1,3]}
-{"branch":[[0,9,"run"],10,11,5,1,4,null]}
+{"ran":[0,[[9,4]]]}
 {"ending":[4,"KeyError: 1",1,false]}"#;
 
     fn play(recorder: &mut Recorder, notes: &[u8]) -> Range<usize> {
@@ -346,16 +339,15 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_ends_the_variables_and_keeps_the_branches() {
+    fn a_restart_ends_the_variables_and_keeps_the_last_runs() {
         let mut recorder = Recorder::new(1);
-        play(&mut recorder, NOTES.replace("null", "4").as_bytes());
+        play(&mut recorder, NOTES.replace("[9,4]", "[9,1],[10,2]").as_bytes());
         assert_eq!(play(&mut recorder, NOTES.as_bytes()), 3..6);
         recorder.note_start(0, Duration::from_secs(1));
         let sight = recorder.finish();
         assert_eq!((sight.sources.len(), sight.stacks.len()), (1, 2));
         assert_eq!(sight.replicas[0].values_at(Order::MAX), [None]);
-        let [branch] = sight.replicas[0].branches.as_slice() else { panic!("{sight:?}") };
-        assert_eq!((branch.tests, branch.last_run), (10, Some(Duration::from_nanos(4))));
+        assert_eq!([9, 10].map(|line| sight.replicas[0].last_runs[&(0, line)].as_nanos()), [4, 2]);
     }
 
     #[test]

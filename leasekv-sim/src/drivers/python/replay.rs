@@ -17,7 +17,9 @@ const BEFORE_EVIDENCE: Duration = Duration::from_secs(3);
 /// It is watched for fewer seconds if the replicas send more messages than this, but at least for [`LEAST`].
 const LASTING_SENDS: usize = 2_000;
 const LEAST: Duration = Duration::from_secs(2);
-/// In any case, so many messages between replicas are watched.
+/// The replay of such a failure ends after so many sends, however little time they take.
+const MAX_LASTING_SENDS: usize = 10_000;
+/// Below that limit, so many messages between replicas are watched.
 const LEAST_PEER_SENDS: usize = 30;
 /// The replicas may use this much processor time in a replay, and [`SLOWDOWN`] times that of the first play.
 const BASE_TIME: Duration = Duration::from_secs(15);
@@ -51,24 +53,29 @@ pub(super) fn end(report: &Report, cause: Option<&Diagnosis>, sight: &Sight) -> 
         "incorrect" => seen.or(incorrect.map(|it| it.0)),
         "not_linearizable" => seen.max(wrong_value),
         "early_answer" if wrong_value.is_some() => wrong_value,
-        "message_storm" => return seen.map_or(Duration::MAX, |it| end_of_lasting(report, sight, it, AFTER_FAILURE)),
-        _ => return seen.map_or(Duration::MAX, |it| end_of_lasting(report, sight, it, LEAST)),
+        "message_storm" => {
+            return seen.map_or(Duration::MAX, |it| end_of_lasting(report.duration, sight, it, AFTER_FAILURE));
+        }
+        _ => return seen.map_or(Duration::MAX, |it| end_of_lasting(report.duration, sight, it, LEAST)),
     };
     moment.map_or(Duration::MAX, |time| time + AFTER_FAILURE)
 }
 
-fn end_of_lasting(report: &Report, sight: &Sight, since: Duration, least: Duration) -> Duration {
+fn end_of_lasting(duration: Duration, sight: &Sight, since: Duration, least: Duration) -> Duration {
     let sends = sight.replicas.iter().flat_map(|it| &it.sends);
     let mut times: Vec<Duration> = sends.map(|it| it.time).filter(|it| *it >= since).collect();
     times.sort_unstable();
-    let by_time = if since + LASTING + REST < report.duration { since + LASTING } else { Duration::MAX };
+    let by_time = if since + LASTING + REST < duration { since + LASTING } else { Duration::MAX };
     let early = times.get(LASTING_SENDS).map_or(by_time, |it| by_time.min(*it).max(since + least));
+    let limit = times.get(MAX_LASTING_SENDS).copied().unwrap_or(Duration::MAX);
     // Slow elections must be watched, too.
     let peers =
         sight.replicas.iter().flat_map(|it| &it.sends).filter(|it| it.time >= since && sight.is_for_replicas(it));
     let mut times: Vec<Duration> = peers.map(|it| it.time + AFTER_FAILURE).collect();
     times.sort_unstable();
-    early.max(times.get(LEAST_PEER_SENDS).copied().unwrap_or(by_time.max(times.last().copied().unwrap_or_default())))
+    early
+        .max(times.get(LEAST_PEER_SENDS).copied().unwrap_or(by_time.max(times.last().copied().unwrap_or_default())))
+        .min(limit)
 }
 
 impl<'s> Replay<'s> {
@@ -162,7 +169,7 @@ impl Watched {
                 first.exceptions.drain(..).filter(|it| reached.is_none_or(|time| it.time > time + AFTER_FAILURE));
             first.exceptions = again.exceptions.iter().cloned().chain(later).collect();
             first.exit = first.exit.or(again.exit);
-            (first.variables, first.changes, first.branches) = (again.variables, again.changes, again.branches);
+            (first.variables, first.changes, first.last_runs) = (again.variables, again.changes, again.last_runs);
             first.probes = again.probes;
         }
     }
@@ -198,6 +205,19 @@ mod tests {
             assert_eq!((sight.gaps, sight.watched_until), (vec![Gap::Differs], None), "{sent:?}");
             assert_eq!(sight.replicas[0].variables, []);
         }
+    }
+
+    #[test]
+    fn a_storm_is_watched_for_a_number_of_sends() {
+        let time = |at: usize| Duration::from_micros(at as u64);
+        let mut first = Recorder::new(1);
+        first.note_turn(
+            0,
+            Duration::ZERO,
+            b"",
+            &Vec::from_iter((0..2 * MAX_LASTING_SENDS).map(|at| (time(at), Vec::new()))),
+        );
+        assert_eq!(end_of_lasting(30 * SECOND, &first.finish(), Duration::ZERO, LEAST), time(MAX_LASTING_SENDS));
     }
 
     #[test]

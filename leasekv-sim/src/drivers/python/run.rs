@@ -394,7 +394,7 @@ impl<'o> Driver<'o> {
         if let Some(process) = replica.process.take() {
             replica.ended_at = Some(self.now);
             let has_quit = self.console.as_ref().is_some_and(|it| it.borrow().has_quit);
-            let notes = if has_quit { Vec::new() } else { process.stop(self.now) };
+            let notes = if has_quit { Vec::new() } else { process.stop(self.now, self.recorder.lacks_syntax()) };
             self.recorder.note_turn(index, self.now, &notes, &[]);
         }
     }

@@ -16,7 +16,7 @@ L.causes = (model, hooks) => {
   // Sets what a text quotes in backticks as code, and links the lines of the program that it names. The line of an
   // excerpt leads to that excerpt's moment.
   const linked = (text, excerpt) => L.legible(text).split(/(`[^`]*`)/).map((part, index) => {
-    if (index % 2) return el("code", {}, part);
+    if (index % 2) return el("code", {}, part.slice(1, -1));
     return part.split(/(?=\bline \d)/).map((it) => {
       const found = /^line \d/.test(it) && hooks.lineLink(it, excerpt);
       return found ? [found.link, it.slice(found.length)] : it;
@@ -53,7 +53,7 @@ L.causes = (model, hooks) => {
   const item = (cause, index) => {
     const seen = (cause.evidence ?? []).filter(isSeen).map(sight);
     const evidence = (cause.evidence ?? []).filter((it) => !isSeen(it)).map((it) => el("li", { class: it.guess ? "guessed" : null },
-      it.time_ns === undefined ? null : [link(it.time_ns, L.seconds(it.time_ns, 1e9), model.number.get(it.replica)), " "], L.legible(it.text), request(it.request)));
+      it.time_ns === undefined ? null : [link(it.time_ns, L.seconds(it.time_ns, 1e9), model.number.get(it.replica)), " "], linked(it.text), request(it.request)));
     if (cause.left_out) evidence.push(el("li", {}, `and ${cause.left_out} more like these`));
     const quote = (cause.quote ?? []).length ? el("pre", { class: "quote" }, L.legible(cause.quote.join("\n"))) : null;
     const more = evidence.length || quote ? el("details", { open: index === 0 && !cause.hint && !crash && evidence.length < 6 && !isWrongValue(cause) },

@@ -6,8 +6,9 @@ L.excerpt = (excerpt, link) => {
   const lines = Object.entries(excerpt.lines ?? {}).map(([number, text]) => [Number(number), String(text)]);
   if (!marks.length || !lines.length) return null;
   const indent = Math.min(...lines.filter(([, text]) => text).map(([, text]) => /^[ \t]*/.exec(text)[0].length));
-  const label = ({ remark, outcome, values }) => [remark, outcome?.toString(),
-    Array.isArray(values) && values.filter(Array.isArray).map((it) => it.join(" = ")).join(", ")].filter(Boolean).join(": ");
+  const label = ({ remark, outcome, values, times }) => [remark, outcome?.toString(),
+    Array.isArray(values) && values.filter(Array.isArray)
+      .map((it) => it.join(" = ") + (typeof times?.[it[0]] === "string" ? ` (${times[it[0]]})` : "")).join(", ")].filter(Boolean).join(": ");
   const draw = ([number, text], at) => {
     // Columns are bytes of UTF-8.
     const bytes = new TextEncoder().encode(text);

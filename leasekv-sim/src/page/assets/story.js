@@ -46,7 +46,8 @@ L.story = (model, plots, told, hooks) => {
     const never = longest.filter((request) => request.done === null);
     const late = longest.filter((request) => request.done !== null);
     const link = (request) => el("button", { class: "link", onclick: () => hooks.followAttempts(request.attempts, true) }, `#${request.id}`);
-    const links = (requests) => requests.slice(0, 5).flatMap((request) => [link(request), " "]);
+    const links = (requests) => [...requests.slice(0, 5).flatMap((request) => [link(request), " "]),
+      requests.length > 5 ? `and ${requests.length - 5} more` : null];
     if (never.length) lines.push(el("li", { class: "bad" }, data.end.complete ? `${requestCount(never)} never completed: `
       : `${requestCount(never)} open when the run was ended here: `, links(never)));
     if (results.doomed) {

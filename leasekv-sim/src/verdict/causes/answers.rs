@@ -71,7 +71,11 @@ pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>)
             early.examples.iter().any(|it| it.request == wrong.expected_put)
                 && !reading.is_some_and(|reading| waiting_is_no_help(reading, wrong))
         }
-        None => input.linearizability.is_linearizable() == Some(false) || input.has_too_few_messages(),
+        // A cluster that has stopped answering sends too few messages for that reason.
+        None => {
+            input.linearizability.is_linearizable() == Some(false)
+                || input.has_too_few_messages() && !input.has_too_many_unanswered()
+        }
     };
     Some(Diagnosis { hint: !explains, ..cause })
 }

@@ -46,7 +46,7 @@ pub(crate) struct Finding {
     pub states: Vec<State>,
 }
 
-/// Lines of a replica's source, with what one replica did there at one moment.
+/// Lines of a replica's source, with what it did there. The replica and the time are those of the first mark.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Excerpt {
     pub replica: Id,
@@ -70,6 +70,9 @@ pub(crate) struct Mark {
     pub outcome: Option<bool>,
     /// Expressions and their values, as Python writes them.
     pub values: Vec<(String, String)>,
+    /// For the expressions whose values are readings of a clock, texts such as "in 495 s".
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub times: BTreeMap<String, String>,
     /// Such as "never ran".
     pub remark: Option<String>,
 }
@@ -138,9 +141,9 @@ impl Diagnosis {
         if self.is_story() { times.max() } else { times.min() }
     }
 
-    /// The position in `seen` of the excerpt that tells most: the first one with an outcome or a value, if there is one.
+    /// The position in `seen` of the excerpt that tells most: the first one with a label, if there is one.
     pub(crate) fn main_excerpt(&self) -> Option<usize> {
-        let is_telling = |it: &Excerpt| it.marks.iter().any(Mark::has_values);
+        let is_telling = |it: &Excerpt| it.marks.iter().any(|it| it.has_values() || it.remark.is_some());
         let telling = self.seen.iter().position(|it| it.excerpt.as_ref().is_some_and(is_telling));
         telling.or_else(|| self.seen.iter().position(|it| it.excerpt.is_some()))
     }

@@ -51,14 +51,13 @@ use crate::record::time::nanoseconds;
 use reading::Reading;
 
 pub use cause::RuleInput;
-pub(super) use cause::{join_with_and, milliseconds};
-pub(crate) use cause::{plural, seconds};
+pub(super) use cause::milliseconds;
+pub(crate) use cause::{join_with_and, plural, seconds};
 pub(crate) use diagnosis::{Diagnosis, Excerpt, Finding, Mark, State};
 pub(super) use fields::refuses;
 pub(crate) use guess::{Claim, Guess};
 pub(super) use late_puts::blame_late_puts;
 pub use text::{Cause, Evidence};
-pub(crate) use text::{SEEN, fact_of};
 pub(super) use traffic::by_count;
 
 /// Diagnoses a run. Returns the definite causes, root cause first, and then the hints (causes that are only likely).

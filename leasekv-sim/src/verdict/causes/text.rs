@@ -11,14 +11,9 @@ use serde_json::{Value, json};
 
 use super::cause::seconds;
 use super::diagnosis::{Diagnosis, Finding, Mark};
-use super::guess::Guess;
 use crate::record::time::nanoseconds;
+use crate::verdict::stored::{GUESS, GUESSED_EVIDENCE, SEEN};
 use leasekv::id::Id;
-
-const GUESS: &str = "Guess, assuming that ";
-const GUESSED_EVIDENCE: &str = "guess, assuming Raft's messages: ";
-/// Begins the evidence that may quote the program. Behind `; `, it begins that part of a fact.
-pub(crate) const SEEN: &str = "seen: ";
 
 /// A reason why something is wrong with a run.
 #[derive(Clone, Debug, PartialEq)]
@@ -55,38 +50,10 @@ pub(super) fn defused(text: &str) -> String {
     text.replace(GUESS, &GUESS.to_lowercase())
 }
 
-/// The fact in the text of a stored cause.
-pub(crate) fn fact_of(text: &str) -> &str {
-    text.split_once(GUESS).map_or(text, |(fact, _)| fact.strip_suffix(". ").unwrap_or(fact))
-}
-
 impl Cause {
     /// Returns the time of the earliest evidence, in nanoseconds since the start of the run.
     pub fn time_ns(&self) -> Option<u64> {
         self.evidence.iter().filter_map(|it| it.time_ns).min()
-    }
-
-    /// Reads the texts again, for the public functions that get nothing else.
-    pub(crate) fn to_diagnosis(&self) -> Diagnosis {
-        let guesses =
-            self.text.split(GUESS).skip(1).filter_map(|it| it.strip_suffix(". ").unwrap_or(it).split_once(": "));
-        Diagnosis {
-            guesses: guesses.map(|(assumes, text)| Guess::new(assumes, text)).collect(),
-            hint: self.hint,
-            evidence: self.evidence.iter().map(Evidence::to_finding).collect(),
-            left_out: self.left_out,
-            quote: self.quote.clone(),
-            ..Diagnosis::new(self.kind, fact_of(&self.text).to_owned())
-        }
-    }
-}
-
-impl Evidence {
-    fn to_finding(&self) -> Finding {
-        let Evidence { time_ns, replica, request, ref text } = *self;
-        let guessed = text.strip_prefix(GUESSED_EVIDENCE);
-        let found = Finding::without_time(guessed.unwrap_or(text).to_owned());
-        Finding { time_ns, replica, request, is_guess: guessed.is_some(), ..found }
     }
 }
 
@@ -159,8 +126,9 @@ impl Mark {
     /// The label in pieces, between which a line may end.
     pub(crate) fn label_parts(&self) -> Vec<String> {
         let words = self.remark.iter().cloned().chain(self.outcome.map(|it| it.to_string())).map(|it| it + ":");
+        let time = |name| self.times.get(name).map_or_else(String::new, |it| format!(" ({it})"));
         let mut parts: Vec<String> =
-            words.chain(self.values.iter().map(|(name, value)| format!("{name} = {value},"))).collect();
+            words.chain(self.values.iter().map(|(name, value)| format!("{name} = {value}{},", time(name)))).collect();
         parts.last_mut().and_then(String::pop);
         parts
     }
@@ -201,6 +169,7 @@ impl Serialize for Evidence {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::verdict::causes::Guess;
 
     fn guessing() -> Diagnosis {
         let seen = || Finding::without_time("it was seen".to_owned());

@@ -8,7 +8,7 @@ use super::roles::{Reign, Roles};
 use super::view::{Header, Point, STEP, View, list, shown};
 use crate::record::exchange::Request;
 use crate::record::sight::{Edit, Place, Scope, Value};
-use crate::verdict::causes::{join_with_and, seconds};
+use crate::verdict::causes::{join_with_and, refuses, seconds};
 use leasekv::id::Id;
 
 /// The message that brought an entry is looked for among this many reads before the append.
@@ -269,5 +269,16 @@ pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<
         view.majority(),
         view.report.config.replicas,
     );
+    // A follower that confirms what it has not logged has misled the leader.
+    let reply = view.handled(point).and_then(|it| view.send_of(it)).filter(|(id, sent)| {
+        let has_come = view.handled(view.before_send(*id, sent)).is_some_and(|it| it.text.contains(value));
+        has_come && !refuses(&sent.text) && puts.never_had(view, then(*id), log, put)
+    });
+    let (point, places, text) = match reply {
+        Some((id, it)) => {
+            (view.before_send(id, it), view.code.makers(it), format!("{text}. {id} had replied without it"))
+        }
+        None => (point, places, text),
+    };
     Some(Broken { rule: Rule::Commits, point, text, places: places.to_vec() })
 }

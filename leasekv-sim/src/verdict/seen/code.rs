@@ -1,29 +1,21 @@
-//! The program's source: places in words, the conditions around a line, and what a branch leads to.
+//! The program's source: places in words, and the statements by their relations.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::ops::RangeInclusive;
 
-use crate::record::sight::{Branch, Place, Sent, Sight, StackNumber};
+use crate::record::sight::{Place, Sent, Sight, StackNumber};
+use crate::record::syntax::{Kind, Role, Statement};
 use leasekv::text::excerpt;
 
 /// A call stack is told with at most this many places.
 const MAX_PLACES: usize = 3;
 /// A quotation from the source has at most this many characters.
 const MAX_QUOTED: usize = 90;
-/// A quoted statement is read from at most this many lines.
-const MAX_STATEMENT_LINES: u32 = 4;
 /// A function that leads to this many types of messages only passes them on, like a main loop.
 const HUB_TYPES: usize = 3;
-
-/// Lines of one source file.
-pub(super) type Span = (usize, RangeInclusive<u32>);
 
 pub(super) struct Code<'a> {
     sight: &'a Sight,
     lines: Vec<Vec<&'a str>>,
-    functions: HashMap<&'a str, Vec<Span>>,
-    /// Each branch that some replica tested, once.
-    branches: Vec<&'a Branch>,
     /// The stacks that sent messages, each with its types.
     senders: BTreeMap<StackNumber, BTreeSet<&'a str>>,
     /// The functions that read the socket, empty a queue into it, or pass messages on, by source and name.
@@ -34,15 +26,11 @@ impl<'a> Code<'a> {
     pub(super) fn new(sight: &'a Sight) -> Code<'a> {
         let texts = sight.sources.iter().map(|it| it.text.as_deref().unwrap_or_default());
         let lines: Vec<Vec<&str>> = texts.map(|it| it.lines().collect()).collect();
-        let mut known = HashSet::new();
-        let branches = sight.replicas.iter().flat_map(|it| &it.branches);
-        let branches = branches.filter(|it| known.insert((&it.test, it.line))).collect();
         let mut senders: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for sent in sight.replicas.iter().flat_map(|it| &it.sends) {
             senders.entry(origin(sent)).or_default().extend(sent.header.iter().map(|(_, kind)| &**kind));
         }
-        let functions = functions(&lines);
-        let mut code = Code { sight, lines, functions, branches, senders, hubs: HashSet::new() };
+        let mut code = Code { sight, lines, senders, hubs: HashSet::new() };
         let mut types: HashMap<_, BTreeSet<&str>> = HashMap::new();
         for (&stack, kinds) in &code.senders {
             for place in code.places(stack) {
@@ -135,86 +123,74 @@ impl<'a> Code<'a> {
         (line as usize).checked_sub(1).and_then(|at| lines.get(at)).map_or("", |it| it)
     }
 
-    /// The statement that begins at a line, on one line and without comments.
-    fn statement(&self, source: usize, first: u32) -> String {
-        let mut parts = Vec::new();
-        let mut depth = 0;
-        for line in (0..MAX_STATEMENT_LINES).map(|it| self.line(source, first.saturating_add(it))) {
-            let mut end = line.len();
-            for (at, letter) in outside_strings(line) {
-                match letter {
-                    '(' | '[' | '{' => depth += 1,
-                    ')' | ']' | '}' => depth -= 1,
-                    '#' => end = at,
-                    _ => {}
-                }
-            }
-            let code = line[..end].trim();
-            parts.push(code.trim_end_matches('\\').trim_end());
-            if depth <= 0 && !code.ends_with('\\') {
-                return parts.join(" ");
-            }
-        }
-        parts.join(" ") + "…"
+    pub(super) fn statements(&self) -> impl DoubleEndedIterator<Item = &'a Statement> + Clone + use<'a> {
+        self.sight.sources.iter().flat_map(|it| &it.statements)
     }
 
-    pub(super) fn text(&self, place: &Place) -> String {
-        self.statement(place.source, place.line)
+    fn statement_in(&self, source: usize, line: u32) -> Option<&'a Statement> {
+        let all = &self.sight.sources.get(source)?.statements;
+        all[..all.partition_point(|it| it.line <= line)].last().filter(|it| line <= it.end)
+    }
+
+    pub(super) fn statement(&self, place: &Place) -> Option<&'a Statement> {
+        self.statement_in(place.source, place.line)
     }
 
     /// The statement at a place, such as "`if votes > 2`". `None` if the source is not known.
     pub(super) fn quote(&self, place: &Place) -> Option<String> {
-        let text = self.text(place).replace('\t', " ");
-        (!text.is_empty()).then(|| format!("`{}`", excerpt(text.trim_end_matches(':'), MAX_QUOTED)))
+        let text = self.statement(place)?.text.replace('\t', " ");
+        Some(format!("`{}`", excerpt(text.trim_end_matches(':'), MAX_QUOTED)))
     }
 
-    /// The conditions that the program has tested on its way to the innermost place, the last one first.
-    pub(super) fn conditions(&self, places: &[Place]) -> Vec<&'a Place> {
-        let around = |place: &Place| {
-            let mut around: Vec<_> = self.branches.iter().filter(|it| contains(it, place)).collect();
-            around.sort_by_key(|it| std::cmp::Reverse(it.line));
-            around.into_iter().map(|it| &it.test)
+    /// The `def` around a statement.
+    pub(super) fn function(&self, of: &Statement) -> Option<&'a Statement> {
+        self.statement_in(of.source, of.scope).filter(|it| it.kind == Kind::Function)
+    }
+
+    /// Whether a path in a statement begins with a parameter.
+    pub(super) fn is_parameter(&self, of: &Statement, path: &str) -> bool {
+        self.function(of).is_some_and(|it| it.locals.iter().any(|it| path.split('.').next() == Some(it)))
+    }
+
+    /// The statements of the same function, without its `def`.
+    pub(super) fn body(&self, of: &'a Statement) -> impl DoubleEndedIterator<Item = &'a Statement> + Clone + use<'a> {
+        self.statements().filter(move |it| (it.source, it.scope) == (of.source, of.scope) && it.kind != Kind::Function)
+    }
+
+    /// The conditions of a statement in its function, the innermost first, with the outcomes that let it run.
+    pub(super) fn guards(&self, of: &Statement) -> impl Iterator<Item = (&'a Statement, bool)> {
+        let guard = |of: &Statement| {
+            let (line, outcome) = of.guard.filter(|it| it.0 < of.line)?;
+            Some((self.statement_in(of.source, line)?, outcome))
         };
-        let is_telling = |test: &&Place| {
-            let text = self.text(test);
-            !["for ", "while True", "if __name__"].iter().any(|it| text.starts_with(it)) && !text.contains("select(")
+        std::iter::successors(guard(of), move |it| guard(it.0))
+    }
+
+    pub(super) fn callers(&self, function: &str) -> impl Iterator<Item = &'a Statement> {
+        self.statements().filter(move |it| it.part(Role::Call, function).is_some())
+    }
+
+    /// The keys under which dicts have a function.
+    pub(super) fn keys_of(&self, function: &str) -> impl Iterator<Item = &'a str> {
+        self.statements().flat_map(move |table| {
+            let values = table.parts(Role::Read, table.span()).filter(move |it| last_part(&it.name) == function);
+            values.flat_map(|it| table.parts(Role::Field, it.span)).map(|it| &*it.name)
+        })
+    }
+
+    /// The statements that may change a path. One object has several names, so only the last part counts.
+    pub(super) fn writers(&self, path: &str) -> impl Iterator<Item = &'a Statement> {
+        self.statements().filter(move |it| it.writes.iter().any(|it| last_part(it) == last_part(path)))
+    }
+
+    /// The statements in functions that use a word, other than by testing for it.
+    pub(super) fn producers(&self, is_it: impl Fn(&str) -> bool) -> Vec<&'a Statement> {
+        let simple = self.statements().filter(|it| matches!(it.kind, Kind::Other | Kind::Jump));
+        let produces = |it: &Statement| {
+            let is_compared = |word| it.parts(Role::Choice, it.span()).any(|it| it.span.contains(word));
+            it.parts(Role::Word, it.span()).any(|word| is_it(&word.name) && !is_compared(word.span))
         };
-        places.iter().flat_map(around).filter(is_telling).collect()
-    }
-
-    /// The functions that have the last part of a dotted name as their name.
-    fn definitions(&self, name: &str) -> &[Span] {
-        self.functions.get(last_part(name)).map_or(&[], |it| it)
-    }
-
-    /// Whether a line of a branch assigns a variable that the statement at `place` names. With `in_calls`, the
-    /// lines of the functions that the branch calls count too.
-    pub(super) fn assigns(&self, branch: &Branch, place: &Place, in_calls: bool) -> bool {
-        let used = names(&self.text(place));
-        let lines = (branch.line..=branch.end).map(|it| self.line(branch.test.source, it));
-        // `queue.append` is not the program's own `append`.
-        let is_own = |name: &String| in_calls && !name.trim_start_matches("self.").contains('.');
-        let called = lines.clone().flat_map(names).filter(is_own).flat_map(|it| self.definitions(&it).to_vec());
-        let lines = lines.chain(called.flat_map(|(source, span)| span.map(move |it| self.line(source, it))));
-        let targets = lines.filter_map(|it| it.split_once(" = ").or(it.split_once(" += "))).flat_map(|it| names(it.0));
-        targets.into_iter().any(|target| used.iter().any(|it| last_part(it) == last_part(&target)))
-    }
-
-    /// The lines of a branch, and of the functions that it leads to by name, except for those that `has_run`.
-    pub(super) fn reach(&self, branch: &Branch, has_run: &HashSet<&str>) -> Vec<&'a str> {
-        let mut spans = vec![(branch.test.source, branch.line..=branch.end)];
-        let (mut lines, mut known) = (Vec::new(), HashSet::new());
-        while let Some((source, span)) = spans.pop() {
-            for line in span.map(|it| self.line(source, it)).filter(|it| !it.trim().is_empty()) {
-                lines.push(line);
-                for name in names(line).iter().map(|it| last_part(it)).filter(|it| !has_run.contains(it)) {
-                    if known.insert(name.to_owned()) {
-                        spans.extend_from_slice(self.definitions(name));
-                    }
-                }
-            }
-        }
-        lines
+        simple.filter(|it| produces(it) && (it.guard.is_some() || self.function(it).is_some())).collect()
     }
 }
 
@@ -223,100 +199,7 @@ pub(super) fn origin(sent: &Sent) -> StackNumber {
     sent.queued.unwrap_or(sent.stack)
 }
 
-pub(super) fn contains(branch: &Branch, place: &Place) -> bool {
-    branch.test.source == place.source && (branch.line..=branch.end).contains(&place.line)
-}
-
 /// `votes` for `self.state.votes`.
 pub(super) fn last_part(name: &str) -> &str {
     name.rsplit('.').next().unwrap_or(name)
-}
-
-/// The characters of a line that are not in a string, with their positions. The `#` of a comment is the last one.
-fn outside_strings(line: &str) -> Vec<(usize, char)> {
-    let (mut found, mut quote, mut is_escaped) = (Vec::new(), None, false);
-    for (at, letter) in line.char_indices() {
-        match quote {
-            Some(_) if is_escaped => is_escaped = false,
-            Some(_) if letter == '\\' => is_escaped = true,
-            Some(open) => quote = Some(open).filter(|open| *open != letter),
-            None => {
-                found.push((at, letter));
-                quote = Some(letter).filter(|it| matches!(it, '"' | '\''));
-                if letter == '#' {
-                    break;
-                }
-            }
-        }
-    }
-    found
-}
-
-/// The dotted names in a line, such as `self.log.append`.
-fn names(line: &str) -> Vec<String> {
-    let code: String = outside_strings(line).into_iter().map(|it| it.1).collect();
-    let words = code.split(|it: char| !it.is_alphanumeric() && it != '_' && it != '.');
-    words.filter(|it| it.starts_with(|first: char| first.is_alphabetic() || first == '_')).map(str::to_owned).collect()
-}
-
-fn defined_name(line: &str) -> Option<&str> {
-    let line = line.trim_start();
-    let rest = line.strip_prefix("async ").unwrap_or(line).strip_prefix("def ")?;
-    rest.split('(').next().map(str::trim)
-}
-
-/// Finds the lines of each function by their indentation.
-fn functions<'a>(sources: &[Vec<&'a str>]) -> HashMap<&'a str, Vec<Span>> {
-    let mut found: HashMap<_, Vec<Span>> = HashMap::new();
-    for (source, lines) in sources.iter().enumerate() {
-        let mut open: Vec<(&str, usize, u32)> = Vec::new();
-        let mut last = 0;
-        for (line, number) in lines.iter().copied().chain(["end"]).zip(1..) {
-            let code = line.trim_start();
-            if code.is_empty() || code.starts_with(['#', ')']) {
-                continue;
-            }
-            let indent = line.len() - code.len();
-            while let Some((name, _, first)) = open.pop_if(|it| it.1 >= indent) {
-                found.entry(name).or_default().push((source, first..=last));
-            }
-            open.extend(defined_name(line).map(|name| (name, indent, number)));
-            last = number;
-        }
-    }
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
-
-    use super::*;
-    use crate::record::sight::Source;
-
-    fn sight(text: &str) -> Sight {
-        Sight { sources: vec![Source { name: "a.py".to_owned(), text: Some(text.to_owned()) }], ..Sight::default() }
-    }
-
-    fn place(line: u32) -> Place {
-        Place { source: 0, line, function: "f".into() }
-    }
-
-    #[test]
-    fn a_condition_is_quoted_in_one_line_without_comments() {
-        let sight = sight("def f(self):\n    if (free and 'it # \\'s' and  # self.term\n      self.is_late()):\n");
-        assert_eq!(Code::new(&sight).quote(&place(2)).unwrap(), "`if (free and 'it # \\'s' and self.is_late())`");
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
-
-        #[test]
-        fn any_source_is_quoted_in_one_printable_line(text in "(def |if |[a.é=:()'\"#\\\\ \t\n\x1b]){0,60}", line in 0..9u32) {
-            let sight = sight(&text);
-            let code = Code::new(&sight);
-            prop_assert!(!code.quote(&place(line)).unwrap_or_default().contains(char::is_control));
-        }
-    }
 }

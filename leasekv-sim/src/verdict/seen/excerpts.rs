@@ -1,120 +1,140 @@
-//! Makes excerpts of the source. Each outcome and value in them comes from a probe, which was taken when the line ran.
+//! Makes an excerpt of the heaviest statements of a slice. Its outcomes and values were recorded when the lines ran.
 
 use std::collections::BTreeMap;
 
-use super::view::{Point, STEP, View};
-use crate::record::sight::{Exception, Place, Probe, Span};
+use super::slice::{Link, Slice, Step};
+use super::stalls::{Blocker, Stall};
+use super::view::{Point, STEP, View, shown};
+use crate::record::sight::{Edit, Exception, Place, Probe, Value};
+use crate::record::syntax::{Kind, Statement};
 use crate::record::time::nanoseconds;
 use crate::verdict::causes::{Excerpt, Mark, seconds};
 use leasekv::id::Id;
 
 const MAX_MARKS: usize = 5;
+/// A statement with less of the slice's weight is left out.
+const MIN_WEIGHT: f64 = 0.025;
+/// What `time.time()` and `time.monotonic()` give when a run starts, and for how many seconds a float counts as a time.
+const EPOCH: f64 = 1_767_225_600.0;
+const BOOT: f64 = 1_000.0;
+const HORIZON: f64 = 1e5;
 /// A mark is left out if it has more lines.
 const MAX_LINES: u32 = 30;
 /// Longer lines are cut.
 const MAX_LINE_BYTES: usize = 400;
 
-/// A statement, the innermost of `places`, and two of the conditions that were tested on the way there.
-pub(super) fn way(view: &View<'_>, point: Point, places: &[Place]) -> Option<Excerpt> {
-    way_through(view, point, places, false)
+/// Why the statement at the innermost of `places` ran as it did.
+pub(super) fn ran<'a>(view: &View<'a>, point: Point, places: &'a [Place]) -> Option<Excerpt> {
+    let start = Step::at(view, point, places)?;
+    let slice = Slice::of(view, &[start], None);
+    let is_near = |it: &Step<'_>| view.is_same_step(it.point, point) && it.statement.source == start.statement.source;
+    let decided = slice
+        .iter()
+        .map(|it| it.1)
+        .find(|it| it.statement.kind != Kind::Loop)
+        .filter(|it| is_near(it) && it.recorded.is_some())
+        .unwrap_or(start);
+    draw(view, &[decided, start], &slice, None)
 }
 
-/// Like [`way`]. With `wants_caller`, the second condition is that of a caller, which may have decided on the call.
-pub(super) fn way_through(view: &View<'_>, point: Point, places: &[Place], wants_caller: bool) -> Option<Excerpt> {
-    let place = places.iter().find(|it| it.is_traced())?;
-    let mut excerpt = empty(view, point, place);
-    add_line(view, &mut excerpt, place, None);
-    let last_read = view.reads_before(point).last().map_or(0, |it| it.order);
-    let tests = view.code.conditions(places).into_iter().filter(|it| it.source == place.source);
-    let probes = tests.filter_map(|test| {
-        let mut recent =
-            view.probes_before(point).take_while(|it| it.order > last_read || point.time <= it.time + STEP);
-        recent.find(|it| !it.is_raised && view.place_of(it) == Some(test)).map(|it| (it, test))
-    });
-    let probes: Vec<(&Probe, &Place)> = probes.collect();
-    let is_caller = |it: &&(&Probe, &Place)| it.1.function != probes[0].1.function && !view.code.is_hub(it.1);
-    // A main loop's condition adds nothing to one of the function itself.
-    let second = probes.get(1).filter(|it| it.1.function == probes[0].1.function || !view.code.is_hub(it.1));
-    for (probe, _) in
-        probes.first().into_iter().chain(probes.iter().find(|it| wants_caller && is_caller(it)).or(second))
-    {
-        add_probe(view, &mut excerpt, probe);
-    }
-    finish(excerpt)
+/// Why a get was answered, and with a value that lacks what came at the beginning of `stall`.
+pub(super) fn answered<'a>(view: &View<'a>, point: Point, places: &'a [Place], stall: Stall) -> Option<Excerpt> {
+    let start = Step::at(view, point, places)?;
+    draw(view, &[start], &Slice::of(view, &[start, start.narrowed("value")], Some(stall)), None)
 }
 
-/// A condition, with the statements behind it.
-pub(super) fn test(view: &View<'_>, id: Id, probe: &Probe) -> Option<Excerpt> {
-    let mut excerpt = empty(view, view.at_probe(id, probe), view.place_of(probe)?);
-    add_probe(view, &mut excerpt, probe);
-    finish(excerpt)
+/// Why a condition, or a statement that raised an exception, had its values.
+pub(super) fn probed<'a>(view: &View<'a>, id: Id, probe: &'a Probe) -> Option<Excerpt> {
+    let start = Step::at(view, view.at_probe(id, probe), view.code.places(probe.stack))?.with(Some(probe));
+    draw(view, &[start], &Slice::of(view, &[start], None), None)
 }
 
-/// A condition, and the first line of a branch that it has skipped. Without a probe, the condition is only marked.
-pub(super) fn skipped(
-    view: &View<'_>,
-    point: Point,
-    places: [&Place; 2],
-    probe: Option<&Probe>,
-    remark: String,
-) -> Option<Excerpt> {
-    let [condition, branch] = places;
-    let mut excerpt = empty(view, point, condition);
-    match probe {
-        Some(probe) => add_probe(view, &mut excerpt, probe),
-        None => add_line(view, &mut excerpt, condition, None),
-    }
-    add_line(view, &mut excerpt, branch, Some(remark));
-    finish(excerpt)
-}
-
-/// The statement that raised an exception with its values, or else with the conditions on the way there.
 pub(super) fn raised(view: &View<'_>, id: Id, exception: &Exception) -> Option<Excerpt> {
     let (point, places) = (view.after(id, exception.time), view.code.places(exception.stack));
     let place = places.iter().find(|it| it.is_traced());
     let mut recent = view.probes_before(point).take_while(|it| point.time <= it.time + STEP);
-    let probe = recent.find(|it| it.is_raised && view.place_of(it) == place);
-    let probe = probe.filter(|it| it.expressions.iter().any(|it| !it.values.is_empty()));
-    probe.and_then(|it| test(view, id, it)).or_else(|| way(view, point, places))
+    let start = Step::at(view, point, places)?.with(recent.find(|it| it.is_raised && view.place_of(it) == place));
+    draw(view, &[start], &Slice::of(view, &[start], None), None)
 }
 
-fn empty(view: &View<'_>, point: Point, place: &Place) -> Excerpt {
-    Excerpt {
-        replica: point.id,
-        time_ns: nanoseconds(point.time),
-        file: view.code.file(place).to_owned(),
+/// Why none of the `wanted` statements runs. Also returns the condition that matters most.
+pub(super) fn stalled<'a>(view: &View<'a>, wanted: &[&'a Statement], stall: Stall) -> Option<(Blocker<'a>, Excerpt)> {
+    let starts: Vec<_> = stall.blockers(view, wanted).into_iter().map(Step::blocking).collect();
+    let slice = Slice::of(view, &starts, Some(stall));
+    let mut steps = slice.iter().map(|it| &it.1).chain(&starts);
+    let blocker = steps.find_map(|it| if let Link::Blocks(it) = it.link { Some(it) } else { None })?;
+    Some((blocker, draw(view, &[Step::blocking(blocker)], &slice, Some(stall))?))
+}
+
+/// Marks the `first` steps, and then those of `slice` in the same file.
+fn draw<'a>(view: &View<'a>, first: &[Step<'a>], slice: &[(f64, Step<'a>)], stall: Option<Stall>) -> Option<Excerpt> {
+    let (main, place) = (first[0], first[0].statement.place());
+    let mut excerpt = Excerpt {
+        replica: main.point.id,
+        time_ns: nanoseconds(main.point.time),
+        file: view.code.file(&place).to_owned(),
         line: place.line,
         function: place.function.to_string(),
         lines: BTreeMap::new(),
         marks: Vec::new(),
         caption: None,
+    };
+    let further = slice.iter().filter(|it| it.0 >= MIN_WEIGHT && it.1.statement.source == place.source);
+    let further = further.map(|it| &it.1).filter(|it| first.iter().all(|known| !known.is(it)));
+    let mut marks: Vec<_> = first.iter().chain(further).map(|it| (it.statement, mark(view, it, main.point))).collect();
+    marks.dedup();
+    if let (Link::Blocks(it), Some(stall)) = (main.link, stall) {
+        let remark = Some(stall.remark(view, &it));
+        marks.insert(1, (it.skipped, Mark { span: it.skipped.span(), remark, ..Mark::default() }));
     }
-}
-
-fn finish(excerpt: Excerpt) -> Option<Excerpt> {
+    marks.into_iter().take(MAX_MARKS).for_each(|(statement, mark)| add(view, &mut excerpt, statement, mark));
     Some(excerpt).filter(|it| !it.marks.is_empty())
 }
 
-fn add_line(view: &View<'_>, excerpt: &mut Excerpt, place: &Place, remark: Option<String>) {
-    let span = Span { line: place.line, column: 0, end_line: place.line, end_column: usize::MAX };
-    add(view, excerpt, place, Mark { span, remark, ..Mark::default() });
+/// The mark of a step. It names its replica and its time if they are not those of `main`.
+fn mark(view: &View<'_>, step: &Step<'_>, main: Point) -> Mark {
+    let point = step.point;
+    let (outcome, values) = step.recorded.map(|it| (it.outcome, it.values.clone())).unwrap_or_default();
+    // Of several targets, the mark must tell which one has changed.
+    let is_clear = step.statement.writes.len() + step.statement.locals.len() == 1
+        || step.recorded.is_none() && step.span != step.statement.span();
+    let mut words =
+        Vec::from_iter((is_clear && matches!(step.link, Link::Change)).then(|| change(view, point)).flatten());
+    words.extend((point.id != main.id).then(|| format!("in {}", point.id)));
+    // Of a statement that left no record, the time is not known.
+    let has_time = step.recorded.is_some() || !matches!(step.link, Link::Value);
+    words
+        .extend((has_time && point.time.abs_diff(main.time) > STEP / 2).then(|| format!("at {}", seconds(point.time))));
+    let times = values.iter().filter_map(|(name, value)| Some((name.clone(), as_time(view, point, value)?))).collect();
+    Mark { span: step.span, outcome, values, times, remark: Some(words.join(" ")).filter(|it| !it.is_empty()) }
 }
 
-fn add_probe(view: &View<'_>, excerpt: &mut Excerpt, probe: &Probe) {
-    let Some(place) = view.place_of(probe) else { return };
-    // The program may have waited since.
-    let remark = (nanoseconds(probe.time + STEP / 2) < excerpt.time_ns).then(|| format!("at {}", seconds(probe.time)));
-    for (at, it) in probe.expressions.iter().enumerate() {
-        let start = if at == 0 { place.line } else { it.span.line };
-        let mark = Mark { span: it.span, outcome: it.outcome, values: it.values.clone(), remark: remark.clone() };
-        add(view, excerpt, &Place { line: start, ..place.clone() }, mark);
-    }
+/// Such as "from 3 to 4", for the change at a point. `None` for containers and times.
+fn change(view: &View<'_>, point: Point) -> Option<String> {
+    let value = |at: usize| match &view.change(point.id, at).edit {
+        Edit::Set(it @ (Value::Plain(_) | Value::Text(_))) => Some(shown(it)).filter(|it| !it.contains(['…', '<'])),
+        _ => None,
+    };
+    let previous = view.history_before(point, view.change(point.id, point.changes).variable).last();
+    // Between two sends or reads, not every change is recorded.
+    let old = previous.filter(|it| view.change(point.id, **it).order < point.order).and_then(|it| value(*it));
+    Some(format!("{} to {}", old.map_or_else(|| "set".to_owned(), |it| format!("from {it}")), value(point.changes)?))
 }
 
-/// Adds a mark, and the lines from `start` to its end. The mark is fitted to the text, or left out if it has none.
-fn add(view: &View<'_>, excerpt: &mut Excerpt, start: &Place, mut mark: Mark) {
+/// Such as "in 495 s", for a reading of a clock that the program uses.
+fn as_time(view: &View<'_>, point: Point, value: &str) -> Option<String> {
+    let number: f64 = value.parse().ok().filter(|_| value.contains('.') && !value.ends_with(".0"))?;
+    let uses_boot = ["monotonic", "perf_counter"].iter().any(|it| view.code.callers(it).next().is_some());
+    let time = number - if uses_boot && number < EPOCH { BOOT } else { EPOCH };
+    let ahead = Some(time).filter(|it| (0.0..HORIZON).contains(it))? - point.time.as_secs_f64();
+    let amount = format!("{:.1$} s", ahead.abs(), if ahead.abs() < 10.0 { 3 } else { 0 });
+    Some(if ahead > 0.0 { format!("in {amount}") } else { format!("{amount} ago") })
+}
+
+/// Adds the first mark that begins in a line. The mark is fitted to the text, or left out if it has none.
+fn add(view: &View<'_>, excerpt: &mut Excerpt, statement: &Statement, mut mark: Mark) {
     let text = |line: u32| {
-        let text = view.code.line(start.source, line).trim_end();
+        let text = view.code.line(statement.source, line).trim_end();
         if text.len() > MAX_LINE_BYTES {
             format!("{}…", &text[..text.floor_char_boundary(MAX_LINE_BYTES)])
         } else {
@@ -122,15 +142,15 @@ fn add(view: &View<'_>, excerpt: &mut Excerpt, start: &Place, mut mark: Mark) {
         }
     };
     let span = &mut mark.span;
-    let (first, last, from) = (text(span.line), text(span.end_line), start.line.min(span.line));
+    // The first line stands for a whole statement.
+    if *span == statement.span() {
+        span.end_line = span.line;
+    }
+    let (first, last, from) = (text(span.line), text(span.end_line), span.line);
     span.column = first.floor_char_boundary(span.column.max(first.len() - first.trim_start().len()));
     span.end_column = last.floor_char_boundary(span.end_column);
     let is_sound = (span.line, span.column) <= (span.end_line, span.end_column) && span.end_line - from < MAX_LINES;
-    if is_sound
-        && excerpt.marks.len() < MAX_MARKS
-        && !first.is_empty()
-        && excerpt.marks.iter().all(|it| it.span != mark.span)
-    {
+    if is_sound && !first.is_empty() && excerpt.marks.iter().all(|it| it.span.line != from) {
         excerpt.lines.extend((from..=mark.span.end_line).map(|line| (line, text(line))));
         excerpt.marks.push(mark);
     }

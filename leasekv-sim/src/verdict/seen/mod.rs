@@ -6,15 +6,15 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `code`, `view`, `steps` | the source, the variables and the handling of one message, in words |
-//! | `excerpts` | lines of the source, with the outcomes and values of one moment |
+//! | `slice`, `stalls` | the statements that decided why one ran, or did not |
+//! | `excerpts` | their lines, with outcomes and values |
 //! | `notes` | the findings about one cause |
 //! | `puts`, `roles` | which variables are the log, the store, the role and the term |
 //! | `checks` | three rules of Raft |
 //! | `places` | the lines behind the messages and crashes that a cause names |
 //! | `wrong_get` | where a put went that a get missed |
-//! | `standstill`, `silence`, `branches` | what the replicas did while requests waited |
+//! | `standstill`, `silence` | what the replicas did while requests waited |
 
-mod branches;
 mod checks;
 mod code;
 mod excerpts;
@@ -23,6 +23,8 @@ mod places;
 mod puts;
 mod roles;
 mod silence;
+mod slice;
+mod stalls;
 mod standstill;
 mod steps;
 mod view;
@@ -30,7 +32,7 @@ mod wrong_get;
 
 use std::time::Duration;
 
-use super::causes::{Claim, Diagnosis, SEEN};
+use super::causes::{Claim, Diagnosis};
 use super::report::Report;
 use crate::record::sight::Sight;
 use checks::{Broken, Difference, Rule};
@@ -95,7 +97,7 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
             // A log that differs concerns the crash if the last statement uses it.
             let (id, log) = (places::subject(view, cause)?.0, watched.puts.log?);
             let mut open = watched.differences.iter().filter(|it| it.broken.point.id == id && it.until > since);
-            let marks = notes.found.iter().flat_map(|it| &it.1.excerpt).flat_map(|it| &it.marks);
+            let marks = notes.found.iter().flat_map(|it| &it.1.excerpt).flat_map(|it| it.marks.first());
             let mut names = marks.flat_map(|it| &it.values).flat_map(|it| it.0.split(['(', ')', '[']));
             let difference = open.next().filter(|_| names.any(|it| it == log));
             notes.broke(view, difference.map(|it| it.broken.clone()));
@@ -151,7 +153,8 @@ fn hints(view: &View<'_>, watched: &Watched<'_>, told: &[Rule]) -> Vec<Diagnosis
     let commits = view.requests().iter().find_map(|it| checks::commit(view, puts, it));
     let found = [votes, logs, commits].into_iter().flatten().filter(|it| !told.contains(&it.rule));
     let hint = |it: Broken| {
-        let text = format!("a rule of Raft is broken, which may not concern this failure; {SEEN}{}", it.text);
+        let text =
+            format!("a rule of Raft is broken, which may not concern this failure{}", super::stored::seen(&it.text));
         Diagnosis::hint("raft_rule", printable(&text))
     };
     found.map(hint).collect()

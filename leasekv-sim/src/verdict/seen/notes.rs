@@ -47,9 +47,9 @@ impl Notes {
         }
     }
 
-    /// Adds a sentence about the innermost of `places`, and the conditions on the way there.
+    /// Adds a sentence about the innermost of `places`, and the lines that decided it.
     pub(super) fn add_tested(&mut self, view: &View<'_>, point: Point, text: String, places: &[Place]) {
-        self.add_shown(point, text, excerpts::way(view, point, places));
+        self.add_shown(point, text, excerpts::ran(view, point, places));
     }
 
     /// Adds the values that `variables` have at `point` to the last finding.
@@ -67,7 +67,7 @@ impl Notes {
     pub(super) fn broke(&mut self, view: &View<'_>, broken: Option<Broken>) {
         if let Some(Broken { rule, point, text, places }) = broken {
             self.rules.push(rule);
-            self.add_shown(point, text, excerpts::way_through(view, point, &places, rule == Rule::Commits));
+            self.add_tested(view, point, text, &places);
         }
     }
 }

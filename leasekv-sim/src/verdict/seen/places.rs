@@ -11,6 +11,7 @@ use super::{Notes, excerpts};
 use crate::protocol::stderr;
 use crate::record::sight::{Exception, Sent, StackNumber, Value};
 use crate::verdict::causes::{Diagnosis, Excerpt, plural, seconds};
+use crate::verdict::stored;
 use leasekv::id::Id;
 use leasekv::text::excerpt;
 
@@ -137,7 +138,7 @@ pub(super) fn storm(view: &View<'_>, notes: &mut Notes) {
     {
         let point = view.before_send(id, it);
         let read =
-            view.trigger(point).map_or_else(String::new, |it| format!(", when it had just read {}", kind(&it.text)));
+            view.handled(point).map_or_else(String::new, |it| format!(", when it had just read {}", kind(&it.text)));
         let text = format!(
             "{count} of {total} sends to replicas{until} were {}, sent{}. {id} sent {} at {}{read}",
             kind(&it.text),
@@ -196,10 +197,10 @@ pub(super) fn ending(view: &View<'_>, cause: &Diagnosis) -> Option<String> {
     let exit = replica.exit.and_then(|(_, stack)| line(stack));
     match replica.exceptions.iter().rfind(|it| it.is_last) {
         Some(it) if it.is_caught => Some(format!(
-            "; it caught an exception from {}, and then exited{}; seen: {}",
+            "; it caught an exception from {}, and then exited{}{}",
             line(it.stack)?,
             exit.map_or_else(String::new, |it| format!(" at {it}")),
-            quoted(it),
+            stored::seen(&quoted(it)),
         )),
         Some(it) => {
             let number = view.code.places(it.stack).first()?.line;
@@ -228,15 +229,17 @@ pub(super) fn last_step(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -
     if let Some((stack, place)) = last.and_then(|(_, stack)| Some((stack, view.code.places(stack).first()?))) {
         let statement = view.code.quote(place).map_or_else(|| "was".to_owned(), |it| format!("ran {it}"));
         let excerpt = raised
-            .map_or_else(|| excerpts::way(view, point, view.code.places(stack)), |it| excerpts::raised(view, id, it));
+            .map_or_else(|| excerpts::ran(view, point, view.code.places(stack)), |it| excerpts::raised(view, id, it));
         // Only a traceback has shown the callers already.
         let has_callers = raised.is_some_and(|it| !it.is_caught);
         let caption = (!has_callers).then(|| format!("{id} was{}", view.code.at(stack)));
         let text = format!("{id} {statement}{}", view.code.at(stack));
         notes.add_captioned(point, text, excerpt.map(|it| Excerpt { caption, ..it }));
     }
-    let read = view.trigger(point).filter(|_| point.time <= view.known_until)?;
-    notes.add(point, format!("{id} had just read {}", arrival(view, read)));
+    let held = replica.held_read.and_then(|it| replica.reads.get(it));
+    let read = held.or_else(|| view.handled(point)).filter(|_| point.time <= view.known_until)?;
+    let how = if view.trigger(point) == Some(read) { "had just read" } else { "was handling" };
+    notes.add(point, format!("{id} {how} {}", arrival(view, read)));
     Some(())
 }
 
@@ -261,7 +264,7 @@ pub(super) fn swallowed(view: &View<'_>, since: Duration, notes: &mut Notes) -> 
     );
     notes.add_shown(point, text, excerpts::raised(view, id, it));
     // The fault may be in the message.
-    if let Some(read) = view.trigger(point).filter(|it| view.send_of(it).is_some()) {
+    if let Some(read) = view.handled(point).filter(|it| view.send_of(it).is_some()) {
         notes.add(point, format!("{id} had just read {}", arrival(view, read)));
     }
     Some(())

@@ -3,15 +3,16 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use super::branches::{self, Goal, Way};
 use super::puts::{Holdings, whereabouts};
 use super::roles::number;
-use super::steps::{add_handling, add_reaction, kind, reading};
+use super::stalls::Stall;
+use super::steps::{add_handling, add_reaction, kind, reading, tested};
 use super::view::{Header, Point, STEP, View, list};
-use super::{Notes, Watched, checks, places, silence};
+use super::{Notes, Watched, checks, excerpts, places, silence};
 use crate::record::exchange::Request;
 use crate::record::journal::Fate;
-use crate::record::sight::{Edit, Read, Sent};
+use crate::record::sight::{Edit, Place, Read, Sent};
+use crate::record::syntax::Statement;
 use crate::verdict::causes::{Claim, Diagnosis, seconds};
 use leasekv::id::Id;
 
@@ -53,41 +54,31 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
             .filter(|_| roles.reigns.iter().filter(|it| !lasted(it).is_zero() && it.until >= until).count() > 1),
     );
     let leader = reign.map(|it| it.start.id);
-    let is_involved = |id: Id| Some(id) == leader || notes.found.iter().any(|it| it.0.id == id);
+    // Without a leader, logs that differ are not what holds up the requests.
     let mut lasting = watched.differences.iter().filter(|it| it.until > until);
-    let difference = lasting.find(|it| is_involved(it.sender) || is_involved(it.broken.point.id));
+    let difference = lasting.find(|it| [Some(it.sender), Some(it.broken.point.id)].contains(&leader));
     notes.broke(view, difference.map(|it| it.broken.clone()));
 
     let stuck = waiting(view, request, leader, suspect, since);
     let is_kept = stuck.and_then(|(id, request, read)| follow(view, watched, (id, request, read), notes)) == Some(true);
-    let goal = if leader.is_some() || roles.role.is_none() && is_kept && view.report.evidence.any_put_acknowledged {
-        Goal::Answer
-    } else {
-        Goal::Lead
-    };
-    let success_of = |goal| match goal {
-        Goal::Answer => {
-            let alike = view.requests().iter().filter(|it| stuck.is_none_or(|stuck| stuck.1.op == it.op));
-            alike.filter_map(|it| Some((it.received?.0, it.ok?))).rfind(|(_, ok)| ok.0 <= since)
-        }
-        Goal::Lead => roles.reigns.iter().rfind(|it| it.start.time < since).and_then(|reign| {
-            Some((view.change(reign.start.id, roles.election(view, reign)?).time, (reign.start.time, reign.start.id)))
-        }),
-    };
-    let way_of = |(from, (to, id)): (Duration, (Duration, Id))| Way::new(view, id, from.saturating_sub(STEP), to);
-    let success = success_of(goal);
-    let way = success.map_or_else(Way::default, way_of);
-    // If requests are still answered, nothing has stalled.
-    let has_stalled = view.report.observed.last_put.is_none_or(|it| it <= since + NEAR) || success.is_none();
-    if has_stalled && !is_restless && (goal == Goal::Lead || !view.requests().is_empty()) {
-        let (known, preferred) = (notes.found.len(), leader.or(stuck.map(|it| it.0)));
-        branches::explain(view, (goal, &way), since, preferred, notes);
-        // If the role is unknown and nothing holds up an election, there may be a leader.
-        let may_lead = goal == Goal::Lead && roles.role.is_none() && notes.found.len() == known;
-        let has_stopped = view.report.observed.last_put.is_some_and(|it| it <= since + NEAR);
-        if let Some(success) = success_of(Goal::Answer).filter(|_| may_lead && has_stopped) {
-            branches::explain(view, (Goal::Answer, &way_of(success)), since, preferred, notes);
-        }
+    let alike = view.requests().iter().filter(|it| stuck.is_none_or(|stuck| stuck.1.op == it.op));
+    let last_ok = alike.filter(|it| it.ok.is_some()).max_by_key(|it| it.ok).and_then(|it| view.ok_of(it));
+    // If such requests are still answered, nothing has stalled.
+    let last_answer = if is_kept { last_ok.map(|it| it.1.time) } else { view.report.observed.last_put };
+    let has_stalled = last_answer.is_none_or(|it| it <= since + NEAR);
+    if has_stalled && !is_restless {
+        let last_lead = roles.reigns.iter().rfind(|it| it.start.time < since).map(|it| view.changers(it.start));
+        // What never worked is followed from the start.
+        let since = last_answer.map(|it| it.max(since)).or(last_lead.map(|_| since)).unwrap_or_default();
+        let needs_leader = leader.is_none() && (roles.role.is_some() || !is_kept);
+        let stall = Stall { id: leader, since };
+        let leads = needs_leader.then(|| goal(view, stall, last_lead, &["leader", "l", "leading"]));
+        let answers =
+            view.requests().first().map(|_| goal(view, stall, last_ok.map(|it| view.code.makers(it.1)), &["ok"]));
+        leads.iter().chain(&answers).find_map(|it| stalled(view, it, stall, notes));
+    }
+    if let Some((id, _, read)) = stuck.filter(|_| is_kept && notes.found.iter().all(|it| it.1.excerpt.is_none())) {
+        add_handling(view, id, read, false, notes);
     }
     if has_stalled && wants_trip {
         let lacks = |id: &Id| {
@@ -99,6 +90,27 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
     if !is_restless && reign.is_none() && rises.len() >= MANY_ELECTIONS {
         elections(view, watched, &rises, notes);
     }
+}
+
+/// The statement that last reached a goal and no longer runs, or else those that name it by one of `words`.
+fn goal<'a>(view: &View<'a>, stall: Stall, last: Option<&[Place]>, words: &[&str]) -> Vec<&'a Statement> {
+    let names_it = |word: &str| word.to_lowercase().split('_').any(|it| words.contains(&it));
+    let statements = |places: &[Place]| {
+        places.iter().filter_map(|it| view.code.statement(it)).find(|it| !stall.runs(view, it)).into_iter().collect()
+    };
+    last.map_or_else(|| view.code.producers(names_it), statements)
+}
+
+/// Tells what keeps the `wanted` statements from running.
+fn stalled<'a>(view: &View<'a>, wanted: &[&'a Statement], stall: Stall, notes: &mut Notes) -> Option<()> {
+    let (it, excerpt) = excerpts::stalled(view, wanted, stall)?;
+    let mut text = format!("{} {}", view.code.place(&it.skipped.place()), stall.remark(view, &it));
+    if it.probe.is_some() {
+        let test = tested(view, &it.test.place(), it.probe);
+        text += &format!(", though {} {test} at {}", it.point.id, seconds(it.point.time));
+    }
+    notes.add_captioned(it.point, text, Some(excerpt));
+    Some(())
 }
 
 /// Finds a request that was never answered, and its read. It prefers one that waits for `suspect` or `leader`.

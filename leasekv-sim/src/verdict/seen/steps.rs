@@ -2,9 +2,11 @@
 
 use std::collections::HashSet;
 
+use super::code::last_part;
 use super::view::{Header, Point, STEP, View};
 use super::{Notes, excerpts};
 use crate::record::sight::{Change, Place, Probe, Read, Scope, Sent};
+use crate::record::syntax::{Kind, Role};
 use crate::verdict::causes::{Excerpt, join_with_and, seconds};
 use leasekv::id::Id;
 use leasekv::text::excerpt;
@@ -85,17 +87,18 @@ pub(super) fn tested(view: &View<'_>, place: &Place, probe: Option<&Probe>) -> S
     }
 }
 
-/// The last condition that was tested from `start` to `end`, unless `notes` show its function already.
-fn last_test<'a>(view: &View<'a>, start: Point, end: Point, notes: &Notes) -> Option<(&'a Probe, &'a Place)> {
-    let reads = view.reads_before(view.after(end.id, view.watched_until?)).len() as u64;
-    // A main loop's own conditions say nothing about the message.
-    let is_rare = |place: &Place| view.replica(end.id).branches.iter().any(|it| it.test == *place && it.tests < reads);
+/// The last condition that was tested from `start` to `end`. A main loop's own conditions say nothing about a message.
+fn last_test<'a>(view: &View<'a>, start: Point, end: Point) -> Option<(&'a Probe, &'a Place)> {
     let probes = view.probes_before(end).take_while(|it| it.order >= start.order);
     let tests =
         probes.filter(|it| !it.is_raised && it.time >= start.time).filter_map(|it| Some((it, view.place_of(it)?)));
-    let last = tests.filter(|it| !view.code.is_hub(it.1) || is_rare(it.1)).min_by_key(|it| view.code.is_hub(it.1))?;
-    let mut shown = notes.found.iter().filter_map(|it| it.1.excerpt.as_ref());
-    shown.all(|it| it.function != *last.1.function).then_some(last)
+    let tests = tests.filter_map(|it| Some((it, view.code.statement(it.1).filter(|it| it.kind == Kind::Test)?)));
+    let message = &view.reads_before(start).last()?.text;
+    let holds = |probe: &Probe| probe.expressions.first().is_some_and(|it| it.outcome == Some(true));
+    let is_field = |path: &str| !path.starts_with("self.") && message.contains(&format!("\"{}\"", last_part(path)));
+    let tests =
+        tests.filter(|(it, test)| !view.code.is_hub(it.1) || holds(it.0) && test.names(Role::Read).any(is_field));
+    tests.map(|it| it.0).min_by_key(|it| view.code.is_hub(it.1))
 }
 
 /// Completes `start`, which tells of a read, with what the replica then did, and adds it to the notes. Unless
@@ -113,14 +116,15 @@ pub(super) fn add_reaction(view: &View<'_>, id: Id, read: &Read, (start, is_need
         _ => format!("{start}; then it {}", parts.join(", and ")),
     };
     let caption = Some(sentence(&parts));
-    let way = sends.first().and_then(|it| excerpts::way(view, view.before_send(id, it), view.code.makers(it)));
-    let until = sends.first().map_or(end, |it| view.before_send(id, it));
-    let test = last_test(view, point, until, notes).filter(|_| way.as_ref().is_none_or(|it| it.marks.len() < 2));
-    if let Some((probe, place)) = test.filter(|_| sends.is_empty()) {
+    let test = last_test(view, point, end).filter(|_| sends.is_empty());
+    if let Some((probe, place)) = test {
         parts.push(format!("{} at {}", tested(view, place, Some(probe)), view.code.place(place)));
     }
     if is_needed || !parts.is_empty() {
-        let excerpt = test.and_then(|it| excerpts::test(view, id, it.0)).or(way);
+        let excerpt = match sends.first() {
+            Some(it) => excerpts::ran(view, view.before_send(id, it), view.code.makers(it)),
+            None => test.and_then(|it| excerpts::probed(view, id, it.0)),
+        };
         notes.add_captioned(point, sentence(&parts), excerpt.map(|it| Excerpt { caption, ..it }));
     }
 }

@@ -9,9 +9,9 @@ use crate::config::tests::config;
 use crate::protocol::message::Op;
 use crate::record::exchange::{Exchange, Request};
 use crate::record::sight::{
-    Branch, Change, Edit, Exception, Expression, Place, Probe, Read, Replica, Scope, Sent, Source, Span, Value,
-    Variable,
+    Change, Edit, Exception, Expression, Place, Probe, Read, Replica, Scope, Sent, Source, Span, Value, Variable,
 };
+use crate::record::syntax::{Kind, Part, Role, Statement};
 use crate::verdict::causes::{Finding, Guess};
 use crate::world::simulation::Simulation;
 
@@ -29,6 +29,17 @@ fn ms(time: u64) -> Duration {
 
 fn place(line: u32) -> Place {
     Place { source: 0, line, function: "run".into() }
+}
+
+fn statements() -> Vec<Statement> {
+    let all = [
+        (1, Kind::Function, None),
+        (2, Kind::Test, None),
+        (3, Kind::Other, Some((2, true))),
+        (5, Kind::Other, Some((2, false))),
+    ];
+    let plain = Statement { function: "run".to_owned(), scope: 1, ..Statement::default() };
+    all.map(|(line, kind, guard)| Statement { line, end: line, kind, guard, ..plain.clone() }).to_vec()
 }
 
 fn text(text: &str) -> Value {
@@ -50,7 +61,11 @@ impl Scene {
         let simulation: Simulation<()> = Simulation::new(Arc::new(config(json!({"replicas": 3}))), 1, false);
         let report = Report { complete: true, duration: ms(10_000), ..Report::of(simulation.finish()) };
         let sight = Sight {
-            sources: vec![Source { name: "raft.py".to_owned(), text: Some(SOURCE.to_owned()) }],
+            sources: vec![Source {
+                name: "raft.py".to_owned(),
+                text: Some(SOURCE.to_owned()),
+                statements: statements(),
+            }],
             stacks: (0..=5).map(|line| Vec::from_iter((line > 0).then(|| place(line)))).collect(),
             replicas: vec![Replica::default(); 3],
             watched_until: Some(report.duration),
@@ -102,16 +117,7 @@ impl Scene {
         let span = Span { line: 2, column: 7, end_line: 2, end_column: 28 };
         let expressions = vec![Expression { span, outcome, values: vec![("self.role".to_owned(), role.to_owned())] }];
         replica.probes.push(Probe { time, order, changes, stack: 2, is_raised: false, expressions });
-        let branch = |line, last_run| Branch {
-            test: place(2),
-            line,
-            end: line,
-            tests: 1,
-            last_test: time,
-            last_run,
-            reads_before: 0,
-        };
-        replica.branches = vec![branch(3, None), branch(5, Some(time))];
+        replica.last_runs.extend([((0, 2), time), ((0, 5), time)]);
     }
 
     /// Adds a put that replica 0 acknowledges.
@@ -150,7 +156,7 @@ impl Scene {
     /// The labels of the excerpt of line 5, just before a change of replica 0.
     fn labels_before(&self, change: usize) -> Vec<String> {
         let view = self.view();
-        let excerpt = excerpts::way(&view, view.before_change(Id(0), change), &[place(5)]).unwrap();
+        let excerpt = excerpts::ran(&view, view.before_change(Id(0), change), &[place(5)]).unwrap();
         excerpt.marks.iter().map(|it| it.label()).filter(|it| !it.is_empty()).collect()
     }
 }
@@ -204,7 +210,9 @@ fn a_mark_outside_of_the_source_is_left_out() {
 #[test]
 fn a_branch_that_never_ran_is_shown_with_the_last_test_of_its_condition() {
     let mut scene = Scene::new();
-    scene.sight.sources[0].text = Some(SOURCE.replace("self.beat()", "self.become_leader()"));
+    scene.sight.sources[0].text = Some(SOURCE.replace("self.beat()", "self.become('leader')"));
+    let leads = &mut scene.sight.sources[0].statements[2];
+    leads.parts.push(Part { role: Role::Word, name: "leader".to_owned(), span: leads.span() });
     scene.test(8_000, "candidate");
     scene.test(9_000, "follower");
     let cause = scene.explain(cause("no_answers"), 0, 2_000).remove(0);

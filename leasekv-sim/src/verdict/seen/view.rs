@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::code::Code;
+use super::code::{Code, last_part};
 use crate::record::exchange::Request;
 use crate::record::sight::{Change, Edit, Gap, Order, Place, Probe, Read, Replica, Sent, Sight, Value};
+use crate::record::syntax::Statement;
 use crate::record::time::nanoseconds;
 use crate::verdict::causes::{State, join_with_and, plural, seconds};
 use crate::verdict::report::Report;
@@ -78,6 +79,8 @@ pub(super) struct View<'a> {
     histories: Vec<Vec<Vec<usize>>>,
     /// The variables that have held a whole message, by the replica's index.
     passing: HashSet<(usize, usize)>,
+    /// The sources and lines that changed variables.
+    changers: HashSet<(usize, u32)>,
 }
 
 impl<'a> View<'a> {
@@ -94,7 +97,10 @@ impl<'a> View<'a> {
             replica.changes.iter().filter(|it| is_message(&it.edit)).map(move |it| (index, it.variable))
         });
         let (histories, passing) = (histories.collect(), passing.collect());
-        View { sight, report, code: Code::new(sight), known_until, watched_until, histories, passing }
+        let stacks =
+            sight.replicas.iter().flat_map(|it| &it.changes).filter_map(|it| sight.stacks.get(it.stack?)?.first());
+        let changers = stacks.map(|it| (it.source, it.line)).collect();
+        View { sight, report, code: Code::new(sight), known_until, watched_until, histories, passing, changers }
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = Id> + Clone + use<> {
@@ -183,6 +189,32 @@ impl<'a> View<'a> {
         self.code.places(probe.stack).first()
     }
 
+    pub(super) fn is_probe_of(&self, probe: &Probe, statement: &Statement) -> bool {
+        !probe.is_raised
+            && self.place_of(probe).is_some_and(|it| (it.source, it.line) == (statement.source, statement.line))
+    }
+
+    /// The probes up to a point since the last read, the last one first. The conditions before that read count too if
+    /// they are in the functions that read, and the replica has not waited since.
+    pub(super) fn recent_probes(&self, point: Point) -> impl Iterator<Item = &'a Probe> {
+        let read = self.reads_before(point).last();
+        let is_after = move |probe: &Probe| read.is_none_or(|it| probe.order > it.order);
+        let recent = self.probes_before(point).take_while(move |it| is_after(it) || point.time <= it.time + STEP);
+        recent.filter(move |probe| is_after(probe) || read.is_some_and(|it| self.is_in_reader(probe, it)))
+    }
+
+    fn is_in_reader(&self, probe: &Probe, read: &Read) -> bool {
+        self.place_of(probe)
+            .is_some_and(|place| self.code.places(read.stack).iter().any(|it| it.function == place.function))
+    }
+
+    /// Whether one replica has neither read nor waited between two points.
+    pub(super) fn is_same_step(&self, one: Point, other: Point) -> bool {
+        one.id == other.id
+            && one.time.abs_diff(other.time) <= STEP
+            && self.reads_before(one).len() == self.reads_before(other).len()
+    }
+
     // Messages.
 
     pub(super) fn reads_before(&self, point: Point) -> &'a [Read] {
@@ -198,6 +230,18 @@ impl<'a> View<'a> {
     /// The read just before a point, unless the replica has waited since.
     pub(super) fn trigger(&self, point: Point) -> Option<&'a Read> {
         self.reads_before(point).last().filter(|it| point.time <= it.time + STEP)
+    }
+
+    /// Like [`View::trigger`], unless that read ends a batch, of which the replica may be handling any message.
+    pub(super) fn handled(&self, point: Point) -> Option<&'a Read> {
+        let read = self.trigger(point)?;
+        let is_batch = self.reads_before(point).iter().nth_back(1).is_some_and(|previous| {
+            let mut between = self.probes_before(point).take_while(|it| it.order >= read.order);
+            previous.order + 1 == read.order
+                && read.time <= previous.time + STEP
+                && between.all(|it| it.order > read.order || self.is_in_reader(it, read))
+        });
+        Some(read).filter(|_| !is_batch)
     }
 
     /// The replica that a datagram names as its sender.
@@ -233,6 +277,21 @@ impl<'a> View<'a> {
 
     pub(super) fn variable(&self, id: Id, name: &str) -> Option<usize> {
         self.replica(id).variables.iter().position(|it| it.name == name)
+    }
+
+    /// The variable that a statement names by a path: the one with that name, or else the only one that ends like it.
+    pub(super) fn variable_at(&self, id: Id, path: &str) -> Option<usize> {
+        let end = |name: &'a str| name.trim_end_matches("']").rsplit(['.', '\'']).next();
+        let exists =
+            |at: &usize| self.history(id, *at).last().is_some_and(|it| self.change(id, *it).edit != Edit::Gone);
+        let all = (0..self.replica(id).variables.len()).filter(exists);
+        let mut alike = all.filter(|it| end(self.name(id, *it)) == Some(last_part(path)));
+        self.variable(id, path).or_else(|| alike.next().filter(|_| alike.next().is_none()))
+    }
+
+    /// Whether a statement has ever changed a variable.
+    pub(super) fn has_changed(&self, statement: &Statement) -> bool {
+        self.changers.contains(&(statement.source, statement.line))
     }
 
     /// Whether a replica has had a variable of this name by a point. If not, what it holds is unknown.

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use super::puts::whereabouts;
 use super::roles::Reign;
+use super::stalls::Stall;
 use super::steps::{add_handling, add_reaction, arrival, reading};
 use super::view::{Header, Point, View};
-use super::{Notes, Watched, checks, places};
+use super::{Notes, Watched, checks, excerpts, places};
 use crate::record::exchange::Request;
 use crate::record::sight::Value;
+use crate::record::syntax::Role;
 use crate::verdict::causes::{Claim, Diagnosis, refuses, seconds};
 
 pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
@@ -74,9 +76,21 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
     }
     let role = roles.role.filter(|_| roles.reign_at(point).is_none()).and_then(|it| view.variable(id, it.0));
     notes.room += 1;
-    notes.add_tested(view, point, answer, view.code.makers(sent));
+    let stall = Stall { id: Some(id), since: put.time };
+    notes.add_shown(point, answer, excerpts::answered(view, point, view.code.makers(sent), stall));
     notes.values(view, point, role.as_slice());
+    notes.values(view, point, &unapplied(view, watched, point, put).unwrap_or_default());
     Some(())
+}
+
+/// If a put is in the log but not in the store: the log, and the variables that decide on writes to the store.
+fn unapplied(view: &View<'_>, Watched { puts, .. }: &Watched<'_>, point: Point, put: &Request) -> Option<Vec<usize>> {
+    let log = puts.log.filter(|it| puts.has(view, point, it, put))?;
+    let store = puts.store.filter(|it| puts.never_had(view, point, it, put))?;
+    let paths = view.code.writers(store).flat_map(|it| view.code.guards(it)).flat_map(|it| it.0.names(Role::Read));
+    let variables: std::collections::BTreeSet<_> =
+        paths.chain([log]).filter_map(|it| view.variable(point.id, it)).collect();
+    Some(Vec::from_iter(variables))
 }
 
 /// Tells of a replica that acknowledged `put` although the answering one had another entry in its place.
@@ -105,7 +119,7 @@ fn conflict(view: &View<'_>, watched: &Watched<'_>, point: Point, put: &Request,
     Some(())
 }
 
-/// Tells which variables of the answering replica got `put`, and where the acknowledging one stored it.
+/// Tells which variables of the answering replica got and lost `put`.
 fn trail(
     view: &View<'_>,
     watched: &Watched<'_>,
@@ -155,16 +169,6 @@ fn trail(
         let read = view.trigger(turn).map_or_else(String::new, |it| format!(", after it read {}", arrival(view, it)));
         let (name, at) = (view.name(id, change.variable), view.code.at(change.stack));
         notes.add_tested(view, turn, format!("{id} changed `{name}` then{at}{read}"), view.changers(turn));
-    } else if let Some(store) = store {
-        // The line that stored this put elsewhere, or else the last put here.
-        let elsewhere = view.ids().find_map(|other| Some((other, puts.holds(view, other, store, put).first()?.gained)));
-        let last = || Some((id, *view.history_before(point, view.variable(id, store)?).last()?));
-        let (other, at) = elsewhere.or_else(last)?;
-        let (then, change) = (view.before_change(other, at), view.change(other, at));
-        let what =
-            if elsewhere.is_some() { format!("wrote it to `{store}`") } else { format!("last changed `{store}`") };
-        let (time, at) = (seconds(change.time), view.code.at(change.stack));
-        notes.add_tested(view, then, format!("at {time}, {other} {what}{at}"), view.changers(then));
     }
     Some(())
 }

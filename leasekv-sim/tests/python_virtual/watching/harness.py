@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 MODULES = Path(__file__).resolve().parents[3] / "src/drivers/python"
-WAITS, NOTES, STOP = 0, 6, 2**32 - 1
+WAITS, NOTES, STOP_WITH_SYNTAX = 0, 6, 2**32 - 2
 # The first line of every program.
 PRELUDE = "from net import *"
 NET = """
@@ -94,7 +94,7 @@ class Play:
             self.printed = ""
             for kind in iter(lambda: stream.read(1), b""):
                 if kind[0] == NOTES:
-                    self.notes += map(json.loads, stream.read(*take("<I")).split(b"\n"))
+                    self.notes += map(json.loads, stream.read(*take("<I")).splitlines())
                     continue
                 now, until, sent, printed = take("<QQII")
                 for _ in range(sent):
@@ -110,7 +110,7 @@ class Play:
                     connection.sendall(struct.pack("<QII", now + 1_000, 1, len(message)) + message)
                 elif turns < 0 or until > 10**15:
                     turns = -1
-                    connection.sendall(struct.pack("<QI", now, STOP))
+                    connection.sendall(struct.pack("<QI", now, STOP_WITH_SYNTAX))
                 else:
                     connection.sendall(struct.pack("<QI", until, 0))
 

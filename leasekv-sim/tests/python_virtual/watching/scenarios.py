@@ -402,9 +402,24 @@ class Styles(unittest.TestCase):
             handle(data), check(data)
         """
         play = Play(program, PUTS)
-        seen = {play.place(it[0][0], it[1]): (it[3], it[4], it[6] is not None) for it in play.all("branch")}
-        tested = {"empty": (2, 1, False), "waits": (2, 1, True), "returns": (2, 1, True), "rest": (2, 1, False)}
-        self.assertEqual(seen, {"loops": (3, 0, True), **tested})
+        ran, statements = dict(play.all("ran")[0][1]), play.all("syntax")[0][1]
+        seen = {play.place(0, it["line"]): (it["guard"], it["line"] in ran) for it in statements}
+        expected = [([3, True], False), ([5, True], True), ([11, True], True), ([11, False], False), ([15, True], True)]
+        self.assertEqual([seen[it] for it in ("empty", "waits", "returns", "rest", "loops")], expected)
+
+    def test_a_run_that_is_not_watched_has_its_statements(self) -> None:
+        program = """
+        def count(self, message):
+            if (message["ok"] and 'it # is' and  # self.term = 1
+                    self.is_late()):
+                self.votes+=1
+        send({})
+        receive()
+        """
+        function, test, counts, *_ = Play(program, look="").all("syntax")[0][1][1:]
+        self.assertEqual(test["text"], """if (message["ok"] and 'it # is' and self.is_late()):""")
+        self.assertLessEqual({("read", "message.ok"), ("call", "is_late")}, {(it[0], it[1]) for it in test["parts"]})
+        self.assertEqual((function["locals"], counts["writes"]), (["message"], ["self.votes"]))
 
 
 class Harmless(unittest.TestCase):

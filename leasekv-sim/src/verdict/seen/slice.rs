@@ -1,0 +1,355 @@
+//! Follows a statement back to those that decided it: a backward dynamic slice.
+//!
+//! A statement depends on the conditions around it, and on the last assignments of what it reads: through locals,
+//! arguments, results and the fields of messages. A whole slice is most of the program, so it is ranked. The symptom has
+//! a weight of 1. Each statement keeps a part of its weight, more if it compares or computes than if it only copies, and
+//! passes the rest on. Little is left after two or three steps.
+
+use super::code::last_part;
+use super::stalls::{Blocker, Stall};
+use super::view::{Point, View};
+use crate::record::sight::{Expression, Place, Probe, Span};
+use crate::record::syntax::{Kind, Part, Role, Statement};
+
+/// These two limit the work. A step with less weight is not followed.
+const MIN_WEIGHT: f64 = 0.01;
+const MAX_DEPTH: usize = 12;
+/// The shares of a statement's weight, for itself and for each step behind it.
+const STRONG: f64 = 1.0;
+const MEDIUM: f64 = 0.5;
+const WEAK: f64 = 0.15;
+const COPY: f64 = 0.02;
+
+/// One run of a statement.
+#[derive(Clone, Copy)]
+pub(super) struct Step<'a> {
+    pub statement: &'a Statement,
+    /// The part that matters.
+    pub span: Span,
+    pub point: Point,
+    /// The outcome and the values of that part, if they were recorded.
+    pub recorded: Option<&'a Expression>,
+    pub link: Link<'a>,
+    /// The calls that led to it, as far as they are known.
+    callers: &'a [Place],
+    /// What was recorded of the assignments of its locals, and of the functions that it called.
+    behind: &'a [Expression],
+}
+
+/// Why a step is in the slice.
+#[derive(Clone, Copy)]
+pub(super) enum Link<'a> {
+    /// It is the symptom, or sent a message.
+    Action,
+    /// It made the change at its point.
+    Change,
+    /// It gave a value, or decided on a branch.
+    Value,
+    Blocks(Blocker<'a>),
+}
+
+type Weighted<'a> = (f64, Step<'a>);
+
+impl<'a> Step<'a> {
+    fn new(statement: &'a Statement, point: Point, link: Link<'a>) -> Step<'a> {
+        Step { statement, span: statement.span(), point, recorded: None, link, callers: &[], behind: &[] }
+    }
+
+    /// The statement at the innermost of `places`.
+    pub(super) fn at(view: &View<'a>, point: Point, places: &'a [Place]) -> Option<Step<'a>> {
+        let depth = places.iter().position(Place::is_traced)?;
+        let step = Step::new(view.code.statement(&places[depth])?, point, Link::Action);
+        Some(Step { callers: &places[depth + 1..], ..step })
+    }
+
+    pub(super) fn blocking(blocker: Blocker<'a>) -> Step<'a> {
+        Step::new(blocker.test, blocker.point, Link::Blocks(blocker)).with(blocker.probe)
+    }
+
+    pub(super) fn with(self, probe: Option<&'a Probe>) -> Step<'a> {
+        let Some((first, behind)) = probe.and_then(|it| it.expressions.split_first()) else { return self };
+        Step { span: first.span, recorded: Some(first), behind, ..self }
+    }
+
+    /// An earlier statement, with what this step has recorded of it.
+    fn back_to(self, statement: &'a Statement) -> Step<'a> {
+        let mut behind = self.behind.iter().filter(|_| statement.source == self.statement.source);
+        let recorded = behind.find(|it| statement.span().contains(it.span));
+        Step { statement, span: recorded.map_or(statement.span(), |it| it.span), recorded, link: Link::Value, ..self }
+    }
+
+    /// Whether both are the same statement. The fields of a message count separately.
+    pub(super) fn is(&self, other: &Step<'_>) -> bool {
+        let are_actions = matches!((self.link, other.link), (Link::Action, Link::Action));
+        self.statement.is(other.statement) && (!are_actions || self.span == other.span)
+    }
+
+    pub(super) fn narrowed(self, field: &str) -> Step<'a> {
+        let span = self.statement.part(Role::Field, field).filter(|_| self.recorded.is_none());
+        Step { span: span.unwrap_or(self.span), ..self }
+    }
+
+    fn parts(&self, role: Role) -> impl Iterator<Item = &'a Part> + Clone + use<'a> {
+        self.statement.parts(role, self.span)
+    }
+
+    /// The share that it keeps. A test for a type or a role computes nothing, and an idle loop only waits.
+    fn own_share(&self) -> f64 {
+        match self.parts(Role::Operation).count() {
+            _ if self.statement.kind == Kind::Loop && outcome_of(self) != Some(true) => WEAK,
+            _ if matches!(self.link, Link::Action) && self.span == self.statement.span() => COPY,
+            // A plain value or a counter shows already where it is used.
+            1 if matches!(self.link, Link::Change)
+                && self.parts(Role::Read).all(|it| self.statement.writes.contains(&it.name)) =>
+            {
+                WEAK
+            }
+            0 if matches!(self.link, Link::Change) && self.parts(Role::Call).next().is_some() => MEDIUM,
+            0 if self.statement.kind == Kind::Other && !matches!(self.link, Link::Change) => COPY,
+            0 => WEAK,
+            1 => MEDIUM,
+            _ => STRONG,
+        }
+    }
+}
+
+pub(super) struct Slice<'v, 'a> {
+    view: &'v View<'a>,
+    /// If something fails to happen, assignments that no longer run are followed too.
+    stall: Option<Stall>,
+    found: Vec<Weighted<'a>>,
+}
+
+impl<'v, 'a> Slice<'v, 'a> {
+    /// Returns each statement behind `starts` once, the heaviest first.
+    pub(super) fn of(view: &'v View<'a>, starts: &[Step<'a>], stall: Option<Stall>) -> Vec<Weighted<'a>> {
+        let mut slice = Slice { view, stall, found: Vec::new() };
+        starts.iter().for_each(|it| slice.follow(1.0 / starts.len() as f64, *it, &mut Vec::new()));
+        slice.found.sort_by(|a, b| b.0.total_cmp(&a.0));
+        let mut merged: Vec<Weighted<'a>> = Vec::new();
+        for (weight, step) in slice.found {
+            match merged.iter_mut().find(|it| it.1.is(&step)) {
+                Some(known) => known.0 += weight,
+                None => merged.push((weight, step)),
+            }
+        }
+        merged.sort_by(|a, b| b.0.total_cmp(&a.0));
+        merged
+    }
+
+    fn follow(&mut self, weight: f64, step: Step<'a>, path: &mut Vec<Step<'a>>) {
+        let is_old = path.last().is_some_and(|it| !self.view.is_same_step(it.point, step.point));
+        path.push(step);
+        let mut next = self.conditions(step);
+        next.extend(self.results(step));
+        let mut reads: Vec<&str> = step.parts(Role::Read).map(|it| &*it.name).collect();
+        reads.sort_unstable();
+        reads.dedup();
+        next.extend(reads.into_iter().flat_map(|it| self.origins(step, it)));
+        next.retain(|it| path.iter().all(|known| !known.is(&it.1)));
+        // How an earlier change came about is another story.
+        if is_old && matches!(step.link, Link::Change) {
+            next.iter_mut().for_each(|it| it.0 *= WEAK);
+        }
+        // A copy gains nothing from being the last step.
+        let unit = weight / MEDIUM.max(step.own_share() + next.iter().map(|it| it.0).sum::<f64>());
+        self.found.push((unit * step.own_share(), step));
+        for (share, step) in next {
+            if unit * share >= MIN_WEIGHT && path.len() < MAX_DEPTH {
+                self.follow(unit * share, step, path);
+            }
+        }
+        path.pop();
+    }
+
+    /// The last run of a probed statement before a step, unless the replica has both read and waited since.
+    fn probed(&self, step: Step<'a>, statement: &'a Statement) -> Option<Step<'a>> {
+        let probe = self.view.recent_probes(step.point).find(|it| self.view.is_probe_of(it, statement))?;
+        Some(Step { point: self.view.at_probe(step.point.id, probe), ..step.back_to(statement) }.with(Some(probe)))
+    }
+
+    /// A step, and the calls that led to it.
+    fn frames(&self, step: Step<'a>) -> impl Iterator<Item = Step<'a>> + Clone {
+        std::iter::successors(Some(step), |it| Step::at(self.view, it.point, it.callers))
+    }
+
+    /// The conditions that let an action or a change run.
+    fn conditions(&self, step: Step<'a>) -> Vec<Weighted<'a>> {
+        // A value that comes from elsewhere matters more than why it was passed on.
+        let is_passed_on = step.span != step.statement.span() && step.parts(Role::Read).next().is_some();
+        let mut share = match step.link {
+            Link::Action | Link::Change if is_passed_on => WEAK,
+            Link::Action => 6.0 * STRONG,
+            Link::Change => STRONG,
+            _ => return Vec::new(),
+        };
+        let mut found = Vec::new();
+        for frame in self.frames(step) {
+            for (test, outcome) in self.view.code.guards(frame.statement) {
+                // These hold for every message.
+                if test.parts.iter().any(|it| ["select", "poll", "__name__"].contains(&&*it.name)) {
+                    continue;
+                }
+                let Some(test) = self.probed(frame, test).filter(|it| outcome_of(it) != Some(!outcome)) else {
+                    continue;
+                };
+                // A condition decides most if its variables have just changed, and least if it only did not object.
+                let mut changes = test.parts(Role::Read).filter_map(|it| self.last_change(test, &it.name));
+                match (outcome_of(&test), changes.any(|it| self.view.is_same_step(it.point, test.point))) {
+                    (Some(true), true) => found.push((share * 4.0, test)),
+                    (Some(true), false) => found.push((share, test)),
+                    _ => {
+                        found.push((share * WEAK, test));
+                        continue;
+                    }
+                }
+                share *= MEDIUM;
+            }
+        }
+        found
+    }
+
+    /// The statements that gave the results of the program's functions that a step calls.
+    fn results(&self, step: Step<'a>) -> Vec<Weighted<'a>> {
+        let result = |call: &Part| {
+            let body = self.view.code.statements().filter(|it| it.function == call.name);
+            let steps = body.map(|it| Step { callers: &[], ..step.back_to(it) });
+            let mut returns =
+                steps.clone().filter(|it| it.statement.kind == Kind::Jump && !it.statement.parts.is_empty());
+            steps.clone().rfind(|it| it.recorded.is_some()).or(returns.next().filter(|_| returns.next().is_none()))
+        };
+        step.parts(Role::Call).filter_map(result).map(|it| (MEDIUM, it)).collect()
+    }
+
+    /// Where the value of a path such as `self.log`, `index` or `message.term` came from.
+    fn origins(&self, step: Step<'a>, path: &str) -> Vec<Weighted<'a>> {
+        let code = &self.view.code;
+        let (root, field) = path.split_once('.').map_or((path, None), |(root, _)| (root, Some(last_part(path))));
+        let binds = |it: &Statement| it.locals.iter().any(|it| it == root);
+        if !code.is_parameter(step.statement, root) && !code.body(step.statement).any(binds) {
+            return self.shared(step, path);
+        }
+        let Some(field) = field else { return self.local(step, root) };
+        // A parameter through which functions assign is the replica's state.
+        let is_state = code.statements().any(|it| it.writes.iter().any(|it| it == path) && code.is_parameter(it, root));
+        let mut sources = code.body(step.statement).filter(|it| binds(it)).flat_map(|it| it.names(Role::Read));
+        let is_passed = sources.all(|it| code.is_parameter(step.statement, it));
+        let may_be_message = !is_state && (is_passed || code.is_hub(&step.statement.place()));
+        match self.view.handled(step.point).filter(|it| may_be_message && it.text.contains(&format!("\"{field}\""))) {
+            Some(_) if ["src", "dst", "MID"].contains(&field) => Vec::new(),
+            Some(read) => Vec::from_iter(self.view.send_of(read).and_then(|(id, sent)| {
+                let send = Step::at(self.view, self.view.before_send(id, sent), code.makers(sent))?;
+                Some((2.0 * STRONG, self.field(send, field)))
+            })),
+            None => self.shared(step, path),
+        }
+    }
+
+    /// The expression that gave a field of a message: in the statement that sent it, or in one of its locals.
+    fn field(&self, send: Step<'a>, field: &str) -> Step<'a> {
+        let names = send.parts(Role::Read).flat_map(|it| [format!("{}.{field}", it.name), it.name.clone()]);
+        let locals = names.flat_map(|it| self.local(send, &it)).map(|it| it.1);
+        let mut makers = [send].into_iter().chain(locals).chain(self.frames(send));
+        let maker = makers.find(|it| it.statement.part(Role::Field, field).is_some());
+        maker.map_or(send, |it| Step { link: Link::Action, ..it.narrowed(field) })
+    }
+
+    /// The last assignment of a local, and the conditions that chose it. It is left out if it may not have run.
+    fn local(&self, step: Step<'a>, name: &str) -> Vec<Weighted<'a>> {
+        let (code, user) = (&self.view.code, step.statement);
+        let is_around = |test: &Statement| code.guards(user).find(|it| it.0.is(test)).map(|it| it.1);
+        let all = code.body(user).filter(|it| it.locals.iter().chain(&it.writes).any(|it| it == name));
+        // A condition that ran between the assignment and this step may have recorded it.
+        let with_values = |assignment: &'a Statement| {
+            let tests =
+                code.body(user).filter(|it| it.kind == Kind::Test && (assignment.line..user.line).contains(&it.line));
+            let tests = tests.filter(|it| code.guards(it).all(|guard| is_around(guard.0) == Some(guard.1)));
+            let mut records =
+                [step].into_iter().chain(tests.filter_map(|it| self.probed(step, it))).map(|it| it.back_to(assignment));
+            records.find(|it| it.recorded.is_some()).unwrap_or(step.back_to(assignment).narrowed(name))
+        };
+        let mut found = Vec::new();
+        for assignment in all.rev().map(with_values) {
+            let mut guards = code.guards(assignment.statement);
+            if assignment.recorded.is_none() && assignment.statement.line >= user.line {
+                // It may have run in an earlier round of a loop.
+                if !assignment.statement.is(user)
+                    && guards.any(|it| it.0.kind == Kind::Loop && (it.0.is(user) || is_around(it.0).is_some()))
+                {
+                    found.extend(self.last_change(step, name).map(|it| (MEDIUM, it)));
+                    return found;
+                }
+                continue;
+            }
+            let mut has_run = Some(true);
+            for (test, wanted) in guards.filter(|it| is_around(it.0) != Some(it.1)) {
+                let probed = self.probed(step, test);
+                let outcome = probed.as_ref().and_then(outcome_of);
+                found.extend(probed.map(|it| (if outcome.is_some() { STRONG } else { WEAK }, it)));
+                match outcome.or(is_around(test)).filter(|_| test.kind != Kind::Loop) {
+                    Some(outcome) if outcome == wanted => {}
+                    other => has_run = other.map(|_| false),
+                }
+            }
+            match assignment.recorded.map_or(has_run, |_| Some(true)) {
+                Some(false) => continue,
+                Some(true) => found.push((STRONG, assignment)),
+                None => {}
+            }
+            return found;
+        }
+        found.extend(self.argument(step, name).map(|it| (MEDIUM, it)));
+        found
+    }
+
+    /// The argument for a parameter. Without a stack, the function must have only one caller.
+    fn argument(&self, step: Step<'a>, name: &str) -> Option<Step<'a>> {
+        let function = self.view.code.function(step.statement)?;
+        let position = function.locals.iter().position(|it| it == name)?;
+        let mut callers = self.view.code.callers(&function.function);
+        let only = callers.next().filter(|_| callers.next().is_none()).map(|it| Step::new(it, step.point, Link::Value));
+        let call = self.frames(step).nth(1).or(only)?;
+        let span = call.statement.part(Role::Argument, &format!("{}.{position}", function.function));
+        Some(Step { span: span.or(call.statement.part(Role::Field, name))?, link: Link::Value, ..call })
+    }
+
+    fn last_change(&self, step: Step<'a>, path: &str) -> Option<Step<'a>> {
+        let view = self.view;
+        let variable = view.variable_at(step.point.id, path).filter(|_| view.is_watched(step.point.time))?;
+        let point = view.before_change(step.point.id, *view.history_before(step.point, variable).last()?);
+        let change = Step { link: Link::Change, ..Step::at(view, point, view.changers(point))? };
+        let mut probes = view.probes_before(point).take_while(|it| it.changes == point.changes);
+        Some(change.with(probes.find(|it| view.is_probe_of(it, change.statement))).narrowed(last_part(path)))
+    }
+
+    /// The last assignment of an attribute or a global, and what keeps its other assignments from running.
+    fn shared(&self, step: Step<'a>, path: &str) -> Vec<Weighted<'a>> {
+        let (view, change) = (self.view, self.last_change(step, path));
+        let mut writers: Vec<_> = view.code.writers(path).collect();
+        // A constant that is not computed, such as an ID or a socket, explains nothing.
+        let is_constant =
+            |it: &Step<'_>| ["<module>", "__init__"].contains(&&*it.statement.function) && writers.len() == 1;
+        let change = change.filter(|it| !is_constant(it) || it.parts(Role::Operation).next().is_some());
+        let is_fresh = change.is_some_and(|it| view.is_same_step(it.point, step.point));
+        let mut found = Vec::from_iter(change.map(|it| (if is_fresh { 2.0 * STRONG } else { MEDIUM }, it)));
+        let Some(stall) = self.stall.map(|it| Stall { id: Some(step.point.id), ..it }) else { return found };
+        // An assignment that runs and never changes the variable is as suspect as one that does not run.
+        if !is_fresh {
+            let idle = writers.iter().filter(|it| stall.runs(view, it) && !view.has_changed(it));
+            let idle = idle.map(|it| self.probed(step, it).unwrap_or(Step::new(it, step.point, Link::Value)));
+            found.extend(idle.map(|it| (STRONG, it.narrowed(last_part(path)))));
+        }
+        if !is_fresh && !matches!(step.link, Link::Change) {
+            writers.retain(|it| view.code.guards(it).all(|guard| !guard.0.is(step.statement)));
+            let blockers = stall.blockers(view, &writers);
+            let is_stuck = writers.iter().all(|it| !stall.runs(view, it));
+            let share = if is_stuck && step.own_share() <= WEAK { 2.0 * STRONG } else { WEAK } / blockers.len() as f64;
+            found.extend(blockers.into_iter().map(|it| (share, Step::blocking(it))));
+        }
+        found
+    }
+}
+
+fn outcome_of(step: &Step<'_>) -> Option<bool> {
+    step.recorded?.outcome
+}

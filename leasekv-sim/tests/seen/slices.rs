@@ -1,0 +1,108 @@
+//! Tests that the excerpt leads from a symptom to the line that decided.
+
+use super::excerpts::REDIRECTS_SLOWLY;
+use super::*;
+
+pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
+    Vec::from(trials!(
+        Need::all_tests().and(&Need::python()),
+        [
+            the_timer_explains_a_missing_election_and_other_mistakes_do_not,
+            an_early_answer_leads_to_the_commit_index,
+            an_answer_from_a_stale_store_has_the_state_of_the_log,
+            a_follower_that_confirms_without_logging_is_shown,
+            a_refusal_is_followed_into_its_sender_in_any_format,
+            a_crash_in_a_batch_names_the_message_that_was_handled,
+            a_suite_explains_each_cause_once,
+        ]
+    ))
+}
+
+const WAITS_FOR_COMMIT: &str = "self.pending[request[\"MID\"]] = {**request, \"term\": self.term}\n";
+
+/// Plays a test in which the leader is killed.
+fn killed(edits: &[(&str, &str)], time: f64, mix: f64) -> String {
+    let student = Student::new(CLASS, &[edits, &[REDIRECTS_SLOWLY]].concat());
+    student.play(&json!({"requests": 60, "clients": 3, "mix": mix, "events": events(&[("kill_leader", time)])}))
+}
+
+fn the_timer_explains_a_missing_election_and_other_mistakes_do_not() {
+    let answers_at_once = (WAITS_FOR_COMMIT, "self.send(request['src'], 'ok', MID=request['MID'])\n");
+    for other in [answers_at_once, ("self.log.append(entry)", "self.log += [entry, entry]")] {
+        let output = killed(&[("random.uniform(0.5, 0.9)", "500"), other], 0.5, 0.0);
+        let parts = ["did not recover", "self.deadline = time.time() + 500", "^ false: self.deadline = ", " (in 49"];
+        assert_says(why(&output), &parts, &["before a quorum", "[entry, entry]"]);
+    }
+}
+
+fn an_early_answer_leads_to_the_commit_index() {
+    let advances = format!("{WAITS_FOR_COMMIT}            self.advance()\n");
+    let tested = "if index > self.commit_index and self.log[index][\"term\"] == self.term:\n            self.commit_index = index\n    ";
+    let edits = [
+        ("index = sorted", "self.advance()\n\n    def advance(self):\n        index = sorted"),
+        ("[-self.majority]", "[-1]"),
+        (tested, "self.commit_index=max(index, self.commit_index)\n"),
+        (WAITS_FOR_COMMIT, &advances),
+    ];
+    let output =
+        Student::new(CLASS, &edits).play(&json!({"events": events(&[("isolate_leader", 0.5), ("part_end", 2.0)])}));
+    assert_says(
+        why(&output),
+        &[
+            " in advance, replica ",
+            "values()])[-1]",
+            "self.match_index = {",
+            " from 3 to 4",
+            "true: self.last_applied = 3",
+        ],
+        &[],
+    );
+}
+
+fn an_answer_from_a_stale_store_has_the_state_of_the_log() {
+    let answers = "elif request['type'] == 'get':
+            self.send(request['src'], 'ok', MID=request['MID'], value=self.store.get(request['key'], ''))
+        else:\n            entry =";
+    let output =
+        killed(&[("index))\n        self.apply()", "index))"), ("else:\n            entry =", answers)], 2.0, 0.7);
+    let parts = ["self.store.get(request['key']", "`self.last_applied` = 0", "`self.log` = a list of "];
+    assert_says(why(&output), &parts, &["= entry[\"value\"]"]);
+}
+
+fn a_follower_that_confirms_without_logging_is_shown() {
+    let confirms = "if len(self.log) == 1:
+            return self.send(src, 'AppendEntriesReply', term=self.term, success=True, matchIndex=index + len(message['entries']))
+        if index >= len";
+    let output = killed(&[("if index >= len", confirms)], 2.0, 0.4);
+    assert_says(why(&output), &[" in on_append, replica ", "true: len(self.log) = 1"], &[]);
+}
+
+fn a_refusal_is_followed_into_its_sender_in_any_format() {
+    let marks = |source: &str| {
+        let student = Student::new(source, &[(">= (self.log[-1]", "< (self.log[-1]")]);
+        assert_says(why(&student.play(&json!({}))), &["< (self.log[-1]", "message['lastLogIndex'] = 0"], &[]);
+        // Only the numbers of the lines may differ.
+        student.seen().split("line ").map(|it| it.trim_start_matches(char::is_numeric)).collect::<String>()
+    };
+    let other = CLASS.replace(" = ", "=").replace(" += ", "+=").replace(", term=", ",  # granted = (\n term=");
+    assert_eq!(marks(CLASS), marks(&other.replace("-> None:\n", "-> None:\n        '''\ndef f():\n granted = 1'''\n")));
+}
+
+fn a_crash_in_a_batch_names_the_message_that_was_handled() {
+    let batches = "time.sleep(0.1)
+                batch = []
+                while select.select([self.socket], [], [], 0)[0]:
+                    batch.append(json.loads(self.socket.recv(65535)))
+                for message in batch:
+                    self.receive(message)";
+    let edits = [("self.receive(json.loads(self.socket.recv(65535)))", batches), ("[\"leaderCommit\"]", "['commit']")];
+    let output = Student::new(CLASS, &edits).play(&json!({"start_wait": 1, "requests": 300}));
+    assert_says(why(&output), &["was handling `AppendEntries`", " in `send_entries`"], &["had just read"]);
+}
+
+fn a_suite_explains_each_cause_once() {
+    let student = Student::new(CLASS, &[("[\"leaderCommit\"]", "['commit']")]);
+    let output = student.run("./run -r ./3700kvstore election put get --virtual --seed 1", "");
+    assert_eq!(["Traceback", "--> ", "as for election"].map(|it| output.matches(it).count()), [1, 1, 2], "{output}");
+    assert_says(&output, &["The cause shown for election also fails put and get."], &[]);
+}
