@@ -64,7 +64,7 @@ pub(crate) enum Role {
     Argument,
     /// A value under a key or keyword, or for one of several targets.
     Field,
-    /// A short string or a name in capitals, such as a type or a role.
+    /// A short string or a capitalized name, such as a type or a role.
     Word,
     /// A test for a word. It has no name.
     Choice,

@@ -244,7 +244,9 @@ class Outline:
         inner = scope
         if isinstance(node, _FUNCTION_DEFINITIONS):
             declared = _declared(node, ast.Global), _declared(node, ast.Nonlocal)
-            inner = _Scope(node.name, scope.owner, *declared, tested=_tested(node).difference(*declared), line=node.lineno)
+            inner = _Scope(
+                node.name, scope.owner, *declared, tested=_tested(node).difference(*declared), line=node.lineno
+            )
         elif isinstance(node, ast.ClassDef):
             inner = _Scope(node.name, node.name, line=node.lineno)
         elif isinstance(node, _LOOPS):

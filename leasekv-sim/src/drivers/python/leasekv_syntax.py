@@ -47,11 +47,11 @@ def _parts(node: Any) -> Iterator[tuple[str, str, Any]]:
     if names:
         if isinstance(getattr(node, "ctx", ast.Load()), ast.Load):
             yield "read", ".".join(names), node
-        if names[-1].isupper():
+        if names[-1][0].isupper() and not isinstance(node, (ast.Subscript, ast.Call)):
             yield "word", names[-1], node
     elif isinstance(node, ast.Call):
         name = getattr(node.func, "attr", getattr(node.func, "id", ""))
-        yield "call", name, node
+        yield ("choice", "", node) if name == "isinstance" else ("call", name, node)
         yield from (("argument", f"{name}.{at}", it) for at, it in enumerate(node.args))
         yield from (("field", it.arg, it.value) for it in node.keywords if it.arg)
         inner = [node.func.value if isinstance(node.func, ast.Attribute) else node.func, *node.args, *node.keywords]

@@ -19,6 +19,8 @@ const STRONG: f64 = 1.0;
 const MEDIUM: f64 = 0.5;
 const WEAK: f64 = 0.15;
 const COPY: f64 = 0.02;
+/// These methods only move a value.
+const MOVES: [&str; 4] = ["append", "add", "get", "pop"];
 
 /// One run of a statement.
 #[derive(Clone, Copy)]
@@ -104,7 +106,9 @@ impl<'a> Step<'a> {
             {
                 WEAK
             }
-            0 if matches!(self.link, Link::Change) && self.parts(Role::Call).next().is_some() => MEDIUM,
+            0 if !self.statement.writes.is_empty() && self.parts(Role::Call).any(|it| !MOVES.contains(&&*it.name)) => {
+                MEDIUM
+            }
             0 if self.statement.kind == Kind::Other && !matches!(self.link, Link::Change) => COPY,
             0 => WEAK,
             1 => MEDIUM,
@@ -209,22 +213,33 @@ impl<'v, 'a> Slice<'v, 'a> {
         found
     }
 
-    /// The statements that gave the results of the program's functions that a step calls.
+    /// The statements that gave the results of the functions and properties that a step uses.
     fn results(&self, step: Step<'a>) -> Vec<Weighted<'a>> {
-        let result = |call: &Part| {
-            let body = self.view.code.statements().filter(|it| it.function == call.name);
-            let steps = body.map(|it| Step { callers: &[], ..step.back_to(it) });
-            let mut returns =
-                steps.clone().filter(|it| it.statement.kind == Kind::Jump && !it.statement.parts.is_empty());
-            steps.clone().rfind(|it| it.recorded.is_some()).or(returns.next().filter(|_| returns.next().is_none()))
-        };
-        step.parts(Role::Call).filter_map(result).map(|it| (MEDIUM, it)).collect()
+        let mut found = Vec::new();
+        let properties = step.parts(Role::Read).filter_map(|it| Some(it.name.rsplit_once('.')?.1));
+        for name in step.parts(Role::Call).map(|it| &*it.name).chain(properties) {
+            let body = self.view.code.statements().filter(|it| it.function == name);
+            let returns = body.filter(|it| it.kind == Kind::Jump && !it.parts.is_empty());
+            let mut returns: Vec<_> = returns.map(|it| Step { callers: &[], ..step.back_to(it) }).collect();
+            // The conditions that chose among several.
+            let tests = returns.iter().filter_map(|it| self.probed(*it, self.view.code.guards(it.statement).next()?.0));
+            found.extend(tests.map(|it| (STRONG / returns.len() as f64, it)));
+            if returns.len() > 1 {
+                returns.retain(|it| it.recorded.is_some());
+            }
+            found.extend(returns.pop().map(|it| (STRONG, it)));
+        }
+        found
     }
 
     /// Where the value of a path such as `self.log`, `index` or `message.term` came from.
     fn origins(&self, step: Step<'a>, path: &str) -> Vec<Weighted<'a>> {
         let code = &self.view.code;
         let (root, field) = path.split_once('.').map_or((path, None), |(root, _)| (root, Some(last_part(path))));
+        // An object matters only through its attributes.
+        if field.is_none() && self.view.has_attributes(step.point.id, root) {
+            return Vec::new();
+        }
         let binds = |it: &Statement| it.locals.iter().any(|it| it == root);
         if !code.is_parameter(step.statement, root) && !code.body(step.statement).any(binds) {
             return self.shared(step, path);
@@ -315,8 +330,12 @@ impl<'v, 'a> Slice<'v, 'a> {
 
     fn last_change(&self, step: Step<'a>, path: &str) -> Option<Step<'a>> {
         let view = self.view;
-        let variable = view.variable_at(step.point.id, path).filter(|_| view.is_watched(step.point.time))?;
-        let point = view.before_change(step.point.id, *view.history_before(step.point, variable).last()?);
+        let at = match view.variable_at(step.point.id, path) {
+            Some(variable) => view.history_before(step.point, variable).last().copied(),
+            // An attribute of an object in a container is no variable of its own.
+            None => view.code.writers(path).filter_map(|it| view.last_change_by(step.point, it)).max(),
+        };
+        let point = view.before_change(step.point.id, at.filter(|_| view.is_watched(step.point.time))?);
         let change = Step { link: Link::Change, ..Step::at(view, point, view.changers(point))? };
         let mut probes = view.probes_before(point).take_while(|it| it.changes == point.changes);
         Some(change.with(probes.find(|it| view.is_probe_of(it, change.statement))).narrowed(last_part(path)))
@@ -331,7 +350,12 @@ impl<'v, 'a> Slice<'v, 'a> {
             |it: &Step<'_>| ["<module>", "__init__"].contains(&&*it.statement.function) && writers.len() == 1;
         let change = change.filter(|it| !is_constant(it) || it.parts(Role::Operation).next().is_some());
         let is_fresh = change.is_some_and(|it| view.is_same_step(it.point, step.point));
-        let mut found = Vec::from_iter(change.map(|it| (if is_fresh { 2.0 * STRONG } else { MEDIUM }, it)));
+        let share = |it: &Step<'_>| match writers.iter().any(|writer| writer.is(it.statement)) {
+            _ if is_fresh => 2.0 * STRONG,
+            true if it.own_share() > WEAK => MEDIUM,
+            _ => WEAK,
+        };
+        let mut found = Vec::from_iter(change.map(|it| (share(&it), it)));
         let Some(stall) = self.stall.map(|it| Stall { id: Some(step.point.id), ..it }) else { return found };
         // An assignment that runs and never changes the variable is as suspect as one that does not run.
         if !is_fresh {
@@ -341,8 +365,10 @@ impl<'v, 'a> Slice<'v, 'a> {
         }
         if !is_fresh && !matches!(step.link, Link::Change) {
             writers.retain(|it| view.code.guards(it).all(|guard| !guard.0.is(step.statement)));
-            let blockers = stall.blockers(view, &writers);
             let is_stuck = writers.iter().all(|it| !stall.runs(view, it));
+            // While the variable moves, an assignment that has worked before is not missed.
+            writers.retain(|it| is_stuck || !view.has_changed(it));
+            let blockers = stall.blockers(view, &writers);
             let share = if is_stuck && step.own_share() <= WEAK { 2.0 * STRONG } else { WEAK } / blockers.len() as f64;
             found.extend(blockers.into_iter().map(|it| (share, Step::blocking(it))));
         }

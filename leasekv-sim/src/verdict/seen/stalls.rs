@@ -125,7 +125,10 @@ impl<'a> Search<'_, 'a> {
         let plain = |text: &str| text.replace('_', "").to_lowercase();
         let is_type = |word: &str| {
             keys.contains(&word)
-                || name.trim_start_matches('_').split_once('_').is_some_and(|it| plain(it.1) == plain(word))
+                || name
+                    .trim_start_matches('_')
+                    .split_once('_')
+                    .is_some_and(|it| !word.is_empty() && plain(it.1) == plain(word))
         };
         let mut found = self.producers(stall, is_type);
         if found.is_empty() {
@@ -134,7 +137,8 @@ impl<'a> Search<'_, 'a> {
             callers.extend(view.code.callers(""));
             found = self.all(stall, &callers);
         }
-        if found.is_empty() && stall.anywhere().last_run(view, first).is_none() {
+        let waits = view.code.producers(is_type).iter().any(|it| !stall.anywhere().runs(view, it));
+        if found.is_empty() && !waits && stall.anywhere().last_run(view, first).is_none() {
             let id = stall.id.or(view.ids().find(|id| view.is_up(*id, stall.since, stall.since + GRACE)))?;
             let point = view.after(id, view.watched_until?);
             found.push(Blocker { test: function, point, probe: None, skipped: first });

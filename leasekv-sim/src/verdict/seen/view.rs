@@ -1,6 +1,6 @@
 //! Looks up what a replica sent, read and held at a point of a run, and puts it into words.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -79,8 +79,8 @@ pub(super) struct View<'a> {
     histories: Vec<Vec<Vec<usize>>>,
     /// The variables that have held a whole message, by the replica's index.
     passing: HashSet<(usize, usize)>,
-    /// The sources and lines that changed variables.
-    changers: HashSet<(usize, u32)>,
+    /// The indices of the changes, by the replica's index, the source and the line.
+    changes_by: HashMap<(usize, usize, u32), Vec<usize>>,
 }
 
 impl<'a> View<'a> {
@@ -97,10 +97,15 @@ impl<'a> View<'a> {
             replica.changes.iter().filter(|it| is_message(&it.edit)).map(move |it| (index, it.variable))
         });
         let (histories, passing) = (histories.collect(), passing.collect());
-        let stacks =
-            sight.replicas.iter().flat_map(|it| &it.changes).filter_map(|it| sight.stacks.get(it.stack?)?.first());
-        let changers = stacks.map(|it| (it.source, it.line)).collect();
-        View { sight, report, code: Code::new(sight), known_until, watched_until, histories, passing, changers }
+        let mut changes_by: HashMap<_, Vec<usize>> = HashMap::new();
+        for (index, replica) in sight.replicas.iter().enumerate() {
+            for (at, change) in replica.changes.iter().enumerate() {
+                if let Some(place) = change.stack.and_then(|it| sight.stacks.get(it)?.first()) {
+                    changes_by.entry((index, place.source, place.line)).or_default().push(at);
+                }
+            }
+        }
+        View { sight, report, code: Code::new(sight), known_until, watched_until, histories, passing, changes_by }
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = Id> + Clone + use<> {
@@ -291,7 +296,16 @@ impl<'a> View<'a> {
 
     /// Whether a statement has ever changed a variable.
     pub(super) fn has_changed(&self, statement: &Statement) -> bool {
-        self.changers.contains(&(statement.source, statement.line))
+        self.ids().any(|id| self.changes_by.contains_key(&(id.0.into(), statement.source, statement.line)))
+    }
+
+    pub(super) fn last_change_by(&self, point: Point, statement: &Statement) -> Option<usize> {
+        let all = self.changes_by.get(&(point.id.0.into(), statement.source, statement.line))?;
+        all[..all.partition_point(|it| *it < point.changes)].last().copied()
+    }
+
+    pub(super) fn has_attributes(&self, id: Id, name: &str) -> bool {
+        self.replica(id).variables.iter().any(|it| it.name.split('.').rev().skip(1).any(|it| it == name))
     }
 
     /// Whether a replica has had a variable of this name by a point. If not, what it holds is unknown.
