@@ -56,8 +56,8 @@ def _parts(node: Any) -> Iterator[tuple[str, str, Any]]:
         yield from (("field", it.arg, it.value) for it in node.keywords if it.arg)
         inner = [node.func.value if isinstance(node.func, ast.Attribute) else node.func, *node.args, *node.keywords]
     elif isinstance(node, ast.Dict):
-        for key, value in zip(node.keys, node.values):
-            yield "field", str(key.value) if isinstance(key, ast.Constant) else "".join(_path(key)[0][-1:]), value
+        for key, item in zip(node.keys, node.values):
+            yield "field", str(key.value) if isinstance(key, ast.Constant) else "".join(_path(key)[0][-1:]), item
         inner = node.values
     else:
         value = node.value if isinstance(node, ast.Constant) else None
