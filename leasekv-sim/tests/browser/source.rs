@@ -81,7 +81,7 @@ fn a_failure_has_its_slice_in_the_whole_width_and_counts_what_it_leaves_out() {
     let browser = Browser::start();
     browser.open(&program.path("report.html"));
     let story = browser.text("#story");
-    for part in ["time.time() + 500 +", " (in 48", " more"] {
+    for part in ["time.time() + 500 +", " (in 495 s)", "#4 and 5 more"] {
         assert!(story.contains(part) && !story.contains('`'), "{part} in {story}");
     }
     assert!(browser.number("document.querySelector('.annotated').getBoundingClientRect().left") < 100.0);
@@ -163,7 +163,7 @@ fn a_cause_has_its_excerpt_and_its_links_leave_no_other_moments_variables() {
     let excerpt = browser.text("#story .annotated");
     assert!(excerpt.starts_with("store.py:16 in get, replica 0000 at ") && excerpt.contains("key = '"), "{excerpt}");
     // Before Python 3.11, the whole line is marked.
-    let marked = browser.text("#story .annotated mark");
+    let marked = browser.text("#story .annotated mark.decided");
     assert!(marked == "self.values[key.lower()]" || marked.starts_with("größe"), "{marked}");
     browser.screenshot("source-excerpt");
 

@@ -17,7 +17,7 @@ L.excerpt = (excerpt, link) => {
     const [from, to] = [span?.line === number ? span.column : 0, span?.end_line === number ? span.end_column : bytes.length];
     const labels = marks.filter((it) => it.span.end_line === number).map(label).filter(Boolean);
     return [at && lines[at - 1][0] + 1 < number ? el("div", { class: "line", "data-line": "…" }) : null,
-      el("div", { class: "line", "data-line": number }, el("span", {}, span ? [part(0, from), el("mark", {}, part(from, to)), part(to)] : part(0))),
+      el("div", { class: "line", "data-line": number }, el("span", {}, span ? [part(0, from), el("mark", { class: span === marks[0].span ? "decided" : null }, part(from, to)), part(to)] : part(0))),
       labels.map((it) => el("div", { class: "line label" }, el("span", {}, L.legible(it))))];
   };
   const where = `${excerpt.file}:${excerpt.line}${excerpt.function === "<module>" ? "" : ` in ${excerpt.function}`}`;
