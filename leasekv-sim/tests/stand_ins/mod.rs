@@ -304,6 +304,8 @@ fn check_page(stand_in: &StandIn, page: &Path) {
         let shown = browser.run("return document.querySelector('.summary').textContent");
         assert!(shown.to_string().contains("Answered twice: "), "{shown}");
     } else {
+        // The page sets as code what the phrases have in backticks.
+        browser.run("document.querySelectorAll('#story code').forEach((it) => { it.before('`'); it.after('`'); })");
         assert_phrases(&browser.text("#story"), stand_in, "the page");
     }
     assert_eq!(browser.console_errors(), json!([]));
