@@ -34,7 +34,7 @@ pub(crate) struct Process {
     stage: Stage,
     /// The reading of the machine's clock at which the member's time begins.
     pub(crate) started: Time,
-    busy_until: Duration,
+    pub(crate) busy_until: Duration,
     signals: Signals,
     waker: Arc<Waker>,
     keep_alive: Option<Tick>,

@@ -358,7 +358,9 @@ impl Cluster {
             times.push(at);
         }
         if was_idle {
-            connection.due_since = (at, self.disturbance.work);
+            // Work is counted when it begins, so the rest of a running script would be missed.
+            let busy_until = self.machines[member].process.as_ref().map_or(at, |it| it.busy_until);
+            connection.due_since = (at.max(busy_until), self.disturbance.work);
         }
         connection.flush(self.now);
         times.into_iter().for_each(|at| self.schedule(at - self.now, Event::Socket(id)));
