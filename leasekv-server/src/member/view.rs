@@ -129,13 +129,17 @@ impl Member {
     /// Whether this member has memory and time for more requests. While this is `false`, the event loop should not read from
     /// clients.
     pub fn has_room(&self) -> bool {
+        self.can_resume() && !self.succession.is_stopping_alone(&self.core)
+    }
+
+    /// Whether there is room for paused reads. A member that stops still answers those.
+    pub(crate) fn can_resume(&self) -> bool {
         // Pending replies count towards the limit too, because a short request may have a long reply.
         // All waiting requests may have to be held, so stay below that limit.
         let Member { core: Core { options, .. }, clients, requests, forwarding, .. } = self;
         self.waiting_for_log() + requests.held() < options.max_held_requests / 4 * 3
             && requests.bytes() + forwarding.origin.bytes() + clients.replies.bytes() < options.max_gathered_bytes
             && self.reads.has_time()
-            && !self.succession.is_stopping_alone(&self.core)
     }
 
     /// Whether an [orderly shutdown](Self::resign) is complete, so that the process can exit. The member must have no

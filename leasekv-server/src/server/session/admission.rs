@@ -328,5 +328,5 @@ pub(crate) fn may_resume(connection: &Connection, shared: &Shared) -> bool {
     !lacks_room(connection, shared)
         && (connection.is_paused || connection.output.len() < REPLY_BYTES_PER_TURN.get())
         && (!connection.is_standalone || shared.member().availability() == Availability::Open)
-        && shared.member().has_room()
+        && shared.member().can_resume()
 }
