@@ -169,6 +169,8 @@ impl Cluster {
             return None;
         };
         let (result, _) = enter(machine.host, || act(&mut server.shared.node));
+        // The act may have changed the members, and a keep-alive can announce a commit that needs those.
+        self.check_step(index, false);
         self.wake(index);
         Some(result)
     }

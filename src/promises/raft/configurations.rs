@@ -2,7 +2,7 @@
 
 use super::RaftChecker;
 use super::broken::{CheckResult, broken};
-use crate::consensus::{Command, Configuration, Consensus, Index, LogId, Members, Payload};
+use crate::consensus::{Command, Configuration, Consensus, Index, LogId, Members, Payload, Term};
 use crate::id::Id;
 
 impl<C: Command> RaftChecker<C> {
@@ -20,6 +20,17 @@ impl<C: Command> RaftChecker<C> {
             Payload::Configuration(configuration) => Some(configuration),
             Payload::Noop | Payload::Command(_) => None,
         }
+    }
+
+    /// The latest configuration of the leader of `term`, unless it is committed.
+    fn uncommitted_configuration(&self, term: Term) -> Option<&Configuration> {
+        let log = &self.replicas[usize::from(self.leaders.get(&term)?.0)].mirror;
+        (self.committed().next().0..=log.last().0).rev().map(Index).find_map(|index| {
+            match &self.entries.find(index, log.at(index)?.1)?.payload {
+                Payload::Configuration(configuration) => Some(&**configuration),
+                Payload::Noop | Payload::Command(_) => None,
+            }
+        })
     }
 
     /// Checks that the membership changes committed after the index `checked` are valid. Also checks that `replica`
@@ -53,6 +64,10 @@ impl<C: Command> RaftChecker<C> {
         // members, or a quorum of the members as of the entry's index.
         let committed = replica.log().configuration_at(at.index);
         if suffice(replica.members()) || committed.is_some_and(|it| suffice(&it.members(id))) {
+            return Ok(());
+        }
+        // A keep-alive announces a commit before the leader has made it, and before its next configuration has arrived.
+        if self.uncommitted_configuration(replica.term()).is_some_and(|it| suffice(&it.members(id))) {
             return Ok(());
         }
         let voters = replica.members().voters();
