@@ -14,7 +14,7 @@ impl Member {
     /// waits out the old leader's lease, counting from the arrival of the last entry; with an earlier time, it would
     /// stop waiting too soon.
     pub fn receive(&mut self, now: Time, from: Id, message: Message<Batch>) {
-        self.freshness.note_message(&message, &self.core.consensus);
+        self.freshness.note_message(now, &message, &self.core.consensus);
         self.core.consensus.receive(now, from, message);
     }
 
@@ -34,6 +34,7 @@ impl Member {
 
     /// Records that the input which had arrived by `time` is passed in before the next [turn](Self::advance_timed).
     pub fn note_input_read(&mut self, time: Time) {
+        self.freshness.note_reading(time);
         self.core.consensus.note_input_read(time);
     }
 

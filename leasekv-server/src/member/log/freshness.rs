@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::backlog::Backlog;
 use super::batch::Batch;
 use leasekv::consensus::{Body, Consensus, Index, Message, Time};
 
@@ -21,17 +22,27 @@ pub(crate) struct Freshness {
     proven: Option<(Index, Time)>,
     /// Whether the last message of a leader has said that it doubts its quorum.
     is_leader_in_doubt: bool,
+    backlog: Backlog,
+    /// Since when that message may have waited unread, if it has.
+    unread_since: Option<Time>,
 }
 
 impl Freshness {
     /// Call this before Raft gets a message.
-    pub(crate) fn note_message(&mut self, message: &Message<Batch>, consensus: &Consensus<Batch>) {
-        match &message.body {
-            _ if message.term < consensus.term() => {}
-            Body::Append(append) => self.is_leader_in_doubt = append.in_doubt,
-            Body::Snapshot(part) => self.is_leader_in_doubt = part.in_doubt,
-            _ => {}
-        }
+    pub(crate) fn note_message(&mut self, now: Time, message: &Message<Batch>, consensus: &Consensus<Batch>) {
+        let (in_doubt, stamp) = match &message.body {
+            _ if message.term < consensus.term() => return,
+            Body::Append(append) => (append.in_doubt, Some((message.term, append.sent_at))),
+            Body::Snapshot(part) => (part.in_doubt, None),
+            _ => return,
+        };
+        self.is_leader_in_doubt = in_doubt;
+        self.unread_since = self.backlog.date(now, stamp);
+    }
+
+    /// Records that the member looks for input.
+    pub(crate) fn note_reading(&mut self, now: Time) {
+        self.backlog.note_reading(now);
     }
 
     /// Stops trusting the heartbeats since the last commit, if this member seems to be cut off together with its leader.
@@ -50,7 +61,10 @@ impl Freshness {
             true if is_alone || consensus.lease_left().is_some() => Some(Duration::ZERO),
             // A slow commit brings no lease, but shows that this member still led when it created the entry.
             true => consensus.log().held_since(consensus.log().commit_index()).map(|at| consensus.now().since(at)),
-            false => consensus.leader_heard_ago().filter(|_| !self.is_leader_in_doubt),
+            false => {
+                let waited = self.unread_since.map_or(Duration::ZERO, |at| consensus.now().since(at));
+                consensus.leader_heard_ago().filter(|_| !self.is_leader_in_doubt).map(|ago| ago.max(waited))
+            }
         };
         if let Some(ago) = heard_ago.filter(|_| !is_behind && consensus.is_up_to_date()) {
             self.fresh_at = self.fresh_at.max(Some(consensus.now() - ago));

@@ -9,9 +9,11 @@
 //! | `progress` | measures how long requests have waited for a commit |
 //! | `core` | the state that all components work on: the log, the keys, and who leads |
 //! | `format` | decides when the log switches to a later version |
+//! | `backlog` | the age of messages that have waited unread |
 //! | `freshness` | how far this member's keys may be behind the leader's |
 //! | `reads` | decides when a read may run, and when reads are worth a lease |
 
+mod backlog;
 pub mod batch;
 mod core;
 mod format;

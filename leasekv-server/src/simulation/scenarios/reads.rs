@@ -158,6 +158,27 @@ fn an_idle_follower_applies_a_write_at_once() {
     }
 }
 
+#[test]
+fn a_frozen_follower_does_not_take_old_heartbeats_for_new_ones() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let follower = (leader + 1) % 3;
+    let (writer, reader) = (world.connect(leader), world.connect(follower));
+    time_of(&mut world, writer, &["SET k old"], 1);
+    time_of(&mut world, reader, &["READONLY"], 1);
+    world.cluster.freeze(follower, 4 * SECOND);
+    world.run_for(SECOND / 2);
+    world.cluster.cut_off(follower);
+    time_of(&mut world, writer, &["SET k new"], 1);
+
+    world.run_for(SECOND * 9 / 2);
+    time_of(&mut world, reader, &["GET k"], 1);
+    assert_eq!(world.replies(reader)[1], "$3\r\nold\r\n", "the last heartbeat is recent enough");
+    world.run_for(SECOND * 6 / 10);
+    time_of(&mut world, reader, &["GET k"], 1);
+    assert!(world.replies(reader)[2].starts_with("-LOADING"), "{:?}", world.replies(reader));
+}
+
 /// Pauses a leader with its clock, and lets its successor take a write. Returns whether a later read misses that.
 fn is_stale_after_a_pause(seed: u64, has_quorum_reads: bool) -> bool {
     const READS: [&[&str]; 3] = [&["GET k"], &["MULTI", "GET k", "EXEC"], &["EVAL_RO return(redis.call('GET','k')) 0"]];
