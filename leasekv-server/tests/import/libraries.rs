@@ -51,3 +51,18 @@ pub(super) fn changes_of_libraries_are_followed() {
     follower.finish();
     assert_eq!(results(&target, "f g h i j"), [MISSING, "moved", MISSING, "old", "new"]);
 }
+
+pub(super) fn a_continued_import_removes_only_its_own_outdated_libraries() {
+    let (source, target) = (Redis::start(&[]), Cluster::start(1, &[]));
+    let mut client = source.client();
+    load(&mut target.leader_client(), "own", "i", "own");
+    for (name, function) in [("a", "f"), ("b", "g"), ("c", "h")] {
+        load(&mut client, name, function, "old");
+    }
+    drop(Follower::ready(&mut import(&source.url(), target.address(0))));
+    client.submit(&["FUNCTION", "DELETE", "a"]);
+    client.submit(&["FUNCTION", "DELETE", "b"]);
+    load(&mut client, "renamed", "g", "moved");
+    run(&mut import(&source.url(), target.address(0)), 0, &["continuing the import", "both sides are equal"]);
+    assert_eq!(results(&target, "f g h i"), [MISSING, "moved", "old", "own"]);
+}

@@ -53,6 +53,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             the_signal_may_come_before_the_copy,
             libraries_come_along_with_all_keys,
             changes_of_libraries_are_followed,
+            a_continued_import_removes_only_its_own_outdated_libraries,
             an_active_writer_puts_off_the_finish,
             writes_to_other_keys_do_not_put_off_the_finish,
             a_database_is_followed_into_another,

@@ -6,6 +6,7 @@ use super::connection::Value;
 use super::error::Error;
 use super::extras;
 use super::link::{Dialer, Link};
+use super::ownership::{self, Fingerprint};
 use super::report::Report;
 use super::source::Source;
 use super::writer::Writer;
@@ -16,10 +17,11 @@ const ONLY_KEYS: &str = "To import only the keys, empty the target, and add --ma
 /// The texts of libraries by their names.
 type Texts = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The libraries that this run has copied. Any others of the target stay.
+/// The libraries that the import has copied. Any others of the target stay.
 #[derive(Default)]
 pub(super) struct Libraries {
     copied: Texts,
+    knows_earlier_runs: bool,
     /// Whether the source had libraries at the last look, or may have had some, that are not copied.
     pub are_left_out: bool,
 }
@@ -28,6 +30,12 @@ impl Libraries {
     /// Gives the target the source's libraries, and deletes the copies of those that the source no longer has.
     pub(super) fn copy(&mut self, source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), Error> {
         let wanted = self.wanted(source, report)?;
+        if writer.is_continuing() && !self.are_left_out && !std::mem::replace(&mut self.knows_earlier_runs, true) {
+            self.copied = copies_of_earlier_runs(writer)?;
+        }
+        if wanted != self.copied {
+            writer.claim(wanted.values().map(|text| Fingerprint::of_library(text)))?;
+        }
         // A function may have moved to another library, so all outdated ones go first.
         for (name, _) in self.copied.iter().filter(|(name, text)| wanted.get(*name) != Some(text)) {
             writer.settled_target()?.retry(|connection| connection.call(&[b"FUNCTION", b"DELETE", name]))?;
@@ -92,6 +100,17 @@ impl Libraries {
         report.say_once("libraries", || explanation);
         Ok(Texts::new())
     }
+}
+
+fn copies_of_earlier_runs(writer: &mut Writer) -> Result<Texts, Error> {
+    let target = writer.settled_target()?;
+    let Listed::All(mut present) = list(target, &[])? else {
+        return Ok(Texts::new());
+    };
+    let foreign =
+        ownership::foreign(target, present.values().map(|text| Fingerprint::of_library(text)).collect(), None)?;
+    present.retain(|_, text| !foreign.contains(&Fingerprint::of_library(text)));
+    Ok(present)
 }
 
 /// Loads a backup's library unless the target has one of that name. A refusal does not keep the keys from being restored.

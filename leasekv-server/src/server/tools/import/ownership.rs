@@ -41,6 +41,11 @@ impl Fingerprint {
         hasher.write(key);
         Fingerprint(hasher.finish().to_le_bytes())
     }
+
+    /// A library counts as a key of a database that does not exist.
+    pub(super) fn of_library(text: &[u8]) -> Fingerprint {
+        Fingerprint::of(u32::MAX as usize, text)
+    }
 }
 
 /// A source whose requests are the same in every run.

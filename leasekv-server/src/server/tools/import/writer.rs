@@ -369,6 +369,13 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Adds fingerprints to the marker, for what is then written outside the batches.
+    pub(super) fn claim(&mut self, fingerprints: impl Iterator<Item = Fingerprint>) -> Result<(), Error> {
+        self.filling.created.extend(fingerprints);
+        self.send()?;
+        self.settle()
+    }
+
     /// Whether another server shows the last batch, and so belongs to the target.
     pub(super) fn has_marked(&self, other: &mut Link<impl Dialer>) -> Result<bool, Error> {
         let found = other.ask_one(self.marker_database(), &LAST_MARK)?;
