@@ -94,6 +94,22 @@ fn the_only_voter_answers_what_it_has_read_and_ends() {
 }
 
 #[test]
+fn the_only_voter_answers_paused_reads_before_it_ends() {
+    let mut world = quiet_world(1, Plan { members: 1, ..Plan::default() });
+    world.cluster.set_sync(0, SECOND / 20);
+    let (writer, client) = (world.connect(0), world.connect(0));
+    world.send(writer, "SETRANGE k 1048576 v");
+    world.run_for(SECOND / 100);
+    // The reads are admitted while the key is still missing, and run when it is long.
+    world.send_all(client, &[vec![words("INCR n")], vec![words("GET k"); 30]].concat());
+    world.run_for(SECOND / 100);
+    world.cluster.stop(0, None);
+    world.run_for(3 * SECOND);
+    assert!(world.cluster.machines[0].process.is_none());
+    assert_eq!(world.replies(client).iter().filter(|reply| reply.len() > 1 << 20).count(), 30);
+}
+
+#[test]
 fn costly_reads_that_take_long_together_are_all_answered() {
     let mut world = quiet_world(1, Plan { members: 1, ticks_us: &[250_000], ..Plan::default() });
     world.run_for(SECOND);
