@@ -19,7 +19,9 @@ const LASTING_SENDS: usize = 2_000;
 const LEAST: Duration = Duration::from_secs(2);
 /// The replay of such a failure ends after so many sends, however little time they take.
 const MAX_LASTING_SENDS: usize = 10_000;
-/// Below that limit, so many messages between replicas are watched.
+/// If the replicas fall silent, those count from the end of that silence, unless more than so many come before it.
+const MAX_SENDS_IN_SILENCE: usize = 30_000;
+/// Below these limits, so many messages between replicas are watched.
 const LEAST_PEER_SENDS: usize = 30;
 /// The replicas may use this much processor time in a replay, and [`SLOWDOWN`] times that of the first play.
 const BASE_TIME: Duration = Duration::from_secs(15);
@@ -62,20 +64,18 @@ pub(super) fn end(report: &Report, cause: Option<&Diagnosis>, sight: &Sight) -> 
 }
 
 fn end_of_lasting(duration: Duration, sight: &Sight, since: Duration, least: Duration) -> Duration {
-    let sends = sight.replicas.iter().flat_map(|it| &it.sends);
-    let mut times: Vec<Duration> = sends.map(|it| it.time).filter(|it| *it >= since).collect();
-    times.sort_unstable();
+    let mut sends: Vec<_> = sight.replicas.iter().flat_map(|it| &it.sends).filter(|it| it.time >= since).collect();
+    sends.sort_by_key(|it| it.time);
+    // Redirects may fill the time until a slow election begins, which must be watched, too.
+    let mut first = sends.iter().take(MAX_SENDS_IN_SILENCE);
+    let resumed = first.position(|it| it.time > since + AFTER_FAILURE && sight.is_for_replicas(it));
+    let (skipped, start) = resumed.map_or((0, since), |at| (at, sends[at].time - AFTER_FAILURE));
     let by_time = if since + LASTING + REST < duration { since + LASTING } else { Duration::MAX };
-    let early = times.get(LASTING_SENDS).map_or(by_time, |it| by_time.min(*it).max(since + least));
-    let limit = times.get(MAX_LASTING_SENDS).copied().unwrap_or(Duration::MAX);
-    // Slow elections must be watched, too.
-    let peers =
-        sight.replicas.iter().flat_map(|it| &it.sends).filter(|it| it.time >= since && sight.is_for_replicas(it));
-    let mut times: Vec<Duration> = peers.map(|it| it.time + AFTER_FAILURE).collect();
-    times.sort_unstable();
-    early
-        .max(times.get(LEAST_PEER_SENDS).copied().unwrap_or(by_time.max(times.last().copied().unwrap_or_default())))
-        .min(limit)
+    let early = sends.get(LASTING_SENDS).map_or(by_time, |it| by_time.min(it.time).max(start + least));
+    let limit = sends.get(skipped + MAX_LASTING_SENDS).map_or(Duration::MAX, |it| it.time);
+    let mut peers = sends.iter().filter(|it| sight.is_for_replicas(it)).map(|it| it.time + AFTER_FAILURE);
+    let enough = peers.clone().nth(LEAST_PEER_SENDS);
+    early.max(enough.unwrap_or(by_time.max(peers.next_back().unwrap_or_default()))).min(limit)
 }
 
 impl<'s> Replay<'s> {
