@@ -16,13 +16,21 @@ const LABEL_INDENT: usize = 8;
 
 /// Returns the lines of the drawing. Each begins with a space, and none is blank.
 pub(super) fn lines(excerpt: &Excerpt, paint: Paint) -> Vec<String> {
+    let others = excerpt.elsewhere.iter().flat_map(|it| of_file(it, false, paint));
+    of_file(excerpt, true, paint).into_iter().chain(others).collect()
+}
+
+fn of_file(excerpt: &Excerpt, is_main: bool, paint: Paint) -> Vec<String> {
     let Excerpt { replica, file, line, function, .. } = excerpt;
     let function = if function == "<module>" { String::new() } else { format!(" in {function}") };
     let time = seconds(Duration::from_nanos(excerpt.time_ns));
     let all: Vec<(u32, &str)> = excerpt.lines.iter().map(|(number, text)| (*number, text.as_str())).collect();
     let digits = |run: &[(u32, &str)]| run.last().map_or(0, |it| it.0.to_string().len());
     let margin = " ".repeat(digits(&all));
-    let mut lines = vec![sanitize(&format!(" {margin}--> {file}:{line}{function}, replica {replica} at {time}"))];
+    let mut lines = vec![sanitize(&match is_main {
+        true => format!(" {margin}--> {file}:{line}{function}, replica {replica} at {time}"),
+        false => format!(" {margin}::: {file}:{line}{function}"),
+    })];
     for (at, run) in all.chunk_by(|a, b| a.0 + 1 == b.0).enumerate() {
         // A gap is shown in the margin of the label above it, or else by the numbers alone.
         let blank = format!(" {margin} |");
@@ -30,7 +38,7 @@ pub(super) fn lines(excerpt: &Excerpt, paint: Paint) -> Vec<String> {
             *last = format!(" {}{}", ".".repeat(margin.len()), last.replacen(' ', "", margin.len() + 1));
         }
         let margin = " ".repeat(digits(&all) - digits(run));
-        let drawn = draw(excerpt, run, common_indent(&all), paint);
+        let drawn = draw(excerpt, is_main, run, common_indent(&all), paint);
         let mut labels: Vec<Vec<String>> = excerpt.marks.iter().map(|it| label(it, common_indent(&all))).collect();
         for line in drawn.lines() {
             let plain = console::strip_ansi_codes(line);
@@ -70,7 +78,7 @@ fn common_indent(lines: &[(u32, &str)]) -> usize {
 }
 
 /// Draws consecutive lines, without their first `cut` bytes.
-fn draw(excerpt: &Excerpt, run: &[(u32, &str)], cut: usize, paint: Paint) -> String {
+fn draw(excerpt: &Excerpt, is_main: bool, run: &[(u32, &str)], cut: usize, paint: Paint) -> String {
     let texts: Vec<&str> = run.iter().map(|it| &it.1[cut.min(it.1.len())..]).collect();
     let offset = |line: u32, column: usize| {
         let at = run.iter().position(|it| it.0 == line)?;
@@ -80,9 +88,10 @@ fn draw(excerpt: &Excerpt, run: &[(u32, &str)], cut: usize, paint: Paint) -> Str
     let annotations = excerpt.marks.iter().enumerate().filter_map(|(rank, mark)| {
         let (start, end) =
             (offset(mark.span.line, mark.span.column)?, offset(mark.span.end_line, mark.span.end_column)?);
-        let kind = if rank == 0 { AnnotationKind::Primary } else { AnnotationKind::Context };
+        let is_primary = is_main && rank == 0;
+        let kind = if is_primary { AnnotationKind::Primary } else { AnnotationKind::Context };
         let label = label(mark, cut).into_iter().next();
-        (rank == 0 || label.is_some()).then(|| kind.span(start..end.max(start)).label(label))
+        (is_primary || label.is_some()).then(|| kind.span(start..end.max(start)).label(label))
     });
     // The renderer shows the control characters of ASCII as pictures. The others keep their number of bytes.
     let source = texts.join("\n").replace(|it: char| it.is_control() && !it.is_ascii(), "¿").replace('\r', " ");
@@ -110,6 +119,7 @@ mod tests {
             lines: source.iter().map(|(line, text)| (*line, (*text).to_owned())).collect(),
             marks,
             caption: None,
+            elsewhere: Vec::new(),
         };
         lines(&excerpt, Paint::new(false))
     }

@@ -75,13 +75,14 @@ impl Program {
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
 fn a_failure_has_its_slice_in_the_whole_width_and_counts_what_it_leaves_out() {
     let program = Program::with(&[]);
-    let waits = include_str!("../patches/with_class.py").replace("time.time() + 1 +", "time.time() + 500 +");
-    fs::write(program.path("replica.py"), waits).unwrap();
+    let waits = include_str!("../patches/with_class.py").replace("time.time() + 1 +", "time.time() + timers.first() +");
+    fs::write(program.path("replica.py"), waits.replace("import time\n", "import time, timers\n")).unwrap();
+    fs::write(program.path("timers.py"), "def first():\n    return 5 * 100\n").unwrap();
     program.bench("-r @replica.py dead-follower --virtual --seed 1 --report @report.html");
     let browser = Browser::start();
     browser.open(&program.path("report.html"));
     let story = browser.text("#story");
-    for part in ["time.time() + 500 +", " (in 495 s)", "#4 and 5 more"] {
+    for part in ["timers.first() +", "timers.py:2 in first", "return 5 * 100", " (in 495 s)", "#4 and 5 more"] {
         assert!(story.contains(part) && !story.contains('`'), "{part} in {story}");
     }
     assert!(browser.number("document.querySelector('.annotated').getBoundingClientRect().left") < 100.0);

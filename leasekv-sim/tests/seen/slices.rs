@@ -4,10 +4,11 @@ use super::excerpts::REDIRECTS_SLOWLY;
 use super::*;
 
 pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
-    Vec::from(trials!(
+    let mut all = Vec::from(trials!(
         Need::all_tests().and(&Need::python()),
         [
             the_timer_explains_a_missing_election_and_other_mistakes_do_not,
+            a_value_is_followed_into_another_file,
             an_early_answer_leads_to_the_commit_index,
             an_answer_from_a_stale_store_has_the_state_of_the_log,
             a_follower_that_confirms_without_logging_is_shown,
@@ -15,7 +16,9 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_crash_in_a_batch_names_the_message_that_was_handled,
             a_suite_explains_each_cause_once,
         ]
-    ))
+    ));
+    all.extend(trials!(Need::python(), [a_slow_timer_is_not_blamed_in_a_storm_of_redirects]).map(crate::needs::slow));
+    all
 }
 
 const WAITS_FOR_COMMIT: &str = "self.pending[request[\"MID\"]] = {**request, \"term\": self.term}\n";
@@ -33,6 +36,22 @@ fn the_timer_explains_a_missing_election_and_other_mistakes_do_not() {
         let parts = ["did not recover", "self.deadline = time.time() + 500", "^ false: self.deadline = ", " (in 49"];
         assert_says(why(&output), &parts, &["before a quorum", "[entry, entry]"]);
     }
+}
+
+fn a_slow_timer_is_not_blamed_in_a_storm_of_redirects() {
+    let edits = [("random.uniform(0.5, 0.9)", "random.uniform(1.2, 1.4)"), ("[-self.majority]", "[0]")];
+    let config = json!({"requests": 60, "mix": 0.0, "events": events(&[("kill_leader", 0.5)])});
+    assert_says(why(&Student::new(CLASS, &edits).play(&config)), &["values()])[0]"], &["self.deadline"]);
+}
+
+fn a_value_is_followed_into_another_file() {
+    let edits =
+        [("import time\n", "import time, timers\n"), ("time.time() + 1 + random.uniform(0, 0.4)", "timers.first()")];
+    let student = Student::new(CLASS, &edits);
+    let timers = "import time\ndef first():\n    return (time.time()\n        + 500)\n";
+    fs::write(student.folder.path().join("timers.py"), timers).unwrap();
+    let parts = ["self.deadline = timers.first()", "::: timers.py:3 in first", "return (time.time()", "+ 500)"];
+    assert_says(why(&student.play(&json!({}))), &parts, &["(\"get\", \"put\")"]);
 }
 
 fn an_early_answer_leads_to_the_commit_index() {

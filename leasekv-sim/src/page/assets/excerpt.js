@@ -1,6 +1,6 @@
 // Draws an excerpt of a cause: lines of source, with marks for the outcomes and values of one moment. `link` makes a
 // link of its heading. Returns `null` for what is no excerpt, because a trace may come from any program.
-L.excerpt = (excerpt, link) => {
+L.excerpt = (excerpt, link, isMain = true) => {
   const { el } = L;
   const marks = Array.isArray(excerpt.marks) ? excerpt.marks.filter((it) => it?.span) : [];
   const lines = Object.entries(excerpt.lines ?? {}).map(([number, text]) => [Number(number), String(text)]);
@@ -17,10 +17,11 @@ L.excerpt = (excerpt, link) => {
     const [from, to] = [span?.line === number ? span.column : 0, span?.end_line === number ? span.end_column : bytes.length];
     const labels = marks.filter((it) => it.span.end_line === number).map(label).filter(Boolean);
     return [at && lines[at - 1][0] + 1 < number ? el("div", { class: "line", "data-line": "…" }) : null,
-      el("div", { class: "line", "data-line": number }, el("span", {}, span ? [part(0, from), el("mark", { class: span === marks[0].span ? "decided" : null }, part(from, to)), part(to)] : part(0))),
+      el("div", { class: "line", "data-line": number }, el("span", {}, span ? [part(0, from), el("mark", { class: isMain && span === marks[0].span ? "decided" : null }, part(from, to)), part(to)] : part(0))),
       labels.map((it) => el("div", { class: "line label" }, el("span", {}, L.legible(it))))];
   };
   const where = `${excerpt.file}:${excerpt.line}${excerpt.function === "<module>" ? "" : ` in ${excerpt.function}`}`;
-  const heading = L.legible(`${where}, replica ${excerpt.replica} at ${L.seconds(excerpt.time_ns)}`);
-  return el("div", { class: "annotated" }, el("p", {}, link(heading, excerpt) ?? heading), el("div", { class: "listing" }, lines.flatMap(draw)));
+  const heading = L.legible(isMain ? `${where}, replica ${excerpt.replica} at ${L.seconds(excerpt.time_ns)}` : where);
+  const others = isMain && Array.isArray(excerpt.elsewhere) ? excerpt.elsewhere.map((it) => it && L.excerpt(it, link, false)) : null;
+  return el("div", { class: isMain ? "annotated" : null }, el("p", {}, link(heading, excerpt) ?? heading), el("div", { class: "listing" }, lines.flatMap(draw)), others);
 };

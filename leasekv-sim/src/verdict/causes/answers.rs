@@ -58,7 +58,7 @@ pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>)
         };
         Finding::at(it.time, Some(it.by), Some(it.request), text)
     });
-    let cause = Diagnosis::new("early_answer", text).with_evidence(evidence, count);
+    let mut cause = Diagnosis::new("early_answer", text).with_evidence(evidence, count);
     // Decide whether the prematurely acknowledged puts explain why the run failed. If a get returned a wrong value,
     // blame these puts only if one of them wrote the value that the get should have returned.
     let stale = || {
@@ -66,7 +66,8 @@ pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>)
             .filter(|_| input.observed.history_violation.is_some())
             .and_then(|it| wrong_value::stale_get(it.requests))
     };
-    let explains = match &input.observed.wrong_value.clone().or_else(stale) {
+    let wrong = input.observed.wrong_value.clone().or_else(stale);
+    let explains = match &wrong {
         Some(wrong) => {
             early.examples.iter().any(|it| it.request == wrong.expected_put)
                 && !reading.is_some_and(|reading| waiting_is_no_help(reading, wrong))
@@ -77,6 +78,9 @@ pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>)
                 || input.has_too_few_messages() && !input.has_too_many_unanswered()
         }
     };
+    if let Some(WrongValue { request, expected_put, .. }) = wrong.filter(|_| explains) {
+        cause.add_fact(&format!(". Get #{request} missed such a put, #{expected_put}"));
+    }
     Some(Diagnosis { hint: !explains, ..cause })
 }
 

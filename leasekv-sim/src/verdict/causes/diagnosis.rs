@@ -60,6 +60,9 @@ pub(crate) struct Excerpt {
     pub marks: Vec<Mark>,
     /// What it leaves to say of its finding's text.
     pub caption: Option<String>,
+    /// The steps in other files. Their remarks refer to this excerpt's replica and time.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub elsewhere: Vec<Excerpt>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]

@@ -20,6 +20,8 @@ const BOOT: f64 = 1_000.0;
 const HORIZON: f64 = 1e5;
 /// A mark is left out if it has more lines.
 const MAX_LINES: u32 = 30;
+/// Of a statement with more lines, only the first and the marked ones are shown.
+const WHOLE_LINES: u32 = 3;
 /// Longer lines are cut.
 const MAX_LINE_BYTES: usize = 400;
 
@@ -27,12 +29,11 @@ const MAX_LINE_BYTES: usize = 400;
 pub(super) fn ran<'a>(view: &View<'a>, point: Point, places: &'a [Place]) -> Option<Excerpt> {
     let start = Step::at(view, point, places)?;
     let slice = Slice::of(view, &[start], None);
-    let is_near = |it: &Step<'_>| view.is_same_step(it.point, point) && it.statement.source == start.statement.source;
     let decided = slice
         .iter()
         .map(|it| it.1)
         .find(|it| it.statement.kind != Kind::Loop)
-        .filter(|it| is_near(it) && it.recorded.is_some())
+        .filter(|it| view.is_same_step(it.point, point) && it.recorded.is_some())
         .unwrap_or(start);
     draw(view, &[decided, start], &slice, None)
 }
@@ -63,32 +64,47 @@ pub(super) fn stalled<'a>(view: &View<'a>, wanted: &[&'a Statement], stall: Stal
     let slice = Slice::of(view, &starts, Some(stall));
     let mut steps = slice.iter().map(|it| &it.1).chain(&starts);
     let blocker = steps.find_map(|it| if let Link::Blocks(it) = it.link { Some(it) } else { None })?;
+    // The replay may have ended before a slow timer did.
+    if stall.ends_unwatched(view, blocker.skipped) {
+        return None;
+    }
     Some((blocker, draw(view, &[Step::blocking(blocker)], &slice, Some(stall))?))
 }
 
-/// Marks the `first` steps, and then those of `slice` in the same file.
+/// Marks the `first` steps, and then those of `slice`.
 fn draw<'a>(view: &View<'a>, first: &[Step<'a>], slice: &[(f64, Step<'a>)], stall: Option<Stall>) -> Option<Excerpt> {
-    let (main, place) = (first[0], first[0].statement.place());
-    let mut excerpt = Excerpt {
-        replica: main.point.id,
-        time_ns: nanoseconds(main.point.time),
-        file: view.code.file(&place).to_owned(),
+    let main = first[0];
+    let further = slice.iter().filter(|it| it.0 >= MIN_WEIGHT);
+    let further = further.map(|it| &it.1).filter(|it| first.iter().all(|known| !known.is(it)));
+    let mut marks: Vec<_> =
+        first.iter().chain(further).map(|it| (it.statement, it.point, mark(view, it, main.point))).collect();
+    marks.dedup_by(|a, b| a.0.is(b.0) && a.2 == b.2);
+    if let (Link::Blocks(it), Some(stall)) = (main.link, stall) {
+        let remark = Some(stall.remark(view, &it));
+        marks.insert(1, (it.skipped, main.point, Mark { span: it.skipped.span(), remark, ..Mark::default() }));
+    }
+    let mut files = BTreeMap::new();
+    for (statement, point, mark) in marks.into_iter().take(MAX_MARKS) {
+        let excerpt = files.entry(statement.source).or_insert_with(|| empty(view, &statement.place(), point));
+        add(view, excerpt, statement, mark);
+    }
+    files.retain(|_, it| !it.marks.is_empty());
+    let excerpt = files.remove(&main.statement.source)?;
+    Some(Excerpt { elsewhere: files.into_values().collect(), ..excerpt })
+}
+
+fn empty(view: &View<'_>, place: &Place, point: Point) -> Excerpt {
+    Excerpt {
+        replica: point.id,
+        time_ns: nanoseconds(point.time),
+        file: view.code.file(place).to_owned(),
         line: place.line,
         function: place.function.to_string(),
         lines: BTreeMap::new(),
         marks: Vec::new(),
         caption: None,
-    };
-    let further = slice.iter().filter(|it| it.0 >= MIN_WEIGHT && it.1.statement.source == place.source);
-    let further = further.map(|it| &it.1).filter(|it| first.iter().all(|known| !known.is(it)));
-    let mut marks: Vec<_> = first.iter().chain(further).map(|it| (it.statement, mark(view, it, main.point))).collect();
-    marks.dedup();
-    if let (Link::Blocks(it), Some(stall)) = (main.link, stall) {
-        let remark = Some(stall.remark(view, &it));
-        marks.insert(1, (it.skipped, Mark { span: it.skipped.span(), remark, ..Mark::default() }));
+        elsewhere: Vec::new(),
     }
-    marks.into_iter().take(MAX_MARKS).for_each(|(statement, mark)| add(view, &mut excerpt, statement, mark));
-    Some(excerpt).filter(|it| !it.marks.is_empty())
 }
 
 /// The mark of a step. It names its replica and its time if they are not those of `main`.
@@ -151,7 +167,9 @@ fn add(view: &View<'_>, excerpt: &mut Excerpt, statement: &Statement, mut mark: 
     span.end_column = last.floor_char_boundary(span.end_column);
     let is_sound = (span.line, span.column) <= (span.end_line, span.end_column) && span.end_line - from < MAX_LINES;
     if is_sound && !first.is_empty() && excerpt.marks.iter().all(|it| it.span.line != from) {
-        excerpt.lines.extend((from..=mark.span.end_line).map(|line| (line, text(line))));
+        let end = if statement.end.abs_diff(statement.line) < WHOLE_LINES { statement.end } else { statement.line };
+        let lines = (statement.line..=end).chain(from..=mark.span.end_line);
+        excerpt.lines.extend(lines.map(|line| (line, text(line))));
         excerpt.marks.push(mark);
     }
 }

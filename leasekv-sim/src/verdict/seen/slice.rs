@@ -95,6 +95,15 @@ impl<'a> Step<'a> {
         self.statement.parts(role, self.span)
     }
 
+    /// Whether it only reads the socket, or tells the clients' requests from other messages.
+    fn is_routine(&self, view: &View<'_>) -> bool {
+        let is_dispatch = self.parts(Role::Choice).next().is_some()
+            && self.parts(Role::Word).all(|it| ["get", "put"].contains(&&*it.name))
+            && self.parts(Role::Operation).next().is_none()
+            && view.code.is_hub(&self.statement.place());
+        is_dispatch || self.parts(Role::Call).any(|it| ["recv", "recvfrom"].contains(&&*it.name))
+    }
+
     /// The share that it keeps. A test for a type or a role computes nothing, and an idle loop only waits.
     fn own_share(&self) -> f64 {
         match self.parts(Role::Operation).count() {
@@ -129,6 +138,7 @@ impl<'v, 'a> Slice<'v, 'a> {
     pub(super) fn of(view: &'v View<'a>, starts: &[Step<'a>], stall: Option<Stall>) -> Vec<Weighted<'a>> {
         let mut slice = Slice { view, stall, found: Vec::new() };
         starts.iter().for_each(|it| slice.follow(1.0 / starts.len() as f64, *it, &mut Vec::new()));
+        slice.found.retain(|it| !it.1.is_routine(view));
         slice.found.sort_by(|a, b| b.0.total_cmp(&a.0));
         let mut merged: Vec<Weighted<'a>> = Vec::new();
         for (weight, step) in slice.found {
@@ -199,7 +209,10 @@ impl<'v, 'a> Slice<'v, 'a> {
                 };
                 // A condition decides most if its variables have just changed, and least if it only did not object.
                 let mut changes = test.parts(Role::Read).filter_map(|it| self.last_change(test, &it.name));
-                match (outcome_of(&test), changes.any(|it| self.view.is_same_step(it.point, test.point))) {
+                // Finding the request by its MID does not decide when it is answered.
+                let outcome = outcome_of(&test)
+                    .filter(|_| test.parts(Role::Read).all(|it| !last_part(&it.name).eq_ignore_ascii_case("mid")));
+                match (outcome, changes.any(|it| self.view.is_same_step(it.point, test.point))) {
                     (Some(true), true) => found.push((share * 4.0, test)),
                     (Some(true), false) => found.push((share, test)),
                     _ => {

@@ -42,16 +42,32 @@ impl Stall {
         self.last_run(view, statement).is_some_and(|it| it.0 >= self.since + GRACE)
     }
 
+    /// Whether a statement has led to a send after the end of the replay.
+    pub(super) fn ends_unwatched(self, view: &View<'_>, statement: &Statement) -> bool {
+        let ids = view.ids().filter(|id| self.id.is_none_or(|it| it == *id));
+        let sends = ids.flat_map(|id| &view.replica(id).sends).filter(|it| !view.is_watched(it.time));
+        let stacks: HashSet<_> = sends.map(|it| it.stack).collect();
+        let places = stacks.into_iter().flat_map(|it| view.code.places(it));
+        // The statement may be the first of a block that sends.
+        places.filter_map(|it| view.code.statement(it)).any(|it| {
+            let mut guards = view.code.guards(it).map(|(test, outcome)| Some((test.line, outcome)));
+            let is_behind = it.source == statement.source && it.line > statement.line;
+            it.is(statement) || is_behind && guards.any(|it| it == statement.guard)
+        })
+    }
+
     fn anywhere(self) -> Stall {
         Stall { id: None, ..self }
     }
 
-    /// Says when the statement behind a blocker last ran. It names the replica if others still run that statement.
+    /// Says when the statement behind a blocker last ran. It names the replica if that is another one, or if others still
+    /// run the statement.
     pub(super) fn remark(self, view: &View<'_>, blocker: &Blocker<'_>) -> String {
         let id = Some(blocker.point.id).filter(|_| self.anywhere().runs(view, blocker.skipped));
         let last = Stall { id, ..self }.last_run(view, blocker.skipped);
         let mut text = last.map_or_else(|| "never ran".to_owned(), |it| format!("last ran at {}", seconds(it.0)));
-        text.extend(id.map(|it| format!(" in {it}")));
+        let other = last.map(|it| it.1).filter(|it| *it != blocker.point.id);
+        text.extend(id.or(other).map(|it| format!(" in {it}")));
         let until = view.watched_until.filter(|it| *it + GRACE < view.report.duration);
         text.extend(until.map(|it| format!(" (watched until {})", seconds(it))));
         text
