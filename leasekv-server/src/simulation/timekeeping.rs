@@ -52,6 +52,8 @@ pub(crate) struct Expiry {
     trusted_since: Option<Duration>,
     /// For each entry with which a leader's log has ended: the machine, and its last step before that.
     created: BTreeMap<LogId, (usize, Duration)>,
+    /// For each of those times, when its entry was committed.
+    committed: BTreeMap<Duration, Duration>,
     /// The least and the most that each machine's time of day has been ahead, in milliseconds.
     offsets: BTreeMap<usize, (i64, i64)>,
     /// When a process has last had an entry from which it could count the time.
@@ -70,6 +72,12 @@ impl Expiry {
         let early: Duration = elections().map(|it| it.forward.unwrap_or_default() + ROUNDING).sum();
         let late: Duration = elections().map(|it| it.back + ROUNDING).sum();
         (sent_at + length).saturating_sub(early + error)..made_at + length + late + error
+    }
+
+    /// When an entry that was created after `time` was first committed. Until then, a follower that has restarted or got its
+    /// entries late cannot know that `time` has passed, and no client has seen a key expire by it.
+    pub(crate) fn committed_after(&self, time: Duration) -> Duration {
+        self.committed.range(time..).next().map_or(Duration::MAX, |(_, at)| *at)
     }
 
     /// Whether a leader has taken the time from times of day since `time`.
@@ -196,6 +204,9 @@ impl Cluster {
         }
         if role == RoleName::Leader {
             self.expiry.created.entry(last).or_insert((index, stepped_at));
+            if let Some((_, (_, created))) = applied.and_then(|it| self.expiry.created.range(..=it).next_back()) {
+                self.expiry.committed.entry(*created).or_insert(self.now);
+            }
             if version >= OUTCOME_VERSION {
                 self.expiry.trusted_since.get_or_insert(self.now);
             }

@@ -134,7 +134,10 @@ impl OnceKey {
         let end = self.ttl.map(|length| expiry.end(Lifetime { sent_at: self.sent_at, made_at, length }, now));
         let end = end.map(|end| match read.is_readonly {
             true if expiry.has_guessed_since(self.sent_at) => Duration::ZERO..Duration::MAX,
-            true => end.start.saturating_sub(FOLLOWER_ERROR)..end.end.saturating_add(MAX_AGE + FOLLOWER_ERROR),
+            true => {
+                end.start.saturating_sub(FOLLOWER_ERROR)
+                    ..expiry.committed_after(end.end).saturating_add(MAX_AGE + FOLLOWER_ERROR)
+            }
             false => end,
         });
         let age = match read.is_readonly {
