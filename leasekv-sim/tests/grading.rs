@@ -17,10 +17,13 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
         .and(&Need::program("make"))
         .and(&Need::probe("setpriv, and a python3 for all users", child::command("setpriv").args(as_nobody)));
     let python = Need::python();
-    let mut all = Vec::from(trials!(python, [the_milestones_of_the_page_select_their_tests]));
-    all.extend(trials!(
-        Need::all_tests().and(&python),
-        [early_acknowledgements_cost_points_on_request, a_cluster_that_never_recovers_passes_and_is_told_so]
+    let mut all = Vec::from(trials!(
+        python,
+        [
+            the_milestones_of_the_page_select_their_tests,
+            early_acknowledgements_cost_points_on_request,
+            a_cluster_that_never_recovers_passes_and_is_told_so
+        ]
     ));
     all.extend(trials!(
         root,

@@ -2,7 +2,7 @@
 //!
 //! A *sample* is a code block that begins with `$ ./run …`. The tests run the command and compare its output with the
 //! block. Samples of `./run cluster` are skipped; the server's tests run that command. To update the blocks, run
-//! `UPDATE_GOLDENFILES=1 cargo test --test sim_tools readme`.
+//! `UPDATE_GOLDENFILES=1 cargo test --features all-tests --test sim_tools readme`.
 //!
 //! If a block begins with several commands, they are run one after the other in the same directory. Only the output of
 //! the last one is compared. A shell runs those that are no `./run`.
@@ -39,7 +39,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             readme_is_short,
         ]
     ));
-    all.extend(trials!(Need::all_tests().and(&python), [samples_in_virtual_time_are_what_is_printed]));
+    all.extend(trials!(python, [samples_in_virtual_time_are_what_is_printed]));
     all.extend(trials!(python, [samples_of_real_processes_have_the_shape_of_what_is_printed]).map(needs::slow));
     all
 }

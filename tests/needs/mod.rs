@@ -1,11 +1,8 @@
 //! Tests that need something that a machine may lack, such as a program or a client library. All packages use this file.
 //!
-//! Such a test is shown as ignored, with the name of what is missing. With `--features all-tests` it fails instead.
-//! Other people's libraries and servers take part only with that switch, because their versions differ between machines.
-//!
-//! Rust's own harness cannot ignore a test at run time. So the programs `server_tools` and `sim_tools` have
-//! `harness = false`, and each of their modules lists its tests in a function `trials`. A test that is not listed causes
-//! a warning about dead code. The test attribute has no effect there.
+//! Such a test fails with the name of what is missing. So only `--features all-tests` builds the programs `server_tools` and
+//! `sim_tools`. They have `harness = false`, and each of their modules lists its tests in a function `trials`. A test that is
+//! not listed causes a warning about dead code. The test attribute has no effect there.
 
 #![allow(dead_code, reason = "each test program uses a part")]
 
@@ -14,8 +11,6 @@ use std::process::{Command, Stdio};
 use libtest_mimic::{Arguments, Trial};
 
 use crate::child;
-
-const ALL_TESTS: bool = cfg!(feature = "all-tests");
 
 /// Something that tests need.
 #[derive(Clone)]
@@ -31,23 +26,14 @@ impl Need {
         Need { missing: (!is_met).then(|| name.to_owned()) }
     }
 
-    /// The need of a test that takes too long for a plain `cargo test`.
-    pub(crate) fn all_tests() -> Need {
-        Need::new("--features all-tests", ALL_TESTS)
-    }
-
-    /// Somebody else's library or program. It needs `--features all-tests`, and is there if the command succeeds.
-    pub(crate) fn probe(name: &str, command: &mut Command) -> Need {
-        if ALL_TESTS { Need::succeeding(name, command) } else { Need::all_tests() }
-    }
-
-    /// Python with its standard library, which a plain `cargo test` uses too.
+    /// Python with its standard library.
     pub(crate) fn python() -> Need {
         let check = "import asyncio, json, pdb, sys; assert sys.version_info >= (3, 8)";
-        Need::succeeding("Python 3.8 or newer", child::command("python3").args(["-c", check]))
+        Need::probe("Python 3.8 or newer", child::command("python3").args(["-c", check]))
     }
 
-    fn succeeding(name: &str, command: &mut Command) -> Need {
+    /// Somebody else's library or program. It is there if the command succeeds.
+    pub(crate) fn probe(name: &str, command: &mut Command) -> Need {
         let status = command.stdout(Stdio::null()).stderr(Stdio::null()).status();
         Need::new(name, status.is_ok_and(|status| status.success()))
     }
@@ -68,7 +54,6 @@ impl Need {
             });
         };
         Trial::test(format!("{name} (needs {missing})"), move || Err(format!("missing: {missing}").into()))
-            .with_ignored_flag(!ALL_TESTS)
     }
 }
 

@@ -17,8 +17,8 @@ use crate::cluster::{Cluster, wait_until};
 use crate::needs::{Need, trials};
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let tmpfs = Need::all_tests().and(&Need::new("a tmpfs from `unshare -rm`", Disk::new().is_some()));
-    let fuse = Need::all_tests().and(&Need::new("mergerfs in `unshare -rm`", Disk::mounted(MERGERFS).is_some()));
+    let tmpfs = Need::new("a tmpfs from `unshare -rm`", Disk::new().is_some());
+    let fuse = Need::new("mergerfs in `unshare -rm`", Disk::mounted(MERGERFS).is_some());
     let mut all = Vec::from(trials!(fuse, [changing_inode_numbers_stop_no_writes]));
     all.extend(trials!(
         tmpfs,

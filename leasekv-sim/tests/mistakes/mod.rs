@@ -14,10 +14,11 @@ use crate::needs::{self, Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let python = Need::python();
-    let mut all = Vec::from(trials!(python, [a_refused_put_takes_effect, an_exit_shows_what_was_printed_on_stdout]));
-    all.extend(trials!(
-        Need::all_tests().and(&python),
+    let mut all = Vec::from(trials!(
+        python,
         [
+            a_refused_put_takes_effect,
+            an_exit_shows_what_was_printed_on_stdout,
             a_deposed_leader_answers_a_get,
             an_unclear_reply_is_no_confirmation,
             a_candidate_that_names_itself_does_not_lead,

@@ -26,12 +26,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             only_one_replica_can_bind_a_port,
             a_shell_script_can_start_python,
             a_run_is_refused_if_virtual_time_cannot_be_set_up,
-            a_replica_can_stop_in_the_debugger
-        ]
-    ));
-    all.extend(trials!(
-        Need::all_tests().and(&python),
-        [
+            a_replica_can_stop_in_the_debugger,
             an_endless_loop_fails_the_run_with_its_line,
             a_hang_costs_only_its_run,
             a_sweep_marks_the_runs_that_ended_early,

@@ -9,10 +9,10 @@ use super::*;
 
 pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
     let python = Need::python();
-    let mut all = Vec::from(trials!(python, [a_crash_shows_its_locals_and_the_debugger_stops_at_it]));
-    all.extend(trials!(
-        Need::all_tests().and(&python),
+    Vec::from(trials!(
+        python,
         [
+            a_crash_shows_its_locals_and_the_debugger_stops_at_it,
             a_failure_is_short_and_has_the_value_that_decides,
             a_condition_has_the_outcome_and_the_values_of_its_test,
             an_operand_that_may_have_been_skipped_has_no_values,
@@ -24,8 +24,7 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_timeout_is_no_role,
             the_verdict_comes_before_the_only_replay_and_outlasts_ctrl_c,
         ]
-    ));
-    all
+    ))
 }
 
 const KEEPS_FIRST_VALUE: (&str, &str) =

@@ -19,11 +19,9 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let python = Need::python();
     let mut all = Vec::from(trials!(
         python,
-        [a_leader_without_a_majority_shows_the_line_that_counts, a_caught_exception_has_its_line]
-    ));
-    all.extend(trials!(
-        Need::all_tests().and(&python),
         [
+            a_leader_without_a_majority_shows_the_line_that_counts,
+            a_caught_exception_has_its_line,
             a_stuck_candidate_still_reads,
             logs_differ_since_the_line_that_truncates,
             a_put_that_only_came_by_was_never_stored,

@@ -5,7 +5,7 @@ use super::*;
 
 pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
     let mut all = Vec::from(trials!(
-        Need::all_tests().and(&Need::python()),
+        Need::python(),
         [
             the_timer_explains_a_missing_election_and_other_mistakes_do_not,
             a_value_is_followed_into_another_file,

@@ -150,10 +150,8 @@ const POWER_LOSS: &str = r#"[{"type": "power_loss", "time": 2, "down": 0.1}]"#;
 
 pub(crate) fn trials() -> Vec<Trial> {
     let python = Need::python();
-    let longer = Need::all_tests().and(&python);
     let trial = |stand_in: &'static StandIn| {
-        let need = if ["crash_at_start", "answer_twice"].contains(&stand_in.name) { &python } else { &longer };
-        let trial = need.trial(stand_in.name, || check_stand_in(stand_in));
+        let trial = python.trial(stand_in.name, || check_stand_in(stand_in));
         // A run in real time takes 12 s.
         if stand_in.time == Clock::Real && stand_in.name != "crash_later" { needs::slow(trial) } else { trial }
     };
@@ -162,7 +160,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         let name = format!("the_replica_of_the_page_step_{}", step + 1);
         trials.push(python.trial(&name, move || check_tutorial_step(step, outcome)));
     }
-    trials.push(longer.trial("remembers", check_durable_replica));
+    trials.push(python.trial("remembers", check_durable_replica));
     trials
 }
 

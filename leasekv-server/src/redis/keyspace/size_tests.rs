@@ -35,6 +35,7 @@ fn defragment(keyspace: &mut Keyspace) {
 
 /// The nominal size is what 0.4.0 has calculated for its own form, and the footprint is what `--max-memory` limits.
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn no_point_of_the_sweep_takes_much_more_than_its_counts() {
     let is_quick = |(number, point): &(usize, Point)| match point.count {
         ..=18 => point.bytes() < 250_000,

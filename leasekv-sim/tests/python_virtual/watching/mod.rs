@@ -14,11 +14,9 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
     let python = Need::python();
     let mut all = Vec::from(trials!(
         python,
-        [the_report_of_a_failure_has_the_variables, a_breakpoint_that_cannot_be_reached_is_explained]
-    ));
-    all.extend(trials!(
-        Need::all_tests().and(&python),
         [
+            the_report_of_a_failure_has_the_variables,
+            a_breakpoint_that_cannot_be_reached_is_explained,
             programs_of_each_style_are_seen,
             a_series_watches_only_its_worst_failure,
             the_debugger_takes_piped_commands_and_changes_no_message,
