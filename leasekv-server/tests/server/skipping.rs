@@ -88,6 +88,7 @@ fn the_start_after_a_failed_replay_names_commands_that_get_past_the_entry() {
 
 #[test]
 #[cfg(target_os = "linux")]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_dump_after_a_failed_one_names_the_entry() {
     let cluster = harmed();
     let mut dump = shell(&format!("leasekv-server --dump --data {}", cluster.data_dir(0).display()));

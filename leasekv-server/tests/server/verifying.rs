@@ -9,6 +9,7 @@ use crate::cluster::Cluster;
 use crate::operator::{member_command, run_with_status};
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn equal_members_pass_while_clients_write() {
     let mut cluster = Cluster::with_data(3, &[]);
     cluster.join();
