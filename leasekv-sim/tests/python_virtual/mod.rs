@@ -13,7 +13,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::child;
-use crate::needs::{Need, trials};
+use crate::needs::{Need, slow, trials};
 
 mod watching;
 
@@ -26,7 +26,6 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             only_one_replica_can_bind_a_port,
             a_shell_script_can_start_python,
             a_run_is_refused_if_virtual_time_cannot_be_set_up,
-            a_replica_can_stop_in_the_debugger,
             an_endless_loop_fails_the_run_with_its_line,
             a_hang_costs_only_its_run,
             a_sweep_marks_the_runs_that_ended_early,
@@ -44,8 +43,8 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             ctrl_c_is_no_crash_of_a_replica
         ]
     ));
-    let oldest = Need::probe("Python 3.8 from .ci/install", child::command(oldest_python().join("python3")).arg("-V"));
-    all.extend(trials!(oldest, [the_oldest_python_repeats_runs_and_behaves_as_in_real_time]));
+    all.extend(in_each_python("repeats_runs_and_behaves_as_in_real_time", repeats_runs_and_behaves_as_in_real_time));
+    all.extend(in_each_python("stops_at_a_breakpoint_in_the_program", stops_at_a_breakpoint_in_the_program));
     all.extend(watching::trials());
     all
 }
@@ -80,9 +79,23 @@ fn replica(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/python_virtual").join(name)
 }
 
-/// The folder whose `python3` is the oldest version that the manual promises.
-fn oldest_python() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/oldest-python/bin")
+/// Makes a trial for each version that the manual promises. `test` gets the variables that select it. All but the oldest
+/// and the newest are slow.
+fn in_each_python(name: &str, test: fn(&[(&str, &str)])) -> Vec<libtest_mimic::Trial> {
+    let versions: Vec<&str> = include_str!("versions.txt").lines().collect();
+    let mut all = Vec::new();
+    for (position, version) in versions.iter().enumerate() {
+        let is_slow = position != 0 && position != versions.len() - 1;
+        let installer = if is_slow { ".ci/install-long" } else { ".ci/install" };
+        let folder = format!("{}/../target/python-{version}/bin", env!("CARGO_MANIFEST_DIR"));
+        let need =
+            Need::new(&format!("Python {version} from {installer}"), Path::new(&folder).join("python3").exists());
+        let path = format!("{folder}:{}", std::env::var("PATH").unwrap());
+        let name = format!("python_{}_{name}", version.replace('.', "_"));
+        let trial = need.trial(&name, move || test(&[("PATH", path.as_str())]));
+        all.push(if is_slow { slow(trial) } else { trial });
+    }
+    all
 }
 
 /// Runs the simulator on the Python replica `name`, in a new temporary folder. Returns the output and the folder.
@@ -257,12 +270,10 @@ fn the_standard_library_behaves_as_in_real_time() {
     check_standard_library(&[]);
 }
 
-fn the_oldest_python_repeats_runs_and_behaves_as_in_real_time() {
-    let path = format!("{}:{}", oldest_python().display(), std::env::var("PATH").unwrap());
-    let variables = [("PATH", path.as_str())];
-    check_standard_library(&variables);
+fn repeats_runs_and_behaves_as_in_real_time(variables: &[(&str, &str)]) {
+    check_standard_library(variables);
     let [first, again] = [(); 2].map(|()| {
-        let (output, folder) = play_with(&variables, "selecting.py", &["--seed", "7", "--trace", "t.jsonl"]);
+        let (output, folder) = play_with(variables, "selecting.py", &["--seed", "7", "--trace", "t.jsonl"]);
         assert_eq!(output.status.code(), Some(0), "{output:?}");
         fs::read_to_string(folder.path().join("t.jsonl")).unwrap()
     });
@@ -308,18 +319,20 @@ while True:
 sys.stdout.buffer.write(seen)
 "#;
 
-fn a_replica_can_stop_in_the_debugger() {
+fn stops_at_a_breakpoint_in_the_program(variables: &[(&str, &str)]) {
     let folder = TempDir::new().unwrap();
     fs::write(folder.path().join("short.json"), CONFIG).unwrap();
     let output = child::command("python3")
         .args(["-c", DEBUGGER_SCRIPT, env!("CARGO_BIN_EXE_leasekv-sim"), "short.json"])
         .args(["--virtual", "--seed", "1", "-r"])
         .arg(replica("debugged.py"))
+        .envs(variables.iter().copied())
         .current_dir(&folder)
         .output()
         .unwrap();
     let said = text(&output.stdout);
-    assert!(said.contains("-> super().heartbeat()"), "{said}");
+    // Since Python 3.13, the debugger opens at the call, and not at the next line.
+    assert!(said.contains("-> super().heartbeat()") || said.contains("-> breakpoint()"), "{said}");
     assert!(said.contains("'0000'"), "{said}");
     assert!(said.contains("PASSED"), "{said}");
 }

@@ -31,7 +31,9 @@ MAX_BATCH = 300
 # An exit follows from an exception if it comes this soon, without a read or a blocking wait between them.
 EXIT_AFTER_NS = 10_000_000
 
-_LIBRARIES = (os.path.dirname(__file__) + os.sep, os.path.dirname(os.__file__) + os.sep, "<")
+# Before Python 3.11, the code of the first modules keeps a `..` in the interpreter's path, unlike their `__file__`.
+_LIBRARY_FILES = (__file__, os.__file__, os.walk.__code__.co_filename)
+_LIBRARIES = (*(os.path.dirname(it) + os.sep for it in _LIBRARY_FILES if os.sep in it), "<")
 _START_DIRECTORY = os.getcwd()
 _PROGRAM = sys.argv[0]
 _process_time = time.process_time

@@ -802,7 +802,8 @@ def _exit_at_once(status: int) -> NoReturn:
 def _places(look: str) -> Places:
     if not look:
         return Places(bench)
-    loaded = set(sys.modules)
+    # `warnings` must stay, because it looks itself up in `sys.modules`. Not every Python has loaded it by now.
+    loaded = {*sys.modules, "warnings", "_py_warnings"}
     kind, _, since = look.partition(" ")
     if kind == "watch":
         from leasekv_watch import Watch

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 MODULES = Path(__file__).resolve().parents[3] / "src/drivers/python"
-WAITS, NOTES, STOP_WITH_SYNTAX = 0, 6, 2**32 - 2
+WAITS, NOTES, PROMPTS, STOP_WITH_SYNTAX = 0, 6, 7, 2**32 - 2
 # The first line of every program.
 PRELUDE = "from net import *"
 NET = """
@@ -52,7 +52,12 @@ def apply(data: Any, edit: Any) -> Any:
 class Play:
     """A run of a program that gets one message in each turn. A place is the comment on its line, or the line."""
 
-    def __init__(self, program: str, messages: Any = (), look: str = "watch", turns: int = 12, **files: str) -> None:
+    def __init__(
+        self, program: str, messages: Any = (), look: str = "watch", turns: int = 12, typed: str = "", **files: str
+    ) -> None:
+        # The debugger's commands, and what it shows before each.
+        self.typed = iter(typed.encode().splitlines())
+        self.shown: list[str] = []
         self.notes: list[Any] = []
         self.sent: list[tuple[int, bytes]] = []
         with tempfile.TemporaryDirectory() as folder:
@@ -95,6 +100,11 @@ class Play:
             for kind in iter(lambda: stream.read(1), b""):
                 if kind[0] == NOTES:
                     self.notes += map(json.loads, stream.read(*take("<I")).splitlines())
+                    continue
+                if kind[0] == PROMPTS:
+                    self.shown.append(stream.read(*take("<I")).decode())
+                    line = next(self.typed, b"continue") + b"\n"
+                    connection.sendall(struct.pack("<I", len(line)) + line)
                     continue
                 now, until, sent, printed = take("<QQII")
                 for _ in range(sent):

@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
 use tempfile::TempDir;
 
-use super::{CONFIG, DEBUGGER_SCRIPT, oldest_python, play, replica, text};
+use super::{CONFIG, DEBUGGER_SCRIPT, in_each_python, play, play_with, replica, text};
 use crate::child;
 use crate::needs::{Need, trials};
 
@@ -15,32 +15,29 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
     let mut all = Vec::from(trials!(
         python,
         [
-            the_report_of_a_failure_has_the_variables,
             a_breakpoint_that_cannot_be_reached_is_explained,
             programs_of_each_style_are_seen,
             a_series_watches_only_its_worst_failure,
-            the_debugger_takes_piped_commands_and_changes_no_message,
             the_debugger_works_in_a_terminal_and_thinking_is_no_hang,
             the_arrow_keys_edit_a_line_in_the_debugger,
             ctrl_c_in_the_debugger_ends_the_run
         ]
     ));
-    let oldest = Need::probe("Python 3.8 from .ci/install", child::command(oldest_python().join("python3")).arg("-V"));
-    all.extend(trials!(oldest, [programs_of_each_style_are_seen_in_the_oldest_python]));
+    all.extend(in_each_python("passes_the_scenarios", passes_the_scenarios));
+    all.extend(in_each_python("reports_the_variables_of_a_failure", reports_the_variables_of_a_failure));
+    all.extend(in_each_python("is_debugged_with_the_same_messages", is_debugged_with_the_same_messages));
     all
 }
 
-fn check_scenarios(mut python: Command) {
+fn passes_the_scenarios(variables: &[(&str, &str)]) {
+    let mut python = child::command("python3");
+    python.envs(variables.iter().copied());
     let output = python.arg("-B").arg(replica("watching/scenarios.py")).output().unwrap();
     assert!(output.status.success(), "{}", text(&output.stderr));
 }
 
 fn programs_of_each_style_are_seen() {
-    check_scenarios(child::command("python3"));
-}
-
-fn programs_of_each_style_are_seen_in_the_oldest_python() {
-    check_scenarios(child::command(oldest_python().join("python3")));
+    passes_the_scenarios(&[]);
 }
 
 /// A folder with a `short.json` that has few requests.
@@ -58,18 +55,19 @@ fn a_series_watches_only_its_worst_failure() {
     assert_eq!(text(&output.stdout).matches("played again with its variables watched:\nWhy: ").count(), 1);
 }
 
-fn the_report_of_a_failure_has_the_variables() {
-    let (output, folder) = play("recorded.py", &["--seed", "1", "--report", "page"]);
+fn reports_the_variables_of_a_failure(variables: &[(&str, &str)]) {
+    let (output, folder) = play_with(variables, "recorded.py", &["--seed", "1", "--report", "page"]);
     assert!(!text(&output.stdout).contains("differently"), "{output:?}");
     assert!(fs::read_to_string(folder.path().join("page")).unwrap().contains("goodbye"));
 }
 
 /// Plays `plain.py` with these arguments, and types `commands`.
-fn debug(folder: &TempDir, arguments: &[&str], commands: &str) -> Output {
+fn debug(variables: &[(&str, &str)], folder: &TempDir, arguments: &[&str], commands: &str) -> Output {
     let mut bench = child::command(env!("CARGO_BIN_EXE_leasekv-sim"))
         .args(["short.json", "--seed", "1", "-r"])
         .arg(replica("plain.py"))
         .args(arguments)
+        .envs(variables.iter().copied())
         .current_dir(folder)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -80,11 +78,11 @@ fn debug(folder: &TempDir, arguments: &[&str], commands: &str) -> Output {
     bench.wait_with_output().unwrap()
 }
 
-fn the_debugger_takes_piped_commands_and_changes_no_message() {
+fn is_debugged_with_the_same_messages(variables: &[(&str, &str)]) {
     let folder = brief_test();
-    let plain = debug(&folder, &["--virtual", "--trace", "plain"], "");
+    let plain = debug(variables, &folder, &["--virtual", "--trace", "plain"], "");
     let arguments = ["--virtual", "--trace", "stopped", "--break", "0000@5.5"];
-    let stopped = debug(&folder, &arguments, "p self.id * 2\nn\nn\nn\nc\n");
+    let stopped = debug(variables, &folder, &arguments, "p self.id * 2\nn\nn\nn\nc\n");
     let said = text(&stopped.stdout);
     for part in ["0000 is stopped at 5.5", "common.py(", "(Pdb) p self.id * 2\n'00000000'\n"] {
         assert!(said.contains(part), "{part:?} is not in {said}");
@@ -94,7 +92,7 @@ fn the_debugger_takes_piped_commands_and_changes_no_message() {
     assert!(trace("plain") == trace("stopped"));
 
     for commands in ["q\n", ""] {
-        let ended = debug(&folder, &["--virtual", "--break", "0003@0.5"], commands);
+        let ended = debug(variables, &folder, &["--virtual", "--break", "0003@0.5"], commands);
         assert!(text(&ended.stdout).ends_with("without a verdict.\n"), "{ended:?}");
         assert_eq!(ended.status.code(), Some(0));
     }
@@ -139,7 +137,7 @@ fn a_breakpoint_that_cannot_be_reached_is_explained() {
         (&["simple-1", "--virtual", "--break", "0000@1"], "--break needs a single test"),
     ];
     for (arguments, expected) in cases {
-        let output = debug(&folder, arguments, "");
+        let output = debug(&[], &folder, arguments, "");
         assert!(text(&output.stderr).contains(expected), "{output:?}");
         assert_eq!(output.status.code(), Some(2));
     }

@@ -473,6 +473,22 @@ class Harmless(unittest.TestCase):
         plain, *others = (Play(program, (), look, 1, cmd="\nOWN = 1").sent for look in ("", "watch", str(10**12)))
         self.assertEqual((len(plain), others), (1, [plain, plain]))
 
+    def test_the_debugger_works_although_its_modules_are_hidden(self) -> None:
+        program = """
+        import asyncio, cmd, code
+        async def main():
+            send(cmd.OWN + code.OWN)
+            for _ in range(2):
+                await asyncio.wait_for(asyncio.sleep(1), 2)
+                send(time.time())
+        asyncio.run(main())
+        """
+        typed = "longlist\nwhere\nsource main\nhelp next\nbreak 7\ncontinue\nclear 1\npp code.OWN"
+        plain, play = (Play(program, (), look, typed=typed, cmd="\nOWN = 1", code="\nOWN = 2") for look in ("", "0"))
+        self.assertNotIn("***", "".join(play.shown))
+        self.assertEqual((play.shown[-1], play.printed), ("2\n(Pdb) ", ""))
+        self.assertEqual((len(play.sent), play.sent), (3, plain.sent))
+
     def test_random_numbers_hashes_and_the_collector_are_as_they_would_be(self) -> None:
         program = """
         import gc, os, random, uuid
