@@ -177,7 +177,7 @@ fn expected_of(release: &str) -> Json {
 fn assert_keys(cluster: &Cluster, release: &str, name: &str, databases: &[&str]) {
     let expected = expected_of(release);
     let expected = expected[name].as_object().expect("keys");
-    let has_fields_and_functions = release == "0.5.0";
+    let has_fields_and_functions = ["0.5.0", "0.6.0"].contains(&release);
     for mut client in cluster.readers() {
         let mut found = Map::new();
         for database in databases {
@@ -234,6 +234,38 @@ fn restored(backup: &[u8]) -> Cluster {
     cluster
 }
 
+fn assert_single_server_and_backup(release: &str) {
+    let cluster = Cluster::from_archive(&format!("{release}/directories.tar.xz"), &["9"], &[]);
+    assert_remembers_token(&cluster);
+    assert_contents(&cluster, release, "single");
+    assert_contents(&restored(&unpack(&format!("{release}/backup.resp.xz"))), release, "single");
+}
+
+fn assert_past_keys(release: &str) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let archive = format!("{RELEASES}/{release}/directories.tar.xz");
+    run_with_status(child::command("tar").args(["-xJof", &archive, "-C"]).arg(directory.path()), 0);
+    let options = format!("--data {}/9 --until {}", directory.path().display(), expected_of(release)["past index"]);
+    assert_keys(&restored(&dump(PROGRAM, &options).0), release, "past", &["0", "3"]);
+}
+
+#[test]
+fn a_cluster_of_0_6_0_keeps_its_contents() {
+    let cluster = Cluster::from_archive("0.6.0/directories.tar.xz", &["1", "2", "", "4"], &[]);
+    assert_remembers_token(&cluster);
+    assert_contents(&cluster, "0.6.0", "cluster");
+}
+
+#[test]
+fn a_single_server_of_0_6_0_keeps_its_contents_and_its_backup_is_restored() {
+    assert_single_server_and_backup("0.6.0");
+}
+
+#[test]
+fn the_history_of_0_6_0_gives_the_past_keys() {
+    assert_past_keys("0.6.0");
+}
+
 #[test]
 fn a_cluster_of_0_5_0_keeps_its_contents() {
     let cluster = Cluster::from_archive("0.5.0/directories.tar.xz", &["1", "2", "", "4"], &[]);
@@ -245,19 +277,12 @@ fn a_cluster_of_0_5_0_keeps_its_contents() {
 
 #[test]
 fn a_single_server_of_0_5_0_keeps_its_contents_and_its_backup_is_restored() {
-    let cluster = Cluster::from_archive("0.5.0/directories.tar.xz", &["9"], &[]);
-    assert_remembers_token(&cluster);
-    assert_contents(&cluster, "0.5.0", "single");
-    assert_contents(&restored(&unpack("0.5.0/backup.resp.xz")), "0.5.0", "single");
+    assert_single_server_and_backup("0.5.0");
 }
 
 #[test]
 fn the_history_of_0_5_0_gives_the_past_keys() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let archive = format!("{RELEASES}/0.5.0/directories.tar.xz");
-    run_with_status(child::command("tar").args(["-xJof", &archive, "-C"]).arg(directory.path()), 0);
-    let options = format!("--data {}/9 --until {}", directory.path().display(), expected_of("0.5.0")["past index"]);
-    assert_keys(&restored(&dump(PROGRAM, &options).0), "0.5.0", "past", &["0", "3"]);
+    assert_past_keys("0.5.0");
 }
 
 #[test]

@@ -24,6 +24,7 @@ const THIRD_RELEASE: &str = "0.2.0";
 const FOURTH_RELEASE: &str = "0.3.0";
 const FIFTH_RELEASE: &str = "0.4.0";
 const SIXTH_RELEASE: &str = "0.5.0";
+const SEVENTH_RELEASE: &str = "0.6.0";
 /// The message that a server prints when it upgrades the log format. From then on, earlier releases cannot read the
 /// data.
 const FORMAT_UPGRADED: &str = "the log's contents have version 8";
@@ -33,6 +34,8 @@ const HAS_VERSION_5: &str = "the log's contents have version 5";
 const HAS_VERSION_6: &str = "the log's contents have version 6";
 /// That of the sixth release.
 const HAS_VERSION_7: &str = "the log's contents have version 7";
+/// That of the seventh release.
+const HAS_VERSION_8: &str = "the log's contents have version 8";
 
 /// Returns the path of a release's server binary: the one in a variable such as `LEASEKV_RELEASE_e7062f87`, or else one
 /// that is built from the Git history.
@@ -87,7 +90,7 @@ fn select_binary(cluster: &mut Cluster, release: Option<&str>) {
 fn old_cluster(release: &str) -> Cluster {
     let has_standalone_port = ![FIRST_RELEASE, SECOND_RELEASE].contains(&release);
     let mut cluster = Cluster::launch(3, if has_standalone_port { &[STANDALONE] } else { &[] }, None);
-    if ![FIFTH_RELEASE, SIXTH_RELEASE].contains(&release) {
+    if ![FIFTH_RELEASE, SIXTH_RELEASE, SEVENTH_RELEASE].contains(&release) {
         cluster = cluster.with_peers();
     }
     for position in 0..3 {
@@ -254,6 +257,10 @@ fn update_from(cluster: &mut Cluster, earlier: &str, assert_is_held: fn(&Cluster
     (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
     (0..3).for_each(|position| cluster.assert_has_switched(position));
 
+    if earlier == SEVENTH_RELEASE {
+        // It has today's formats, so a member can still go back.
+        return restart_on_binary(cluster, 0, Some(earlier));
+    }
     assert!(cluster.terminate(0).success());
     select_binary(cluster, Some(earlier));
     cluster.spawn(0, &[]);
@@ -307,6 +314,15 @@ fn an_update_from_the_sixth_release_loses_nothing() {
     (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_7));
     let assert_is_held = |cluster: &Cluster, position| assert_eq!(cluster.disk_format(position), 8);
     update_under_scripts_and_transactions(cluster, |it| update_from(it, SIXTH_RELEASE, assert_is_held));
+}
+
+#[test]
+#[ignore = "builds the seventh release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn an_update_from_the_seventh_release_loses_nothing() {
+    let cluster = old_cluster(SEVENTH_RELEASE);
+    (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_8));
+    let assert_is_held = |cluster: &Cluster, position| assert_eq!(cluster.disk_format(position), 9);
+    update_under_scripts_and_transactions(cluster, |it| update_from(it, SEVENTH_RELEASE, assert_is_held));
 }
 
 #[test]
@@ -386,6 +402,12 @@ fn members_of_the_fifth_release_stay_equal_under_random_commands() {
 #[ignore = "builds the sixth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn members_of_the_sixth_release_stay_equal_under_random_commands() {
     assert_equal_under_random_commands(SIXTH_RELEASE, HAS_VERSION_7);
+}
+
+#[test]
+#[ignore = "builds the seventh release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn members_of_the_seventh_release_stay_equal_under_random_commands() {
+    assert_equal_under_random_commands(SEVENTH_RELEASE, HAS_VERSION_8);
 }
 
 /// Every member runs commands such as `SPOP` itself. `has_switched` is the release's message about its log version.
