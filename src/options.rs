@@ -157,9 +157,7 @@ impl Options {
     }
 
     /// Applies the preset `prompt`, which cuts tail latency but costs about a third more messages on a lossy network.
-    /// - The leader resends a lost append soon. By default, it often waits for the next put, whose append carries the
-    ///   lost entries at no extra cost.
-    /// - If an answerer goes silent, the leader starts sooner to answer clients in its place.
+    /// The leader resends a lost append soon, instead of waiting for the next put, and soon polls a silent answerer.
     fn apply_prompt_preset(&mut self) {
         self.routes.message_price = Duration::from_millis(1);
         self.kv.timing.answerer_doubt = self.kv.timing.answerer_patience;
@@ -293,18 +291,19 @@ fn format_duration(time: Duration) -> String {
     }
 }
 
-/// Parses a duration with its unit. The error says what was expected.
+/// Parses a duration with its unit, and rounds it to microseconds. The error says what was expected.
 fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     const EXPECTED: &str = "a time such as 250us, 300ms or 2s";
     let split = text.find(|c: char| c.is_ascii_alphabetic()).ok_or(EXPECTED)?;
     let (number, unit) = text.split_at(split);
-    let number: u64 = number.trim().parse().map_err(|_| EXPECTED)?;
-    let time = match unit {
-        "us" => Duration::from_micros(number),
-        "ms" => Duration::from_millis(number),
-        "s" => Duration::from_secs(number),
+    let number = number.trim().parse::<f64>().ok().filter(|number| *number >= 0.0).ok_or(EXPECTED)?;
+    let micros = match unit {
+        "us" => number,
+        "ms" => number * 1e3,
+        "s" => number * 1e6,
         _ => return Err(EXPECTED),
     };
+    let time = Duration::from_micros(micros.round() as u64);
     if time > MAX_DURATION {
         return Err("a time of at most an hour");
     }
@@ -317,7 +316,7 @@ mod tests {
 
     #[test]
     fn what_is_not_named_keeps_its_default() {
-        let options = Options::from_text("lease=250ms, max_clock_drift_ppm=50,plan=star").expect("fits together");
+        let options = Options::from_text("lease=0.25s, max_clock_drift_ppm=50,plan=star").expect("fits together");
         let mut expected = Options::default();
         expected.consensus.timing.lease = Duration::from_millis(250);
         expected.consensus.timing.max_clock_drift_ppm = 50;
@@ -371,6 +370,7 @@ mod tests {
             ("lease", "name=value"),
             ("leese=1s", "unknown option \"leese\"; the options are lease,"),
             ("lease=300", "lease: \"300\" is not a time such as 250us, 300ms or 2s"),
+            ("lease=-0.5s", "is not a time"),
             ("lease=2h", "is not a time"),
             ("lease=99999s", "is not a time of at most an hour"),
             ("max_put_bytes=-1", "max_put_bytes: \"-1\" is not a whole number"),
@@ -407,9 +407,9 @@ mod tests {
 
     #[test]
     fn the_default_of_answerer_doubt_stays_between_its_bounds() {
-        for (text, seconds) in [("answerer_return=2s", 2), ("answerer_patience=5s", 5)] {
+        for (text, ms) in [("answerer_patience=10ms,answerer_return=50ms", 50), ("answerer_patience=5s", 5_000)] {
             let timing = Options::from_text(text).expect(text).kv.timing;
-            assert_eq!(timing.answerer_doubt, Duration::from_secs(seconds));
+            assert_eq!(timing.answerer_doubt, Duration::from_millis(ms));
             assert!(Options::from_text(&format!("{text},answerer_doubt=4s")).is_err());
         }
         assert!(Options::from_text("answerer_return=2s,answerer_patience=5s").is_err());

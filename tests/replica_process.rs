@@ -117,6 +117,17 @@ fn replicas_end_by_themselves_when_the_simulator_is_gone() {
 }
 
 #[test]
+fn a_replica_without_a_simulator_says_so() {
+    // A connected socket keeps its port, but refuses the datagrams of all others.
+    let socket = std::net::UdpSocket::bind("127.0.0.1:0").expect("a free port");
+    let address = socket.local_addr().expect("it is bound");
+    socket.connect(address).expect("its own address");
+    let output = run(&[&address.port().to_string(), "0000", "0001", "0002"]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("no simulator listens"), "{output:?}");
+}
+
+#[test]
 fn nothing_from_outside_stops_a_replica_or_loses_anything() {
     let mut net = Net::start(3, "", None);
     net.put("k", "v1");

@@ -27,8 +27,8 @@ const MAX_RECEIVED_AT_ONCE: usize = 512;
 ///
 /// # Errors
 ///
-/// If the storage cannot be opened or fails, if the stored state does not fit this cluster, or if the socket cannot
-/// be opened or polled.
+/// If the storage cannot be opened or fails, if the stored state does not fit this cluster, if the socket cannot
+/// be opened or polled, or if there never was a simulator.
 pub fn serve<M: StorageBackend>(
     arguments: &Arguments,
     options: Options,
@@ -52,12 +52,14 @@ pub fn serve<M: StorageBackend>(
     let mut reporter = StateReporter::if_enabled();
     encode_hello(&mut datagram, arguments.id);
     mailbox.send(&datagram, WhenFull::Queue, poll.registry());
+    let mut lacks_simulator = mailbox.was_refused();
     info!("replica {} with peers {}", arguments.id, Peers(&arguments.peers));
     loop {
         for _ in 0..MAX_RECEIVED_AT_ONCE {
             let Some(bytes) = mailbox.receive() else {
                 break;
             };
+            lacks_simulator = false;
             if let Some(input) = decode_input(bytes, arguments) {
                 // Read the clock after each datagram arrives. The process can be paused at any time, and a timestamp
                 // from before the pause could make an expired lease look valid.
@@ -89,6 +91,9 @@ pub fn serve<M: StorageBackend>(
             reporter.report(&replica.view());
         }
         if mailbox.is_simulator_gone() {
+            if lacks_simulator {
+                return Err(io::Error::other(format!("no simulator listens on UDP port {port}; ./run starts one")));
+            }
             info!("port {port} is closed: exiting");
             return Ok(());
         }

@@ -70,6 +70,11 @@ impl Mailbox {
         self.gone
     }
 
+    /// Whether the datagram that was just sent has found the port closed.
+    pub(super) fn was_refused(&self) -> bool {
+        matches!(self.socket.take_error(), Ok(Some(error)) if error.kind() == ErrorKind::ConnectionRefused)
+    }
+
     /// Marks the socket as possibly readable if the poll has returned any event.
     pub(super) fn note_events(&mut self, events: &Events) {
         self.readable |= !events.is_empty();

@@ -27,7 +27,7 @@ impl<T: Hash> Queue<T> {
 impl Redirects {
     /// Hashes the redirects for the model checker.
     pub(super) fn fingerprint(&self, scale: TimeScale, window: Duration, hasher: &mut impl Hasher) {
-        for (client, (at, request)) in &self.0 {
+        for ((client, request), at) in &self.0 {
             let left = scale.until(*at + window);
             if left > 0 {
                 (client, left, request).hash(hasher);

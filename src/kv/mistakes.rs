@@ -17,6 +17,6 @@ pub enum Mistake {
     /// Injected bug: the leader answers a get while a put to the same key is pending. Unlike in standard Raft, a
     /// follower may already have told the put's client that it succeeded, so the get could return a stale value.
     GetOverlooksLimbo,
-    /// Injected bug: a restarted replica answers puts a second time when it replays its log.
+    /// Injected bug: a restarted follower answers puts a second time when it replays its log.
     AnswerAgain,
 }

@@ -31,9 +31,8 @@ pub struct Timing {
     ///
     /// The wait can be short, because on such a network silence usually means a crash.
     pub answerer_patience: Duration,
-    /// Like `answerer_patience`, but for a lossy network. There, a silent follower may be alive and may have answered
-    /// the put already, so a short wait would risk a second answer. A long wait has a cost, too: until the put is known
-    /// to be answered, the leader holds back that client's gets of the same key.
+    /// Like `answerer_patience`, but for a lossy network. There, a follower that is cut off may have answered a put
+    /// whose report was lost. A longer wait avoids some duplicate answers, but delays all of that follower's puts.
     pub answerer_doubt: Duration,
     /// How long the leader waits for a silent answerer before it answers that replica's puts from earlier terms. The
     /// wait is long because the replica has probably answered these older puts already, and clients would get two
@@ -49,7 +48,7 @@ pub struct Limits {
     /// The maximum size of each queue of waiting client requests, in bytes of keys, values and other strings. Further
     /// requests are answered with `fail`.
     pub max_held_bytes: usize,
-    /// How many redirected clients a replica remembers, to notice when one comes back with the same request. At the
+    /// How many redirects a replica remembers, to notice when a client comes back with the same request. At the
     /// limit, it forgets them all.
     pub max_remembered_clients: usize,
     /// How many recent puts a replica remembers, to detect a put that the network delivers twice.
@@ -71,10 +70,10 @@ impl Default for Timing {
     fn default() -> Self {
         Timing {
             client_hold: Duration::from_millis(20),
-            client_hold_max: Duration::from_millis(200),
+            client_hold_max: Duration::from_millis(500),
             suspicion_window: Duration::from_secs(2),
             answerer_patience: Duration::from_millis(100),
-            answerer_doubt: Duration::from_secs(4),
+            answerer_doubt: Duration::from_millis(100),
             answerer_return: Duration::from_secs(10),
         }
     }

@@ -9,10 +9,10 @@ use super::client::{Operation, Request};
 use crate::consensus::Time;
 use crate::id::Id;
 
-/// Each client's last redirect to the current leader, as (time, hash of the request). Only a hash is stored, because
+/// When requests were last redirected to the current leader, by client and hash. Only a hash is stored, because
 /// requests can be large.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Redirects(pub(super) BTreeMap<Id, (Time, u64)>);
+pub(super) struct Redirects(pub(super) BTreeMap<(Id, u64), Time>);
 
 impl Redirects {
     /// Records that a client is redirected to the leader. If `limit` redirects are already stored, they are all dropped
@@ -21,7 +21,7 @@ impl Redirects {
         if self.0.len() >= limit {
             self.0.clear();
         }
-        self.0.insert(request.client, (now, hash(&request.operation)));
+        self.0.insert((request.client, hash(&request.operation)), now);
     }
 
     /// Whether this request was already redirected to the current leader less than `window` ago. If so, the client
@@ -29,9 +29,7 @@ impl Redirects {
     ///
     /// The client's other requests do not count, because it may have sent them before it got the redirect.
     pub(super) fn was_just_redirected(&self, now: Time, request: &Request, window: Duration) -> bool {
-        self.0
-            .get(&request.client)
-            .is_some_and(|(at, before)| *before == hash(&request.operation) && now.since(*at) < window)
+        self.0.get(&(request.client, hash(&request.operation))).is_some_and(|at| now.since(*at) < window)
     }
 
     /// Forgets all redirects, because the leader has changed.

@@ -164,6 +164,7 @@ impl Service {
             self.sync_with_consensus(consensus, routes);
             let awaited = self.replies.awaited_answerer(consensus, routes);
             routes.set_awaited(consensus, awaited, self.waiting.reads.len());
+            routes.set_owing(self.replies.owing(consensus));
         }
         self.assert_invariants(consensus);
     }
@@ -199,7 +200,7 @@ impl Service {
             Some(leader) => Leadership::Following(leader),
             None => Leadership::Leaderless,
         };
-        if leadership != Leadership::Leaderless {
+        if leadership != Leadership::Leaderless && !routes.doubts_quorum(consensus) {
             self.waiting.leader_known_at = consensus.now();
         }
         let before = std::mem::replace(&mut self.leadership, leadership);
@@ -235,7 +236,7 @@ impl Service {
     /// still be committed.
     fn redirect_proposed(&mut self, consensus: &Consensus<Command>) {
         for put in self.replies.take_all_proposed() {
-            let leader = self.waiting.next_redirect_target(consensus);
+            let leader = self.waiting.next_redirect_target(consensus, put.client);
             self.answer(put.client, put.mid.clone(), leader, Outcome::Redirect);
         }
     }
@@ -288,7 +289,7 @@ impl Service {
         for put in self.replies.take_overwritten(consensus.log()) {
             let leader = match consensus.leader() {
                 Some(leader) => leader,
-                None => self.waiting.next_redirect_target(consensus),
+                None => self.waiting.next_redirect_target(consensus, put.client),
             };
             self.answer(put.client, put.mid.clone(), leader, Outcome::Redirect);
         }
@@ -393,26 +394,32 @@ impl Service {
             debug!("failing the put of client {}: it exceeds max_put_bytes", request.client);
             return self.answer_request(consensus, request, Outcome::Fail);
         }
-        if self.accepts_puts(consensus, routes) {
+        // A put must not overtake those that wait.
+        self.admit_puts(consensus, routes);
+        let Some(reason) = self.reason_to_hold_puts(consensus, routes) else {
             return self.propose(consensus, routes, request);
-        }
-        let reason = if routes.doubts_quorum(consensus) { "the quorum is in doubt" } else { "too many are unanswered" };
+        };
         debug!("keeping the put of client {} out of the log: {reason}", request.client);
         self.enqueue(consensus, request, None);
     }
 
-    /// Whether the leader may append a put now.
+    /// Why the leader must not append a put now; `None` if it may.
     ///
-    /// A leader that seems to have lost its quorum keeps new puts out of the log, so that it can still redirect their
+    /// A leader that may have lost its quorum keeps new puts out of the log, so that it can still redirect their
     /// clients. Redirecting is unsafe once a put is in the log, because the put might yet be committed.
-    fn accepts_puts(&self, consensus: &Consensus<Command>, routes: &Routes) -> bool {
-        let open = self.replies.count_unsettled();
-        !routes.doubts_quorum(consensus) && open < self.options.limits.max_unsettled
+    fn reason_to_hold_puts(&self, consensus: &Consensus<Command>, routes: &Routes) -> Option<&'static str> {
+        if routes.doubts_quorum(consensus) || routes.is_idle(consensus) {
+            return Some("the quorum is in doubt");
+        }
+        (self.replies.count_unsettled() >= self.options.limits.max_unsettled).then_some("too many are unanswered")
     }
 
-    /// Adds waiting puts to the log, in the order of arrival.
+    /// Adds waiting puts to the log, in the order of arrival. An idle leader first sends an empty entry.
     fn admit_puts(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
-        while !self.waiting.held.is_empty() && self.accepts_puts(consensus, routes) {
+        if !self.waiting.held.is_empty() && routes.is_idle(consensus) {
+            consensus.renew_lease().expect("only a leader admits puts");
+        }
+        while !self.waiting.held.is_empty() && self.reason_to_hold_puts(consensus, routes).is_none() {
             if let Some(held) = self.waiting.held.pop_first() {
                 self.propose(consensus, routes, held.request);
             }
@@ -451,7 +458,7 @@ impl Service {
             return;
         }
         while let Some(request) = self.waiting.take_overdue(consensus, &self.options) {
-            let to = self.waiting.next_redirect_target(consensus);
+            let to = self.waiting.next_redirect_target(consensus, request.client);
             let reason = if consensus.is_leader() { "no quorum" } else { "no leader" };
             debug!("{reason}: redirecting client {} to {to}", request.client);
             self.answer(request.client, request.mid, to, Outcome::Redirect);

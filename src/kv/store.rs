@@ -45,6 +45,7 @@ impl Store {
     /// Applies a put. If the same client request was applied recently, changes nothing and returns `false`.
     pub fn apply(&mut self, put: &Arc<Put>) -> bool {
         if !self.recent.add(hash(put.client.0, &put.mid)) {
+            log::warn!("ignoring a put of client {}: it repeats the MID {:?}", put.client, put.mid);
             return false;
         }
         self.latest.insert(put);

@@ -18,7 +18,7 @@ pub(super) struct Waiting {
     pub held: Queue<()>,
     /// Gets that wait until this replica, as the leader, can rule out a stale read.
     pub reads: Queue<ReadPoint>,
-    /// The last time at which this replica knew who the leader was.
+    /// The last time at which this replica knew who the leader was. A leader in doubt does not.
     pub leader_known_at: Time,
     /// A round-robin counter. It selects the peer to redirect a client to while no leader is known.
     pub(super) redirect_counter: usize,
@@ -46,7 +46,7 @@ impl Waiting {
         options: &Options,
     ) -> Result<(), Box<Request>> {
         let (timing, limits) = (&options.timing, &options.limits);
-        let wait = (now.since(self.leader_known_at) / 8).clamp(timing.client_hold, timing.client_hold_max);
+        let wait = (now.since(self.leader_known_at) / 2).clamp(timing.client_hold, timing.client_hold_max);
         match point {
             Some(point) => self.reads.push(Held::new(request, now, wait, point), limits),
             None => self.held.push(Held::new(request, now, wait, ()), limits),
@@ -84,22 +84,26 @@ impl Waiting {
         Some(self.reads.pop_expired(now)?.request)
     }
 
-    /// Picks a peer to redirect a client to while no leader is known, in round-robin order. Prefers peers that this
-    /// replica has not heard from lately, because the leader may be on the other side of a partition. A leader in doubt
-    /// prefers those that owe it a response: it has stopped asking the followers on its own side.
-    pub(super) fn next_redirect_target(&mut self, consensus: &Consensus<Command>) -> Id {
-        let peers = consensus.members().peers();
-        let is_unheard = |peer: &Id| match consensus.replicator().and_then(|it| it.find(*peer)) {
-            Some(progress) => progress.contact.awaiting_since.is_some(),
-            None => !heard_lately(consensus, *peer),
-        };
-        let unheard: Vec<Id> = peers.iter().copied().filter(is_unheard).collect();
-        let candidates = if unheard.is_empty() { peers } else { &unheard };
+    /// Picks a peer to redirect `client` to while no leader is known. The leader may be beyond a partition, so the
+    /// peers take turns that were heard longest ago. They are as many as a quorum, so each majority has one of them.
+    ///
+    /// A leader in doubt picks among those that owe it a response: it has stopped asking its own side. It sends a client
+    /// to the same follower for two seconds, because a follower suspects the leader only when the client comes back.
+    pub(super) fn next_redirect_target(&mut self, consensus: &Consensus<Command>, client: Id) -> Id {
+        let mut peers = consensus.members().peers().to_vec();
         self.redirect_counter = self.redirect_counter.wrapping_add(1);
-        match candidates.len() {
-            0 => consensus.members().own_id(),
-            count => candidates[self.redirect_counter % count],
+        let mut turn = self.redirect_counter;
+        if let Some(replicator) = consensus.replicator() {
+            peers.retain(|&peer| replicator.find(peer).is_some_and(|it| it.contact.awaiting_since.is_some()));
+            turn = usize::from(client.0) + consensus.now().since(self.leader_known_at).as_secs() as usize / 2;
+        } else {
+            peers.retain(|&peer| !heard_lately(consensus, peer));
+            peers.sort_by_key(|&peer| consensus.heard_at(peer));
+            peers.truncate(consensus.members().quorum());
+            peers.sort();
         }
+        let candidates = if peers.is_empty() { consensus.members().peers() } else { &peers };
+        turn.checked_rem(candidates.len()).map_or(consensus.members().own_id(), |at| candidates[at])
     }
 }
 

@@ -1,7 +1,8 @@
 //! Checks that the answers to clients agree with the committed log, and are not repeated.
 //!
 //! A repeated answer is allowed if a replica has lost its state, or if the leader has stepped in for the replica that
-//! was supposed to answer. Each retry by a client counts as a separate request, called an *attempt*.
+//! was supposed to answer. A replica that leads after a restart may repeat each of its own `ok`s once. Each retry by a client
+//! counts as a separate request, called an *attempt*.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -16,6 +17,8 @@ use crate::kv::{Answer, Outcome};
 struct Attempt {
     /// A bit mask of the replicas that have answered the request. Followers answer clients too.
     answered_by: u64,
+    /// Those of them that have restarted since.
+    forgotten_by: u64,
     /// The log index at which the request was committed, if it is a put.
     committed_at: Option<Index>,
     /// Whether any replica has answered that the put took effect.
@@ -34,6 +37,8 @@ pub(super) struct Answers {
     last_take_over: Index,
     /// The replicas that have restarted without their stored state, one bit for each.
     lost_state: u64,
+    /// The replicas that have restarted, and have not led since.
+    restarted: u64,
 }
 
 impl Answers {
@@ -56,6 +61,17 @@ impl Answers {
         self.lost_state |= 1 << id.0;
     }
 
+    pub(super) fn note_restart(&mut self, id: Id) {
+        self.restarted |= 1 << id.0;
+        for attempt in self.attempts.values_mut().filter(|attempt| attempt.is_stored) {
+            attempt.forgotten_by |= attempt.answered_by & 1 << id.0;
+        }
+    }
+
+    pub(super) fn note_leader(&mut self, id: Id) {
+        self.restarted &= !(1 << id.0);
+    }
+
     /// Records that a `TakeOver` entry is committed at `index`. From now on, an earlier put may be answered twice: by
     /// its answerer, and by the leader that has taken over.
     pub(super) fn note_take_over(&mut self, index: Index) {
@@ -65,15 +81,16 @@ impl Answers {
     /// Checks a replica's answer to a client.
     pub(super) fn check(&mut self, id: Id, answer: &Answer) -> CheckResult {
         let mid = &answer.mid;
-        let last_take_over = self.last_take_over;
-        let lost_state = self.lost_state;
+        let Answers { last_take_over, lost_state, restarted, .. } = *self;
         let attempt = self.attempt(mid);
         let bit = 1 << id.0;
-        if attempt.answered_by & bit & !lost_state != 0 {
+        let may_repeat = lost_state | attempt.forgotten_by & !restarted;
+        attempt.forgotten_by &= !bit;
+        if attempt.answered_by & bit & !may_repeat != 0 {
             return broken("one answer an attempt", format!("{id} answers {mid} a second time"));
         }
         attempt.answered_by |= bit;
-        let was_stored = attempt.is_stored && bit & lost_state == 0;
+        let was_stored = attempt.is_stored && bit & may_repeat == 0;
         attempt.is_stored |= answer.outcome == Outcome::Stored;
         attempt.is_refused |= matches!(answer.outcome, Outcome::Redirect | Outcome::Fail);
         match (&answer.outcome, attempt.committed_at) {
@@ -101,7 +118,7 @@ impl Answers {
 
     /// Hashes the recorded answers for the model checker.
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
-        let sorted: BTreeMap<_, _> = self.attempts.iter().collect();
-        (sorted, self.last_take_over, self.lost_state).hash(hasher);
+        let forgetful = self.attempts.values().fold(0, |all, attempt| all | attempt.forgotten_by);
+        (&self.attempts, self.last_take_over, self.lost_state, self.restarted & forgetful).hash(hasher);
     }
 }

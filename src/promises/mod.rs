@@ -129,6 +129,9 @@ impl Promises {
         }
         let answered = &mut self.answered[usize::from(id.0)];
         *answered = (*answered).max(view.service().applied());
+        if consensus.is_leader() {
+            self.answers.note_leader(id);
+        }
         for output in step.outputs {
             match output {
                 Output::Answer(answer) => {
@@ -208,6 +211,7 @@ impl Promises {
     /// If a durable term or vote is lost, the log violates Log Matching, or the snapshot is wrong.
     pub fn restarted(&mut self, view: &View<'_>, restored: &Restored<Command>) -> CheckResult {
         self.raft.restarted(view.consensus(), restored)?;
+        self.answers.note_restart(view.id());
         match restored.snapshot {
             Some(_) => self.check_installed(view),
             None => Ok(()),

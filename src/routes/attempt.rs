@@ -1,11 +1,9 @@
 //! The leader's retry state for replication. An *attempt* starts when the leader sends entries, and lasts until a
 //! quorum has acknowledged them.
-//!
-//! Unlike in standard Raft, the leader can delegate answering the clients to a follower. The attempt then lasts until
-//! that follower reports that it has applied the entries.
 
 use std::time::Duration;
 
+use super::options::{MAX_POSTPONEMENT, MAX_STALL, MIN_BACK_OFF};
 use super::worth::{RetryEstimate, RetryModel};
 use crate::consensus::Time;
 
@@ -30,13 +28,14 @@ pub(crate) struct Attempt {
     pub copies: u32,
     /// Whether the leader has timed out waiting for a response, and assumes that its append was lost.
     pub has_failed: bool,
+    /// When the first direct transmission times out that the leader has made because it seems to be cut off.
+    pub direct_timeout_at: Option<Time>,
 }
 
 /// The leader's decision when an acknowledgement is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RetryDecision {
-    /// Retry in full: resend the unacknowledged entries and ask for a response. If a quorum already has all entries,
-    /// the retry instead asks the answerer how far it has applied the log.
+    /// Retry in full: resend the unacknowledged entries and ask for a response.
     Retry,
     /// Retry cheaply, by sending the unacknowledged entries to a single follower. The caller must then ask for the next
     /// decision at once, because further retries may be due.
@@ -57,6 +56,7 @@ impl Attempt {
             newest_sends: 0,
             copies: 0,
             has_failed: false,
+            direct_timeout_at: None,
         }
     }
 
@@ -77,7 +77,7 @@ impl Attempt {
         timeout: Duration,
     ) -> (RetryDecision, Attempt) {
         let expected = self.began + model.expected_wait(now.since(self.began));
-        let retry_from = self.began + model.break_even_wait(retry, price);
+        let retry_from = self.began + model.break_even_wait(retry, price).min(MAX_POSTPONEMENT);
         let copy_from = may_copy.then(|| self.sent_at + model.copy_break_even_wait(price));
         let mut after = *self;
         if expected < retry_from {
@@ -93,8 +93,8 @@ impl Attempt {
         after.newest_sends = self.newest_sends.saturating_add(1);
         after.sent_at = now;
         // Quick retries help against message loss, but not against a dead replica. So back off if one seems dead.
-        if model.is_probably_dead() {
-            after.delay = (4 * self.delay).min(model.retry_max);
+        if model.is_probably_dead() || now.since(self.began) >= 2 * MAX_STALL {
+            after.delay = (4 * self.delay).max(MIN_BACK_OFF).min(model.retry_max);
         }
         after.retry_at = now + after.delay;
         (RetryDecision::Retry, after)

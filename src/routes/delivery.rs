@@ -10,13 +10,8 @@
 pub(crate) const FAILURE_PRIOR: f64 = 0.003;
 
 /// The leader gives up on a silent follower once the probability that all its missing responses were merely lost is
-/// below this value.
-///
-/// The value is very low because of two departures from standard Raft:
-/// - Followers answer some clients. The leader answers in place of a follower that it has given up on, so if that
-///   follower is in fact alive, a client can get two answers.
-/// - Followers relay appends to each other, so a healthy follower can be silent because another one has failed.
-const GIVE_UP_PROBABILITY: f64 = 1e-5;
+/// below this value. It then answers in that follower's place, so a mistake can give a client two answers.
+const GIVE_UP_PROBABILITY: f64 = 1e-4;
 
 /// The leader's estimate of how often replication succeeds without a retry. It starts as a plain average, and becomes
 /// an exponential moving average once there are enough samples.
@@ -81,9 +76,10 @@ impl DeliveryRate {
         attempts > 0 && self.silence_probability(attempts) < FAILURE_PRIOR
     }
 
-    /// Whether `attempts` unanswered appends in a row are far too many to blame on message loss.
-    pub(crate) fn is_surely_dead(self, attempts: u32) -> bool {
-        self.silence_probability(attempts) < GIVE_UP_PROBABILITY
+    /// Whether `polls` unanswered polls in a row are far too many to blame on message loss. A poll takes two messages,
+    /// and the attempts from which the rate is estimated take `hops`.
+    pub(crate) fn is_surely_dead(self, polls: u32, hops: u32) -> bool {
+        power(1.0 - power(self.arrival_probability(hops), 2), polls) < GIVE_UP_PROBABILITY
     }
 
     /// Estimates the probability `p` that a single message arrives, assuming that replication succeeds only if `hops`

@@ -11,7 +11,9 @@ use crate::consensus::{Command, Consensus};
 impl Attempt {
     /// Hashes the attempt for the model checker.
     pub(crate) fn fingerprint(&self, scale: TimeScale, timeout: Duration, options: &Options, hasher: &mut impl Hasher) {
-        let Attempt { began, sent_at, retry_at, delay, failures, newest_sends, copies, has_failed } = self;
+        let Attempt { began, sent_at, retry_at, delay, failures, newest_sends, copies, has_failed, direct_timeout_at } =
+            self;
+        direct_timeout_at.map(|at| scale.until(at)).hash(hasher);
         scale.age(*sent_at, timeout).hash(hasher);
         (scale.until(*retry_at), delay, failures, copies).hash(hasher);
         // Leave out fields that have no effect, so that the model checker has fewer distinct states to explore: those
@@ -38,6 +40,9 @@ impl Routes {
             delivery,
             intervals,
             awaited_answerer,
+            // Not hashed: these are computed again in each step.
+            owing: _,
+            poll_at: _,
             waiting_reads,
             next_end,
             silent,
@@ -50,7 +55,8 @@ impl Routes {
         let timing = &consensus.options().timing;
         let doubt = timing.quorum_doubt.max(timing.max_response_timeout());
         for it in silent {
-            (it.id, it.was_lossy, it.surely_dead_at.map(|at| scale.until(at))).hash(hasher);
+            scale.age(it.polled_at, consensus.response_timeout()).hash(hasher);
+            (it.id, it.was_lossy, it.polls, it.surely_dead_at.map(|at| scale.until(at))).hash(hasher);
         }
         (term, scale.age(*progress_at, doubt), dispatched).hash(hasher);
         (is_announced, delivery, awaited_answerer, waiting_reads, next_end).hash(hasher);

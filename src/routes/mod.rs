@@ -17,6 +17,7 @@
 //! | `choice` | the followers for a route |
 //! | `attempt` | the current attempt: what has been sent and still lacks a quorum |
 //! | `worth` | whether sending again saves enough time for the messages that it costs |
+//! | `silence` | polling silent answerers |
 //! | `delivery` | the estimated rate of lost messages |
 //! | `intervals` | measured intervals between entries |
 //! | `fingerprint` | hashes of the state for the model checker |
@@ -27,6 +28,7 @@ mod delivery;
 mod fingerprint;
 mod intervals;
 pub mod options;
+mod silence;
 mod worth;
 
 use ::log::{debug, info};
@@ -34,7 +36,10 @@ use ::log::{debug, info};
 use attempt::{Attempt, RetryDecision};
 use delivery::DeliveryRate;
 use intervals::EntryIntervals;
+use options::{MAX_IDLE, MAX_STALL, MAX_STALL_ON_LONG_ROUTES};
 pub use options::{Options, Plan};
+pub use silence::Silence;
+use silence::SilentFollower;
 use worth::{RetryEstimate, RetryModel};
 
 use crate::consensus::{Body, Command, Consensus, Index, Message, Progress, State, Term, Time};
@@ -59,6 +64,10 @@ pub struct Routes {
     intervals: EntryIntervals,
     /// The follower to which the leader has delegated answering the pending puts, and the index of the first such put.
     awaited_answerer: Option<(Id, Index)>,
+    /// The replicas that may still have to answer committed puts.
+    owing: Vec<Id>,
+    /// When the next of them is polled.
+    poll_at: Option<Time>,
     /// The number of reads that wait for a lease or a commit.
     waiting_reads: usize,
     /// The end of the chain of followers along which the next append will be forwarded; `None` if not chosen yet.
@@ -69,41 +78,13 @@ pub struct Routes {
     has_logged_doubt: bool,
 }
 
-/// The leader's wait for a response from one follower.
-#[derive(Clone, Copy, Debug)]
-struct SilentFollower {
-    id: Id,
-    since: Time,
-    /// Whether the network was lossy when the wait began.
-    was_lossy: bool,
-    /// The time from which message loss cannot explain the silence; `None` while too few appends are unanswered.
-    surely_dead_at: Option<Time>,
-}
-
-/// Evidence that helps the leader decide whether an unresponsive follower has failed.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Silence {
-    /// The time since which the follower has owed the leader a response; `None` if it owes none.
-    pub since: Option<Time>,
-    /// Whether the follower has left more messages unanswered than message loss can explain.
-    pub is_surely_dead: bool,
-    /// Whether the follower has not responded to the leader at all, not even during the leader's election.
-    pub is_missing: bool,
-    /// Whether the network was already lossy before the follower went silent. If so, the follower may be alive, and
-    /// only its responses were lost.
-    pub was_lossy: bool,
-}
-
 /// The ways in which the leader can retry after a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RetryMethod {
     /// Send one append, to be forwarded along a chain of the followers that are most likely to respond.
     Route,
-    /// Send the entries directly to each follower that lacks them. The leader does this if it seems to be cut off.
+    /// Send the entries directly to each follower that lacks them.
     Direct,
-    /// Send no entries, because a quorum has them. Only ask this follower for its applied index. The follower answers
-    /// clients as it applies their puts, so the index shows which puts are answered.
-    Poll(Id),
 }
 
 impl Routes {
@@ -133,6 +114,8 @@ impl Routes {
             delivery: DeliveryRate::new(remembered),
             intervals: EntryIntervals::default(),
             awaited_answerer: None,
+            owing: Vec::new(),
+            poll_at: None,
             waiting_reads: 0,
             next_end: None,
             silent: Vec::new(),
@@ -194,11 +177,23 @@ impl Routes {
             && let Some(attempt) = &mut self.attempt
         {
             // A new read is waiting, so a retry has become more urgent. If the retry timer was postponed, let it fire
-            // as soon as the last append times out.
-            let late = attempt.sent_at + consensus.response_timeout();
-            attempt.retry_at = attempt.retry_at.min(late);
+            // as soon as the back-off allows.
+            attempt.retry_at = attempt.retry_at.min(attempt.sent_at + attempt.delay);
         }
         (self.awaited_answerer, self.waiting_reads) = (awaited, reads);
+        self.owing.clear();
+        self.owing.extend(awaited.filter(|(_, from)| *from <= consensus.log().commit_index()).map(|(id, _)| id));
+    }
+
+    /// Names all replicas that may still have to answer committed puts. `set_awaited` names only the latest.
+    pub(crate) fn set_owing(&mut self, owing: Vec<Id>) {
+        self.owing = owing;
+    }
+
+    /// Whether the leader has replicated nothing for so long that it may have lost its quorum unnoticed. A new cluster
+    /// is exempt, because the course fails a run whose first puts are late.
+    pub(crate) fn is_idle<C: Command>(&self, consensus: &Consensus<C>) -> bool {
+        self.quorum_index > Index(1) && consensus.now().since(self.progress_at) > MAX_IDLE
     }
 
     /// Returns the replica that will be the first to know that the next entry is committed. If followers forward the
@@ -234,6 +229,7 @@ impl Routes {
         self.send_commit_to_answerer(consensus);
         self.dispatch(consensus);
         self.retry(consensus);
+        self.poll(consensus);
         let in_doubt = self.doubts_quorum(consensus);
         consensus.send_heartbeats(in_doubt);
         self.note_silence(consensus);
@@ -253,77 +249,30 @@ impl Routes {
     /// The time at which the leader's retry timer expires. Call [`flush`](Self::flush) at this time or at
     /// `Consensus::deadline`, whichever comes first.
     pub fn deadline(&self) -> Option<Time> {
-        self.attempt.map(|attempt| attempt.retry_at)
+        self.attempt.map(|attempt| attempt.retry_at).into_iter().chain(self.poll_at).min()
     }
 
     /// The time from which the leader suspects that it has lost its quorum. Its messages then carry a flag, so that
     /// followers do not take them as proof of a working leader.
     ///
-    /// With `Plan::Route`, this is `None` until two things have happened, which avoids false alarms: more appends have
-    /// gone unanswered than message loss explains, and the leader has then retried by sending to the followers
-    /// directly.
+    /// With `Plan::Route`, more appends must have gone unanswered than message loss explains, and then a direct one.
+    /// That avoids false alarms, but may take at most `MAX_STALL`. Only a quorum's acknowledgement ends the doubt.
     pub fn doubts_quorum_at<C: Command>(&self, consensus: &Consensus<C>) -> Option<Time> {
         if self.options.plan == Plan::Star {
             return consensus.doubts_quorum_at();
         }
         let attempt = self.attempt.as_ref().filter(|_| consensus.is_leader())?;
-        if !self.has_tried_directly() {
-            return None;
-        }
-        let late = attempt.sent_at + consensus.response_timeout();
-        let quorum_doubt = consensus.options().timing.quorum_doubt;
-        Some(late.max(self.stalled_since(consensus)? + quorum_doubt))
+        let (since, timing) = (self.stalled_since(consensus)?, &consensus.options().timing);
+        let latest = since + MAX_STALL;
+        // Before the term's first round trip, the timeout is only a guess.
+        let timeout_at = attempt.direct_timeout_at.filter(|_| self.quorum_index > Index::ZERO);
+        Some(timeout_at.map_or(latest, |at| at.min(latest)).max(since + timing.quorum_doubt))
     }
 
     /// Whether this replica leads and suspects that it has lost its quorum.
     pub fn doubts_quorum<C: Command>(&self, consensus: &Consensus<C>) -> bool {
         let from = self.doubts_quorum_at(consensus);
         from.is_some_and(|from| consensus.now() >= from)
-    }
-
-    /// Returns evidence on whether `follower` has failed, such as how long it has been silent. `None` if this replica
-    /// does not lead, or has no such follower.
-    pub fn silence<C: Command>(&self, consensus: &Consensus<C>, follower: Id) -> Option<Silence> {
-        let progress = consensus.replicator()?.find(follower)?;
-        Some(Silence {
-            since: progress.contact.awaiting_since,
-            is_surely_dead: self.surely_dead_at(consensus, follower).is_some_and(|at| consensus.now() >= at),
-            is_missing: progress.contact.missing,
-            was_lossy: self.was_lossy(follower, progress),
-        })
-    }
-
-    /// The time from which `follower` counts as dead unless it responds. `None` while message loss can explain its
-    /// silence.
-    pub(crate) fn surely_dead_at<C: Command>(&self, consensus: &Consensus<C>, follower: Id) -> Option<Time> {
-        self.find_silent(follower, consensus.replicator()?.find(follower)?)?.surely_dead_at
-    }
-
-    /// Whether the network was already lossy when the follower stopped responding.
-    fn was_lossy(&self, id: Id, progress: &Progress) -> bool {
-        self.find_silent(id, progress).is_some_and(|it| it.was_lossy)
-    }
-
-    fn find_silent(&self, id: Id, progress: &Progress) -> Option<SilentFollower> {
-        self.silent.iter().find(|it| it.id == id && Some(it.since) == progress.contact.awaiting_since).copied()
-    }
-
-    /// Updates the list of followers that owe the leader a response.
-    fn note_silence<C: Command>(&mut self, consensus: &Consensus<C>) {
-        let Some(replicator) = consensus.replicator() else {
-            return;
-        };
-        let silent = replicator.followers().filter_map(|(id, progress)| {
-            let since = progress.contact.awaiting_since?;
-            let before = self.find_silent(id, progress);
-            // The last of the unanswered appends may still be on its way. It proves nothing until it has timed out.
-            let timed_out_at = || progress.contact.sent_at + consensus.response_timeout();
-            let surely_dead_at = (self.delivery.is_surely_dead(progress.contact.unanswered))
-                .then(|| before.and_then(|it| it.surely_dead_at).unwrap_or_else(timed_out_at));
-            let was_lossy = before.map_or(self.delivery.is_lossy(), |it| it.was_lossy);
-            Some(SilentFollower { id, since, was_lossy, surely_dead_at })
-        });
-        self.silent = silent.collect();
     }
 
     /// When replication stalled; `None` if a quorum holds all entries. This is the time at which a quorum last
@@ -334,15 +283,14 @@ impl Routes {
         Some(created_at.max(self.progress_at))
     }
 
-    /// Whether the leader is probably cut off from its followers, because too many of its appends got no response.
-    fn seems_cut_off(&self) -> bool {
-        let is_probably_dead = |attempt: &Attempt| self.delivery.is_probably_dead(attempt.failures);
-        self.attempt.as_ref().is_some_and(is_probably_dead)
-    }
-
-    /// Whether the leader has sent entries directly since it has seemed cut off.
-    fn has_tried_directly(&self) -> bool {
-        self.attempt.is_some_and(|attempt| self.delivery.is_probably_dead(attempt.failures.saturating_sub(1)))
+    /// The leader sends directly if it is probably cut off, or if long routes have failed for a while.
+    fn method<C: Command>(&self, consensus: &Consensus<C>) -> RetryMethod {
+        let is_long = |since| consensus.members().quorum() > 3 && consensus.now() >= since + MAX_STALL_ON_LONG_ROUTES;
+        let seems_cut_off = self.attempt.is_some_and(|attempt| self.delivery.is_probably_dead(attempt.failures));
+        match seems_cut_off || self.stalled_since(consensus).is_some_and(is_long) {
+            true => RetryMethod::Direct,
+            false => RetryMethod::Route,
+        }
     }
 
     /// The follower that should come last when an append is forwarded along a chain: the one that has the job of
@@ -351,20 +299,7 @@ impl Routes {
         let (awaited, _) = self.awaited_answerer?;
         let progress = consensus.replicator()?.find(awaited)?;
         let can_hold = progress.transfer().is_none();
-        (can_hold && self.is_worth_polling(awaited, progress)).then_some(awaited)
-    }
-
-    /// Whether to keep polling a silent answerer, that is, asking it for its applied index to learn which puts it has
-    /// answered.
-    ///
-    /// If the leader stops asking, it later answers those clients itself, so they may get two answers. It therefore
-    /// normally asks until a crash is almost certain. A probable crash is enough if the follower has never responded,
-    /// or if the network was lossy, where near certainty takes many more messages.
-    fn is_worth_polling(&self, id: Id, progress: &Progress) -> bool {
-        match progress.contact.missing || self.was_lossy(id, progress) {
-            true => !choice::seems_dead(progress, self.delivery),
-            false => !self.delivery.is_surely_dead(progress.contact.unanswered),
-        }
+        (can_hold && !choice::seems_dead(progress, self.delivery)).then_some(awaited)
     }
 
     /// Chooses the chain of followers along which to forward the next append. If `end` is given, the chain ends there.
@@ -392,9 +327,14 @@ impl Routes {
         self.send(consensus, &route, true);
     }
 
-    fn send_to_lagging<C: Command>(&self, consensus: &mut Consensus<C>) {
+    fn send_to_lagging<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         for id in self.lagging_followers(consensus) {
             self.send(consensus, &[id], true);
+        }
+        if let Some(attempt) = &mut self.attempt
+            && self.delivery.is_probably_dead(attempt.failures.saturating_sub(1))
+        {
+            attempt.direct_timeout_at.get_or_insert(consensus.now() + consensus.response_timeout());
         }
     }
 
@@ -403,7 +343,8 @@ impl Routes {
             return Vec::new();
         };
         // A follower may only seem dead because the routes to it were cut. So if one direct round has failed, ask all.
-        let count = match self.has_tried_directly() {
+        let has_tried = self.attempt.is_some_and(|attempt| attempt.direct_timeout_at.is_some());
+        let count = match has_tried || self.doubts_quorum(consensus) {
             false => consensus.members().quorum() - 1,
             true => consensus.members().peers().len(),
         };
@@ -434,7 +375,7 @@ impl Routes {
 
     /// If a follower has the job of answering clients, keeps its commit index up to date. The follower can answer a put
     /// only when it knows that the put is committed.
-    fn send_commit_to_answerer<C: Command>(&mut self, consensus: &mut Consensus<C>) {
+    fn send_commit_to_answerer<C: Command>(&self, consensus: &mut Consensus<C>) {
         let commit = consensus.log().commit_index();
         let Some((awaited, _)) = self.awaited_answerer.filter(|(_, from)| *from <= commit) else {
             return;
@@ -446,10 +387,6 @@ impl Routes {
         if !progress.is_some_and(lacks_it) {
             return;
         }
-        let (now, timeout) = (consensus.now(), consensus.response_timeout());
-        let attempt = self.attempt.get_or_insert(Attempt::new(now, timeout));
-        attempt.delay = timeout;
-        attempt.retry_at = now + timeout;
         debug!("telling {awaited} of the commit, so that it answers its puts");
         self.send(consensus, &[awaited], true);
     }
@@ -471,7 +408,7 @@ impl Routes {
         let began = self.stalled_since(consensus).unwrap_or(now);
         // The new append doubles as a retry, because it repeats all entries that have not reached a quorum. So restart
         // the retry timer.
-        let seems_cut_off = self.seems_cut_off();
+        let method = self.method(consensus);
         let attempt = self.attempt.get_or_insert(Attempt::new(now, timeout));
         attempt.began = began;
         attempt.failures = attempt.failures.saturating_add(1);
@@ -481,12 +418,12 @@ impl Routes {
         attempt.delay = timeout;
         attempt.retry_at = now + timeout;
         let next_end = self.next_end.take();
-        match seems_cut_off {
-            true => {
+        match method {
+            RetryMethod::Direct => {
                 debug!("sending to each follower directly: too many routes have failed");
                 self.send_to_lagging(consensus);
             }
-            false => {
+            RetryMethod::Route => {
                 let end = next_end.or(self.route_end(consensus));
                 self.send_route(consensus, end);
                 for _ in 1..count.min(u64::from(self.options.burst_routes)) {
@@ -520,26 +457,15 @@ impl Routes {
         replicator.is_some_and(|it| it.followers().any(|(_, progress)| is_unserved(progress)))
     }
 
-    /// Handles the retry timer: resends the entries that have not reached a quorum. If a quorum has all entries, the
-    /// leader instead asks the answerer how far it has applied the log, to learn which puts are answered.
+    /// Handles the retry timer: resends the entries that have not reached a quorum.
     ///
     /// To save messages, the leader may postpone the retry, or send the entries without asking for a response.
     fn retry<C: Command>(&mut self, consensus: &mut Consensus<C>) {
-        let lacks_quorum = consensus.held_by_quorum() < consensus.log().last_index();
-        // Decide whether to ask the answerer which puts it has answered. Asking is pointless if the answerer seems to
-        // have failed, or while the previous leader's lease still blocks commits.
-        let awaited = self.route_end(consensus);
-        let may_commit = |now| {
-            let replicator = consensus.replicator();
-            replicator.is_some_and(|replicator| now >= replicator.earliest_commit_time())
-        };
-        let now = consensus.now();
-        let lacks_report = awaited.is_some() && may_commit(now);
-        if !lacks_quorum && !lacks_report {
+        if consensus.held_by_quorum() >= consensus.log().last_index() {
             self.attempt = None;
             return;
         }
-        let timeout = consensus.response_timeout();
+        let (now, timeout) = (consensus.now(), consensus.response_timeout());
         let attempt = self.attempt.get_or_insert(Attempt::new(now, timeout));
         if now < attempt.retry_at {
             return;
@@ -548,11 +474,7 @@ impl Routes {
             self.delivery.note(false, self.options.remembered_attempts);
         }
         let mut attempt = *attempt;
-        let method = match (lacks_quorum, awaited) {
-            (false, Some(awaited)) => RetryMethod::Poll(awaited),
-            _ if self.seems_cut_off() => RetryMethod::Direct,
-            _ => RetryMethod::Route,
-        };
+        let method = self.method(consensus);
         let price = self.options.message_price;
         let followers = consensus.members().peers().len() as u32;
         loop {
@@ -566,18 +488,20 @@ impl Routes {
                     (RetryDecision::Copy, _) => "one more copy, in case this leader fails",
                     (_, RetryMethod::Route) => "the append or its response seems lost",
                     (_, RetryMethod::Direct) => "asking each follower directly, since this leader may be cut off",
-                    (_, RetryMethod::Poll(_)) => "asking the answerer whether it has answered",
                 };
                 debug!("retry after {ms} ms and {count} without a response: {what}");
             }
             attempt = after;
-            match next {
-                RetryDecision::Copy => self.send_copy(consensus),
-                RetryDecision::Retry => break self.send_retry(consensus, method),
-                RetryDecision::Wait => break,
+            self.attempt = Some(attempt);
+            match (next, method) {
+                (RetryDecision::Copy, _) => self.send_copy(consensus),
+                (RetryDecision::Retry, RetryMethod::Route) => {
+                    break self.send_route(consensus, self.route_end(consensus));
+                }
+                (RetryDecision::Retry, RetryMethod::Direct) => break self.send_to_lagging(consensus),
+                (RetryDecision::Wait, _) => break,
             }
         }
-        self.attempt = Some(attempt);
     }
 
     fn retry_model<C: Command>(&self, consensus: &Consensus<C>, attempt: Attempt) -> RetryModel {
@@ -591,8 +515,6 @@ impl Routes {
             failures: attempt.failures,
             newest_sends: attempt.newest_sends,
             copies: attempt.copies,
-            // The benefit of a retry is estimated from the number of uncommitted entries. Use a minimum of 1: even when
-            // everything is committed, it is useful to ask the answerer whether it has answered its puts.
             entries: u32::try_from(uncommitted).unwrap_or(u32::MAX).max(1),
             reads: u32::try_from(self.waiting_reads).unwrap_or(u32::MAX),
             entry_interval: self.intervals.expected(),
@@ -605,15 +527,6 @@ impl Routes {
         match method {
             RetryMethod::Route => model.estimate_route(),
             RetryMethod::Direct => model.estimate_direct(self.lagging_followers(consensus).len()),
-            RetryMethod::Poll(_) => model.estimate_direct(1),
-        }
-    }
-
-    fn send_retry<C: Command>(&self, consensus: &mut Consensus<C>, method: RetryMethod) {
-        match method {
-            RetryMethod::Route => self.send_route(consensus, self.route_end(consensus)),
-            RetryMethod::Direct => self.send_to_lagging(consensus),
-            RetryMethod::Poll(awaited) => self.send(consensus, &[awaited], true),
         }
     }
 

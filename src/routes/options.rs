@@ -2,6 +2,19 @@
 
 use std::time::Duration;
 
+/// The longest that a retry or a poll is postponed to save messages.
+pub(super) const MAX_POSTPONEMENT: Duration = Duration::from_millis(600);
+/// The shortest wait between retries once the leader seems to be cut off. Each of them goes to several followers.
+pub(super) const MIN_BACK_OFF: Duration = Duration::from_millis(32);
+/// How long entries may lack a quorum before the leader doubts it, however many messages the network loses.
+pub(super) const MAX_STALL: Duration = Duration::from_secs(1);
+/// How long entries may lack a quorum before routes over three or more followers give way to direct appends.
+pub(super) const MAX_STALL_ON_LONG_ROUTES: Duration = Duration::from_millis(200);
+/// How long after a quorum's last acknowledgement the leader still counts on it. Heartbeats get no response.
+pub(super) const MAX_IDLE: Duration = Duration::from_millis(2_500);
+/// The longest time between polls. On a slow network they overlap, because giving up may take a dozen or more.
+pub(super) const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The settings for how the leader gets new entries to its followers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {

@@ -93,6 +93,10 @@ fn a_long_log_is_applied_in_slices() {
         }
         for answer in answers {
             let number: u64 = answer.mid.parse().expect("a number");
+            if number < PUTS {
+                assert_eq!(number, PUTS - 1, "the disk knows of all other answers");
+                continue;
+            }
             let expected = (PUTS - 10 + (number - PUTS)).to_string();
             assert_eq!(answer.outcome, Outcome::Value(expected), "{}", answer.mid);
             assert_eq!(applied, view.commit_index());

@@ -8,10 +8,9 @@
 //!   split the votes.
 //!
 //! With stable storage, disk writes dominate the duration of an election. The candidate stores its own vote before it
-//! asks for others, and each voter stores its vote before it responds. Three rules allow for slow disks:
+//! asks for others, and each voter stores its vote before it responds. Two rules allow for slow disks:
 //! - While a replica is storing its vote, it starts no other election and grants no pre-vote.
 //! - Timeouts grow with the measured storage time.
-//! - A vote still counts if it arrives after the candidate has timed out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -193,7 +192,7 @@ impl PreCandidate {
     }
 
     /// Handles a vote that arrives after this replica's election has timed out. The term has not changed, so the vote
-    /// still counts. This matters with slow disks, where storing a vote can take longer than the timeout.
+    /// still counts. With a slow disk or network, every vote may take longer than the timeout.
     pub(crate) fn on_late_vote<C: Command>(
         &mut self,
         core: &Core<C>,
@@ -296,10 +295,7 @@ impl Candidate {
             info!("not elected in term {}: asking for pre-votes", core.term);
             return Some(Transition::PreCandidate {
                 leader_suspected: self.campaign.leader_suspected,
-                votes: match core.options.storage {
-                    Storage::Memory => Vec::new(),
-                    Storage::Stable => std::mem::take(&mut self.campaign.supporters),
-                },
+                votes: std::mem::take(&mut self.campaign.supporters),
             });
         }
         if core.timers.take_expired(Timer::Request, core.now) {

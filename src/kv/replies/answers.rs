@@ -18,19 +18,19 @@
 //! - Once message loss is an unlikely explanation, or after `retry_max`, new puts get another answerer.
 //! - The leader repeatedly asks the answerer for its applied index. After a timeout, the leader appends a `TakeOver`
 //!   entry. On applying that entry, the leader answers the puts itself.
-//! - A client gets two answers if the old answerer had already sent one without the leader's knowledge. To make this
-//!   unlikely, the timeout is longer if many messages are being lost, and longest for puts from earlier terms.
+//! - A client gets two answers if the old answerer had already sent one without the leader's knowledge. That is
+//!   most likely for puts from earlier terms, so their timeout is longer.
 //! - If the old answerer comes back, it does not answer puts that a committed `TakeOver` covers. If the `TakeOver` is
 //!   still uncommitted, the old answerer waits until that entry is either committed or overwritten.
 //!
 //! **The answerer restarts**
 //!
 //! - A replica answers a put only once the put is on its own disk, but does not record the answer. So after a restart,
-//!   any put in its log may have been answered. It answers none of them, and reports them to its peers as *forgotten*.
+//!   any put in its log may have been answered. As a follower it answers none, and reports them as *forgotten*.
 //! - The leader takes over forgotten puts at once. The restarted replica does not apply such a put until the put is
 //!   taken over or settled.
-//! - If the restarted replica itself becomes the leader, nobody can take over its forgotten puts. It applies them
-//!   without answering their clients.
+//! - If the restarted replica itself becomes the leader, nobody can take over its forgotten puts. It answers them, even
+//!   if that repeats an `ok`: a client that never gets one would expect the key's old value.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -228,8 +228,8 @@ impl Replies {
         self.settle(consensus.is_leader());
     }
 
-    /// Records that this replica has restarted with a log that ends at `last`. It will not answer the puts in that log,
-    /// because it may have done so before the restart. Those through index `settled` are known to be answered.
+    /// Records that this replica has restarted with a log that ends at `last`. It may have answered any put in that
+    /// log. Those through index `settled` are known to be answered.
     pub(in crate::kv) fn note_restart(&mut self, last: Index, settled: Index) {
         self.own_forgotten = last;
         self.reported_settled = settled;
@@ -311,10 +311,6 @@ impl Replies {
             };
             item.is_answered = true;
             let put = Arc::clone(&item.put);
-            if item.was_assigned_to(self.own, self.own_forgotten) {
-                info!("put {} may have been answered before this restart", put.mid);
-                continue;
-            }
             if self.is_superseded(put_index, &put, commit) {
                 warn!("put {} was superseded before it could be answered", put.mid);
                 continue;
@@ -374,6 +370,12 @@ impl Replies {
         Some((awaited, from))
     }
 
+    /// The replicas that may still have to answer committed puts.
+    pub(in crate::kv) fn owing(&self, consensus: &Consensus<Command>) -> Vec<Id> {
+        let commit = consensus.log().commit_index();
+        self.ledger.answerers().filter(|&id| self.owes_answers(consensus, id, self.applied_by(id), commit)).collect()
+    }
+
     /// Checks for a follower that should answer some puts, but has restarted or seems dead. If there is one, returns a
     /// [`TakeOver`] command, which the leader must append in order to answer those puts itself.
     pub(in crate::kv) fn due_take_over(
@@ -391,8 +393,9 @@ impl Replies {
         let timing = &options.timing;
         for from in self.ledger.answerers().filter(|&from| from != self.own) {
             let answered = self.applied_by(from);
+            // A replica that waits at a forgotten put cannot answer later ones either.
             if let Some(&through) = self.forgotten.get(&from)
-                && self.owes_answers(consensus, from, answered, through)
+                && self.owes_answers(consensus, from, answered, through.max(consensus.log().commit_index()))
             {
                 info!("{from} has restarted: taking over its answers after {answered}");
                 return Some(self.take_over_from(from, answered));

@@ -46,12 +46,6 @@ impl TrackedPut {
         *self.taken_over.last().unwrap_or(&self.first)
     }
 
-    /// Whether the log up to `index` ever made the given replica responsible for answering this put.
-    pub(super) fn was_assigned_to(&self, answerer: Id, index: Index) -> bool {
-        let mut assignments = self.taken_over.iter().chain([&self.first]);
-        assignments.any(|assignment| assignment.answerer == answerer && assignment.since <= index)
-    }
-
     /// Which replica must answer the put's client, according to the log up to the index `commit`.
     pub(super) fn assignment_as_of(&self, commit: Index) -> Assignment {
         let decided = |assignment: &&Assignment| assignment.since <= commit;

@@ -15,7 +15,7 @@ pub struct AnswerReport {
     /// The index up to which the sender knows that every put has been answered, whether by a leader or a follower.
     /// Never above `applied`.
     pub settled: Index,
-    /// The index at which the sender's log ended when it restarted. The sender answers no puts up to here, because it
+    /// The index at which the sender's log ended when it restarted. A follower answers no puts up to here, because it
     /// may have answered them before the restart. Zero if it has not restarted, or has applied this index since.
     pub forgotten: Index,
 }
