@@ -8,6 +8,7 @@ mod browser;
 mod check_cli;
 mod determinism;
 mod disk_cli;
+mod progress;
 mod real_time;
 mod reference;
 mod run_script;
