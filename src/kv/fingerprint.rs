@@ -95,7 +95,7 @@ impl Waiting {
         // The time without a leader determines how long a new request may wait, between `client_hold` and
         // `client_hold_max`. If these two are equal, that time has no effect and need not be hashed.
         if timing.client_hold < timing.client_hold_max {
-            scale.age(*leader_known_at, 8 * timing.client_hold_max).hash(hasher);
+            scale.age(*leader_known_at, 2 * timing.client_hold_max).hash(hasher);
         }
     }
 }

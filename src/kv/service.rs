@@ -409,7 +409,7 @@ impl Service {
     /// clients. Redirecting is unsafe once a put is in the log, because the put might yet be committed.
     fn reason_to_hold_puts(&self, consensus: &Consensus<Command>, routes: &Routes) -> Option<&'static str> {
         if routes.doubts_quorum(consensus) || routes.is_idle(consensus) {
-            return Some("the quorum is in doubt");
+            return Some("no quorum has responded lately");
         }
         (self.replies.count_unsettled() >= self.options.limits.max_unsettled).then_some("too many are unanswered")
     }
@@ -430,7 +430,7 @@ impl Service {
         let Request { client, mid, operation: Operation::Put { key, value } } = request else {
             unreachable!("only puts enter the log");
         };
-        let last_on_route = routes.end_of_next_route(consensus);
+        let last_on_route = self.replies.unless_restarting(routes.end_of_next_route(consensus));
         let answerer = self.replies.answerer_of_key(client, &key).or_else(|| self.replies.answerer(consensus, routes));
         let put = Arc::new(Put { key, value, client, mid, answerer: answerer.unwrap_or(last_on_route) });
         let at = consensus.propose(Command::Put(Arc::clone(&put))).expect("only a leader accepts puts");
@@ -447,6 +447,10 @@ impl Service {
     fn take_over(&mut self, consensus: &mut Consensus<Command>, routes: &Routes) {
         while let Some(take_over) = self.replies.due_take_over(consensus, routes, &self.options) {
             consensus.propose(Command::TakeOver(take_over)).expect("only a leader takes over");
+            // A paused answerer finds this entry together with the polls, and then does not answer as well.
+            if routes.surely_dead_at(consensus, take_over.from).is_some() {
+                routes.send(consensus, &[take_over.from], false);
+            }
             self.replies.sync_with_log(consensus, None);
         }
     }

@@ -36,7 +36,7 @@ use ::log::{debug, info};
 use attempt::{Attempt, RetryDecision};
 use delivery::DeliveryRate;
 use intervals::EntryIntervals;
-use options::{MAX_IDLE, MAX_STALL, MAX_STALL_ON_LONG_ROUTES};
+use options::{MAX_IDLE, MAX_STALL, MAX_STALL_ON_LONG_ROUTES, MAX_STALL_ON_ROUTES};
 pub use options::{Options, Plan};
 pub use silence::Silence;
 use silence::SilentFollower;
@@ -283,9 +283,10 @@ impl Routes {
         Some(created_at.max(self.progress_at))
     }
 
-    /// The leader sends directly if it is probably cut off, or if long routes have failed for a while.
+    /// The leader sends directly if it is probably cut off, or if routes have failed for a while.
     fn method<C: Command>(&self, consensus: &Consensus<C>) -> RetryMethod {
-        let is_long = |since| consensus.members().quorum() > 3 && consensus.now() >= since + MAX_STALL_ON_LONG_ROUTES;
+        let longest = if consensus.members().quorum() > 3 { MAX_STALL_ON_LONG_ROUTES } else { MAX_STALL_ON_ROUTES };
+        let is_long = |since| consensus.now() >= since + longest;
         let seems_cut_off = self.attempt.is_some_and(|attempt| self.delivery.is_probably_dead(attempt.failures));
         match seems_cut_off || self.stalled_since(consensus).is_some_and(is_long) {
             true => RetryMethod::Direct,
@@ -312,7 +313,7 @@ impl Routes {
         choice::route(followers, count, end, consensus.now(), self.delivery)
     }
 
-    fn send<C: Command>(&self, consensus: &mut Consensus<C>, route: &[Id], response_wanted: bool) {
+    pub(crate) fn send<C: Command>(&self, consensus: &mut Consensus<C>, route: &[Id], response_wanted: bool) {
         let in_doubt = self.doubts_quorum(consensus);
         consensus.send_along(route, response_wanted, in_doubt);
     }

@@ -8,7 +8,9 @@ pub(super) const MAX_POSTPONEMENT: Duration = Duration::from_millis(600);
 pub(super) const MIN_BACK_OFF: Duration = Duration::from_millis(32);
 /// How long entries may lack a quorum before the leader doubts it, however many messages the network loses.
 pub(super) const MAX_STALL: Duration = Duration::from_secs(1);
-/// How long entries may lack a quorum before routes over three or more followers give way to direct appends.
+/// How long entries may lack a quorum before routes give way to direct appends, which may still prevent the doubt.
+pub(super) const MAX_STALL_ON_ROUTES: Duration = Duration::from_millis(800);
+/// The same for routes over three or more followers, which fail more often.
 pub(super) const MAX_STALL_ON_LONG_ROUTES: Duration = Duration::from_millis(200);
 /// How long after a quorum's last acknowledgement the leader still counts on it. Heartbeats get no response.
 pub(super) const MAX_IDLE: Duration = Duration::from_millis(2_500);

@@ -98,7 +98,8 @@ impl Routes {
     fn next_poll<C: Command>(&self, consensus: &Consensus<C>, id: Id) -> Option<Time> {
         let progress = consensus.replicator()?.find(id).filter(|progress| progress.transfer().is_none())?;
         let (contact, timeout) = (&progress.contact, consensus.response_timeout());
-        if contact.missing || self.doubts_quorum(consensus) || self.surely_dead_at(consensus, id).is_some() {
+        let is_missing = contact.missing && consensus.heard_at(id) <= Some(contact.heard_at);
+        if is_missing || self.doubts_quorum(consensus) || self.surely_dead_at(consensus, id).is_some() {
             return None;
         }
         let since = contact.awaiting_since.unwrap_or(contact.sent_at);

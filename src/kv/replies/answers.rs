@@ -193,6 +193,11 @@ impl Replies {
         self.last_answerer().filter(|&id| !routes.seems_away(consensus, id))
     }
 
+    /// Returns `answerer`, or this replica if `answerer` has not yet got past the puts that it has forgotten.
+    pub(in crate::kv) fn unless_restarting(&self, answerer: Id) -> Id {
+        if self.forgotten.contains_key(&answerer) { self.own } else { answerer }
+    }
+
     fn last_answerer(&self) -> Option<Id> {
         Some(self.ledger.last_unsettled()?.assignment().answerer)
     }
