@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::slice::{Link, Slice, Step};
+use super::slice::{Link, Slice, Step, Weighted};
 use super::stalls::{Blocker, Stall};
 use super::view::{Point, STEP, View, shown};
 use crate::record::sight::{Edit, Exception, Place, Probe, Value};
@@ -31,7 +31,7 @@ pub(super) fn ran<'a>(view: &View<'a>, point: Point, places: &'a [Place]) -> Opt
     let slice = Slice::of(view, &[start], None);
     let decided = slice
         .iter()
-        .map(|it| it.1)
+        .map(|found| found.step)
         .find(|it| it.statement.kind != Kind::Loop)
         .filter(|it| view.is_same_step(it.point, point) && it.recorded.is_some())
         .unwrap_or(start);
@@ -62,7 +62,7 @@ pub(super) fn raised(view: &View<'_>, id: Id, exception: &Exception) -> Option<E
 pub(super) fn stalled<'a>(view: &View<'a>, wanted: &[&'a Statement], stall: Stall) -> Option<(Blocker<'a>, Excerpt)> {
     let starts: Vec<_> = stall.blockers(view, wanted).into_iter().map(Step::blocking).collect();
     let slice = Slice::of(view, &starts, Some(stall));
-    let mut steps = slice.iter().map(|it| &it.1).chain(&starts);
+    let mut steps = slice.iter().map(|found| &found.step).chain(&starts);
     let blocker = steps.find_map(|it| if let Link::Blocks(it) = it.link { Some(it) } else { None })?;
     // The replay may have ended before a slow timer did.
     if stall.ends_unwatched(view, blocker.skipped) {
@@ -72,10 +72,10 @@ pub(super) fn stalled<'a>(view: &View<'a>, wanted: &[&'a Statement], stall: Stal
 }
 
 /// Marks the `first` steps, and then those of `slice`.
-fn draw<'a>(view: &View<'a>, first: &[Step<'a>], slice: &[(f64, Step<'a>)], stall: Option<Stall>) -> Option<Excerpt> {
+fn draw<'a>(view: &View<'a>, first: &[Step<'a>], slice: &[Weighted<'a>], stall: Option<Stall>) -> Option<Excerpt> {
     let main = first[0];
-    let further = slice.iter().filter(|it| it.0 >= MIN_WEIGHT);
-    let further = further.map(|it| &it.1).filter(|it| first.iter().all(|known| !known.is(it)));
+    let further = slice.iter().filter(|found| found.weight >= MIN_WEIGHT);
+    let further = further.map(|found| &found.step).filter(|it| first.iter().all(|known| !known.is(it)));
     let mut marks: Vec<_> =
         first.iter().chain(further).map(|it| (it.statement, it.point, mark(view, it, main.point))).collect();
     marks.dedup_by(|a, b| a.0.is(b.0) && a.2 == b.2);

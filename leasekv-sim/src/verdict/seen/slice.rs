@@ -2,8 +2,21 @@
 //!
 //! A statement depends on the conditions around it, and on the last assignments of what it reads: through locals,
 //! arguments, results and the fields of messages. A whole slice is most of the program, so it is ranked. The symptom has
-//! a weight of 1. Each statement keeps a part of its weight, more if it compares or computes than if it only copies, and
-//! passes the rest on. Little is left after two or three steps.
+//! a weight of 1. Each step divides its weight between itself and the steps behind it, in the ratio of their [`share`]s.
+//!
+//! For example, line 3 has sent a needless message, and line 1 ran for an earlier message:
+//!
+//! ```text
+//! 1  self.deadline = time.time() + 0.01
+//! 2  if time.time() > self.deadline:
+//! 3      sock.send(b"vote")
+//! ```
+//!
+//! | line | gets | own share | shares behind it | keeps |
+//! | --- | --- | --- | --- | --- |
+//! | 3 | 1 | `COPY` | line 2: `GUARD_OF_ACTION` | 1 × 0.02 / (0.02 + 6) = 0.003 |
+//! | 2 | 0.997 | `ONE_OPERATION` | line 1: `OLD_COMPUTATION` | 0.997 × 0.5 / (0.5 + 0.5) = 0.498 |
+//! | 1 | 0.498 | `COMPUTATION` | none | 0.498 |
 
 use super::code::last_part;
 use super::stalls::{Blocker, Stall};
@@ -14,13 +27,39 @@ use crate::record::syntax::{Kind, Part, Role, Statement};
 /// These two limit the work. A step with less weight is not followed.
 const MIN_WEIGHT: f64 = 0.01;
 const MAX_DEPTH: usize = 12;
-/// The shares of a statement's weight, for itself and for each step behind it.
-const STRONG: f64 = 1.0;
-const MEDIUM: f64 = 0.5;
-const WEAK: f64 = 0.15;
-const COPY: f64 = 0.02;
 /// These methods only move a value.
 const MOVES: [&str; 4] = ["append", "add", "get", "pop"];
+
+/// The table of weights. `.ci/long excerpts` measures the effect of a change.
+#[rustfmt::skip]
+mod share {
+    // What a step keeps.
+    pub(super) const COMPUTATION: f64 = 1.0;      // several operations leave most room for a mistake
+    pub(super) const ONE_OPERATION: f64 = 0.5;    // also a call whose result is stored
+    pub(super) const PLAIN: f64 = 0.15;           // an idle loop, a counter or a test for a role computes nothing
+    pub(super) const COPY: f64 = 0.02;            // it only hands a value on
+    pub(super) const MIN_TOTAL: f64 = 0.5;        // a copy gains nothing from being the last step
+
+    // What the conditions around it get.
+    pub(super) const GUARD_OF_ACTION: f64 = 6.0;  // why a message was sent matters more than its fields
+    pub(super) const GUARD_OF_CHANGE: f64 = 1.0;  // as much as the assigned value
+    pub(super) const GUARD_OF_COPY: f64 = 0.15;   // a value from elsewhere matters more than why it was passed on
+
+    // What the origins of its values get.
+    pub(super) const FRESH: f64 = 2.0;            // the message that is being handled, or a change since its read
+    pub(super) const DIRECT: f64 = 1.0;           // a local, a result, or the condition that chose it
+    pub(super) const INDIRECT: f64 = 0.5;         // an argument, or a local from an earlier round of a loop
+    pub(super) const OLD_COMPUTATION: f64 = 0.5;  // an earlier change may have computed the value wrongly
+    pub(super) const UNLIKELY: f64 = 0.15;        // any other earlier change, or a condition that may not have decided
+    pub(super) const IDLE_WRITER: f64 = 1.0;      // an assignment that runs and never changes anything is suspect
+    pub(super) const STUCK_WRITERS: f64 = 2.0;    // a plain test waits for a variable that nothing assigns any more
+
+    // Factors.
+    pub(super) const IF_TRIGGERED: f64 = 4.0;     // a condition decides most if its variables have just changed,
+    pub(super) const IF_PASSIVE: f64 = 0.15;      // and least if it only did not object
+    pub(super) const IF_OUTER: f64 = 0.5;         // each condition further out is less specific
+    pub(super) const IF_EARLIER: f64 = 0.15;      // how an earlier change came about is another story
+}
 
 /// One run of a statement.
 #[derive(Clone, Copy)]
@@ -50,7 +89,11 @@ pub(super) enum Link<'a> {
     Blocks(Blocker<'a>),
 }
 
-type Weighted<'a> = (f64, Step<'a>);
+pub(super) struct Weighted<'a> {
+    /// In a finished slice, its part of the whole. Before it is followed, its [`share`].
+    pub weight: f64,
+    pub step: Step<'a>,
+}
 
 impl<'a> Step<'a> {
     fn new(statement: &'a Statement, point: Point, link: Link<'a>) -> Step<'a> {
@@ -71,6 +114,10 @@ impl<'a> Step<'a> {
     pub(super) fn with(self, probe: Option<&'a Probe>) -> Step<'a> {
         let Some((first, behind)) = probe.and_then(|it| it.expressions.split_first()) else { return self };
         Step { span: first.span, recorded: Some(first), behind, ..self }
+    }
+
+    fn weighted(self, weight: f64) -> Weighted<'a> {
+        Weighted { weight, step: self }
     }
 
     /// An earlier statement, with what this step has recorded of it.
@@ -104,24 +151,19 @@ impl<'a> Step<'a> {
         is_dispatch || self.parts(Role::Call).any(|it| ["recv", "recvfrom"].contains(&&*it.name))
     }
 
-    /// The share that it keeps. A test for a type or a role computes nothing, and an idle loop only waits.
     fn own_share(&self) -> f64 {
+        let (Statement { kind, writes, .. }, is_change) = (self.statement, matches!(self.link, Link::Change));
+        let has_call = self.parts(Role::Call).any(|call| !MOVES.contains(&&*call.name));
         match self.parts(Role::Operation).count() {
-            _ if self.statement.kind == Kind::Loop && outcome_of(self) != Some(true) => WEAK,
-            _ if matches!(self.link, Link::Action) && self.span == self.statement.span() => COPY,
+            _ if *kind == Kind::Loop && outcome_of(self) != Some(true) => share::PLAIN,
+            _ if matches!(self.link, Link::Action) && self.span == self.statement.span() => share::COPY,
             // A plain value or a counter shows already where it is used.
-            1 if matches!(self.link, Link::Change)
-                && self.parts(Role::Read).all(|it| self.statement.writes.contains(&it.name)) =>
-            {
-                WEAK
-            }
-            0 if !self.statement.writes.is_empty() && self.parts(Role::Call).any(|it| !MOVES.contains(&&*it.name)) => {
-                MEDIUM
-            }
-            0 if self.statement.kind == Kind::Other && !matches!(self.link, Link::Change) => COPY,
-            0 => WEAK,
-            1 => MEDIUM,
-            _ => STRONG,
+            1 if is_change && self.parts(Role::Read).all(|read| writes.contains(&read.name)) => share::PLAIN,
+            0 if !writes.is_empty() && has_call => share::ONE_OPERATION,
+            0 if *kind == Kind::Other && !is_change => share::COPY,
+            0 => share::PLAIN,
+            1 => share::ONE_OPERATION,
+            _ => share::COMPUTATION,
         }
     }
 }
@@ -138,16 +180,16 @@ impl<'v, 'a> Slice<'v, 'a> {
     pub(super) fn of(view: &'v View<'a>, starts: &[Step<'a>], stall: Option<Stall>) -> Vec<Weighted<'a>> {
         let mut slice = Slice { view, stall, found: Vec::new() };
         starts.iter().for_each(|it| slice.follow(1.0 / starts.len() as f64, *it, &mut Vec::new()));
-        slice.found.retain(|it| !it.1.is_routine(view));
-        slice.found.sort_by(|a, b| b.0.total_cmp(&a.0));
+        slice.found.retain(|found| !found.step.is_routine(view));
+        slice.found.sort_by(|a, b| b.weight.total_cmp(&a.weight));
         let mut merged: Vec<Weighted<'a>> = Vec::new();
-        for (weight, step) in slice.found {
-            match merged.iter_mut().find(|it| it.1.is(&step)) {
-                Some(known) => known.0 += weight,
-                None => merged.push((weight, step)),
+        for found in slice.found {
+            match merged.iter_mut().find(|known| known.step.is(&found.step)) {
+                Some(known) => known.weight += found.weight,
+                None => merged.push(found),
             }
         }
-        merged.sort_by(|a, b| b.0.total_cmp(&a.0));
+        merged.sort_by(|a, b| b.weight.total_cmp(&a.weight));
         merged
     }
 
@@ -160,15 +202,13 @@ impl<'v, 'a> Slice<'v, 'a> {
         reads.sort_unstable();
         reads.dedup();
         next.extend(reads.into_iter().flat_map(|it| self.origins(step, it)));
-        next.retain(|it| path.iter().all(|known| !known.is(&it.1)));
-        // How an earlier change came about is another story.
+        next.retain(|next| path.iter().all(|known| !known.is(&next.step)));
         if is_old && matches!(step.link, Link::Change) {
-            next.iter_mut().for_each(|it| it.0 *= WEAK);
+            next.iter_mut().for_each(|next| next.weight *= share::IF_EARLIER);
         }
-        // A copy gains nothing from being the last step.
-        let unit = weight / MEDIUM.max(step.own_share() + next.iter().map(|it| it.0).sum::<f64>());
-        self.found.push((unit * step.own_share(), step));
-        for (share, step) in next {
+        let unit = weight / share::MIN_TOTAL.max(step.own_share() + next.iter().map(|next| next.weight).sum::<f64>());
+        self.found.push(step.weighted(unit * step.own_share()));
+        for Weighted { weight: share, step } in next {
             if unit * share >= MIN_WEIGHT && path.len() < MAX_DEPTH {
                 self.follow(unit * share, step, path);
             }
@@ -189,12 +229,11 @@ impl<'v, 'a> Slice<'v, 'a> {
 
     /// The conditions that let an action or a change run.
     fn conditions(&self, step: Step<'a>) -> Vec<Weighted<'a>> {
-        // A value that comes from elsewhere matters more than why it was passed on.
         let is_passed_on = step.span != step.statement.span() && step.parts(Role::Read).next().is_some();
         let mut share = match step.link {
-            Link::Action | Link::Change if is_passed_on => WEAK,
-            Link::Action => 6.0 * STRONG,
-            Link::Change => STRONG,
+            Link::Action | Link::Change if is_passed_on => share::GUARD_OF_COPY,
+            Link::Action => share::GUARD_OF_ACTION,
+            Link::Change => share::GUARD_OF_CHANGE,
             _ => return Vec::new(),
         };
         let mut found = Vec::new();
@@ -207,20 +246,19 @@ impl<'v, 'a> Slice<'v, 'a> {
                 let Some(test) = self.probed(frame, test).filter(|it| outcome_of(it) != Some(!outcome)) else {
                     continue;
                 };
-                // A condition decides most if its variables have just changed, and least if it only did not object.
                 let mut changes = test.parts(Role::Read).filter_map(|it| self.last_change(test, &it.name));
                 // Finding the request by its MID does not decide when it is answered.
                 let outcome = outcome_of(&test)
                     .filter(|_| test.parts(Role::Read).all(|it| !last_part(&it.name).eq_ignore_ascii_case("mid")));
                 match (outcome, changes.any(|it| self.view.is_same_step(it.point, test.point))) {
-                    (Some(true), true) => found.push((share * 4.0, test)),
-                    (Some(true), false) => found.push((share, test)),
+                    (Some(true), true) => found.push(test.weighted(share * share::IF_TRIGGERED)),
+                    (Some(true), false) => found.push(test.weighted(share)),
                     _ => {
-                        found.push((share * WEAK, test));
+                        found.push(test.weighted(share * share::IF_PASSIVE));
                         continue;
                     }
                 }
-                share *= MEDIUM;
+                share *= share::IF_OUTER;
             }
         }
         found
@@ -236,11 +274,11 @@ impl<'v, 'a> Slice<'v, 'a> {
             let mut returns: Vec<_> = returns.map(|it| Step { callers: &[], ..step.back_to(it) }).collect();
             // The conditions that chose among several.
             let tests = returns.iter().filter_map(|it| self.probed(*it, self.view.code.guards(it.statement).next()?.0));
-            found.extend(tests.map(|it| (STRONG / returns.len() as f64, it)));
+            found.extend(tests.map(|test| test.weighted(share::DIRECT / returns.len() as f64)));
             if returns.len() > 1 {
                 returns.retain(|it| it.recorded.is_some());
             }
-            found.extend(returns.pop().map(|it| (STRONG, it)));
+            found.extend(returns.pop().map(|result| result.weighted(share::DIRECT)));
         }
         found
     }
@@ -267,7 +305,7 @@ impl<'v, 'a> Slice<'v, 'a> {
             Some(_) if ["src", "dst", "MID"].contains(&field) => Vec::new(),
             Some(read) => Vec::from_iter(self.view.send_of(read).and_then(|(id, sent)| {
                 let send = Step::at(self.view, self.view.before_send(id, sent), code.makers(sent))?;
-                Some((2.0 * STRONG, self.field(send, field)))
+                Some(self.field(send, field).weighted(share::FRESH))
             })),
             None => self.shared(step, path),
         }
@@ -276,7 +314,7 @@ impl<'v, 'a> Slice<'v, 'a> {
     /// The expression that gave a field of a message: in the statement that sent it, or in one of its locals.
     fn field(&self, send: Step<'a>, field: &str) -> Step<'a> {
         let names = send.parts(Role::Read).flat_map(|it| [format!("{}.{field}", it.name), it.name.clone()]);
-        let locals = names.flat_map(|it| self.local(send, &it)).map(|it| it.1);
+        let locals = names.flat_map(|it| self.local(send, &it)).map(|local| local.step);
         let mut makers = [send].into_iter().chain(locals).chain(self.frames(send));
         let maker = makers.find(|it| it.statement.part(Role::Field, field).is_some());
         maker.map_or(send, |it| Step { link: Link::Action, ..it.narrowed(field) })
@@ -304,7 +342,7 @@ impl<'v, 'a> Slice<'v, 'a> {
                 if !assignment.statement.is(user)
                     && guards.any(|it| it.0.kind == Kind::Loop && (it.0.is(user) || is_around(it.0).is_some()))
                 {
-                    found.extend(self.last_change(step, name).map(|it| (MEDIUM, it)));
+                    found.extend(self.last_change(step, name).map(|change| change.weighted(share::INDIRECT)));
                     return found;
                 }
                 continue;
@@ -313,7 +351,7 @@ impl<'v, 'a> Slice<'v, 'a> {
             for (test, wanted) in guards.filter(|it| is_around(it.0) != Some(it.1)) {
                 let probed = self.probed(step, test);
                 let outcome = probed.as_ref().and_then(outcome_of);
-                found.extend(probed.map(|it| (if outcome.is_some() { STRONG } else { WEAK }, it)));
+                found.extend(probed.map(|test| test.weighted(outcome.map_or(share::UNLIKELY, |_| share::DIRECT))));
                 match outcome.or(is_around(test)).filter(|_| test.kind != Kind::Loop) {
                     Some(outcome) if outcome == wanted => {}
                     other => has_run = other.map(|_| false),
@@ -321,12 +359,12 @@ impl<'v, 'a> Slice<'v, 'a> {
             }
             match assignment.recorded.map_or(has_run, |_| Some(true)) {
                 Some(false) => continue,
-                Some(true) => found.push((STRONG, assignment)),
+                Some(true) => found.push(assignment.weighted(share::DIRECT)),
                 None => {}
             }
             return found;
         }
-        found.extend(self.argument(step, name).map(|it| (MEDIUM, it)));
+        found.extend(self.argument(step, name).map(|argument| argument.weighted(share::INDIRECT)));
         found
     }
 
@@ -364,17 +402,16 @@ impl<'v, 'a> Slice<'v, 'a> {
         let change = change.filter(|it| !is_constant(it) || it.parts(Role::Operation).next().is_some());
         let is_fresh = change.is_some_and(|it| view.is_same_step(it.point, step.point));
         let share = |it: &Step<'_>| match writers.iter().any(|writer| writer.is(it.statement)) {
-            _ if is_fresh => 2.0 * STRONG,
-            true if it.own_share() > WEAK => MEDIUM,
-            _ => WEAK,
+            _ if is_fresh => share::FRESH,
+            true if it.own_share() > share::PLAIN => share::OLD_COMPUTATION,
+            _ => share::UNLIKELY,
         };
-        let mut found = Vec::from_iter(change.map(|it| (share(&it), it)));
+        let mut found = Vec::from_iter(change.map(|change| change.weighted(share(&change))));
         let Some(stall) = self.stall.map(|it| Stall { id: Some(step.point.id), ..it }) else { return found };
-        // An assignment that runs and never changes the variable is as suspect as one that does not run.
         if !is_fresh {
             let idle = writers.iter().filter(|it| stall.runs(view, it) && !view.has_changed(it));
             let idle = idle.map(|it| self.probed(step, it).unwrap_or(Step::new(it, step.point, Link::Value)));
-            found.extend(idle.map(|it| (STRONG, it.narrowed(last_part(path)))));
+            found.extend(idle.map(|writer| writer.narrowed(last_part(path)).weighted(share::IDLE_WRITER)));
         }
         if !is_fresh && !matches!(step.link, Link::Change) {
             writers.retain(|it| view.code.guards(it).all(|guard| !guard.0.is(step.statement)));
@@ -382,8 +419,8 @@ impl<'v, 'a> Slice<'v, 'a> {
             // While the variable moves, an assignment that has worked before is not missed.
             writers.retain(|it| is_stuck || !view.has_changed(it));
             let blockers = stall.blockers(view, &writers);
-            let share = if is_stuck && step.own_share() <= WEAK { 2.0 * STRONG } else { WEAK } / blockers.len() as f64;
-            found.extend(blockers.into_iter().map(|it| (share, Step::blocking(it))));
+            let all = if is_stuck && step.own_share() <= share::PLAIN { share::STUCK_WRITERS } else { share::UNLIKELY };
+            found.extend(blockers.iter().map(|blocker| Step::blocking(*blocker).weighted(all / blockers.len() as f64)));
         }
         found
     }
