@@ -89,6 +89,27 @@ fn a_failure_has_its_slice_in_the_whole_width_and_counts_what_it_leaves_out() {
     browser.screenshot("slice");
 }
 
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+fn the_cause_and_the_timeline_are_on_the_first_screen() {
+    let (program, browser) = (Program::with(&[]), Browser::start());
+    browser.resize(1280, 800);
+    for (name, old, new, cause, timeline) in [
+        ("ignored", "self.on_request(message)", "pass", "and ignored it", "diagram"),
+        ("stalled", "[-self.majority]", "[0]", "values()])[0]", "overview"),
+    ] {
+        fs::write(program.path("replica.py"), include_str!("../patches/with_class.py").replace(old, new)).unwrap();
+        program.bench("-r @replica.py dead-follower --virtual --seed 1 --report @report.html");
+        browser.open(&program.path("report.html"));
+        browser.screenshot(name);
+        let story = browser.text("#story");
+        assert!(story.contains(cause) && !story.contains("select") && !story.contains("recv"), "{story}");
+        let top = browser.number(&format!("document.getElementById('{timeline}').getBoundingClientRect().top"));
+        assert!(top < 700.0, "{name}: the {timeline} begins at {top}");
+        assert_eq!(browser.console_errors(), json!([]));
+    }
+}
+
 /// Selects the first message of a type, as a click on its arrow does.
 fn select(browser: &Browser, kind: &str) {
     browser.run(&format!(

@@ -45,19 +45,24 @@ L.causes = (model, hooks) => {
     const state = ({ name, value, replica, time_ns: time, since }) => el("div", {},
       el("code", {}, L.legible(`${name} = ${value}`)), linked(` in ${replica} at ${L.seconds(time)} (since ${since})`));
     return el("div", { class: "seen" }, el("i", {}, "Seen:"), " ", linked(text, excerpt), Array.isArray(states) ? states.filter(Boolean).map(state) : null,
-      drawn && !main ? el("details", {}, el("summary", {}, "source"), drawn) : drawn || null);
+      drawn && !(main && sights.includes(it)) ? el("details", {}, el("summary", {}, "source"), drawn) : drawn || null);
   };
   // A guess is set apart from what the run proves. Older results have only a text.
   const guess = ({ assumes, text }) => el("div", { class: "guess" }, el("i", {}, linked(`Guess, assuming that ${assumes}:`)), " ", linked(text));
   // Builds the list item for a cause and its evidence. A quote from a replica is shown in full.
   const item = (cause, index) => {
-    const seen = (cause.evidence ?? []).filter(isSeen).map(sight);
+    // The findings after the main one are folded, which leaves room for the timeline.
+    const all = (cause.evidence ?? []).filter(isSeen);
+    const last = index === 0 ? Math.max(all.findIndex((finding) => finding.seen?.main), 0) : -1;
+    const folded = all.filter((finding, at) => at > last && Number.isFinite(finding.seen?.time_ns));
+    const seen = all.filter((finding) => !folded.includes(finding)).map(sight);
     const evidence = (cause.evidence ?? []).filter((it) => !isSeen(it)).map((it) => el("li", { class: it.guess ? "guessed" : null },
       it.time_ns === undefined ? null : [link(it.time_ns, L.seconds(it.time_ns, 1e9), model.number.get(it.replica)), " "], linked(it.text), request(it.request)));
     if (cause.left_out) evidence.push(el("li", {}, `and ${cause.left_out} more like these`));
     const quote = (cause.quote ?? []).length ? el("pre", { class: "quote" }, L.legible(cause.quote.join("\n"))) : null;
-    const more = evidence.length || quote ? el("details", { open: index === 0 && !cause.hint && !crash && evidence.length < 6 && !isWrongValue(cause) },
-      el("summary", {}, "evidence"), quote, el("ul", {}, evidence)) : null;
+    const more = evidence.length || quote || folded.length
+      ? el("details", { open: index === 0 && !cause.hint && !crash && !all.length && evidence.length < 6 && !isWrongValue(cause) },
+        el("summary", {}, "evidence"), folded.map(sight), quote, el("ul", {}, evidence)) : null;
     const explains = failed && !isHint(cause);
     const mark = !explains ? (cause.hint ? "Hint: " : "! ") : cause.hint ? "✗ probably: " : index === 0 ? "✗ " : "✗ and ";
     const guesses = Array.isArray(cause.guesses) ? cause.guesses : [];
