@@ -83,12 +83,13 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
         Some(it) if it.is_explained && !only_redirects => (Some(it.cause), None),
         other => (None, other.map(|it| it.cause)),
     };
-    let unanswered = silence::unanswered(input, reading).filter(|_| explained.is_none());
+    let knows_answers = !standstill::has_malformed(input);
+    let unanswered = silence::unanswered(input, reading).filter(|_| knows_answers && explained.is_none());
     // Of two causes of the kind `unanswered`, keep the one that names a replica.
     let unexplained = unexplained.filter(|it| it.kind != "unanswered" || unanswered.is_none());
     // A replica that is deaf, or redirects to itself, is all there is to say about the requests that wait for it.
     let loud = traffic::excessive_output(input);
-    let deaf = silence::deaf(input, reading).filter(|_| loud.as_ref().is_none_or(|it| it.hint));
+    let deaf = silence::deaf(input, reading).filter(|_| knows_answers && loud.as_ref().is_none_or(|it| it.hint));
     // A successor may commit a put that the deaf replica has left open. Then a get sees it too early.
     let wrong = wrong_value::wrong_value(input, reading);
     let (deaf_first, deaf) = match deaf {
