@@ -15,6 +15,13 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_refusal_is_followed_into_its_sender_in_any_format,
             a_crash_in_a_batch_names_the_message_that_was_handled,
             a_suite_explains_each_cause_once,
+            a_comparison_with_a_constant_explains_a_missing_election,
+            a_default_of_a_class_is_not_set_by_the_line_that_makes_the_object,
+            a_case_is_shown_only_if_it_drops_the_message,
+            a_malformed_answer_is_no_silence,
+            elections_do_not_explain_ignored_requests,
+            a_value_that_is_no_string_leads_to_its_lookup,
+            a_wait_is_shown_only_if_its_timeout_matters,
         ]
     ));
     all.extend(trials!(Need::python(), [a_slow_timer_is_not_blamed_in_a_storm_of_redirects]).map(crate::needs::slow));
@@ -124,4 +131,77 @@ fn a_suite_explains_each_cause_once() {
     let output = student.run("./run -r ./3700kvstore election put get --virtual --seed 1", "");
     assert_eq!(["Traceback", "--> ", "as for election"].map(|it| output.matches(it).count()), [1, 1, 2], "{output}");
     assert_says(&output, &["The cause shown for election also fails put and get."], &[]);
+}
+
+fn a_comparison_with_a_constant_explains_a_missing_election() {
+    let waits = "elif self.leader == BROADCAST:\n                    self.start";
+    let output = killed(&[("else:\n                    self.start", waits)], 1.0, 0.4);
+    assert_says(why(&output), &["^ false: self.leader = '0002'"], &["message[\"type\"]"]);
+}
+
+fn a_default_of_a_class_is_not_set_by_the_line_that_makes_the_object() {
+    let edits = [
+        ("class Replica:\n", "class Replica:\n    asked_at = None\n"),
+        ("self.term += 1", "self.term += time.time() - self.asked_at"),
+        ("Replica(int", "node = Replica(int"),
+        (").run()", ")\n    node.run()"),
+    ];
+    assert_says(why(&Student::new(CLASS, &edits).play(&json!({}))), &["self.asked_at = None"], &["node = "]);
+}
+
+fn a_case_is_shown_only_if_it_drops_the_message() {
+    let cases = "match message['type']:
+            case 'AppendEntries':
+                self.on_append(message)
+            case 'RequestVote':
+                self.on_request_vote(message)
+            case 'RequestVoteReply':
+                self.on_vote(message)
+            case 'AppendEntriesReply':
+                self.on_append_reply(message)";
+    let table = "handlers[message[\"type\"]](message)";
+    let output = killed(&[(table, cases), ("[-self.majority]", "[0]")], 1.0, 0.4);
+    assert_says(why(&output), &["^ false: index = 0"], &["case "]);
+    let output = Student::new(CLASS, &[(table, &cases.replace("RequestVoteReply", "Vote"))]).play(&json!({}));
+    assert_says(why(&output), &["case 'Vote':", "^ false: message['type'] = 'RequestVoteReply'"], &[]);
+}
+
+fn a_malformed_answer_is_no_silence() {
+    let edits = [("\"redirect\", MID", "'redirect', leader=None, MID"), ("elif self.role != \"leader\"", "elif True")];
+    let output = Student::new(CLASS, &edits).play(&json!({}));
+    assert_says(&output, &["leader=None", "sent 30 malformed messages"], &["clients nothing", "answered no client"]);
+}
+
+fn elections_do_not_explain_ignored_requests() {
+    let edits = [("self.on_request(message)", "pass"), ("uniform(0.5, 0.9)", "uniform(0.05, 0.1)")];
+    let output = Student::new(CLASS, &edits).play(&json!({}));
+    assert_says(
+        why(&output),
+        &["and ignored it", "^ true: message['type'] = 'put'"],
+        &["self.deadline", "election timer"],
+    );
+}
+
+fn a_value_that_is_no_string_leads_to_its_lookup() {
+    let answers = "elif request['type'] == 'get':
+            value = self.store.get(request['MID'])
+            self.reply(request, value)
+        else:\n            entry =";
+    let sends = "def reply(self, request, value):
+        self.send(request['src'], 'ok', MID=request['MID'], value=value)\n\n    def run";
+    let output = Student::new(CLASS, &[("else:\n            entry =", answers), ("def run", sends)]).play(&json!({}));
+    assert_says(why(&output), &["value = self.store.get("], &["elif "]);
+}
+
+fn a_wait_is_shown_only_if_its_timeout_matters() {
+    let select = "if select.select([self.socket], [], [], max(0, self.deadline - time.time()))[0]:";
+    let waits = (
+        select,
+        "ready = select.select([self.socket], [], [], 0.1 if self.leader == self.id else 0.5)[0]\n            if ready:",
+    );
+    let never_elects = ("self.start_election()", "pass");
+    let output = Student::new(CLASS, &[waits, never_elects]).play(&json!({"requests": 0}));
+    assert_says(why(&output), &[], &["ready"]);
+    let only_if_idle = ("if time.time() >= self.deadline", "elif time.time() >= self.deadline");
+    assert_says(why(&killed(&[waits, only_if_idle], 1.0, 0.4)), &["ready = select", "if ready:"], &[]);
 }

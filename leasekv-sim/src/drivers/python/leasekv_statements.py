@@ -188,6 +188,11 @@ def _add_probe(statement: Statement, node: Any) -> None:
     is_computed = is_computed and not (isinstance(value, ast.Subscript) and key_of(value))
     if isinstance(node, (ast.If, ast.While)) and not isinstance(node.test, ast.Constant):
         statement.probed, statement.role = node.test, TEST
+    elif hasattr(node, "pattern"):
+        # A `case` is marked at its pattern and guard, and has the values of the subject.
+        test = ast.copy_location(ast.Tuple([node.subject], ast.Load()), node.guard or node.pattern)
+        test.lineno, test.col_offset = node.pattern.lineno, node.pattern.col_offset
+        statement.probed, statement.role = test, TEST
     elif isinstance(node, (ast.For, ast.AsyncFor)):
         statement.probed, statement.role = node.iter, LOOP
     elif is_computed and _assigned_name(node) in statement.scope.tested:
@@ -259,8 +264,10 @@ class Outline:
             self.add_head(handler, handler.lineno, scope)
             self.add_block(handler.body, scope)
         for case in getattr(node, "cases", []):
+            case.subject = node.subject
             self.add_head(case, case.pattern.lineno, scope)
             self.add_block(case.body, scope._replace(guard=(case.pattern.lineno, True)))
+            scope = scope._replace(guard=(case.pattern.lineno, False))
 
 
 def _has_blocks(node: ast.AST) -> bool:

@@ -84,14 +84,16 @@ def _text(statement: Statement, lines: list[bytes]) -> str:
 
 def describe(statement: Statement, lines: list[bytes]) -> dict[str, Any]:
     node = statement.node
-    roots = [*statement.expressions, *([node.pattern] if hasattr(node, "pattern") else [])]
-    parts = [it for root in roots for it in _parts(root)]
+    parts = [it for root in statement.expressions for it in _parts(root)]
     kind = _KINDS.get(type(node).__name__, "other")
     changed = [(*it.path, it.attribute) if it.attribute else it.path for it in statement.targets]
     names = statement.locals
     if kind == "function":
         arguments = [*node.args.posonlyargs, *node.args.args, *node.args.kwonlyargs, node.args.kwarg]
         names = [it.arg for it in arguments if it and it.arg not in ("self", "cls")]
+    elif hasattr(node, "pattern"):
+        parts += [("choice", "", node.pattern), *_parts(node.pattern)]
+        parts += [(role, name, node.pattern) for role, name, _ in _parts(node.subject) if role == "read"]
     elif isinstance(node, ast.AugAssign):
         parts.append(("read", ".".join(_path(node.target)[0]), node.target))
     elif isinstance(node, ast.Assign):

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use crate::record::sight::{Place, Sent, Sight, StackNumber};
-use crate::record::syntax::{Kind, Role, Statement};
+use crate::record::sight::{Place, Sent, Sight, Span, StackNumber};
+use crate::record::syntax::{Kind, Part, Role, Statement};
 use leasekv::text::excerpt;
 
 /// A call stack is told with at most this many places.
@@ -51,6 +51,27 @@ impl<'a> Code<'a> {
 
     pub(super) fn is_hub(&self, place: &Place) -> bool {
         self.hubs.contains(&(place.source, &*place.function))
+    }
+
+    /// Whether this part of a condition only tells the types of messages apart.
+    pub(super) fn dispatches(&self, test: &Statement, span: Span) -> bool {
+        let is_sent = |word: &str| self.senders.values().any(|kinds| kinds.contains(word));
+        let is_type = |part: &Part| match part.role {
+            Role::Word => ["get", "put"].contains(&&*part.name) || is_sent(&part.name),
+            _ => part.name.ends_with("type") && !part.name.starts_with("self."),
+        };
+        let inside = |span: Span| test.parts.iter().filter(move |part| span.contains(part.span));
+        let choices = test.parts(Role::Choice, span).filter(|choice| inside(choice.span).any(is_type));
+        self.is_hub(&test.place())
+            && choices.clone().next().is_some()
+            && inside(span).all(|part| choices.clone().any(|choice| choice.span.contains(part.span)))
+    }
+
+    /// Whether a statement waits for the socket, or uses the result of that.
+    pub(super) fn waits(&self, statement: &'a Statement) -> bool {
+        let selects = |other: &&Statement| other.names(Role::Call).any(|call| ["select", "poll"].contains(&call));
+        let mut results = self.body(statement).filter(selects).flat_map(|wait| wait.locals.iter().chain(&wait.writes));
+        selects(&statement) || results.any(|result| statement.part(Role::Read, result).is_some())
     }
 
     pub(super) fn file(&self, place: &Place) -> &'a str {
@@ -197,6 +218,12 @@ impl<'a> Code<'a> {
 /// The stack that made a message: the one that queued it, or else the one that sent it.
 pub(super) fn origin(sent: &Sent) -> StackNumber {
     sent.queued.unwrap_or(sent.stack)
+}
+
+/// Whether a statement assigns or changes a variable by its own name, and not as a part of an object.
+pub(super) fn assigns(statement: &Statement, variable: &str) -> bool {
+    let name = variable.trim_end_matches("']").rsplit(['.', '\'']).next();
+    statement.writes.iter().chain(&statement.locals).any(|target| Some(last_part(target)) == name)
 }
 
 /// `votes` for `self.state.votes`.

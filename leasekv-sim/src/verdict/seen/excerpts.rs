@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use super::code::{assigns, origin};
 use super::slice::{Link, Slice, Step, Weighted};
 use super::stalls::{Blocker, Stall};
 use super::view::{Point, STEP, View, shown};
-use crate::record::sight::{Edit, Exception, Place, Probe, Value};
-use crate::record::syntax::{Kind, Statement};
+use crate::record::sight::{Edit, Exception, Place, Probe, Sent, Value};
+use crate::record::syntax::{Kind, Role, Statement};
 use crate::record::time::nanoseconds;
 use crate::verdict::causes::{Excerpt, Mark, seconds};
 use leasekv::id::Id;
@@ -36,6 +37,16 @@ pub(super) fn ran<'a>(view: &View<'a>, point: Point, places: &'a [Place]) -> Opt
         .filter(|it| view.is_same_step(it.point, point) && it.recorded.is_some())
         .unwrap_or(start);
     draw(view, &[decided, start], &slice, None)
+}
+
+/// Where a field of a message came from. The helpers that send every message are searched last.
+pub(super) fn field(view: &View<'_>, point: Point, sent: &Sent, field: &str) -> Option<Excerpt> {
+    let sends = [view.code.makers(sent), view.code.places(origin(sent))].map(|places| Step::at(view, point, places));
+    let found =
+        sends.into_iter().flatten().map(|send| Slice::of_field(view, send, field)).find(|steps| !steps.is_empty());
+    // A missing field belongs where the others are.
+    let maker = || sends[0].filter(|send| send.statement.names(Role::Field).next().is_some()).map(|send| vec![send]);
+    draw(view, &found.or_else(maker)?, &[], None)
 }
 
 /// Why a get was answered, and with a value that lacks what came at the beginning of `stall`.
@@ -112,10 +123,11 @@ fn mark(view: &View<'_>, step: &Step<'_>, main: Point) -> Mark {
     let point = step.point;
     let (outcome, values) = step.recorded.map(|it| (it.outcome, it.values.clone())).unwrap_or_default();
     // Of several targets, the mark must tell which one has changed.
-    let is_clear = step.statement.writes.len() + step.statement.locals.len() == 1
-        || step.recorded.is_none() && step.span != step.statement.span();
-    let mut words =
-        Vec::from_iter((is_clear && matches!(step.link, Link::Change)).then(|| change(view, point)).flatten());
+    let is_clear = matches!(step.link, Link::Change)
+        && (step.statement.writes.len() + step.statement.locals.len() == 1
+            && assigns(step.statement, view.name(point.id, view.change(point.id, point.changes).variable))
+            || step.recorded.is_none() && step.span != step.statement.span());
+    let mut words = Vec::from_iter(is_clear.then(|| change(view, point)).flatten());
     words.extend((point.id != main.id).then(|| format!("in {}", point.id)));
     // Of a statement that left no record, the time is not known.
     let has_time = step.recorded.is_some() || !matches!(step.link, Link::Value);

@@ -106,7 +106,7 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
         "no_hello" | "no_second_hello" | "late_hello" => return places::start(view, cause, notes),
         "misdirected_answer" => return places::misdirected(view, notes),
         "incorrect" | "not_linearizable" if cause.is_story() => return wrong_get::explain(view, watched, cause, notes),
-        "incorrect" => return places::incorrect(view, notes),
+        "incorrect" => return places::incorrect(view, cause, notes),
         "not_linearizable" => return places::swallowed(view, since, notes),
         "early_answer" => {
             let put = view.requests().get(cause.evidence.first()?.request? as usize)?;

@@ -48,19 +48,25 @@ pub(super) fn sent(view: &View<'_>, id: Id, sent: &Sent, what: &str, notes: &mut
     notes.add_tested(view, view.before_send(id, sent), text, view.code.makers(sent));
 }
 
-/// Tells where a message was sent whose form is wrong. That may be the fault of a helper.
-fn malformed(view: &View<'_>, id: Id, sent: &Sent, what: &str, notes: &mut Notes) {
+/// Tells where a message was sent whose form, or whose `field`, is wrong. That may be the fault of a helper.
+fn malformed(view: &View<'_>, id: Id, sent: &Sent, what: &str, field: Option<&str>, notes: &mut Notes) {
     let queued =
         sent.queued.map_or_else(String::new, |it| format!(", from a queue that was filled{}", view.code.at(it)));
     let text = format!("{id} sent {what}{}{queued}", view.code.at(sent.stack));
-    notes.add_tested(view, view.before_send(id, sent), text, view.code.makers(sent));
+    let point = view.before_send(id, sent);
+    match field {
+        Some(field) => notes.add_shown(point, text, excerpts::field(view, point, sent, field)),
+        None => notes.add_tested(view, point, text, view.code.makers(sent)),
+    }
 }
 
 /// Tells where the first incorrect message was sent, and an earlier `ok` or `fail` with its MID.
-pub(super) fn incorrect(view: &View<'_>, notes: &mut Notes) -> Option<()> {
+pub(super) fn incorrect(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
     let (id, position) = view.sight.first_incorrect?;
     let first = view.sight.replica(id)?.sends.get(position)?;
-    malformed(view, id, first, "that message", notes);
+    let field =
+        cause.fact.split('`').nth(1).filter(|name| ["src", "dst", "leader", "type", "MID", "value"].contains(name));
+    malformed(view, id, first, "that message", field, notes);
     let mid = Some(Header::of(&first.text).mid).filter(|it| !it.is_empty())?;
     let answers = all_sends(view).filter(|(by, it)| {
         (it.time < first.time || *by == id && it.order < first.order) && !view.sight.is_for_replicas(it)
@@ -83,7 +89,7 @@ pub(super) fn start(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Op
     }
     let mute = replicas.clone().find(|it| it.hello.is_none() && it.is_alive())?;
     match view.replica(mute.id).sends.iter().find(|it| it.time >= mute.started) {
-        Some(first) => malformed(view, mute.id, first, "its first message", notes),
+        Some(first) => malformed(view, mute.id, first, "its first message", None, notes),
         None => {
             let wait = view.replica(mute.id).wait?;
             let text = format!("in the end, {} waits{}", mute.id, view.code.at(wait.stack));
@@ -96,7 +102,7 @@ pub(super) fn start(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Op
 pub(super) fn misdirected(view: &View<'_>, notes: &mut Notes) -> Option<()> {
     let first = view.report.observed.misdirected.as_ref()?;
     let is_it = |it: &&Sent| it.header.as_ref().is_some_and(|(to, kind)| *to == first.by && **kind == first.kind);
-    malformed(view, first.by, view.sight.replica(first.by)?.sends.iter().find(is_it)?, "it", notes);
+    malformed(view, first.by, view.sight.replica(first.by)?.sends.iter().find(is_it)?, "it", None, notes);
     Some(())
 }
 
@@ -219,7 +225,7 @@ pub(super) fn last_step(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -
     let death = view.report.observed.replicas.iter().find(|it| it.id == id)?.death.as_ref();
     if death.is_some_and(|it| it.sent_unreadable) {
         let it = replica.sends.iter().find(|it| it.handled == Some(time) && it.header.is_none())?;
-        malformed(view, id, it, "that datagram", notes);
+        malformed(view, id, it, "that datagram", None, notes);
         return Some(());
     }
     let raised = replica.exceptions.iter().rfind(|it| it.is_last).filter(|_| cause.kind != "hang");

@@ -47,11 +47,13 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
         replica.wait.is_some_and(|it| !it.is_for_socket && (is_old(it.time, SILENCE / 2) || is_old(read, 2 * SILENCE)))
     };
     let is_known = view.known_until == view.report.duration;
-    let reads = match replica.reads.last() {
-        Some(it) if it.time > since + SILENCE / 2 && is_known && !is_blocked(it.time) => {
+    let late_read =
+        replica.reads.last().filter(|read| read.time > since + SILENCE / 2 && is_known && !is_blocked(read.time));
+    let reads = match late_read {
+        Some(it) => {
             format!("; it still reads, last at {},{}", seconds(it.time), view.code.at(it.stack))
         }
-        _ => replica.wait.map_or_else(String::new, |wait| {
+        None => replica.wait.map_or_else(String::new, |wait| {
             let what = match (wait.is_for_socket, wait.has_timeout) {
                 (true, true) => "waits for a datagram or a timeout",
                 (true, false) => "waits for a datagram, without a timeout,",
@@ -64,7 +66,7 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
     let end = if end_of(id) == view.report.duration { "the run ended at " } else { "" };
     let text = format!("{said} until {end}{}{reads}", seconds(end_of(id)));
     // Where a replica is blocked tells more than any condition that it has tested before.
-    let wait = replica.wait.filter(|it| it.time + SILENCE / 2 < end_of(id));
+    let wait = replica.wait.filter(|it| late_read.is_none() && it.time + SILENCE / 2 < end_of(id));
     let wait = wait.map(|it| (view.after(id, it.time), view.code.places(it.stack)));
     match wait {
         Some((point, places)) => notes.add_tested(view, point, text, places),

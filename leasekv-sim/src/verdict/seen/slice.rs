@@ -18,8 +18,8 @@
 //! | 2 | 0.997 | `ONE_OPERATION` | line 1: `OLD_COMPUTATION` | 0.997 × 0.5 / (0.5 + 0.5) = 0.498 |
 //! | 1 | 0.498 | `COMPUTATION` | none | 0.498 |
 
-use super::code::last_part;
-use super::stalls::{Blocker, Stall};
+use super::code::{assigns, last_part};
+use super::stalls::{Blocker, Stall, is_role_or_type};
 use super::view::{Point, View};
 use crate::record::sight::{Expression, Place, Probe, Span};
 use crate::record::syntax::{Kind, Part, Role, Statement};
@@ -142,13 +142,10 @@ impl<'a> Step<'a> {
         self.statement.parts(role, self.span)
     }
 
-    /// Whether it only reads the socket, or tells the clients' requests from other messages.
+    /// Whether it only receives or dispatches a message, without dropping it.
     fn is_routine(&self, view: &View<'_>) -> bool {
-        let is_dispatch = self.parts(Role::Choice).next().is_some()
-            && self.parts(Role::Word).all(|it| ["get", "put"].contains(&&*it.name))
-            && self.parts(Role::Operation).next().is_none()
-            && view.code.is_hub(&self.statement.place());
-        is_dispatch || self.parts(Role::Call).any(|it| ["recv", "recvfrom"].contains(&&*it.name))
+        !matches!(self.link, Link::Blocks(_)) && view.code.dispatches(self.statement, self.span)
+            || self.parts(Role::Call).any(|call| ["recv", "recvfrom", "loads"].contains(&&*call.name))
     }
 
     fn own_share(&self) -> f64 {
@@ -180,7 +177,15 @@ impl<'v, 'a> Slice<'v, 'a> {
     pub(super) fn of(view: &'v View<'a>, starts: &[Step<'a>], stall: Option<Stall>) -> Vec<Weighted<'a>> {
         let mut slice = Slice { view, stall, found: Vec::new() };
         starts.iter().for_each(|it| slice.follow(1.0 / starts.len() as f64, *it, &mut Vec::new()));
-        slice.found.retain(|found| !found.step.is_routine(view));
+        // A wait matters only if its timeout has ended, or fails to.
+        let is_timeout = |step: &Step<'a>| match step.link {
+            Link::Blocks(_) => view.code.waits(step.statement),
+            _ => starts.iter().any(|start| start.is(step)) && view.trigger(step.point).is_none(),
+        };
+        let has_timeout = slice.found.iter().any(|found| is_timeout(&found.step));
+        slice.found.retain(|Weighted { step, .. }| {
+            !step.is_routine(view) && (has_timeout || !view.code.waits(step.statement))
+        });
         slice.found.sort_by(|a, b| b.weight.total_cmp(&a.weight));
         let mut merged: Vec<Weighted<'a>> = Vec::new();
         for found in slice.found {
@@ -191,6 +196,25 @@ impl<'v, 'a> Slice<'v, 'a> {
         }
         merged.sort_by(|a, b| b.weight.total_cmp(&a.weight));
         merged
+    }
+
+    /// The expression that gave a field of a message, and then those that copied it.
+    pub(super) fn of_field(view: &'v View<'a>, send: Step<'a>, field: &str) -> Vec<Step<'a>> {
+        let slice = Slice { view, stall: None, found: Vec::new() };
+        let value =
+            |all: Vec<Weighted<'a>>| all.last().map(|last| last.step).filter(|step| step.statement.kind != Kind::Test);
+        let frames = slice.frames(send).flat_map(|frame| [Some(frame), value(slice.results(frame))]).flatten();
+        let mut makers = frames.map(|frame| slice.field(frame, field));
+        let last = makers.find(|maker| maker.statement.part(Role::Field, field).is_some());
+        let origin = |step: &Step<'a>| match step.parts(Role::Read).collect::<Vec<_>>()[..] {
+            _ if step.parts(Role::Call).next().is_some() => value(slice.results(*step)),
+            [copied] => value(slice.origins(*step, &copied.name)),
+            _ => None,
+        };
+        let steps = std::iter::successors(last, origin).take_while(|step| !step.is_routine(view));
+        let mut steps: Vec<_> = steps.take(MAX_DEPTH).collect();
+        steps.reverse();
+        steps
     }
 
     fn follow(&mut self, weight: f64, step: Step<'a>, path: &mut Vec<Step<'a>>) {
@@ -388,6 +412,16 @@ impl<'v, 'a> Slice<'v, 'a> {
         };
         let point = view.before_change(step.point.id, at.filter(|_| view.is_watched(step.point.time))?);
         let change = Step { link: Link::Change, ..Step::at(view, point, view.changers(point))? };
+        // A default from the body of a class is first seen when its object gets a name.
+        let is_default =
+            |other: &Statement| other.scope != 0 && !other.is_silent && view.code.function(other).is_none();
+        if view.history_before(point, view.change(point.id, point.changes).variable).is_empty()
+            && !assigns(change.statement, path)
+            && change.statement.part(Role::Field, last_part(path)).is_none()
+            && view.code.statements().any(|other| assigns(other, path) && is_default(other))
+        {
+            return None;
+        }
         let mut probes = view.probes_before(point).take_while(|it| it.changes == point.changes);
         Some(change.with(probes.find(|it| view.is_probe_of(it, change.statement))).narrowed(last_part(path)))
     }
@@ -419,6 +453,11 @@ impl<'v, 'a> Slice<'v, 'a> {
             // While the variable moves, an assignment that has worked before is not missed.
             writers.retain(|it| is_stuck || !view.has_changed(it));
             let blockers = stall.blockers(view, &writers);
+            // A test that holds up the very assignment that it waits for needs no further reason.
+            let is_circular = is_stuck && blockers.iter().any(|blocker| blocker.test.is(step.statement));
+            if is_circular && step.own_share() <= share::PLAIN && !is_role_or_type(path) {
+                return found;
+            }
             let all = if is_stuck && step.own_share() <= share::PLAIN { share::STUCK_WRITERS } else { share::UNLIKELY };
             found.extend(blockers.iter().map(|blocker| Step::blocking(*blocker).weighted(all / blockers.len() as f64)));
         }

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use super::code::last_part;
+use super::roles::has_any;
 use super::view::{Point, STEP, View};
 use crate::record::sight::Probe;
 use crate::record::syntax::{Kind, Role, Statement};
@@ -82,6 +83,10 @@ impl Stall {
     }
 }
 
+pub(super) fn is_role_or_type(path: &str) -> bool {
+    has_any(last_part(path), &["role", "state", "status", "type", "kind"])
+}
+
 struct Search<'v, 'a> {
     view: &'v View<'a>,
     visited: HashSet<(usize, u32)>,
@@ -118,14 +123,35 @@ impl<'a> Search<'_, 'a> {
         let (time, id) = stall.last_run(view, test).filter(|it| view.is_watched(it.0.saturating_sub(STEP)))?;
         let probe = view.replica(id).probes.iter().rfind(|it| view.is_probe_of(it, test) && view.is_watched(it.time));
         let point = probe.map_or_else(|| view.after(id, time), |it| view.at_probe(id, it));
-        // A test for a type or a role only waits for the statements that send or set it.
         let decided = probe.and_then(|it| it.expressions.first());
         let values: Vec<&str> = decided.iter().flat_map(|it| &it.values).map(|it| it.1.trim_matches('\'')).collect();
-        let words = test.parts(Role::Word, decided.map_or(test.span(), |it| it.span)).map(|it| &*it.name);
+        let span = decided.map_or(test.span(), |it| it.span);
+        let words = test
+            .parts(Role::Choice, span)
+            .flat_map(|choice| test.parts(Role::Word, choice.span))
+            .map(|word| &*word.name);
         let has_it = matches!(values[..], [one, other] if one == other)
             || matches!(values[..], [one] if words.clone().any(|it| it == last_part(one)));
-        let earlier = self.producers(stall, |word| !has_it && words.clone().any(|it| it == word));
-        Some(if earlier.is_empty() { vec![Blocker { test, point, probe, skipped }] } else { earlier })
+        // A test for a type or a role only waits for the statements that send or set it, unlike one of any other variable.
+        let tests_variable = test.parts(Role::Read, span).any(|read| {
+            !is_role_or_type(&read.name)
+                && words.clone().all(|word| word != last_part(&read.name))
+                && code.writers(&read.name).next().is_some()
+        });
+        let is_awaited = |word: &str| !has_it && !tests_variable && words.clone().any(|it| it == word);
+        let earlier = self.producers(stall, is_awaited);
+        // Reading and dispatching are not at fault if they have worked before, or have had nothing to work on.
+        let has_run = |statement: &Statement| stall.anywhere().last_run(view, statement).is_some();
+        let is_sound = if code.dispatches(test, span) {
+            let senders = code.producers(is_awaited);
+            has_run(skipped)
+                || !senders.is_empty() && !senders.into_iter().any(has_run)
+                || words.clone().all(|word| ["get", "put"].contains(&word))
+                    && view.ids().flat_map(|id| &view.replica(id).reads).all(|read| view.sender(read).is_none())
+        } else {
+            code.waits(test) && view.replica(id).reads.last().is_none_or(|read| read.time < stall.since + GRACE)
+        };
+        Some(if earlier.is_empty() && !is_sound { vec![Blocker { test, point, probe, skipped }] } else { earlier })
     }
 
     /// The blockers of a function that is not called.

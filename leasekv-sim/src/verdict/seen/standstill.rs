@@ -6,13 +6,14 @@ use std::time::Duration;
 use super::puts::{Holdings, whereabouts};
 use super::roles::number;
 use super::stalls::Stall;
-use super::steps::{add_handling, add_reaction, kind, reading, tested};
+use super::steps::{add_handling, add_reaction, kind, reading, step, tested};
 use super::view::{Header, Point, STEP, View, list};
 use super::{Notes, Watched, checks, excerpts, places, silence};
 use crate::record::exchange::Request;
 use crate::record::journal::Fate;
+use crate::record::observed::Unanswered;
 use crate::record::sight::{Edit, Place, Read, Sent};
-use crate::record::syntax::Statement;
+use crate::record::syntax::{Kind, Statement};
 use crate::verdict::causes::{Claim, Diagnosis, seconds};
 use leasekv::id::Id;
 
@@ -36,6 +37,29 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
         }
         return;
     };
+    // Neither elections nor replication explain a request that is dropped.
+    if let Some((id, request, read)) = ignored(view, watched, since) {
+        let (time, op) = (seconds(read.time), request.op.name());
+        let text = format!(
+            "at {time}, {id} read {op} #{}, and ignored it: it neither kept nor answered that message",
+            request.number
+        );
+        match step(view, id, read).0 {
+            [] => add_reaction(view, id, read, (&text, true), notes),
+            // What it sent next does not concern the request.
+            _ => notes.add(view.after_read(id, read), text),
+        }
+        notes.values(view, view.after_read(id, read), &roles.variables(view, id));
+        notes.settled.extend([Claim::NeedlessElections, Claim::ImpatientCandidates]);
+        notes.settled.extend(roles.reign_at(view.after_read(id, read)).map(|_| Claim::FollowerIgnoresClients));
+        let stall = Stall { id: Some(id), since: Duration::ZERO };
+        let blockers = stall.blockers(view, &goal(view, stall, None, &["ok"]));
+        let drops = |test: &Statement| test.kind == Kind::Function || view.code.dispatches(test, test.span());
+        let skipped: Vec<_> =
+            blockers.iter().filter(|blocker| drops(blocker.test)).map(|blocker| blocker.skipped).collect();
+        stalled(view, &skipped, stall, notes);
+        return;
+    }
     let request =
         cause.evidence.iter().filter(|it| !it.is_guess).find_map(|it| view.requests().get(it.request? as usize));
     // The leader that lasted longest in that time.
@@ -113,6 +137,37 @@ fn stalled<'a>(view: &View<'a>, wanted: &[&'a Statement], stall: Stall, notes: &
     Some(())
 }
 
+/// The attempts that reached a replica while it was watched, and that it had time to answer.
+fn unanswered<'a>(view: &View<'a>, since: Duration) -> impl DoubleEndedIterator<Item = &'a Unanswered> + Clone {
+    let open = view.report.observed.unanswered.iter().filter(move |it| it.fate == Fate::UnderWay && it.time >= since);
+    let open = open.filter(|it| it.time + NEAR / 2 < view.report.duration);
+    open.filter(|it| view.is_watched(it.time + STEP) && it.to.is_some_and(|id| view.is_replica(id)))
+}
+
+/// The last unanswered request that a leader read, if it left no trace and none of its kind ever got `ok`. If leaders
+/// came and went and nobody answered anything, any replica's read will do.
+fn ignored<'a>(view: &View<'a>, watched: &Watched<'_>, since: Duration) -> Option<(Id, &'a Request, &'a Read)> {
+    let leads = |id: Id, time: Duration| watched.roles.reign_at(view.after(id, time)).is_some();
+    let are_mute = watched.roles.reigns.len() >= MANY_ELECTIONS
+        && view.report.observed.replicas.iter().all(|replica| replica.answers == 0);
+    let mut open = unanswered(view, since);
+    let at_leader = open.clone().rfind(|attempt| attempt.to.is_some_and(|id| leads(id, attempt.time)));
+    let attempt = at_leader.or(open.next_back())?;
+    let (id, mid, request) = (attempt.to?, attempt.mid.as_str(), view.requests().get(attempt.request as usize)?);
+    let (replica, end) = (view.replica(id), view.after(id, view.watched_until?));
+    let read = replica.reads.iter().find(|read| read.text.contains(mid) && view.is_watched(read.time + STEP))?;
+    let has_trace = |text: &str| {
+        replica.sends.iter().any(|sent| sent.text.contains(text))
+            || !Holdings::new(view, id, &HashSet::from([text])).kept(view, end, text).is_empty()
+    };
+    let is_served = view.requests().iter().any(|other| other.op == request.op && other.ok.is_some());
+    (!is_served
+        && (are_mute || leads(id, read.time))
+        && !has_trace(mid)
+        && !request.value.as_deref().is_some_and(has_trace))
+    .then_some((id, request, read))
+}
+
 /// Finds a request that was never answered, and its read. It prefers one that waits for `suspect` or `leader`.
 fn waiting<'a>(
     view: &View<'a>,
@@ -121,10 +176,7 @@ fn waiting<'a>(
     suspect: Option<Id>,
     since: Duration,
 ) -> Option<(Id, &'a Request, &'a Read)> {
-    let open = view.report.observed.unanswered.iter().filter(|it| it.fate == Fate::UnderWay && it.time >= since);
-    // The last requests of a run had no time to be answered.
-    let open = open.filter(|it| it.time + NEAR / 2 < view.report.duration);
-    let open = open.filter(|it| view.is_watched(it.time + STEP) && it.to.is_some_and(|id| view.is_replica(id)));
+    let open = unanswered(view, since);
     let at = |id: Option<Id>| open.clone().filter(move |it| it.to == id);
     let attempt = match suspect {
         Some(_) => at(suspect).next(),

@@ -44,7 +44,7 @@ pub(super) fn arrival(view: &View<'_>, read: &Read) -> String {
 }
 
 /// The sends after a read, and the point at which its step ends.
-fn step<'a>(view: &View<'a>, id: Id, read: &Read) -> (&'a [Sent], Point) {
+pub(super) fn step<'a>(view: &View<'a>, id: Id, read: &Read) -> (&'a [Sent], Point) {
     let start = view.after_read(id, read);
     let next = view.replica(id).reads.get(view.reads_before(start).len()).filter(|it| it.time <= read.time + STEP);
     let end = match next {
@@ -116,7 +116,10 @@ pub(super) fn add_reaction(view: &View<'_>, id: Id, read: &Read, (start, is_need
         _ => format!("{start}; then it {}", parts.join(", and ")),
     };
     let caption = Some(sentence(&parts));
-    let test = last_test(view, point, end).filter(|_| sends.is_empty());
+    let is_handled = !parts.is_empty() && view.sender(read).is_some();
+    let passes_on =
+        |place| is_handled && view.code.statement(place).is_some_and(|test| view.code.dispatches(test, test.span()));
+    let test = last_test(view, point, end).filter(|(_, place)| sends.is_empty() && !passes_on(*place));
     if let Some((probe, place)) = test {
         parts.push(format!("{} at {}", tested(view, place, Some(probe)), view.code.place(place)));
     }
