@@ -58,6 +58,10 @@ pub struct Counters {
 }
 
 impl Counters {
+    pub(crate) fn retries(&self) -> u64 {
+        self.redirects + self.get_failures + self.put_failures
+    }
+
     /// Records that replicas sent each other `number` messages of type `kind`.
     pub fn count_messages(&mut self, kind: &str, number: u64) {
         self.total_msgs += number;

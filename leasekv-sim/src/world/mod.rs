@@ -13,6 +13,7 @@
 //! | [`client`] | the clients' requests, and their reactions to answers | send anything |
 //! | [`network`] | which messages are lost or blocked | deliver anything |
 //! | [`message_faults`] | which messages are delayed or duplicated | deliver anything |
+//! | `storm` | when the retries of a storm are passed on | delay a message between replicas |
 //! | [`schedule`] | the times of requests and events | depend on what they do |
 //! | [`put_tracker`] | detects puts acknowledged before a quorum could have confirmed them | influence anything |
 //! | [`observer`] | collects observations that help to explain the result | influence anything |
@@ -32,6 +33,7 @@ pub mod random;
 pub mod replica_states;
 pub mod schedule;
 pub mod simulation;
+pub(crate) mod storm;
 pub mod turn;
 
 /// The target of the simulation's log messages. They begin with the run's time, so the logger adds nothing.

@@ -296,6 +296,12 @@ impl Observer {
         self.attempts.insert(mid, attempt);
     }
 
+    pub(super) fn note_still_held(&mut self, mid: Mid, now: Duration) {
+        if let Some(number) = self.attempts.get(&mid).map(|attempt| attempt.request) {
+            self.update_request(number, |request| request.received = request.received.map(|(_, id)| (now, id)));
+        }
+    }
+
     /// Records that a replica answers with `ok`.
     pub fn note_ok(&mut self, by: usize, mid: &str, now: Duration) {
         self.note_answer(by, now);

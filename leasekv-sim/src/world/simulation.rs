@@ -17,10 +17,11 @@ use super::output::Output;
 use super::random::{Stream, StreamRng};
 use super::replica_states::ReplicaStates;
 use super::schedule::{Due, Schedule};
+use super::storm;
 use super::turn::Turn;
 use crate::config::{Config, PlannedEvent};
 use crate::fault::{FaultKind, KillMode, Sides, Who};
-use crate::protocol::message::{Answer, AnswerKind, Body, ClientRequest, Envelope, Op};
+use crate::protocol::message::{Answer, AnswerKind, Body, ClientRequest, Envelope, Mid, Op};
 use crate::protocol::roster::Roster;
 use crate::record::host_delays::HostDelays;
 use crate::record::journal::{Fate, Journal, MessageNumber};
@@ -40,12 +41,8 @@ const RETRIES_AFTER_FAILURE: usize = 5_000;
 /// requests that wait are enough to fail the run.
 const RETRIES_IN_STALL: usize = if cfg!(test) { 500 } else { 5_000 };
 const STALL: Duration = Duration::from_secs(10);
-/// A run with this many retries has a storm. From then on, requests that were refused `STORM_REFUSALS` times share
-/// one retry in each `STORM_PACE`.
+/// No storm is slowed down before a run has this many retries.
 pub const STORM_RETRIES: usize = if cfg!(test) { 200 } else { 20_000 };
-const STORM_REFUSALS: u32 = 20;
-/// This is short enough that a storm still keeps a time-out of 10 ms for `select` from expiring, as in real time.
-const STORM_PACE: Duration = Duration::from_micros(250);
 
 /// What is needed to tell that a storm of retries is hopeless.
 #[derive(Clone, Copy, Debug, Default)]
@@ -141,13 +138,24 @@ impl<P: Clone> Simulation<P> {
     }
 
     /// Returns how long to hold back `request`. A storm that may still end cannot be cut off, so it is slowed down.
+    #[deprecated = "the Python driver paces retries by the replicas' time-outs"]
     pub fn pace(&mut self, request: &ClientRequest) -> Duration {
-        let is_storm = self.retries() >= STORM_RETRIES && self.clients.refusals(request.mid) >= STORM_REFUSALS;
+        let is_storm = self.is_in_storm(request.mid);
         let Some(watch) = self.storm_watch.as_mut().filter(|_| is_storm) else {
             return Duration::ZERO;
         };
-        watch.paced_until = watch.paced_until.max(self.output.now) + STORM_PACE;
+        watch.paced_until = watch.paced_until.max(self.output.now) + storm::QUICK_PACE;
         watch.paced_until.saturating_sub(self.output.now)
+    }
+
+    /// Whether the request of the attempt `mid` belongs to a storm of retries.
+    pub(crate) fn is_in_storm(&self, mid: Mid) -> bool {
+        storm::is_storm(self.retries() as u64, self.config.requests) && self.clients.refusals(mid) >= storm::REFUSALS
+    }
+
+    /// Records that a retry has been held back until now, so that its replica is not blamed for the wait.
+    pub(crate) fn note_still_held(&mut self, mid: Mid) {
+        self.output.observer.note_still_held(mid, self.output.now);
     }
 
     fn retries(&self) -> usize {
@@ -220,8 +228,10 @@ impl<P: Clone> Simulation<P> {
         if *now < since + STALL || retries < retries_before + RETRIES_IN_STALL {
             return None;
         }
-        // Counting the waiting requests is slow, so look again only after as many further retries.
-        watch.stalled_since.1 = retries;
+        // Counting the waiting requests is slow, so look again only after as many further retries. A slowed storm takes
+        // as long for far fewer.
+        let is_slowed = storm::is_storm(retries as u64, self.config.requests);
+        watch.stalled_since.1 = if is_slowed { retries - RETRIES_IN_STALL * 19 / 20 } else { retries };
         let waiting = self.clients.unanswered();
         let would_fail = !self.clients.any_put_acknowledged()
             || waiting.gets as f64 > counters.generated_get as f64 * self.config.maximum_get_fail_fraction

@@ -31,6 +31,8 @@ MAX_EXCEPTIONS = 200
 MAX_NOTES = 100_000
 # A program that neither sends nor reads is looked at once in this time, however often it polls.
 IDLE_NS = 25_000_000
+# So is one whose last so many datagrams have all refused a client.
+STORM_REFUSALS = 100
 # The containers inside all variables are compared in one of so many looks.
 DEEP_EVERY = 64
 # The processor time is reported in steps of so many seconds.
@@ -226,7 +228,7 @@ class Watch(Places):
         self.protocol: object = None
         # By stack: the last time, the last text, and the count.
         self.exceptions: dict[int, tuple[int, str, int]] = {}
-        self.looks = self.events_at_look = self.idle_until = 0
+        self.looks = self.events_at_look = self.idle_until = self.refusals = 0
         self.reported_time = 0.0
         self.is_on = True
         self.tracer = self.enter
@@ -346,6 +348,7 @@ class Watch(Places):
 
     def sent(self, frame: FrameType, datagram: bytes, queued: int = 0) -> None:
         self.untraced(self.before_event, frame)
+        self.refusals = self.refusals + 1 if b'"redirect"' in datagram or b'"fail"' in datagram else 0
         super().sent(frame, datagram, self.variables.queues.take(datagram))
 
     def read(self, frame: FrameType, datagram: bytes, size: int) -> None:
@@ -353,7 +356,8 @@ class Watch(Places):
         super().read(frame, datagram, size)
 
     def before_turn(self, frame: FrameType) -> None:
-        if self.variables.events != self.events_at_look or self.bench.now >= self.idle_until:
+        is_active = self.variables.events != self.events_at_look and self.refusals < STORM_REFUSALS
+        if is_active or self.bench.now >= self.idle_until:
             self.idle_until = self.bench.now + IDLE_NS
             self.untraced(self.look, frame)
 

@@ -30,7 +30,7 @@ use crate::drivers::virtual_time::oversleep::Oversleep;
 use crate::drivers::virtual_time::queue::Queue;
 use crate::fault::FaultKind;
 use crate::protocol::datagram::{self, DecodeError};
-use crate::protocol::message::Body;
+use crate::protocol::message::{AnswerKind, Body, Mid};
 use crate::protocol::roster::Roster;
 use crate::protocol::stderr::Tail;
 use crate::record::host_delays::HostDelays;
@@ -44,6 +44,7 @@ use crate::verdict::report::Report;
 use crate::world::interface::{Action, Input};
 use crate::world::random::{Stream, StreamRng};
 use crate::world::simulation::Simulation;
+use crate::world::storm::HeldRetries;
 use leasekv::id::Id;
 
 /// The shortest and the longest time that a datagram takes between a replica and the simulator.
@@ -229,6 +230,7 @@ struct Driver<'o> {
     queue: Queue<(usize, Event)>,
     /// Each datagram has its position among its replica's sends in the sight, if there was room for it.
     inboxes: Inboxes<(Vec<u8>, Option<usize>)>,
+    held: HeldRetries<(Mid, Rc<[u8]>, MessageNumber)>,
     hop_rng: StreamRng,
     drift_rng: StreamRng,
     timings: Timings,
@@ -275,6 +277,7 @@ impl<'o> Driver<'o> {
             directories,
             queue: Queue::new(),
             inboxes: Inboxes::new(roster.replicas()),
+            held: HeldRetries::new(roster.replicas()),
             hop_rng: Stream::LoopbackLatency.rng(spec.seed),
             drift_rng: Stream::ClockRates.rng(spec.seed),
             timings: Timings::new(spec.machine, spec.seed),
@@ -331,7 +334,8 @@ impl<'o> Driver<'o> {
                 None => deadline,
             };
             let (replica_at, replica) = self.next_replica();
-            let next = event_at.min(inbox_at).min(fires_at).min(replica_at);
+            let (retry_at, retry_to) = self.held.next_due().unwrap_or((Duration::MAX, 0));
+            let next = event_at.min(inbox_at).min(fires_at).min(replica_at).min(retry_at);
             let is_replayed = self.replay.as_ref().is_some_and(|it| it.gap.is_some() || next.max(self.now) >= it.until);
             if is_replayed || self.console.as_ref().is_some_and(|it| it.borrow().has_quit) {
                 return Ok(());
@@ -352,6 +356,11 @@ impl<'o> Driver<'o> {
                 self.fire(context)?;
                 if let Some(oversleep) = &mut self.oversleep {
                     oversleep.draw();
+                }
+            } else if retry_at == next {
+                if let Some((mid, bytes, number)) = self.held.release(retry_to, self.now) {
+                    self.simulation.note_still_held(mid);
+                    self.post(retry_to, bytes, number, Duration::ZERO);
                 }
             } else {
                 turns += 1;
@@ -530,6 +539,7 @@ impl<'o> Driver<'o> {
         replica.busy_until = turn.now;
         match turn.next {
             Next::Waits(until) if until > turn.now => {
+                self.held.note_wait(index, turn.now, until);
                 replica.waits_until = until.saturating_add(self.timings.wake_up_delay());
             }
             Next::Waits(until) => replica.waits_until = until,
@@ -573,6 +583,11 @@ impl<'o> Driver<'o> {
             };
             Some((to, Arc::from(&*envelope.kind)))
         });
+        if let Ok(Body::Answer(answer)) = decoded.as_ref().map(|envelope| &envelope.body)
+            && answer.kind == AnswerKind::Ok
+        {
+            self.held.note_ok(self.now, Mid::parse(&answer.mid).is_some_and(|mid| self.simulation.is_in_storm(mid)));
+        }
         let input = match decoded {
             Err(DecodeError::Unreadable(why)) => Input::Unreadable(from, why),
             Err(DecodeError::Malformed(why)) => Input::Malformed(from, why),
@@ -644,14 +659,19 @@ impl<'o> Driver<'o> {
                 Action::Deliver { to, payload, delay } => self.post(to, payload, number, delay),
                 Action::Request { to, request } => {
                     let bytes = datagram::encode(&request, self.roster.replica(to));
-                    let delay = self.simulation.pace(&request);
-                    self.post(to, bytes.into(), number, delay);
+                    match self.simulation.is_in_storm(request.mid) {
+                        true => self.held.hold(to, (request.mid, bytes.into(), number)),
+                        false => self.post(to, bytes.into(), number, Duration::ZERO),
+                    }
                 }
                 Action::Fault(replica, fault) => match fault {
                     FaultKind::Kill { .. } => {
                         self.stop(replica);
                         self.replicas[replica].waiting.clear();
                         self.inboxes.close(replica);
+                        while let Some((_, bytes, number)) = self.held.release(replica, self.now) {
+                            self.post(replica, bytes, number, Duration::ZERO);
+                        }
                     }
                     FaultKind::Start { wiped, .. } => {
                         self.start(replica, wiped)?;
@@ -698,6 +718,7 @@ impl<'o> Driver<'o> {
     fn finish(self) -> Played {
         drop(self.replicas);
         let mut simulation = self.simulation;
+        self.held.into_retries().for_each(|(mid, ..)| simulation.note_still_held(mid));
         let recording = simulation.take_journal().zip(self.states);
         let printed = self.outputs.printed();
         let recording = recording.map(|(journal, states)| {
