@@ -10,7 +10,6 @@ use super::jobs::{News, RunSettings, run_all_looking};
 use super::plan::Task;
 use crate::drivers::python::run::Look;
 use crate::drivers::real::processes::RunContext;
-use crate::show::paint::Paint;
 use crate::show::reasons::Told;
 use crate::show::why;
 use crate::trace::{Trace, file};
@@ -23,8 +22,7 @@ const MAX_SEEDS: usize = 50;
 
 /// Whether a run can be repeated. A hang or a storm would take its time again.
 pub fn is_cheap(report: &Report) -> bool {
-    let counters = &report.counters;
-    !report.ended_early() && counters.redirects + counters.get_failures + counters.put_failures < STORM_RETRIES as u64
+    !report.ended_early() && report.counters.retries() < STORM_RETRIES as u64
 }
 
 /// A failed run that will be repeated to check that it is reproducible.
@@ -84,7 +82,7 @@ pub(super) fn repeat(
     look: Look,
     context: &mut RunContext<'_>,
 ) -> Result<String, String> {
-    let paint = Paint::new(context.terminal.colour());
+    let paint = context.terminal.paint();
     let settings = RunSettings { show_notes: false, show_output: false, ..settings };
     let key = |task: &Task| (task.config.name.clone(), task.seed);
     let before: HashMap<_, u64> = failed.iter().map(|run| (key(&run.task), run.digest)).collect();

@@ -15,6 +15,8 @@ use crate::record::history;
 use crate::show::paint::Paint;
 use crate::show::progress::{self, ProgressLog, ProgressState};
 use crate::show::summary;
+use crate::show::terminal::columns;
+use crate::show::wrap::fitted;
 use crate::trace::results;
 use crate::verdict::samples::{RunMode, Sample, Sweep};
 use leasekv::replica::Options;
@@ -37,7 +39,7 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
     let runs = seeds.count() * plan.tasks.len() as u64;
     // Ignore a write error here. If stdout is closed, the error comes up again when the results are printed.
     let heading = plan.heading(Paint::new(false));
-    let _ = io::stdout().write_all(heading.as_bytes());
+    let _ = io::stdout().write_all(fitted(&heading, columns()).as_bytes());
     let bar = progress::of_sweeps(runs);
     let log = (!io::stderr().is_terminal()).then(|| Mutex::new(ProgressLog::new()));
     let count_run = || {
@@ -94,7 +96,7 @@ pub fn report_summary(batch: &Summary<'_>, outputs: BatchOutputs, signal: Option
     batch.write_grades(outputs.grades, &mut written);
     text += &written.summary();
     let mut errors = written.errors;
-    match io::stdout().lock().write_all(text.as_bytes()) {
+    match io::stdout().lock().write_all(fitted(&text, columns()).as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             errors.push(format!("stdout: {error}"));
         }

@@ -114,7 +114,7 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
     let total = plan.tasks.len();
     let is_python = matches!(plan.replicas, ReplicaMode::Python(..));
     if plan.is_suite || plan.is_repeated {
-        let paint = Paint::new(context.terminal.colour());
+        let paint = context.terminal.paint();
         context.terminal.text(plan.heading(paint));
     }
     let settings = RunSettings {
@@ -126,7 +126,7 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
         directories: plan.directories.as_deref(),
     };
     let mut collector = ResultCollector {
-        paint: Paint::new(context.terminal.colour()),
+        paint: context.terminal.paint(),
         is_suite: plan.is_suite,
         is_repeated: plan.is_repeated,
         shows_output: plan.show_output,
@@ -181,8 +181,11 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
     if plan.is_suite && !plan.is_repeated {
         let columns = context.terminal.columns();
         let table = table::table(&reports, total, paint, columns);
-        let repeats = output::fitted(&repeats.summary(), columns);
-        context.terminal.text(format!("\n{repeats}{table}{}", output::fitted(plan.outputs.caveat, columns)));
+        context.terminal.text(format!("\n{}{table}{}", repeats.summary(), plan.outputs.caveat));
+        // In a terminal, the table has pushed the explanations off the screen.
+        if columns.is_some() {
+            context.terminal.text(repeats.causes(paint));
+        }
         if complete < total {
             let note =
                 format!("Interrupted: {complete} {} run.\n", if complete == 1 { "test was" } else { "tests were" });
@@ -395,7 +398,7 @@ impl ResultCollector<'_> {
             let description = description.map_or_else(|| excerpt(purpose, MAX_PURPOSE), str::to_owned);
             let is_known = report.main_cause().and(run.1.first()).is_some_and(|it| self.repeats.knows(it));
             let run = if is_known { (report, &[][..]) } else { run };
-            return terminal.text(output::line_of_test(&description, run, told, paint, terminal.columns()));
+            return terminal.text(output::line_of_test(&description, run, told, paint));
         }
         let mut end = [output::verdict(run, paint), self.chart(report, terminal)];
         // A failed run ends with what matters.

@@ -104,7 +104,8 @@ impl WorstRuns {
     /// Returns a table of the failures and their frequencies. It is empty if there were none.
     pub fn table(&self, sweeps: &[Sweep]) -> String {
         let kinds: Vec<&FailureKind> = self.kinds.iter().map(|(kind, _)| kind).collect();
-        failure_kinds::table(&kinds, sweeps, replay::report_command) + &self.shrink_commands(sweeps)
+        failure_kinds::table_within(crate::show::terminal::columns(), &kinds, sweeps, replay::report_command)
+            + &self.shrink_commands(sweeps)
     }
 
     /// Suggests `--shrink` for each worst run to which it applies.

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use annotate_snippets::{AnnotationKind, Group, Level, Renderer, Snippet};
+use console::{Style, measure_text_width as width};
 
 use super::paint::Paint;
 use super::reasons::sanitize;
+use super::wrap::pieces_of_code;
 use crate::verdict::causes::{Excerpt, Mark, seconds};
 
 /// The renderer must not cut lines: an excerpt's own limits are lower.
@@ -13,6 +15,8 @@ const WIDTH: usize = 10_000;
 /// A label goes on in the next line after about this many columns of source, with this indentation.
 const LABEL_END: usize = 120;
 const LABEL_INDENT: usize = 8;
+/// Source is never folded into fewer columns.
+const MIN_ROOM: usize = 24;
 
 /// Returns the lines of the drawing. Each begins with a space, and none is blank.
 pub(super) fn lines(excerpt: &Excerpt, paint: Paint) -> Vec<String> {
@@ -49,7 +53,70 @@ fn of_file(excerpt: &Excerpt, is_main: bool, paint: Paint) -> Vec<String> {
             }
         }
     }
+    let columns = paint.columns.map_or(usize::MAX, usize::from);
+    if lines[1..].iter().any(|line| width(line) > columns) {
+        lines.truncate(1);
+        let room = columns.saturating_sub(margin.len() + "  | ".len()).max(MIN_ROOM);
+        for &line in &all {
+            for (at, row) in folded(excerpt, is_main, line, (common_indent(&all), room), paint).iter().enumerate() {
+                let number = if at == 0 { line.0.to_string() } else { String::new() };
+                let margin = format!("{number:>0$} |", margin.len());
+                lines.push(format!(" {} {row}", paint.apply(Style::new().blue().bright().bold(), &margin)));
+            }
+        }
+    }
     lines
+}
+
+/// Draws a line without its first `cut` bytes in rows of `room` columns, each piece of it above its marks. The renderer
+/// could only cut the line off.
+fn folded(
+    excerpt: &Excerpt,
+    is_main: bool,
+    (number, source): (u32, &str),
+    (cut, room): (usize, usize),
+    paint: Paint,
+) -> Vec<String> {
+    let source = &source[cut.min(source.len())..];
+    let shown = |end: usize| sanitize(&source[..source.floor_char_boundary(end)].replace('\t', "    "));
+    let text = shown(source.len());
+    let offset = |column: usize| text.floor_char_boundary(shown(column.saturating_sub(cut)).len());
+    let hanging = (indent(&text) + 4).min(room / 2);
+    let mut rows = Vec::new();
+    for piece in pieces_of_code(&text, (room, room - hanging)) {
+        let left = if piece.start == 0 { 0 } else { hanging };
+        rows.push(format!("{:left$}{}", "", &text[piece.clone()]));
+        for (rank, mark) in excerpt.marks.iter().enumerate() {
+            let (span, is_primary, label) = (mark.span, is_main && rank == 0, mark.label_parts());
+            let start = if span.line == number { offset(span.column) } else { indent(&text) };
+            let end = if span.end_line == number { offset(span.end_column) } else { text.len() };
+            let (from, to) = (start.max(piece.start), end.min(piece.end));
+            if !(span.line..=span.end_line).contains(&number) || from >= to || !is_primary && label.is_empty() {
+                continue;
+            }
+            let (sign, style) = if is_primary { ("^", Style::new().red()) } else { ("-", Style::new().blue()) };
+            let signs = " ".repeat(left + width(&text[piece.start..from])) + &sign.repeat(width(&text[from..to]));
+            let ends_here = span.end_line == number && text[to..end].trim().is_empty();
+            let marked = labelled(signs, if ends_here { &label } else { &[] }, room);
+            rows.extend(marked.iter().map(|row| paint.apply(style.clone().bright().bold(), row)));
+        }
+    }
+    rows
+}
+
+/// Appends the parts of a label to a mark's `signs`, in rows of `room` columns.
+fn labelled(signs: String, label: &[String], room: usize) -> Vec<String> {
+    let mut rows = vec![signs];
+    for part in label.iter().map(|part| sanitize(part)) {
+        match rows.last_mut() {
+            Some(row) if width(row) + 1 + width(&part) <= room => *row += &format!(" {part}"),
+            _ => {
+                let pieces = pieces_of_code(&part, (room - LABEL_INDENT, room - LABEL_INDENT));
+                rows.extend(pieces.into_iter().map(|piece| format!("{:LABEL_INDENT$}{}", "", &part[piece])));
+            }
+        }
+    }
+    rows
 }
 
 /// The lines of a mark's label, below source without its first `cut` bytes.
@@ -110,6 +177,10 @@ mod tests {
     use leasekv::id::Id;
 
     fn drawn(source: &[(u32, &str)], marks: Vec<Mark>) -> Vec<String> {
+        drawn_within(None, source, marks)
+    }
+
+    fn drawn_within(columns: Option<u16>, source: &[(u32, &str)], marks: Vec<Mark>) -> Vec<String> {
         let excerpt = Excerpt {
             replica: Id(2),
             time_ns: 1_500_000_000,
@@ -121,7 +192,7 @@ mod tests {
             caption: None,
             elsewhere: Vec::new(),
         };
-        lines(&excerpt, Paint::new(false))
+        lines(&excerpt, Paint::new(false).within(columns))
     }
 
     fn mark(line: u32, column: usize, end_line: u32, end_column: usize) -> Mark {
@@ -152,6 +223,19 @@ mod tests {
         assert_eq!(drawn[3..], [format!("    |         b = {0}, c = {0}", "0".repeat(50))]);
     }
 
+    #[test]
+    fn a_mark_follows_its_code_into_the_next_row() {
+        let marks = vec![Mark { outcome: Some(false), ..mark(99, 16, 99, 41) }];
+        let drawn = drawn_within(Some(36), &[(99, "if '日本' and len(votes) > len(members):")], marks);
+        let expected = [
+            " 99 | if '日本' and len(votes) >",
+            "    |               ^^^^^^^^^^^^",
+            "    |     len(members):",
+            "    |     ^^^^^^^^^^^^ false",
+        ];
+        assert_eq!(drawn[1..], expected);
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
@@ -159,10 +243,11 @@ mod tests {
         fn any_excerpt_gives_indented_printable_lines(
             texts in prop::array::uniform3("[a é日\t\r\x1b\u{9b}\u{202e}\u{301}]{0,8}"),
             spans in prop::collection::vec((1..4u32, 0..12usize, 1..4u32, 0..12usize), 1..4),
+            columns in prop::option::of(1..30u16),
         ) {
             let label = || Some(texts[0].clone());
             let marks = spans.iter().map(|it| Mark { remark: label(), ..mark(it.0, it.1, it.2, it.3) }).collect();
-            for line in drawn(&[(1, &texts[0]), (2, &texts[1]), (3, &texts[2])], marks) {
+            for line in drawn_within(columns, &[(1, &texts[0]), (2, &texts[1]), (3, &texts[2])], marks) {
                 prop_assert!(line.starts_with(' ') && !line.trim().is_empty() && !line.contains(char::is_control), "{line:?}");
             }
         }

@@ -102,6 +102,16 @@ fn truncated(text: String, characters: usize) -> String {
 /// Below the table, each kind gets a shell command that renders its worst run as HTML. `report_command` builds that
 /// command from the path of the run's trace.
 pub fn table(kinds: &[&FailureKind], sweeps: &[Sweep], report_command: impl Fn(&Path) -> String) -> String {
+    table_within(None, kinds, sweeps, report_command)
+}
+
+/// Like [`table`], for a terminal of `columns`.
+pub(crate) fn table_within(
+    columns: Option<u16>,
+    kinds: &[&FailureKind],
+    sweeps: &[Sweep],
+    report_command: impl Fn(&Path) -> String,
+) -> String {
     if kinds.is_empty() {
         return String::new();
     }
@@ -129,9 +139,16 @@ pub fn table(kinds: &[&FailureKind], sweeps: &[Sweep], report_command: impl Fn(&
     for column in table.column_iter_mut().skip(1).take(3) {
         column.set_cell_alignment(CellAlignment::Right);
     }
+    // Each column also takes a border and two spaces.
+    let others = table
+        .column_max_content_widths()
+        .iter()
+        .take(4)
+        .fold(4u16, |sum, width| sum.saturating_add(*width).saturating_add(3));
+    let room = columns.unwrap_or(u16::MAX).saturating_sub(others).clamp(DESCRIPTION_COLUMNS / 4, DESCRIPTION_COLUMNS);
     if let Some(column) = table.column_iter_mut().last() {
         // The width includes a space on each side.
-        column.set_constraint(ColumnConstraint::UpperBoundary(Width::Fixed(DESCRIPTION_COLUMNS + 2)));
+        column.set_constraint(ColumnConstraint::UpperBoundary(Width::Fixed(room + 2)));
     }
     let kept: String = kinds
         .iter()

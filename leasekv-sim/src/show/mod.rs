@@ -11,6 +11,7 @@
 //! | [`summary`] | tables for many runs |
 //! | [`failure_kinds`] | the kinds of failures in many runs |
 //! | [`changes`] | the comparison with earlier runs |
+//! | `wrap` | breaks lines at the terminal's width |
 //! | [`paint`] | colours |
 //! | [`terminal`] | writes lines to stdout and a progress bar to stderr, on its own thread |
 //! | [`progress`] | the progress bars |
@@ -31,6 +32,7 @@ pub mod summary;
 pub mod table;
 pub mod terminal;
 pub(crate) mod why;
+pub(crate) mod wrap;
 
 /// A test fixture: a sample report. All its numbers differ, so that tests notice swapped fields.
 #[cfg(test)]

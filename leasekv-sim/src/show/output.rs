@@ -9,7 +9,7 @@ use console::Style;
 
 use super::paint::Paint;
 use super::reasons::{self, Told};
-use super::{strip, table, why};
+use super::{table, why};
 use crate::config::Config;
 use crate::config::Metric;
 use crate::record::host_delays::{HostDelays, Waiter};
@@ -20,6 +20,7 @@ use crate::verdict::history_check::Linearizability;
 use crate::verdict::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
 use crate::verdict::report::Report;
 use crate::verdict::scoring::{MORE_INCORRECT, Tier, UNPASSABLE, incorrect_count, percent};
+use crate::world::storm::is_storm;
 use leasekv::text::printable;
 
 /// Formats a duration like `1.250 ms`. `None` gives `-`.
@@ -153,10 +154,15 @@ fn correctness(report: &Report) -> String {
 /// The caveat printed below latencies if the replicas' computing time was simulated rather than measured.
 pub const ESTIMATED: &str = "Times are estimates, because the seed decides how long the program computes.";
 
+const SLOWED: &str = "A storm of retries was slowed down: real time has more redirects or failures.";
+
 /// The explanation of the word in tables.
 pub(super) const EXCUSED: &str = "excused: the course would fail the run, but no replica can pass its draw";
 
 fn write_tiers(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Result {
+    // The width of the latency's grade with its limits.
+    const WITH_LIMITS: u16 = 106;
+    let gap = if paint.columns.is_some_and(|columns| columns < WITH_LIMITS) { "\n  " } else { " " };
     for (index, metric) in Metric::ALL.into_iter().enumerate() {
         let limits = ["bonus", "full", "partial"].into_iter().zip(report.config.benchmarks[index]);
         let limits = limits.map(|(tier, threshold)| match threshold > 0.0 {
@@ -167,7 +173,7 @@ fn write_tiers(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Re
         let tier = report.verdict.tiers[index];
         writeln!(
             text,
-            "{:<16} {:>12}  {} ({limits})",
+            "{:<16} {:>12}  {}{gap}({limits})",
             title_of(metric),
             value(metric, report.verdict.values[index]),
             paint.tier(tier, &format!("{:<14}", tier.title())),
@@ -404,6 +410,9 @@ fn write_errors(
     for warning in &report.warnings {
         writeln!(text, "{indent}{}", paint.apply(Style::new().yellow(), warning))?;
     }
+    if report.host_delays.is_estimated && is_storm(report.counters.retries(), report.config.requests) {
+        writeln!(text, "{indent}{}", paint.warning(SLOWED))?;
+    }
     let has_failed = report.main_cause().is_some();
     if !has_failed {
         reasons::write_causes(text, (report, causes), indent, detail, paint)?;
@@ -473,21 +482,20 @@ pub fn aborted_line(report: &Report, why: &str, paint: Paint) -> String {
 /// Formats one run of a series as a `[PASS]`, `[EXCUSED]` or `[FAIL]` line with the test's `description`. Unless the
 /// run has passed, its errors follow.
 pub fn test_line(description: &str, report: &Report, paint: Paint) -> String {
-    line_of_test(description, (report, &report.read_diagnoses()), Told::All, paint, None)
+    line_of_test(description, (report, &report.read_diagnoses()), Told::All, paint)
 }
 
-/// Like [`test_line`]. In a terminal of few `columns`, the grades are shorter, and the description is left out.
+/// Like [`test_line`]. In a terminal of few columns, the grades are shorter, and the description is left out.
 pub(crate) fn line_of_test(
     description: &str,
     (report, causes): (&Report, &[Diagnosis]),
     told: Told,
     paint: Paint,
-    columns: Option<u16>,
 ) -> String {
     // The widths of the two longer forms, with the longest grades and a seed of ten digits.
     const WITH_TITLES: u16 = 160;
     const WITH_DESCRIPTION: u16 = 132;
-    let has_room = |needed| columns.is_none_or(|columns| columns >= needed);
+    let has_room = |needed| paint.columns.is_none_or(|columns| columns >= needed);
     let mark = match report.passed_without_violation() {
         true => paint.good("[PASS]"),
         false if report.is_excused() => paint.apply(Style::new().yellow().bold(), "[EXCUSED]"),
@@ -507,24 +515,10 @@ pub(crate) fn line_of_test(
     );
     let _ = write_errors(&mut text, (report, causes), "         ", (told, true), paint);
     if let Some(late) = late(&report.host_delays) {
-        text += &fitted(&format!("         Bench late: {late}\n"), columns);
+        text += &format!("         Bench late: {late}\n");
     }
     let _ = write_violation(&mut text, report, paint);
     text
-}
-
-/// Breaks lines at spaces so that they fit into a terminal of `columns`. A continuation keeps its line's indentation.
-pub(crate) fn fitted(text: &str, columns: Option<u16>) -> String {
-    let Some(columns) = columns else {
-        return text.to_owned();
-    };
-    let lines = text.lines().flat_map(|line| {
-        let words = line.trim_start();
-        let indent = &line[..line.len() - words.len()];
-        let width = usize::from(columns).saturating_sub(indent.len());
-        strip::wrapped(words.split(' '), " ", width).into_iter().map(move |part| format!("{indent}{part}\n"))
-    });
-    lines.collect()
 }
 
 /// Returns the heading of a group of tests.

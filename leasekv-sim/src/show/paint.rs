@@ -8,11 +8,17 @@ use crate::verdict::scoring::Tier;
 #[derive(Clone, Copy, Debug)]
 pub struct Paint {
     colour: bool,
+    /// The terminal's width; `None` if the output is not a terminal.
+    pub(super) columns: Option<u16>,
 }
 
 impl Paint {
     pub fn new(colour: bool) -> Self {
-        Paint { colour }
+        Paint { colour, columns: None }
+    }
+
+    pub(super) fn within(self, columns: Option<u16>) -> Self {
+        Paint { columns, ..self }
     }
 
     pub fn colour(self) -> bool {

@@ -254,7 +254,7 @@ fn waiting(timeline: &Timeline, slices: &Slices, style: ChartStyle) -> String {
 }
 
 /// Joins the items with `separator`, wrapping lines at `width` characters.
-pub(super) fn wrapped<'a>(items: impl Iterator<Item = &'a str>, separator: &str, width: usize) -> Vec<String> {
+fn wrapped<'a>(items: impl Iterator<Item = &'a str>, separator: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for item in items {
         match lines.last_mut() {

@@ -7,8 +7,9 @@ use std::time::Duration;
 use comfy_table::presets::{NOTHING, UTF8_FULL_CONDENSED};
 use comfy_table::{Attribute, Cell, CellAlignment, Color, ContentArrangement, Table};
 
-use super::output::{ESTIMATED, EXCUSED, fitted, outages, request_latency, value};
+use super::output::{ESTIMATED, EXCUSED, outages, request_latency, value};
 use super::paint::Paint;
+use super::wrap::fitted;
 use crate::config::Metric;
 use crate::record::stats::percentile;
 use crate::verdict::report::Report;

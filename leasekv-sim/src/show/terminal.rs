@@ -8,7 +8,9 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
+use super::paint::Paint;
 use super::progress::{Progress, ProgressLog, ProgressState};
+use super::wrap::fitted;
 use crate::record::status::Status;
 
 /// The capacity of the writer thread's queue, in lines. When it is full, the threads that forward the replicas' output
@@ -94,9 +96,13 @@ impl Terminal {
         self.colour
     }
 
+    pub(crate) fn paint(&self) -> Paint {
+        Paint::new(self.colour).within(self.columns())
+    }
+
     /// Returns the width of the terminal, if stdout is one.
     pub fn columns(&self) -> Option<u16> {
-        console::Term::stdout().size_checked().map(|(_, columns)| columns)
+        columns()
     }
 
     /// Whether there is a progress bar that must be updated.
@@ -133,7 +139,7 @@ impl Terminal {
     /// Writes a line without ever blocking.
     pub fn line(&mut self, line: String) {
         if self.backlog.len() < MAX_BACKLOG {
-            self.backlog.push_back(line + "\n");
+            self.backlog.push_back(fitted(&line, self.columns()) + "\n");
         }
         self.try_writing();
     }
@@ -141,6 +147,11 @@ impl Terminal {
     /// Writes `text` without adding a newline. Blocks until the writer thread's queue has accepted all earlier output
     /// and this text.
     pub fn text(&mut self, text: String) {
+        self.verbatim(fitted(&text, self.columns()));
+    }
+
+    /// Like [`Terminal::text`], but does not break long lines.
+    pub(crate) fn verbatim(&mut self, text: String) {
         while let Some(line) = self.backlog.pop_front() {
             let _ = self.commands.send(Command::Text(line));
         }
@@ -190,6 +201,11 @@ impl Drop for Terminal {
     fn drop(&mut self) {
         self.finish();
     }
+}
+
+/// The width of the terminal, if stdout is one.
+pub(crate) fn columns() -> Option<u16> {
+    console::Term::stdout().size_checked().map(|(_, columns)| columns)
 }
 
 fn write(commands: &Receiver<Command>, write_error: &OnceLock<io::Error>, has_progress_bar: bool) {

@@ -224,7 +224,8 @@ fn a_storm_that_lasts_is_slowed_down_and_only_replayed_to_be_watched() {
     let (output, folder) = play("redirecting.py", &["--seed", "1", "--json", "r.jsonl"]);
     let result: Value = serde_json::from_slice(&fs::read(folder.path().join("r.jsonl")).unwrap()).unwrap();
     assert_eq!((&result["passed"], &result["incomplete"]), (&false.into(), &false.into()), "{output:?}");
-    assert!((20_000..45_000).contains(&result["redirects"].as_u64().unwrap()), "{result:#}");
+    assert!((20_000..23_000).contains(&result["redirects"].as_u64().unwrap()), "{result:#}");
+    assert!(text(&output.stdout).contains("A storm of retries was slowed down"), "{output:?}");
     assert_eq!(fs::read_to_string(folder.path().join("starts")).unwrap().lines().count(), 2 * 5);
 }
 

@@ -3,6 +3,8 @@
 
 mod excerpts;
 mod slices;
+mod storms;
+mod terminal;
 
 use std::fs;
 use std::io::Write as _;
@@ -40,6 +42,8 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     ));
     all.extend(excerpts::trials());
     all.extend(slices::trials());
+    all.extend(storms::trials());
+    all.extend(terminal::trials());
     all
 }
 

@@ -85,7 +85,7 @@ impl Console {
         let shown: Vec<String> = text.split('\n').map(|line| printable(&line.replace('\t', "    "))).collect();
         // The user may type as soon as the prompt appears.
         let keys = SingleKeys::start();
-        self.terminal.text(shown.join("\n"));
+        self.terminal.verbatim(shown.join("\n"));
         self.input.get_or_insert_with(read_input);
         let line = match keys {
             Some(_) => self.edit_line(shown.last().map_or(0, |it| console::measure_text_width(it))),
@@ -104,7 +104,7 @@ impl Console {
             let typed = self.editor.press(byte);
             if typed.is_some() || self.unread.is_empty() {
                 let columns = self.terminal.columns().map_or(DEFAULT_COLUMNS, usize::from);
-                self.terminal.text(self.editor.redraw(columns.saturating_sub(prompt_width)));
+                self.terminal.verbatim(self.editor.redraw(columns.saturating_sub(prompt_width)));
             }
             match typed {
                 Some(Typed::Line(line)) => {
@@ -125,7 +125,7 @@ impl Console {
         }
         // A terminal shows what is typed by itself.
         if !io::stdin().is_terminal() {
-            self.terminal.text(printable(String::from_utf8_lossy(&line).trim_end()) + "\n");
+            self.terminal.verbatim(printable(String::from_utf8_lossy(&line).trim_end()) + "\n");
         }
         Some(line)
     }
