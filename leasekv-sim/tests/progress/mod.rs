@@ -27,7 +27,7 @@ fn check(network: &Network, seeds: Range<u64>, max_late: usize, max_loud: usize)
         rates.extend(judgement.rate_without_majority);
     }
     let loud = rates.iter().filter(|&&rate| rate > QUIET).count();
-    let loudest = rates.iter().copied().fold(0.0, f64::max);
+    let loudest = rates.iter().copied().fold(0.0, f64::max).ceil();
     println!("{}, seeds {seeds:?}: {late} late; {loud} of {} loud, at worst {loudest:.0}", network.name, rates.len());
     assert!(in_time > 0 && !rates.is_empty(), "too little was judged");
     assert!(late <= max_late && loud <= max_loud);
