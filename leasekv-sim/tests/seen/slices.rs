@@ -19,6 +19,7 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_default_of_a_class_is_not_set_by_the_line_that_makes_the_object,
             a_case_is_shown_only_if_it_drops_the_message,
             a_malformed_answer_is_no_silence,
+            the_branch_that_forgets_a_request_is_shown,
             elections_do_not_explain_ignored_requests,
             a_value_that_is_no_string_leads_to_its_lookup,
             a_wait_is_shown_only_if_its_timeout_matters,
@@ -170,6 +171,11 @@ fn a_malformed_answer_is_no_silence() {
     let edits = [("\"redirect\", MID", "'redirect', leader=None, MID"), ("elif self.role != \"leader\"", "elif True")];
     let output = Student::new(CLASS, &edits).play(&json!({}));
     assert_says(&output, &["leader=None", "sent 30 malformed messages"], &["clients nothing", "answered no client"]);
+}
+
+fn the_branch_that_forgets_a_request_is_shown() {
+    let student = Student::new(FUNCTIONS, &[("reads.append((s.round + 1, len(log), msg))", "pass")]);
+    assert_says(why(&student.play(&json!({}))), &["^ true: msg['type'] = 'get'"], &["post("]);
 }
 
 fn elections_do_not_explain_ignored_requests() {

@@ -44,10 +44,21 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
             "at {time}, {id} read {op} #{}, and ignored it: it neither kept nor answered that message",
             request.number
         );
-        match step(view, id, read).0 {
-            [] => add_reaction(view, id, read, (&text, true), notes),
-            // What it sent next does not concern the request.
-            _ => notes.add(view.after_read(id, read), text),
+        match step(view, id, read) {
+            ([], _) => add_reaction(view, id, read, (&text, true), notes),
+            // What it sent next lacks the request, so show the branch that took it.
+            (_, end) => {
+                let branch = view.probes_before(end).take_while(|probe| probe.order > read.order).find(|probe| {
+                    let test = view.place_of(probe).and_then(|place| view.code.statement(place));
+                    test.zip(probe.expressions.first())
+                        .is_some_and(|(test, part)| part.outcome == Some(true) && view.code.dispatches(test, part.span))
+                });
+                notes.add_shown(
+                    view.after_read(id, read),
+                    text,
+                    branch.and_then(|probe| excerpts::probed(view, id, probe)),
+                );
+            }
         }
         notes.values(view, view.after_read(id, read), &roles.variables(view, id));
         notes.settled.extend([Claim::NeedlessElections, Claim::ImpatientCandidates]);
