@@ -175,7 +175,7 @@ fn a_malformed_answer_is_no_silence() {
 
 fn the_branch_that_forgets_a_request_is_shown() {
     let student = Student::new(FUNCTIONS, &[("reads.append((s.round + 1, len(log), msg))", "pass")]);
-    assert_says(why(&student.play(&json!({}))), &["^ true: msg['type'] = 'get'"], &["post("]);
+    assert_says(why(&student.play(&json!({}))), &[" in got_request, ", "^ true: msg['type'] = 'get'"], &["post("]);
 }
 
 fn elections_do_not_explain_ignored_requests() {
@@ -208,6 +208,9 @@ fn a_wait_is_shown_only_if_its_timeout_matters() {
     let never_elects = ("self.start_election()", "pass");
     let output = Student::new(CLASS, &[waits, never_elects]).play(&json!({"requests": 0}));
     assert_says(why(&output), &[], &["ready"]);
+    let late =
+        include_str!("../patches/with_roles.py").replacen("= election_deadline()", "= election_deadline() + 60", 1);
+    assert_says(why(&Student::new(&late, &[]).play(&json!({}))), &["+ 60", "select.select("], &["if kind in"]);
     let only_if_idle = ("if time.time() >= self.deadline", "elif time.time() >= self.deadline");
     assert_says(why(&killed(&[waits, only_if_idle], 1.0, 0.4)), &["ready = select", "if ready:"], &[]);
 }

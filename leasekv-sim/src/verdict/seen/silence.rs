@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::Notes;
 use super::roles::Roles;
 use super::steps::kind;
 use super::view::{Point, STEP, View};
+use super::{Notes, excerpts};
 use crate::record::sight::{Scope, Value};
 use crate::verdict::causes::seconds;
 use leasekv::id::Id;
@@ -66,12 +66,14 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
     let end = if end_of(id) == view.report.duration { "the run ended at " } else { "" };
     let text = format!("{said} until {end}{}{reads}", seconds(end_of(id)));
     // Where a replica is blocked tells more than any condition that it has tested before.
-    let wait = replica.wait.filter(|it| late_read.is_none() && it.time + SILENCE / 2 < end_of(id));
-    let wait = wait.map(|it| (view.after(id, it.time), view.code.places(it.stack)));
-    match wait {
-        Some((point, places)) => notes.add_tested(view, point, text, places),
-        None => notes.add(point, text),
-    }
+    let wait = replica.wait.filter(|it| it.time + SILENCE / 2 < end_of(id));
+    let point = wait.map_or(point, |wait| view.after(id, wait.time));
+    let excerpt = wait.and_then(|wait| {
+        // If it still reads, only the origin of its timeout matters.
+        let excerpt = excerpts::ran(view, point, view.code.places(wait.stack))?;
+        (late_read.is_none() || wait.has_timeout && excerpt.marks.len() > 1).then_some(excerpt)
+    });
+    notes.add_shown(point, text, excerpt);
     if let Some(until) = view.watched_until.filter(|it| *it > since) {
         let end = view.after(id, until.min(end_of(id)));
         match roles.role {

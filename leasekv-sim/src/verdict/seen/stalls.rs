@@ -142,7 +142,8 @@ impl<'a> Search<'_, 'a> {
         let earlier = self.producers(stall, is_awaited);
         // Reading and dispatching are not at fault if they have worked before, or have had nothing to work on.
         let has_run = |statement: &Statement| stall.anywhere().last_run(view, statement).is_some();
-        let is_sound = if code.dispatches(test, span) {
+        let picks_requests = ["get", "put"].iter().all(|op| words.clone().any(|word| word == *op));
+        let is_sound = if picks_requests || code.dispatches(test, span) {
             let senders = code.producers(is_awaited);
             has_run(skipped)
                 || !senders.is_empty() && !senders.into_iter().any(has_run)

@@ -13,7 +13,7 @@ use crate::record::exchange::Request;
 use crate::record::journal::Fate;
 use crate::record::observed::Unanswered;
 use crate::record::sight::{Edit, Place, Read, Sent};
-use crate::record::syntax::{Kind, Statement};
+use crate::record::syntax::{Kind, Role, Statement};
 use crate::verdict::causes::{Claim, Diagnosis, seconds};
 use leasekv::id::Id;
 
@@ -51,7 +51,7 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
                 let branch = view.probes_before(end).take_while(|probe| probe.order > read.order).find(|probe| {
                     let test = view.place_of(probe).and_then(|place| view.code.statement(place));
                     test.zip(probe.expressions.first())
-                        .is_some_and(|(test, part)| part.outcome == Some(true) && view.code.dispatches(test, part.span))
+                        .is_some_and(|(test, part)| part.outcome == Some(true) && test.part(Role::Word, op).is_some())
                 });
                 notes.add_shown(
                     view.after_read(id, read),
