@@ -59,7 +59,7 @@ fn a_clean_run_says_so_at_once_and_shows_every_message() {
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
 fn a_partition_can_be_looked_into() {
     let browser = Browser::start();
-    let played = FinishedRun::new("configs/advanced-4.json", 7);
+    let played = FinishedRun::new("configs/advanced-4.json", 47);
     browser.open(&played.page());
     let faults = |kind: &str| count(played.events("fault").filter(|line| line["kind"] == kind));
     assert_eq!(browser.number("leasekv.model.splits.length"), faults("split"));
