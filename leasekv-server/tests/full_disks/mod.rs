@@ -24,6 +24,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         tmpfs,
         [
             a_flush_of_one_database_keeps_its_way_back,
+            the_history_leaves_room_for_others_but_undoes_a_flush,
             the_log_names_a_saved_history_that_holds_the_space,
             writes_that_add_no_data_never_fill_a_short_disk,
             the_followers_disks_do_not_fill_either,
@@ -266,6 +267,43 @@ fn a_flush_of_one_database_keeps_its_way_back() {
             dump.args(["--dump", "--until", index, "--data"]).arg(&disks[0].path).output().expect("a program").stdout;
         assert_eq!(backup.windows(3).filter(|it| it == b"old").count(), kept + 40, "{reserve}");
     }
+}
+
+fn the_history_leaves_room_for_others_but_undoes_a_flush() {
+    let (disks, cluster) = start(1);
+    let (mut client, text, path) = (cluster.leader_client(), "x".repeat(50_000), &disks[0].path);
+    let free_bytes = || rustix::fs::statvfs(path).map(|disk| (disk.f_bavail * disk.f_frsize) as usize).expect("a disk");
+    let snapshot = || {
+        let names = fs::read_dir(path).expect("a directory").flatten().map(|file| file.file_name());
+        names.filter_map(|name| name.to_str()?.strip_prefix("snapshot-")?.parse::<u64>().ok()).max()
+    };
+    // The generation with the restart might have a flush.
+    while path.join("history/log-000000000001").exists() {
+        flood(&mut client, &["SET", "0", &text], 20);
+    }
+    for _ in 0..20 {
+        flood(&mut client, &["SET", "0", &text], 20);
+        wait_until("there is room", || (free_bytes() >= history_bytes(&mut client).min(DISK_BYTES / 4)).then_some(()));
+    }
+
+    // No snapshot has the flushed key.
+    let await_snapshot = |client: &mut Client| {
+        let before = snapshot();
+        while snapshot() == before {
+            flood(client, &["PUBLISH", "channel", &text[..5_000]], 20);
+        }
+    };
+    await_snapshot(&mut client);
+    for words in [&["SELECT", "1"][..], &["SET", "flushed", &text], &["FLUSHDB"]] {
+        wait_until("it is accepted", || (client.submit(words) == Value::ok()).then_some(()));
+    }
+    await_snapshot(&mut client);
+    fs::write(path.join("other"), vec![1; free_bytes().saturating_sub(DISK_BYTES / 8)]).expect("a file");
+    thread::sleep(25 * PAUSE);
+    let (log, mut dump) = (cluster.log(0), child::command(env!("CARGO_BIN_EXE_leasekv-server")));
+    let advice = log.split('`').find(|part| part.starts_with("--dump --until")).expect("the flush is logged");
+    let backup = dump.args(advice.split(' ')).arg("--data").arg(path).output().expect("a program").stdout;
+    assert!(String::from_utf8_lossy(&backup).contains("flushed"));
 }
 
 fn the_log_names_a_saved_history_that_holds_the_space() {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use log::{info, warn};
@@ -11,6 +12,7 @@ use super::disk_space::{DiskSpace, Reserve};
 use super::guarded::{Guard, GuardedFiles};
 use super::history;
 use super::identity::Identity;
+use super::pruning::Peak;
 use super::replay::Replay;
 use super::replay::marker::Marker;
 use super::submissions::{RaftWrite, Submissions};
@@ -34,6 +36,7 @@ const REDIS_FILES: [&str; 3] = ["dump.rdb", "appendonly.aof", "appendonlydir"];
 pub struct Directory {
     writer: Writer,
     guard: Arc<Guard>,
+    peak: Peak,
     submissions: Submissions,
     /// The format version in the latest `Job::RaiseFormat`, which upgrades the directory; 0 until this process has
     /// submitted such a job.
@@ -96,6 +99,8 @@ impl Directory {
         let recovered = recovered.map(Replay::finish);
         let last = recovered.as_ref().map(|it| it.consensus.last_index());
         marker.stop_after(last.unwrap_or_default());
+        // Any earlier entry may have been a flush.
+        guard.shrunk_at.store(last.unwrap_or_default().0, Ordering::Release);
         let directory = Directory {
             writer: Writer::start(opened, wake),
             submissions: Submissions::default(),
@@ -107,6 +112,7 @@ impl Directory {
             snapshot_at: None,
             space: DiskSpace::watch_guarded(path, reserve_bytes, Some(Arc::clone(&guard))).map_err(Fatal::passing)?,
             guard,
+            peak: Peak::default(),
             is_low_on_space: false,
             stored_bytes: bytes,
         };
@@ -167,6 +173,9 @@ impl Directory {
             return drop(member.take_write());
         }
         let keys = member.keyspace().bytes();
+        if self.peak.note(keys as u64) {
+            self.guard.shrunk_at.fetch_max(member.consensus().log().commit_index().0, Ordering::Release);
+        }
         self.is_low_on_space = self.space.is_low(keys);
         if let Some(write) = member.take_write() {
             if write.snapshot.is_some() {

@@ -34,6 +34,8 @@ pub(crate) struct Guard {
     live: Mutex<Live>,
     /// The first file that is gone for good.
     lost: OnceLock<String>,
+    /// The keys have not [shrunk](super::pruning::Peak) after the entry with this index.
+    pub(super) shrunk_at: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -268,7 +270,8 @@ impl Guard {
         }
         let (history, live) = self.listed();
         drop(live);
-        !self.has_lost_files() && history.is_some_and(|mut it| it.prune(missing_bytes()))
+        let (space, shrunk_at) = (space_of(&self.data), self.shrunk_at.load(Ordering::Acquire));
+        !self.has_lost_files() && history.is_some_and(|mut history| history.prune(missing_bytes(), space, shrunk_at))
     }
 
     /// Calls `measure` while no file passes from the directory to the history, or leaves that.
@@ -296,7 +299,13 @@ impl GuardedFiles {
     pub(crate) fn lock(data: &Path, retention: Retention) -> Result<GuardedFiles, OpenError> {
         let files = RealFiles::lock(data)?;
         let history = (!retention.time.is_zero()).then(|| Mutex::new(History::new(data, retention)));
-        let guard = Arc::new(Guard { data: data.to_owned(), history, live: Mutex::default(), lost: OnceLock::new() });
+        let guard = Arc::new(Guard {
+            data: data.to_owned(),
+            history,
+            live: Mutex::default(),
+            lost: OnceLock::new(),
+            shrunk_at: u64::MAX.into(),
+        });
         Ok(GuardedFiles { files, guard, retention: Some(retention) })
     }
 

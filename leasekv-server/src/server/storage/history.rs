@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use log::{Level, info, log, warn};
 
-use super::pruning::{Candidate, DEFAULT_BYTES, DEFAULT_SNAPSHOTS, Reason, Rules, Snapshot};
+use super::pruning::{Candidate, DEFAULT_BYTES, DEFAULT_SNAPSHOTS, Reason, Rules, Snapshot, Space};
 use super::read_only::ReadOnly;
 use crate::server::config::safeguards::Retention;
 use leasekv::disk::log::index_before;
@@ -121,17 +121,24 @@ impl History {
     }
 
     /// Removes the generations that the [`Rules`] give up if the disk lacks `missing_bytes`. Returns whether there were any.
-    pub(super) fn prune(&mut self, mut missing_bytes: u64) -> bool {
+    pub(super) fn prune(&mut self, mut missing_bytes: u64, mut space: Option<Space>, shrunk_at: u64) -> bool {
         let mut has_removed = false;
-        while let Some((oldest, reason)) = self.next_removal(missing_bytes > 0) {
+        while let Some((oldest, reason)) = self.next_removal(missing_bytes > 0, space, shrunk_at) {
             self.log_removal(oldest.next, reason);
-            missing_bytes = missing_bytes.saturating_sub(self.remove(&oldest));
+            let freed = self.remove(&oldest);
+            missing_bytes = missing_bytes.saturating_sub(freed);
+            space = space.map(|space| Space { free: space.free.saturating_add(freed), ..space });
             has_removed = true;
         }
         has_removed
     }
 
-    fn next_removal(&mut self, lacks_space: bool) -> Option<(Generation, Reason)> {
+    fn next_removal(
+        &mut self,
+        lacks_space: bool,
+        space: Option<Space>,
+        shrunk_at: u64,
+    ) -> Option<(Generation, Reason)> {
         let (oldest, extent, time_of_day) = (self.oldest(), self.extent(), SystemTime::now());
         let candidate = oldest.as_ref().map(|oldest| {
             let segments = oldest.segments.iter().map(|number| &self.segments[number]);
@@ -142,6 +149,8 @@ impl History {
                 later_bytes: extent.bytes - files.map(Kept::bytes).sum::<u64>(),
                 reclaimable_bytes: extent.reclaimable_bytes,
                 lacks_space,
+                space,
+                may_undo_flush: oldest.snapshot.unwrap_or(0) < shrunk_at,
             }
         });
         let snapshots = self.snapshots.iter().map(|(&index, Kept { metadata, .. })| Snapshot {

@@ -17,6 +17,9 @@ const CONFIRMATION: Duration = Duration::from_secs(3_600);
 /// The history leaves this much of the disk free, or the disk's size divided by [`MARGIN_PER_DISK`] if that is less.
 const MARGIN_BYTES: u64 = 64 << 20;
 const MARGIN_PER_DISK: u64 = 16;
+/// Likewise, what a large history leaves to other programs.
+const SHARE_BYTES: u64 = 1 << 30;
+const SHARE_PER_DISK: u64 = 4;
 
 /// The space on a disk, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +45,23 @@ impl Space {
     }
 }
 
+/// The largest size of the keys since they last shrank. Snapshots do not show the keys that came and went between them.
+#[derive(Debug, Default)]
+pub(super) struct Peak(u64);
+
+impl Peak {
+    /// Records the size of the keys. Returns whether they have shrunk, as by a flush.
+    pub(super) fn note(&mut self, key_bytes: u64) -> bool {
+        let has_shrunk = shrinks(self.0, key_bytes);
+        self.0 = if has_shrunk { key_bytes } else { self.0.max(key_bytes) };
+        has_shrunk
+    }
+}
+
+fn shrinks(before: u64, after: u64) -> bool {
+    before > 0 && after <= before / 10 * 9
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Snapshot {
     pub index: u64,
@@ -61,6 +81,21 @@ pub(super) struct Candidate {
     /// What removing the whole history would free.
     pub reclaimable_bytes: u64,
     pub lacks_space: bool,
+    pub space: Option<Space>,
+    /// Whether the keys may have [shrunk](Peak) since its beginning.
+    pub may_undo_flush: bool,
+}
+
+impl Candidate {
+    /// Whether the history takes more than it leaves of a rather full disk. The way back from a flush does not count
+    /// itself, and stays for as long as the deletion goes on.
+    fn crowds_others(self, snapshots: &[Snapshot]) -> bool {
+        let Some(Space { free, total }) = self.space else { return false };
+        let mut later = snapshots.windows(2).skip_while(|pair| pair[0].index < self.end);
+        let is_spared = self.may_undo_flush
+            && (self.later_bytes <= free || later.all(|pair| shrinks(pair[0].bytes, pair[1].bytes)));
+        free < SHARE_BYTES.min(total / SHARE_PER_DISK) && self.reclaimable_bytes > free && !is_spared
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +147,7 @@ impl Rules {
             // Its own size does not count: a flush retires all data as one generation.
             (oldest.later_bytes >= max_bytes, Reason::Size),
             (oldest.lacks_space && oldest.reclaimable_bytes > 0, Reason::Space),
+            (oldest.crowds_others(snapshots), Reason::Space),
         ];
         rules.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
     }
@@ -136,6 +172,6 @@ impl Rules {
 fn default_max_bytes(snapshots: &[Snapshot], first: u64) -> u64 {
     let largest = snapshots.iter().map(|it| it.bytes).max().unwrap_or(0);
     let later = snapshots.windows(2).skip_while(|pair| pair[0].index < first);
-    let shrinking = later.take_while(|pair| pair[1].bytes <= pair[0].bytes / 10 * 9);
+    let shrinking = later.take_while(|pair| shrinks(pair[0].bytes, pair[1].bytes));
     DEFAULT_BYTES.max(DEFAULT_SNAPSHOTS * largest) + shrinking.map(|pair| pair[0].bytes).sum::<u64>()
 }

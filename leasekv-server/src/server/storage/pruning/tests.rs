@@ -2,7 +2,8 @@
 //! time is virtual. The judge knows each generation's true age, and which mistake has caused it.
 //!
 //! It holds the rules to the manual's promise: a generation that is young and within `--max-history` stays, unless a
-//! write or a small margin needs its space. And no server ends for the history's sake.
+//! write or a small margin needs its space. A large history also leaves room for other programs, but not at the cost
+//! of the way back from a flush. And no server ends for the history's sake.
 
 use std::collections::VecDeque;
 
@@ -30,6 +31,9 @@ enum Flaw {
     OnlyNewestIsSpared,
     ShrinkingSnapshotsCount,
     NothingGoes,
+    OthersGetOnlyTheMargin,
+    QuarterOfDiskStaysFree,
+    OnlySnapshotsShowFlushes,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +43,8 @@ struct Generation {
     ended_at: Instant,
     /// Whether the time of day was wrong at its end.
     is_misdated: bool,
+    /// Whether it has seen the deletion of a tenth of the keys.
+    has_flush: bool,
 }
 
 type Verdict = Result<(), &'static str>;
@@ -62,6 +68,11 @@ struct Life {
     retired: VecDeque<Generation>,
     /// During a mistake, the index that ends the generation with the state before it.
     way_back: Option<u64>,
+    peak: Peak,
+    shrunk_at: u64,
+    /// The ends of the generations with the last flush, and with the last deletion or restart.
+    flushed_at: u64,
+    disturbed_at: u64,
     now: Instant,
     started_at: Instant,
     snapshot_at: Option<Instant>,
@@ -97,6 +108,10 @@ impl Life {
             snapshots: vec![Snapshot { index: 0, bytes: 0, written_at: true_time }],
             retired: VecDeque::new(),
             way_back: None,
+            peak: Peak::default(),
+            shrunk_at: 0,
+            flushed_at: 0,
+            disturbed_at: 0,
             now,
             started_at: now,
             snapshot_at: None,
@@ -137,6 +152,8 @@ impl Life {
     fn restart(&mut self) -> Verdict {
         (self.rules, self.space) = (Rules::new(self.retention), DiskSpace::unwatched(self.disk_bytes, self.reserve));
         (self.started_at, self.snapshot_at) = (self.now, None);
+        (self.shrunk_at, self.disturbed_at) = (self.live().index + 1, self.live().index + 1);
+        self.peak = Peak(self.key_bytes);
         self.wait(Duration::ZERO)
     }
 
@@ -155,9 +172,14 @@ impl Life {
         let kept = if steps == 1 { self.key_bytes / 4 * self.random.random_range(0..4) } else { 0 };
         let is_protected = self.retention.max_bytes.is_none_or(|limit| limit > 0 && steps == 1);
         self.way_back = is_protected.then(|| self.live().index + 1);
+        let (before, end) = (self.key_bytes, self.live().index + 1);
         for left in (1..=steps).rev() {
             let is_low = self.measure();
             self.key_bytes -= (self.key_bytes - kept) / left;
+            self.disturbed_at = self.live().index + 1;
+            if self.key_bytes < before / 10 * 9 && self.disturbed_at == end {
+                self.flushed_at = end;
+            }
             self.write(log_bytes.min(self.space.room(is_low).for_others as u64))?;
         }
         self.way_back = None;
@@ -165,6 +187,9 @@ impl Life {
     }
 
     fn write(&mut self, bytes: u64) -> Verdict {
+        if self.peak.note(self.key_bytes) {
+            self.shrunk_at = self.live().index + 1;
+        }
         self.make_room(bytes)?;
         self.log_bytes += bytes;
         self.measure();
@@ -173,8 +198,8 @@ impl Life {
         if self.space.is_snapshot_due(self.key_bytes as usize, stored as usize, logged as usize, since) {
             self.make_room(self.key_bytes)?;
             let end = Snapshot { index: self.live().index + 1, bytes: self.key_bytes, written_at: self.time_of_day() };
-            let is_misdated = self.wrong_time.is_some();
-            self.retired.push_back(Generation { bytes: stored, end, ended_at: self.now, is_misdated });
+            let (is_misdated, has_flush) = (self.wrong_time.is_some(), self.flushed_at == end.index);
+            self.retired.push_back(Generation { bytes: stored, end, ended_at: self.now, is_misdated, has_flush });
             self.snapshots.push(end);
             (self.log_bytes, self.snapshot_at) = (0, Some(self.now));
         }
@@ -224,6 +249,11 @@ impl Life {
             later_bytes: bytes - it.bytes,
             reclaimable_bytes: bytes,
             lacks_space,
+            space: (!matches!(self.flaw, Some(Flaw::OthersGetOnlyTheMargin))).then(|| self.real_space()),
+            may_undo_flush: match self.flaw {
+                Some(Flaw::OnlySnapshotsShowFlushes) => shrinks(self.snapshots[0].bytes, it.end.bytes),
+                _ => self.snapshots[0].index < self.shrunk_at,
+            },
         });
         let (decision, oldest) = (self.rules.decide(candidate, &self.snapshots, self.now, time_of_day), oldest?);
         let looks_old = time_of_day > oldest.end.written_at + self.retention.time;
@@ -236,6 +266,7 @@ impl Life {
             }
             Some(Flaw::OnlyNewestIsSpared) if bytes > self.limit() && self.retired.len() > 1 => Some(Reason::Size),
             Some(Flaw::ShrinkingSnapshotsCount) if bytes - oldest.bytes >= self.limit() => Some(Reason::Size),
+            Some(Flaw::QuarterOfDiskStaysFree) if self.is_rather_full() && !oldest.has_flush => Some(Reason::Space),
             Some(Flaw::NothingGoes) => None,
             _ => decision,
         }
@@ -252,6 +283,7 @@ impl Life {
         match reason {
             _ if may_be_old || is_cramped => Ok(()),
             Reason::Age => Err("a young generation goes for its age"),
+            Reason::Space if self.crowds_others(oldest.has_flush) => Ok(()),
             _ if self.way_back == Some(oldest.end.index) => Err("a mistake removes its own way back"),
             _ if self.history_bytes() - oldest.bytes < self.limit() => Err("a generation goes early"),
             _ => Ok(()),
@@ -272,8 +304,26 @@ impl Life {
         if self.now > due_at + 2 * HOUR {
             return Err("the history is too old");
         }
+        if self.crowds_others(oldest.end.index <= self.disturbed_at) {
+            return Err("the history leaves no room for others");
+        }
         let margin = (16 * MIB).min(self.disk_bytes / 32);
         if self.free_bytes() < margin { Err("the history takes the log's margin") } else { Ok(()) }
+    }
+
+    fn is_rather_full(&self) -> bool {
+        self.free_bytes() < GIB.min(self.disk_bytes / 4)
+    }
+
+    /// After a flush, only the later generations count, and only once the keys have stopped shrinking.
+    fn crowds_others(&self, has_flush: bool) -> bool {
+        let is_deleting = self.snapshots[1..].windows(2).all(|pair| shrinks(pair[0].bytes, pair[1].bytes));
+        let counted = match (has_flush, is_deleting) {
+            (true, true) => 0,
+            (true, false) => self.history_bytes() - self.retired[0].bytes,
+            (false, _) => self.history_bytes(),
+        };
+        self.is_rather_full() && counted > self.free_bytes()
     }
 
     fn remove_oldest(&mut self) {
@@ -335,6 +385,9 @@ fn the_judge_finds_wrong_rules() {
         (Flaw::ShrinkingSnapshotsCount, "a mistake removes its own way back"),
         (Flaw::NothingGoes, "the history is too large"),
         (Flaw::NothingGoes, "the history is too old"),
+        (Flaw::OthersGetOnlyTheMargin, "the history leaves no room for others"),
+        (Flaw::QuarterOfDiskStaysFree, "a generation goes early"),
+        (Flaw::OnlySnapshotsShowFlushes, "a mistake removes its own way back"),
     ] {
         assert!((0..SEEDS).any(|seed| Life::play(seed, Some(flaw)) == Err(finding)), "{flaw:?}: {finding}");
     }
