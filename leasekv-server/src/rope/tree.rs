@@ -175,6 +175,7 @@ impl<L: Leaf> Tree<L> {
     pub(crate) fn replace(&mut self, at: usize, replace: impl FnOnce(&mut L, usize)) {
         assert!(at < self.len());
         self.change(at, false, replace);
+        self.lower_root();
     }
 
     fn change(&mut self, at: usize, adds_at_end: bool, change: impl FnOnce(&mut L, usize)) {
@@ -194,6 +195,10 @@ impl<L: Leaf> Tree<L> {
     /// Removes the elements in a range of positions. Positions beyond the end are ignored.
     pub(crate) fn remove(&mut self, range: Range<usize>) {
         self.0.take_if(|root| !root.remove(range));
+        self.lower_root();
+    }
+
+    fn lower_root(&mut self) {
         while let Some(root) = &mut self.0
             && let Node::Branch(children) = &*root.node
             && let [only] = &children[..]
@@ -307,10 +312,13 @@ impl<L: Leaf> Subtree<L> {
                 let child = &mut children[number];
                 let (len, bytes) = (self.len - child.len, self.bytes - child.bytes);
                 let split = child.change(offset, adds_at_end, change);
+                let has_shrunk = bytes + child.bytes < self.bytes;
                 (self.len, self.bytes) = (len + child.len, bytes + child.bytes);
                 if let Some(split) = split {
                     (self.len, self.bytes) = (self.len + split.len, self.bytes + split.bytes);
                     insert_sparingly(children, number + 1, split);
+                } else if has_shrunk {
+                    merge_with_siblings(children, number);
                 }
                 (children.len() > MAX_WIDTH).then(|| Node::Branch(split_sparingly(children, MAX_WIDTH / 2)))
             }
@@ -367,9 +375,7 @@ impl<L: Leaf> Subtree<L> {
                 } else if !children[first].remove(start..start + range.len()) {
                     children.remove(first);
                 }
-                if children.get(first).is_some_and(|child| child.node.fill() <= FULL / 2) {
-                    (first.saturating_sub(1)..=first).rev().for_each(|left| merge_if_small(children, left));
-                }
+                merge_with_siblings(children, first);
             }
         }
         (self.len, self.bytes) = self.node.size();
@@ -377,6 +383,12 @@ impl<L: Leaf> Subtree<L> {
             self.first = self.node.first();
         }
         true
+    }
+}
+
+fn merge_with_siblings<L: Leaf>(children: &mut Vec<Subtree<L>>, shrunk: usize) {
+    if children.get(shrunk).is_some_and(|child| child.node.fill() <= FULL / 2) {
+        (shrunk.saturating_sub(1)..=shrunk).rev().for_each(|left| merge_if_small(children, left));
     }
 }
 

@@ -31,7 +31,7 @@ fn digest_of_random_commands(version: u32, seed: u64) -> u64 {
         digest.write(run(&mut keyspace, &random_command(&mut random, scale, now_ms..now_ms + 300)).as_bytes());
         digest.write(&(keyspace.key_bytes() as u64).to_le_bytes());
         if now_ms % 30 == 0 {
-            keyspace.note_resident_bytes((now_ms % 60) << 40);
+            super::size_tests::stay_at(&mut keyspace, (now_ms % 60) << 40);
         }
         keyspace.free_some();
         if now_ms % 100 == 0 {

@@ -11,12 +11,17 @@ use log::debug;
 use super::storage::databases::Databases;
 use super::storage::frozen::LEAVES_FREED_PER_STEP;
 use super::storage::item::Item;
+use crate::budget::Budget;
 use crate::trie::Trie;
 
 /// What a process may need besides its keys, before its size suggests holes.
 const BASE_BYTES: f64 = (64 << 20) as f64;
 /// Defragmenting begins when the ratio of resident to expected memory has grown by this factor.
 const TOLERANCE: f64 = 1.15;
+/// Buffers also raise the ratio, but pass. So it must stay high for this many measurements, unless the expected memory
+/// has changed by the fraction `KEY_CHANGE`.
+pub(super) const PATIENCE: Budget = Budget { usual: 15, least: 1 };
+const KEY_CHANGE: f64 = 0.05;
 /// A step moves about so many bytes. An item counts for at least `MIN_ITEM_BYTES`, because it must be looked up.
 const STEP_BYTES: usize = 256 << 10;
 const MIN_ITEM_BYTES: usize = 512;
@@ -60,6 +65,9 @@ pub(super) struct Reclaiming {
     returned: Arc<Returned>,
     /// The lowest ratio of resident to expected memory since defragmenting last began.
     lowest_ratio: f64,
+    /// The expected memory when the ratio was last tolerable, and the number of measurements since.
+    last_expected: f64,
+    high_count: usize,
     next: Option<Place>,
 }
 
@@ -70,12 +78,18 @@ impl Reclaiming {
 
     /// Begins to defragment if the ratio of the sizes has grown. So a pass that gains nothing is not repeated.
     pub(super) fn note_sizes(&mut self, resident_bytes: u64, key_bytes: usize) {
-        let ratio = resident_bytes as f64 / (key_bytes as f64 + BASE_BYTES);
+        let expected = key_bytes as f64 + BASE_BYTES;
+        let ratio = resident_bytes as f64 / expected;
         self.lowest_ratio = self.lowest_ratio.min(ratio);
         if ratio > TOLERANCE * self.lowest_ratio.max(1.0) {
+            self.high_count += 1;
+            if self.high_count < PATIENCE.get() && (expected - self.last_expected).abs() < KEY_CHANGE * expected {
+                return;
+            }
             debug!("defragmenting: {resident_bytes} bytes are resident for {key_bytes} bytes of keys");
             (self.lowest_ratio, self.next) = (ratio, Some(Place::default()));
         }
+        (self.last_expected, self.high_count) = (expected, 0);
     }
 
     /// Defragmenting waits while a copy shares the keys, because moving them would hold them twice.

@@ -4,6 +4,7 @@
 mod points;
 
 use super::Keyspace;
+use super::reclaiming::PATIENCE;
 use super::storage::item::Value;
 use super::tests::{check, run, snapshot_chunks};
 use points::{Age, Point, Type};
@@ -30,7 +31,11 @@ fn write(keyspace: &mut Keyspace, point: Point, keys: std::ops::Range<usize>) {
 
 fn defragment(keyspace: &mut Keyspace) {
     keyspace.note_resident_bytes(0);
-    keyspace.note_resident_bytes(u64::MAX);
+    stay_at(keyspace, u64::MAX);
+}
+
+pub(super) fn stay_at(keyspace: &mut Keyspace, resident_bytes: u64) {
+    (0..PATIENCE.get()).for_each(|_| keyspace.note_resident_bytes(resident_bytes));
 }
 
 /// The nominal size is what 0.4.0 has calculated for its own form, and the footprint is what `--max-memory` limits.
@@ -111,7 +116,7 @@ fn defragmenting_waits_for_copies_and_is_not_repeated_in_vain() {
     for (resident_bytes, is_due) in
         [(GIB, false), (2 * GIB, true), (GIB / 2, false), (GIB, true), (0, false), (1 << 26, false)]
     {
-        keyspace.note_resident_bytes(resident_bytes);
+        stay_at(&mut keyspace, resident_bytes);
         assert_eq!(settle(&mut keyspace) > 0, is_due, "{resident_bytes}");
     }
 }
@@ -125,4 +130,37 @@ fn the_keys_of_a_copy_that_another_thread_drops_are_freed_by_the_keyspace() {
     assert!(allocated(&mut keyspace, |it| _ = run(it, "flushall")) > -full / 100);
     std::thread::spawn(move || drop(frozen)).join().expect("it is dropped");
     assert!(allocated(&mut keyspace, |_| {}) < -full * 9 / 10);
+}
+
+#[test]
+fn passing_buffers_cause_no_defragmenting_but_deletions_do_at_once() {
+    let mut keyspace = Keyspace::latest(1);
+    run(&mut keyspace, "setrange key 8000000 x");
+    settle(&mut keyspace);
+    for mebibytes in [70, 150, 150, 150, 70].repeat(20) {
+        keyspace.note_resident_bytes(mebibytes << 20);
+        assert_eq!(settle(&mut keyspace), 0);
+    }
+    run(&mut keyspace, "set key x");
+    settle(&mut keyspace);
+    keyspace.note_resident_bytes(80 << 20);
+    assert!(settle(&mut keyspace) > 0);
+}
+
+#[test]
+fn elements_that_were_shortened_take_about_as_much_as_short_ones() {
+    for command in ["hset", "lset"] {
+        let [shortened, short] = [800, 4].map(|length| {
+            allocated(&mut Keyspace::latest(1), |keyspace| {
+                if command == "lset" {
+                    run(keyspace, &format!("rpush key{}", " x".repeat(3000)));
+                }
+                for value in ["x".repeat(length), "tiny".to_owned()] {
+                    (0..3000).for_each(|number| _ = run(keyspace, &format!("{command} key {number} {value}")));
+                }
+                check(keyspace);
+            })
+        });
+        assert!(shortened < short * 3 / 2, "{command}: {shortened}, {short}");
+    }
 }
