@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use crate::certificates::Authority;
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::pauses::without_pauses;
 
 /// The number of elements in the sorted set `z`.
@@ -150,4 +150,27 @@ fn a_leader_that_freezes_in_a_long_command_is_replaced() {
     wait_until("there is an election", || (term() != before).then_some(()));
     cluster.signal(leader, Signal::CONT);
     assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn connections_take_turns_with_their_costly_reads() {
+    const SLOW: &str = "for i = 1, ARGV[1] do end return redis.call('EXISTS', 'served')";
+    let cluster = Cluster::start(3, &[STANDALONE]);
+    let follower = (cluster.leader() + 1) % 3;
+    let (mut busy, mut other) = (cluster.standalone_client(follower), cluster.standalone_client(follower));
+    let is_slow = |rounds: &String| {
+        (0..3).all(|_| {
+            let began = Instant::now();
+            busy.submit(&["EVAL_RO", SLOW, "0", rounds]);
+            began.elapsed() > Duration::from_millis(100)
+        })
+    };
+    let rounds = (16..40).map(|power| (1_u64 << power).to_string()).find(is_slow).expect("a slow script");
+    busy.send(&request(&["EVAL_RO", SLOW, "0", &rounds]).repeat(32)).expect("it is read");
+    busy.read().expect("a reply");
+    // The write waits for the read.
+    other.send(&[request(&["SINTER", "a"]), request(&["SET", "served", "1"])].concat()).expect("it is read");
+    let replies: Vec<_> = (1..32).map(|_| busy.read().expect("a reply")).collect();
+    assert!(replies.contains(&Value::Integer(1)));
 }

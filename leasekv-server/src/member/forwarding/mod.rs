@@ -229,6 +229,9 @@ impl Forwarding {
         let keyspace = core.keyspace();
         self.origin.run_reads(core.applied(), keyspace, clients);
         let must_yield = std::mem::take(&mut self.has_filled_turn);
+        if must_yield {
+            self.origin.interleave_costly_reads();
+        }
         while !must_yield && self.origin.has_costly_read() && reads.has_time() {
             reads.timed(true, keyspace, || self.origin.run_costly_read(keyspace, clients));
             self.has_filled_turn = !reads.has_time();

@@ -145,7 +145,7 @@ impl Origin {
         self.queue.len() + self.reads.len() + self.costly.len()
     }
 
-    /// When the oldest unanswered request arrived.
+    /// When the oldest request that is next in its queue arrived.
     pub(super) fn first_arrival(&self) -> Option<Time> {
         [&self.queue, &self.reads, &self.costly].into_iter().filter_map(|it| Some(it.front()?.request.arrived_at)).min()
     }
@@ -373,6 +373,16 @@ impl Origin {
         if let Some(read) = self.costly.pop_front() {
             self.read(&read, keyspace, clients);
         }
+    }
+
+    /// Reorders the costly reads so that their connections take turns.
+    pub(super) fn interleave_costly_reads(&mut self) {
+        let mut counts = BTreeMap::new();
+        let mut rank =
+            |read: &Pending| *counts.entry(read.request.connection).and_modify(|count| *count += 1).or_insert(0_usize);
+        let mut ranked: Vec<_> = self.costly.drain(..).map(|read| (rank(&read), read)).collect();
+        ranked.sort_by_key(|(rank, _)| *rank);
+        self.costly.extend(ranked.into_iter().map(|(_, read)| read));
     }
 
     fn read_or_defer(&mut self, read: Pending, keyspace: &Keyspace, clients: &mut Clients) {

@@ -25,7 +25,7 @@ use leasekv::consensus::Time;
 const MAX_WAITING: Budget = Budget { usual: 8_192, least: 2 };
 /// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
 const MAX_EXPECTED_BYTES: Budget = Budget { usual: 16 << 20, least: 256 };
-/// The most reads of a client among which a costly one may be. Those of other clients wait behind them.
+/// The most reads of a client among which a costly one may be.
 const MAX_COSTLY_READS: Budget = Budget { usual: 32, least: 2 };
 /// If a client's reply buffer is full and the client stalls for this long, the server refuses its further requests.
 ///
