@@ -13,7 +13,7 @@ use super::settings::Settings;
 /// refused with the same failure.
 #[derive(Debug)]
 pub(super) struct Access<F> {
-    files: F,
+    pub(super) files: F,
     pub(super) settings: Settings,
     failure: Option<Failure>,
 }

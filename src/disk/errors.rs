@@ -13,6 +13,16 @@ pub struct Damage {
     pub found: String,
 }
 
+/// Ends the description of damage that does not affect the stored state.
+pub(super) const OBSOLETE: &str = "which the snapshot covers";
+
+impl Damage {
+    /// Whether the directory is whole without the old segments that `found` names.
+    pub fn is_obsolete(&self) -> bool {
+        self.found.ends_with(OBSOLETE)
+    }
+}
+
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Damage { path, offset, found } = self;
@@ -82,6 +92,9 @@ impl fmt::Display for OpenError {
                     f,
                     "{path}: the directory was written for {what} {found}, but {what} {expected} is expected; {advice}"
                 )
+            }
+            OpenError::Damaged(damage) if damage.is_obsolete() => {
+                write!(f, "{damage}. A copy in two passes can leave such files: move them away, and start again")
             }
             OpenError::Damaged(damage) => write!(
                 f,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::access::Access;
-use super::errors::{Damage, OpenError, TornTail};
+use super::errors::{Damage, OBSOLETE, OpenError, TornTail};
 use super::files::Files;
 use super::frame::{self, Fault, Frame, FrameOwner};
 use super::item::{HardState, Item, Items};
@@ -69,7 +69,12 @@ pub(super) fn read<F: Files>(
     visit: Visitor<'_>,
 ) -> (Log, Result<(), OpenError>) {
     let mut reader = Reader { access, bounds, visit, log: Log::default(), entries: None };
-    let result = reader.segments(numbers);
+    let mut result = reader.segments(numbers);
+    if let Err(OpenError::Damaged(damage)) = &mut result
+        && let Some(files) = reader.obsolete_cause(numbers)
+    {
+        damage.found += &format!(". The log is whole without {files}, {OBSOLETE}");
+    }
     let mut log = reader.log;
     log.last_index = log.last_index.max(bounds.snapshot_index);
     (log, result)
@@ -124,6 +129,17 @@ impl<F: Files> Reader<'_, F> {
             return Err(self.damage(last, at as usize, found).into());
         }
         Ok(())
+    }
+
+    /// After an error, names the segments that the snapshot covers, if only they stand in the way.
+    fn obsolete_cause(&self, numbers: &[u64]) -> Option<String> {
+        let Reader { access, bounds, .. } = *self;
+        let is_start =
+            |number: &u64| index_before(&access.files, *number).is_some_and(|last| last <= bounds.snapshot_index);
+        let (old, needed) = numbers.split_at(numbers.iter().rposition(is_start).filter(|count| *count > 0)?);
+        let has_passed = self.log.segments.get(old.len()).is_some_and(|segment| segment.bytes > 0);
+        (!has_passed && read(access, needed, bounds, &mut |_| Ok(())).1.is_ok())
+            .then(|| old.iter().copied().map(names::segment).collect::<Vec<_>>().join(" "))
     }
 
     /// Reads a segment. Returns the position of its last frame, if it has any.

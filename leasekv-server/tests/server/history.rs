@@ -90,6 +90,25 @@ fn a_flush_of_more_than_the_limit_keeps_its_way_back_unless_the_limit_is_zero() 
     assert_eq!(info(&cluster, 0, "history_bytes"), 0);
 }
 
+#[test]
+fn a_start_names_the_old_segment_that_a_copy_has_left() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    fill_and_flush(&cluster);
+    cluster.submit_with_retries(&["SET", "later", "kept"]);
+    cluster.terminate(0);
+    // The first leaves a gap, and the second was copied while it grew.
+    for (copy, name) in [("cat", "log-000000000001"), ("head -c 5000", "log-000000000004")] {
+        shell(&cluster.data_dir(0), &format!("{copy} history/{name} > {name}"));
+        cluster.spawn(0, &[]);
+        assert_eq!(cluster.await_exit(0).code(), Some(2));
+        let log = cluster.log(0);
+        assert!(log.contains(&format!("whole without {name}")) && !log.contains("data is lost"), "{log}");
+        shell(&cluster.data_dir(0), &format!("rm {name}"));
+    }
+    cluster.restart(0);
+    cluster.await_value(0, "later", "kept");
+}
+
 /// A C library with which syncs exceed a quota while the file `EXCESS` exists.
 const QUOTA: &str = r#"
 #include <errno.h>

@@ -68,6 +68,7 @@ impl From<OpenError> for Fatal {
             OpenError::InUse { .. } => Cause::Passing,
             OpenError::Io { path, .. } => Cause::File(path.into()),
             OpenError::Foreign { .. } => Cause::Lasting,
+            OpenError::Damaged(damage) if damage.is_obsolete() => Cause::Lasting,
             OpenError::Damaged(_) => Cause::Damaged,
         };
         Fatal { cause, text: error.to_string() }
