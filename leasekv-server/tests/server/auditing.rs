@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::client::{Value, request};
-use crate::cluster::{Cluster, STANDALONE};
+use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 fn server_with_two_passwords() -> Cluster {
     let directory = tempfile::tempdir().expect("a directory");
@@ -76,4 +76,28 @@ fn applications_neither_see_nor_reset_the_slow_requests_of_operators() {
     application.submit(&["SLOWLOG", "RESET"]);
     let log = operator.submit(&["SLOWLOG", "GET", "-1"]);
     assert!(has(&log, "of the operator") && !has(&log, "of the application"));
+}
+
+#[test]
+fn repeated_refusals_are_counted_and_hide_no_others() {
+    let cluster = Cluster::with_users(1, "user default off\nuser noisy on >a +get\nuser other on >b\n", &[]);
+    let (mut client, mut requests) = (cluster.standalone_client(0), request(&["AUTH", "noisy", "a"]));
+    for number in 0..200 {
+        requests.extend([request(&["GET", &number.to_string()]), request(&["AUTH", "noisy", "old"])].concat());
+    }
+    for line in ["AUTH other wrong", "AUTH other b", "FLUSHALL", "FLUSHDB"] {
+        requests.extend(request(&line.split(' ').collect::<Vec<_>>()));
+    }
+    client.send(&requests).expect("a connection");
+    cluster.await_log(0, "is refused flushdb");
+    let events = |line: &str| match line.split_once("; the last") {
+        Some((start, _)) => start.rsplit(' ').next().and_then(|count| count.parse().ok()).expect("a count"),
+        None => 1_usize,
+    };
+    let counts = |part: &str| cluster.log(0).lines().filter(|line| line.contains(part)).map(events).collect::<Vec<_>>();
+    assert_eq!([counts("is refused flushall"), counts("as user other")], [[1], [1]]);
+    for part in ["is refused get", "as user noisy"] {
+        wait_until("all are counted", || (counts(part).iter().sum::<usize>() == 200).then_some(()));
+        assert!(counts(part).len() < 10);
+    }
 }

@@ -1,6 +1,8 @@
 //! Logs who has done what, and counts what was denied. No client can reset these counts.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::net::SocketAddr;
 
 use log::{Level, log};
 
@@ -10,6 +12,10 @@ use crate::redis::rights::{Denial, Requester};
 
 /// A request counts as repeated if it has last come within so many ticks.
 const REPETITION_TICKS: u8 = 10;
+const MAX_SERIES: usize = 256;
+const LINES_PER_SERIES: usize = 5;
+/// A series reports its count after 2, 4, 8, ... ticks, and from this age on at this interval.
+const REPORT_TICKS: u64 = 32;
 
 /// Each topic has its own limit of lines, so that a flood of one hides nothing of the others.
 #[derive(Clone, Copy, Debug)]
@@ -32,8 +38,20 @@ const TOPICS: [(&str, Level); 6] = [
     ("changes of members", Level::Info),
 ];
 
+/// Events that differ only in the client's port, or in a refused key or channel. It ends when it has nothing to report.
+#[derive(Debug, Default)]
+struct Series {
+    logged: Vec<String>,
+    /// The number of events that were left out since the last report, and the last of them.
+    count: u64,
+    last: String,
+    ticks: u64,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Audit {
+    /// By their topic, and what their lines have in common.
+    series: BTreeMap<(usize, String), Series>,
     limits: [LineLimit; TOPICS.len()],
     /// The last argument of `is_repeated`, and the ticks for which it still counts.
     last_request: (String, u8),
@@ -46,8 +64,19 @@ pub(crate) struct Audit {
 impl Audit {
     /// `line` must have only [`quoted`] words of clients, and no password.
     pub(crate) fn log(&mut self, topic: Topic, line: String) {
-        if let Some(line) = self.limits[topic as usize].admit(line) {
+        let words = line.split(' ').take_while(|word| !(matches!(topic, Topic::Refusals) && word.starts_with('"')));
+        let without_port =
+            |word: &str| word.parse().map_or_else(|_| word.to_owned(), |from: SocketAddr| from.ip().to_string());
+        let key: (usize, String) = (topic as usize, words.map(without_port).collect());
+        if let Some(series) = self.series.get_mut(&key)
+            && (series.logged.len() == LINES_PER_SERIES || series.logged.contains(&line))
+        {
+            (series.count, series.last) = (series.count + 1, line);
+        } else if let Some(line) = self.limits[topic as usize].admit(line) {
             log!(TOPICS[topic as usize].1, "{line}");
+            if self.series.len() < MAX_SERIES || self.series.contains_key(&key) {
+                self.series.entry(key).or_default().logged.push(line);
+            }
         }
     }
 
@@ -83,6 +112,14 @@ impl Audit {
     /// Is called once a second.
     pub(crate) fn tick(&mut self) {
         self.last_request.1 = self.last_request.1.saturating_sub(1);
+        self.series.retain(|(topic, _), Series { count, last, ticks, .. }| {
+            *ticks += 1;
+            let is_due = *ticks > 1 && ticks.is_power_of_two() || ticks.is_multiple_of(REPORT_TICKS);
+            if is_due && *count > 0 {
+                log!(TOPICS[*topic].1, "further {}: {count}; the last: {last}", TOPICS[*topic].0);
+            }
+            !is_due || std::mem::take(count) > 0
+        });
         for (limit, (name, level)) in self.limits.iter_mut().zip(TOPICS) {
             if let Some((count, last)) = limit.tick() {
                 log!(level, "further {name}: {count}; the last: {last}");
