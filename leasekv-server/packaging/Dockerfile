@@ -5,6 +5,8 @@ COPY . .
 RUN cargo build --release --locked --package leasekv-server
 
 FROM debian:bookworm-slim
+# `import rediss://...` needs the public authorities.
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -r /var/lib/apt/lists/*
 RUN useradd --system --uid 999 --user-group leasekv && install -d -o leasekv -g leasekv /data
 COPY --from=build /source/target/release/leasekv-server /usr/bin/
 # Options after the image's name override this file.

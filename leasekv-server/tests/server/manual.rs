@@ -200,6 +200,7 @@ fn the_image_runs_the_operators_commands() {
         let line = format!("{} {arguments}", entrypoint.join(" ").replace(CONFIG, "server.conf"));
         run_with_status(&mut shell(&line, directory.path(), "unused"), 0)
     };
+    assert!(!include_str!("../../packaging/compose.yaml").contains("entrypoint:"), "Compose must run the same");
     assert!(run("member list").contains("0001"));
     assert!(run("member --help").contains("member replace OLD NEW"));
     run(&format!("--dump --at {} > backup.resp", cluster.address(0)));
