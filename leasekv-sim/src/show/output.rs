@@ -154,7 +154,7 @@ fn correctness(report: &Report) -> String {
 /// The caveat printed below latencies if the replicas' computing time was simulated rather than measured.
 pub const ESTIMATED: &str = "Times are estimates, because the seed decides how long the program computes.";
 
-const SLOWED: &str = "A storm of retries was slowed down: real time has more redirects or failures.";
+const SLOWED: &str = "A storm of retries was slowed down: real time has other counts and latencies.";
 
 /// The explanation of the word in tables.
 pub(super) const EXCUSED: &str = "excused: the course would fail the run, but no replica can pass its draw";

@@ -165,6 +165,8 @@ fn a_case_is_shown_only_if_it_drops_the_message() {
     assert_says(why(&output), &["^ false: index = 0"], &["case "]);
     let output = Student::new(CLASS, &[(table, &cases.replace("RequestVoteReply", "Vote"))]).play(&json!({}));
     assert_says(why(&output), &["case 'Vote':", "^ false: message['type'] = 'RequestVoteReply'"], &[]);
+    let guarded = cases.replace("'RequestVoteReply'", "'RequestVoteReply' if self.term < 0");
+    assert_says(why(&Student::new(CLASS, &[(table, &guarded)]).play(&json!({}))), &["Reply', self.term = "], &[]);
 }
 
 fn a_malformed_answer_is_no_silence() {
@@ -186,6 +188,8 @@ fn elections_do_not_explain_ignored_requests() {
         &["and ignored it", "^ true: message['type'] = 'put'"],
         &["self.deadline", "election timer"],
     );
+    let keeps = ("self.on_request(message)", "self.later = [*getattr(self, 'later', []), lambda: message]");
+    assert_says(why(&Student::new(CLASS, &[keeps]).play(&json!({}))), &["never answered"], &["neither kept"]);
 }
 
 fn a_value_that_is_no_string_leads_to_its_lookup() {

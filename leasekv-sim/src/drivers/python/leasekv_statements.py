@@ -189,8 +189,11 @@ def _add_probe(statement: Statement, node: Any) -> None:
     if isinstance(node, (ast.If, ast.While)) and not isinstance(node.test, ast.Constant):
         statement.probed, statement.role = node.test, TEST
     elif hasattr(node, "pattern"):
-        # A `case` is marked at its pattern and guard, and has the values of the subject.
-        test = ast.copy_location(ast.Tuple([node.subject], ast.Load()), node.guard or node.pattern)
+        # A `case` is marked at its pattern and guard, and has the values of the subject. The guard's are known
+        # beforehand only if the pattern binds no name.
+        binds = any(getattr(part, "name", None) or getattr(part, "rest", None) for part in ast.walk(node.pattern))
+        parts = [node.subject, node.guard] if node.guard and not binds else [node.subject]
+        test = ast.copy_location(ast.Tuple(parts, ast.Load()), node.guard or node.pattern)
         test.lineno, test.col_offset = node.pattern.lineno, node.pattern.col_offset
         statement.probed, statement.role = test, TEST
     elif isinstance(node, (ast.For, ast.AsyncFor)):

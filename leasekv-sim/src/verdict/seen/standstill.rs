@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::puts::{Holdings, whereabouts};
 use super::roles::number;
 use super::stalls::Stall;
-use super::steps::{add_handling, add_reaction, kind, reading, step, tested};
+use super::steps::{add_handling, add_reaction, changed, kind, reading, step, tested};
 use super::view::{Header, Point, STEP, View, list};
 use super::{Notes, Watched, checks, excerpts, places, silence};
 use crate::record::exchange::Request;
@@ -40,10 +40,12 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
     // Neither elections nor replication explain a request that is dropped.
     if let Some((id, request, read)) = ignored(view, watched, since) {
         let (time, op) = (seconds(read.time), request.op.name());
-        let text = format!(
-            "at {time}, {id} read {op} #{}, and ignored it: it neither kept nor answered that message",
-            request.number
-        );
+        // A change may keep the request in a form that cannot be seen, such as a closure.
+        let what = match changed(view, view.after_read(id, read), step(view, id, read).1, &[]) {
+            Some(_) => "never answered that message",
+            None => "ignored it: it neither kept nor answered that message",
+        };
+        let text = format!("at {time}, {id} read {op} #{}, and {what}", request.number);
         match step(view, id, read) {
             ([], _) => add_reaction(view, id, read, (&text, true), notes),
             // What it sent next lacks the request, so show the branch that took it.

@@ -55,7 +55,7 @@ pub(super) fn step<'a>(view: &View<'a>, id: Id, read: &Read) -> (&'a [Sent], Poi
 }
 
 /// Such as "changed `self.term` (line 12 in `f`)". `None` if it changed nothing, or that is not known.
-fn changed(view: &View<'_>, start: Point, end: Point, sends: &[Sent]) -> Option<String> {
+pub(super) fn changed(view: &View<'_>, start: Point, end: Point, sends: &[Sent]) -> Option<String> {
     let (id, replica) = (start.id, view.replica(start.id));
     let changes = replica.changes.get(start.changes..end.changes).filter(|_| view.is_watched(end.time))?;
     let is_local = |change: &Change| replica.variables[change.variable].scope == Scope::Local;
