@@ -188,7 +188,8 @@ pub(crate) fn play_with_ample_room(program: &str, seed: u64) {
         parts.filter_map(|(_, rest)| rest.split(',').next()?.parse::<usize>().ok()).sum()
     };
     let (before, said) = (reads(&mut client), follower.finish());
-    assert!(!said.contains("warning"), "{setup}: {said}");
+    let counts = ["warning", "the target never evicts"].map(|part| said.matches(part).count());
+    assert_eq!(counts, [usize::from(policy != "noeviction"); 2], "{setup}: {said}");
     // The key is copied and compared, in parts of about 2,000 elements.
     let requests = reads(&mut client) - before;
     assert!(requests <= elements / 400, "{setup}: the finish takes {requests} requests");

@@ -1,5 +1,6 @@
 //! Imports of libraries of functions.
 
+use super::contents::send;
 use super::follower::Follower;
 use super::programs::{Redis, import, run};
 use crate::client::{Client, Value};
@@ -63,6 +64,34 @@ pub(super) fn a_continued_import_removes_only_its_own_outdated_libraries() {
     client.submit(&["FUNCTION", "DELETE", "a"]);
     client.submit(&["FUNCTION", "DELETE", "b"]);
     load(&mut client, "renamed", "g", "moved");
-    run(&mut import(&source.url(), target.address(0)), 0, &["continuing the import", "both sides are equal"]);
+    let [a, b] = ["a", "b"].map(|name| format!("removed from the target: the library {name}: the source lacks it"));
+    run(&mut import(&source.url(), target.address(0)), 0, &["continuing the import", &a, &b, "both sides are equal"]);
     assert_eq!(results(&target, "f g h i"), [MISSING, "moved", "old", "own"]);
+}
+
+pub(super) fn libraries_that_the_source_may_have_lost_are_kept() {
+    for first_request in ["SET key old", "PING"] {
+        let (source, target) = (Redis::start(&[]), Cluster::start(1, &[]));
+        let (address, url) = (source.address, source.url());
+        let command = || import(&url, target.address(0));
+        send(&mut source.client(), first_request);
+        load(&mut source.client(), "lost", "f", "old");
+        load(&mut source.client(), "changed", "g", "old");
+        drop(Follower::ready(&mut command()));
+        drop(source);
+        let source = Redis::start_at(address, "redis-server", &[]);
+        send(&mut source.client(), "SET key new");
+        load(&mut source.client(), "changed", "g", "new");
+        let kept = ["the library lost: only the target has it", "the target keeps libraries", "FUNCTION DELETE"];
+        run(&mut command(), 1, &kept);
+        assert_eq!(target.client(0).submit(&["GET", "key"]).text(), "new");
+        assert!(!Follower::start(&mut command()).expect(1, &kept).contains("ready:"));
+        load(&mut source.client(), "renamed", "f", "moved");
+        run(&mut command(), 1, &kept);
+        assert_eq!(results(&target, "f g"), ["old", "new"]);
+
+        send(&mut target.client(0), "FUNCTION DELETE lost");
+        run(&mut command(), 0, &["both sides are equal"]);
+        assert_eq!(results(&target, "f g"), ["moved", "new"]);
+    }
 }

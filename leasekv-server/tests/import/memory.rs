@@ -137,3 +137,34 @@ pub(crate) fn evictions_between_two_runs_are_noticed() {
         assert_eq!(target.client(0).submit(&["GET", "evicted"]).text(), "1");
     }
 }
+
+pub(crate) fn a_collection_with_many_elements_is_only_sampled() {
+    let (source, target) = (source_with(&[STRINGS, STRINGS]), Cluster::start(1, &[]));
+    let mut client = source.client();
+    repeat(&mut client, 210_000, "r('HSET', 'long', i, 1) r('HSET', 'short', i % 5000, 1)");
+    leave_room(&mut client, 36 << 20);
+    send(&mut client, "CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 100000");
+    run(&mut import(&source.url(), target.address(0)), 0, &["both sides are equal"]);
+    let log = format!("{:?}", client.submit(&["SLOWLOG", "GET", "-1"]));
+    let is_measured = |key| log.contains(&format!("{:?}", ["MEMORY", "USAGE", key, "SAMPLES", "0"].map(Value::bulk)));
+    assert_eq!(["short", "long"].map(is_measured), [true, false]);
+}
+
+/// The proxy reports the limit as Azure does.
+pub(crate) fn reserves_within_maxmemory_are_no_room() {
+    let (source, target) = (source_with(&[STRINGS, HASHES, LISTS]), Cluster::start(1, &[]));
+    let proxy = Proxy::start(source.address);
+    proxy.change_replies(|reply| {
+        let (before, rest) = reply.split_once("\r\n")?.1.split_once("\nmaxmemory:")?;
+        let (limit, after) = rest.split_once("\r\n")?;
+        let limit = limit.parse::<usize>().ok()? + 50_000_000;
+        let reserves = "maxmemory_reservation:20000000\r\nmaxfragmentationmemory_reservation:30000000";
+        let info = format!("{before}\nmaxmemory:{limit}\r\n{reserves}\r\n{after}");
+        Some(format!("${}\r\n{info}", info.len() - 2))
+    });
+    for (room, status, expected) in [(500_000, 1, "would evict keys"), (2 << 20, 0, "imported 586 keys")] {
+        leave_room(&mut source.client(), room);
+        run(&mut import(&format!("redis://{}", proxy.address), target.address(0)), status, &[expected]);
+        assert_eq!(info_number(&mut source.client(), "evicted_keys"), 0);
+    }
+}

@@ -34,7 +34,8 @@ pub(crate) fn an_import_that_is_cut_off_does_not_fill_the_source() {
         add_user(&mut client);
         let url = format!("redis://mover:PASSWORD@{}", proxy.address);
         let follower = Follower::ready(&mut import(&url, target.address(0)));
-        assert!(!follower.said().contains("warning"));
+        let counts = ["warning", "the target never evicts"].map(|part| follower.said().matches(part).count());
+        assert_eq!(counts, [usize::from(policy != "noeviction"); 2]);
         proxy.stall(true);
         assert_eq!((flood(&mut client, 120), info_number(&mut client, "evicted_keys")), (0, 0));
     }

@@ -7,11 +7,13 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use rcgen::DnType;
 
 use super::contents::{assert_equal, call, fill, repeat, send};
+use super::evidence::replica_of;
 use super::programs::{Redis, Running, import, run};
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::proxy::Proxy;
 
 /// Imports through a follower, and restores a backup into a second server of the source's kind.
 fn move_in_and_out(program: &str) {
@@ -308,4 +310,51 @@ pub(crate) fn keys_beyond_the_limits_are_named() {
     send(&mut client, "DEL far");
     run(&mut import(&source.url(), target.address(0)), 0, &["continuing"]);
     assert_equal(source.client(), target.client(0));
+}
+
+pub(crate) fn settings_and_commands_that_the_target_lacks_are_named_before_the_copy() {
+    let (source, target) = (Redis::start(&[]), Cluster::start(1, &[]));
+    let assert_warns = |url: &str, expected: &[&str]| {
+        send(&mut target.client(0), "FLUSHALL");
+        let said = run(&mut import(url, target.address(0)), 0, expected);
+        let (before, _) = said.split_once("importing from").expect("a line");
+        assert_eq!(before.matches("warning:").count(), expected.len(), "{said}");
+    };
+    let (_replica, mut client) = (replica_of(&source, "redis-server"), source.client());
+    send(&mut client, "SET a b; SLAVEOF NO ONE; MEMORY STATS; MODULE LIST; LASTSAVE; ACL LOG; CLIENT LIST");
+    // Both fail. A Sentinel sends the first; the second is counted, but has not run.
+    client.submit_line("CONFIG REWRITE");
+    client.submit_line("LCS");
+    assert_warns(&source.url(), &[]);
+
+    send(&mut client, "CONFIG SET maxmemory-policy allkeys-lru notify-keyspace-events Ex");
+    send(&mut client, "GEOSEARCH places FROMLONLAT 0 0 BYRADIUS 1 km; CLIENT UNBLOCK 999");
+    let [policy, events, commands] =
+        ["allkeys-lru", "CONFIG SET notify-keyspace-events 'xE'", "lacks: CLIENT UNBLOCK, GEOSEARCH."];
+    assert_warns(&source.url(), &[policy, events, commands]);
+    let restricted = format!("redis://mover:p@{}", source.address);
+    send(&mut client, "ACL SETUSER mover on >p ~* +@all -config");
+    assert_warns(&restricted, &[policy, commands]);
+    send(&mut client, "ACL SETUSER mover +config -info");
+    assert_warns(&restricted, &["does not tell its maxmemory", policy, events]);
+    send(&mut target.client(0), "CONFIG SET notify-keyspace-events KEA");
+    assert_warns(&source.url(), &[policy, commands]);
+}
+
+pub(crate) fn rights_are_advised_only_where_they_can_help() {
+    let (source, target) = (Redis::start(&[]), Cluster::start(1, &[]));
+    let without_tracking = Redis::start(&["--rename-command", "CLIENT", "", "--rename-command", "SUBSCRIBE", ""]);
+    let without_counter = Proxy::start(source.address);
+    without_counter.change_replies(|reply| Some(reply.replace("rdb_changes", "xxx_changes")));
+    send(&mut source.client(), "ACL SETUSER a on >p ~* &* +@all -client; ACL SETUSER b on >p ~* &* +@all -info");
+    for (url, can_help) in [
+        (without_tracking.url(), false),
+        (format!("redis://{}", without_counter.address), false),
+        (format!("redis://a:p@{}", source.address), true),
+        (format!("redis://b:p@{}", source.address), true),
+    ] {
+        let said = run(import(&url, target.address(0)).arg("--follow"), 1, &["import without --follow"]);
+        assert_eq!(said.contains("ACL"), can_help, "{said}");
+        run(&mut import(&url, target.address(0)), 0, &["both sides are equal"]);
+    }
 }

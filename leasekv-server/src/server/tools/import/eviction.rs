@@ -68,8 +68,10 @@ impl Eviction {
         // A replica ignores its limit. Its master probably has the same one.
         let is_replica = info.info("role") == Some("slave");
         let used = number("used_memory").map(|it| it.saturating_sub(number("mem_not_counted_for_evict").unwrap_or(0)));
-        let room_bytes =
-            number("maxmemory").filter(|max| *max > 0).zip(used).map(|(max, used)| max.saturating_sub(used));
+        // Azure's limit includes reserves that keys and replies cannot use.
+        let reserves = ["maxmemory_reservation", "maxfragmentationmemory_reservation"].into_iter().filter_map(number);
+        let limit = number("maxmemory").filter(|max| *max > 0).map(|max| reserves.fold(max, usize::saturating_sub));
+        let room_bytes = limit.zip(used).map(|(limit, used)| limit.saturating_sub(used));
         let count = count_in(stats);
         Eviction {
             is_possible,

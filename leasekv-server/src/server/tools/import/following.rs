@@ -32,8 +32,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) fn prepare(source: &mut Source, tracking: &Tracking) -> Result<Activity, Error> {
     tracking.sync()?;
     let name = source.link.dialer.name();
-    let activity =
-        source.survey()?.ok_or_else(|| tracking::refusal(&name, "INFO does not tell its writes and commands"))?;
+    let Some(activity) = source.survey()? else {
+        let error = source.info()?.problem();
+        return Err(tracking::refusal(&name, "INFO does not tell its writes and commands", &error).into());
+    };
     if activity.is_replica {
         return Err(format!(
             "{name} cannot be followed: it is a replica, which may lack its master's last writes. Nothing was imported. Follow \
@@ -53,6 +55,9 @@ pub(super) fn run<'b>(mirror: Mirror<'_, 'b>, libraries: &'b mut Libraries, oper
     }
     follower.copy_libraries()?;
     follower.pass(!follower.mirror.writer.is_continuing())?;
+    if follower.mirror.report.keeps_libraries() {
+        return follower.mirror.report.verdict();
+    }
     loop {
         follower.close_gaps()?;
         // The first round has all changes during the pass, so it says nothing about the pause.

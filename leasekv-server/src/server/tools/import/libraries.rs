@@ -7,7 +7,7 @@ use super::error::Error;
 use super::extras;
 use super::link::{Dialer, Link};
 use super::ownership::{self, Fingerprint};
-use super::report::Report;
+use super::report::{KEPT_LIBRARIES, Report};
 use super::source::Source;
 use super::writer::Writer;
 use crate::server::tools::remote::ErrorReply;
@@ -27,11 +27,16 @@ pub(super) struct Libraries {
 }
 
 impl Libraries {
-    /// Gives the target the source's libraries, and deletes the copies of those that the source no longer has.
+    /// Gives the target the source's libraries, and deletes the copies of those that the source no longer has. Copies
+    /// from earlier runs stay if the source may have lost data since.
     pub(super) fn copy(&mut self, source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), Error> {
         let wanted = self.wanted(source, report)?;
         if writer.is_continuing() && !self.are_left_out && !std::mem::replace(&mut self.knows_earlier_runs, true) {
             self.copied = copies_of_earlier_runs(writer)?;
+            if source.eviction.doubt.is_some() {
+                let surplus = self.copied.extract_if(.., |name, _| !wanted.contains_key(name));
+                surplus.for_each(|(name, _)| report.kept_library(&name));
+            }
         }
         if wanted != self.copied {
             writer.claim(wanted.values().map(|text| Fingerprint::of_library(text)))?;
@@ -39,10 +44,14 @@ impl Libraries {
         // A function may have moved to another library, so all outdated ones go first.
         for (name, _) in self.copied.iter().filter(|(name, text)| wanted.get(*name) != Some(text)) {
             writer.settled_target()?.retry(|connection| connection.call(&[b"FUNCTION", b"DELETE", name]))?;
+            let reason = if wanted.contains_key(name) { "it has changed" } else { "the source lacks it" };
+            report.say(&format!("removed from the target: the library {}: {reason}", name.escape_ascii()));
         }
         for (name, text) in wanted.iter().filter(|(name, text)| self.copied.get(*name) != Some(text)) {
+            // A library that was kept may have a function of the same name.
+            let advice = if report.keeps_libraries() { KEPT_LIBRARIES } else { ONLY_KEYS };
             extras::restore(writer, &[b"FUNCTION", b"LOAD", b"REPLACE", text])
-                .map_err(|error| error.with_line(ONLY_KEYS))?;
+                .map_err(|error| error.with_line(advice))?;
             report.say(&format!("copied the library {}", name.escape_ascii()));
         }
         self.copied = wanted;

@@ -18,6 +18,7 @@
 //! | `verdict` | decides whether both sides are equal; no I/O |
 //! | `source` | the Redis that is copied |
 //! | `target` | the connection to the cluster's leader |
+//! | `compatibility` | warns of settings and commands that the target lacks |
 //! | `ownership` | tells the keys of an unfinished import from those of other clients |
 //! | `staging` | restores keys into a cluster in use, each at once; no I/O |
 //! | `writer` | applies writes exactly once, and keeps the marker of an unfinished import |
@@ -36,6 +37,7 @@
 
 mod activity;
 mod comparing;
+mod compatibility;
 mod connection;
 mod copying;
 mod error;
@@ -166,6 +168,7 @@ fn transfer<'a>(
 ) -> Result<String, Error> {
     let (selection, scope) = (&origin.selection, origin.selection.scope());
     let unfinished = |error: Error| error.unfinished(selection);
+    compatibility::warn(source, destination, report)?;
     let mut writer = Writer::begin(destination, origin.name(), selection, None, report)?;
     // A cluster may copy one of its databases into another.
     let keeps_numbers = selection.into.is_none() || selection.into == selection.database;

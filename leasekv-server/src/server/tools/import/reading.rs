@@ -96,6 +96,18 @@ impl Key {
         self.kind != Kind::String && self.bytes > Some(self.kind.sampled_bytes())
     }
 
+    pub(super) fn ask_length(&self, to: &mut Requests) {
+        let command: &[u8] = match self.kind {
+            Kind::String => b"STRLEN",
+            Kind::List => b"LLEN",
+            Kind::Set => b"SCARD",
+            Kind::Hash => b"HLEN",
+            Kind::SortedSet => b"ZCARD",
+            Kind::Stream => b"XLEN",
+        };
+        to.push(&[command, &self.name]);
+    }
+
     /// Adds the request for [`bytes`](Self::bytes).
     pub(super) fn ask_size(&self, to: &mut Requests) {
         match self.kind {
@@ -248,17 +260,7 @@ impl Query {
             Step::Hash { cursor } => to.push(&[b"HSCAN", name, cursor, b"COUNT", digits]),
             Step::FieldLifetimes(timing, names) => fields::request(&[timing.command(), name], names, |it| to.push(it)),
             Step::StringLength => to.push(&[b"STRLEN", name]),
-            Step::Length => {
-                let command: &[u8] = match key.kind {
-                    Kind::String => b"STRLEN",
-                    Kind::List => b"LLEN",
-                    Kind::Set => b"SCARD",
-                    Kind::Hash => b"HLEN",
-                    Kind::SortedSet => b"ZCARD",
-                    Kind::Stream => b"XLEN",
-                };
-                to.push(&[command, name]);
-            }
+            Step::Length => key.ask_length(to),
             Step::Groups => to.push(&[b"XINFO", b"GROUPS", name]),
             Step::Consumers { group } => to.push(&[b"XINFO", b"CONSUMERS", name, group]),
             Step::Pending { group, from } => to.push(&[b"XPENDING", name, group, &from.text(), b"+", digits]),

@@ -18,6 +18,9 @@ const MAX_LOST: usize = 1_000_000;
 const MAX_NAMED: u64 = 1_000;
 /// Longer keys are shown in part.
 pub(super) const MAX_SHOWN_BYTES: usize = 1_000;
+pub(super) const KEPT_LIBRARIES: &str = "the target keeps libraries that the source no longer has, and may have lost in a \
+    restart. Load them at the source again. To do without them, send the target FUNCTION DELETE NAME, or empty it with \
+    FLUSHALL and FUNCTION FLUSH";
 const ERASE_LINE: &str = "\r\x1b[K";
 
 pub(super) struct Report {
@@ -41,6 +44,7 @@ struct State {
     removed: u64,
     /// The number of keys that only the target has and that the source may have evicted, and the reason for that doubt.
     kept: (u64, &'static str),
+    keeps_libraries: bool,
     /// The number of keys that the source counts, but does not list.
     unlisted: u64,
     /// What the last line names.
@@ -207,6 +211,15 @@ impl Report {
         self.say_first(count, || format!("differs: {}: only the target has it", named(database, key)));
     }
 
+    pub(super) fn kept_library(&self, name: &[u8]) {
+        self.state.borrow_mut().keeps_libraries = true;
+        self.say(&format!("differs: the library {}: only the target has it", name.escape_ascii()));
+    }
+
+    pub(super) fn keeps_libraries(&self) -> bool {
+        self.state.borrow().keeps_libraries
+    }
+
     pub(super) fn unlisted(&self, database: usize, listed: u64, keys: u64) {
         let unlisted = self.state.borrow().unlisted.saturating_add(keys - listed);
         self.state.borrow_mut().unlisted = unlisted;
@@ -233,13 +246,13 @@ impl Report {
         }
     }
 
-    /// Like [`verdict`](Self::verdict), but lost keys alone are no failure.
+    /// Like [`verdict`](Self::verdict), but lost keys and kept libraries alone are no failure.
     pub(super) fn check_target(&self) -> Result<(), Error> {
         let state = self.state.borrow();
         if state.differing + state.kept.0 > 0 || state.unlisted > 0 { self.verdict() } else { Ok(()) }
     }
 
-    /// Fails if keys are lost or differ.
+    /// Fails if keys are lost or differ, or libraries are kept.
     pub(super) fn verdict(&self) -> Result<(), Error> {
         let state = self.state.borrow();
         let mut problems = Vec::new();
@@ -260,6 +273,7 @@ impl Report {
                 counted(count, "key")
             ));
         }
+        problems.extend(state.keeps_libraries.then(|| KEPT_LIBRARIES.to_owned()));
         if state.unlisted > 0 {
             problems.push(format!(
                 "the source's SCAN has left out {}: stop all clients that still write to it, and import from the \

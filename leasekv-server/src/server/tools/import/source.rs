@@ -39,8 +39,10 @@ const MAX_CUTS: usize = 12;
 /// In a collection that may exceed the source's room, each element of a part gets this much of that room.
 const ROOM_PER_ELEMENT_BYTES: usize = 512 << 10;
 const MIN_ELEMENTS_PER_PART: usize = 2;
-/// The most that the source measures element by element in one pipeline, as its samples suggest. That takes it about 50 ms.
-const MAX_MEASURED_BYTES: usize = 64 << 20;
+/// The most elements that the source measures one by one in a pipeline. That takes it about 50 ms.
+const MAX_MEASURED_ELEMENTS: usize = 200_000;
+/// Lists and streams are measured by blocks. This much of them counts as one element.
+const MEASURED_BLOCK_BYTES: usize = 320;
 const MAX_PIPELINED: usize = 2_000;
 /// The most databases that are tried at a source that does not list them.
 const MAX_DATABASES: usize = 1_024;
@@ -677,14 +679,25 @@ impl<'a> Source<'a> {
 
     /// Measures all elements of the collections whose samples fit into the source's room, if the rest may not.
     fn measure_whole(&mut self, database: usize, keys: &mut [Key]) -> Result<(), Error> {
-        let seems_to_fit = |bytes| bytes <= MAX_MEASURED_BYTES && self.endangered_room(bytes).is_none();
+        let seems_to_fit = |bytes| self.endangered_room(bytes).is_none();
         let is_tight = self.endangered_room(self.eviction.used_bytes).is_some();
         let is_doubtful = |key: &&mut Key| is_tight && key.may_be_larger() && key.bytes.is_some_and(seems_to_fit);
-        let mut doubtful: Vec<&mut Key> = keys.iter_mut().filter(is_doubtful).collect();
+        let mut doubtful = Vec::from_iter(keys.iter_mut().filter(is_doubtful).map(|key| (key, usize::MAX)));
+        let mut lengths = Requests::default();
+        doubtful.iter().for_each(|(key, _)| key.ask_length(&mut lengths));
+        self.link.ask(database, &lengths, |index, reply, _| {
+            let (key, elements) = &mut doubtful[index];
+            *elements = match key.kind {
+                Kind::List | Kind::Stream => key.bytes.unwrap_or(0) / MEASURED_BLOCK_BYTES,
+                _ => reply.integer().and_then(|length| length.try_into().ok()).unwrap_or(usize::MAX),
+            };
+            Ok(())
+        })?;
+        doubtful.retain(|(_, elements)| *elements <= MAX_MEASURED_ELEMENTS);
         while !doubtful.is_empty() {
-            let (mut requests, mut asked, mut bytes) = (Requests::default(), Vec::new(), 0);
-            while let Some(key) = doubtful.pop_if(|key| bytes + key.bytes.unwrap_or(0) <= MAX_MEASURED_BYTES) {
-                bytes += key.bytes.unwrap_or(0);
+            let (mut requests, mut asked, mut left) = (Requests::default(), Vec::new(), MAX_MEASURED_ELEMENTS);
+            while let Some((key, elements)) = doubtful.pop_if(|(_, elements)| *elements <= left) {
+                left -= elements;
                 requests.push(&[b"MEMORY", b"USAGE", &key.name, b"SAMPLES", b"0"]);
                 asked.push(key);
             }

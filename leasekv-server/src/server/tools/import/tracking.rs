@@ -16,6 +16,7 @@ use super::error::Error;
 use super::link::{Dialer, Link};
 use super::report::Report;
 use super::source::SourceDialer;
+use crate::server::tools::remote::ErrorReply;
 
 /// The pause between two `PING`s.
 const INTERVAL: Duration = Duration::from_millis(10);
@@ -30,12 +31,19 @@ const CHANNEL: &str = "leasekv:import";
 
 pub(super) type Names = BTreeSet<Vec<u8>>;
 
-/// The message for a source that cannot be followed.
-pub(super) fn refusal(source: &str, problem: &str) -> String {
-    format!(
-        "{source} cannot be followed: {problem}. Nothing was imported. Following needs Redis 6 or later with HELLO, CLIENT \
-         TRACKING and INFO; in an ACL, add +client|tracking +ping +info. Or stop the writers, and import without --follow"
-    )
+/// The message for a source that cannot be followed. `error` is its reply.
+pub(super) fn refusal(source: &str, problem: &str, error: &str) -> String {
+    let advice = advice(error, "+client|tracking +ping +info");
+    format!("{source} cannot be followed: {problem}. Nothing was imported. Instead, {advice}")
+}
+
+/// Names `rights` only if the source's `error` shows that they can help.
+fn advice(error: &str, rights: &str) -> String {
+    const PLAIN: &str = "stop the writers, and import without --follow";
+    match ErrorReply::parse(error) {
+        ErrorReply::NoPermission => format!("add {rights} to the user's ACL if you can, and import again. Or {PLAIN}"),
+        _ => PLAIN.to_owned(),
+    }
 }
 
 /// An upper bound on the number of keys that have changed, selected or not.
@@ -255,7 +263,9 @@ impl TrackingDialer<'_> {
     /// Sends a request without which the source cannot be followed.
     fn require(&self, connection: &mut Connection, request: &str) -> Result<Value, Trouble> {
         let problem = match connection.call(&Vec::from_iter(request.split(' ').map(str::as_bytes)))? {
-            Value::Error(error) if self.is_first => refusal(&self.name(), &format!("it refuses {request}: {error}")),
+            Value::Error(error) if self.is_first => {
+                refusal(&self.name(), &format!("it refuses {request}: {error}"), &error)
+            }
             Value::Error(error) => format!("{} no longer allows {request}: {error}", self.name()),
             reply => return Ok(reply),
         };
@@ -291,8 +301,8 @@ impl Dialer for TrackingDialer<'_> {
             self.report.say_once("subscription", || {
                 format!(
                     "warning: the source refuses SUBSCRIBE, so an import that stalls can fill its memory. It may then evict \
-                     keys or refuse writes. To rule that out, add +subscribe &{CHANNEL} to the user's ACL, and run the \
-                     import again. The error is: {error}"
+                     keys or refuse writes. To rule that out, {}. The error is: {error}",
+advice(&error, &format!("+subscribe &{CHANNEL}"))
                 )
             });
         }

@@ -1,0 +1,67 @@
+//! Warns of what the source's applications may rely on, and the target lacks. What the source does not tell is skipped.
+
+use super::connection::Value;
+use super::error::Error;
+use super::report::Report;
+use super::source::Source;
+use super::target::{Destination, Target};
+use crate::redis::find;
+use crate::redis::keyspace::events::{SETTING_NAME, Setting};
+
+/// What replicas, Sentinels, monitors and operators send, and what clients only try. A command includes its subcommands.
+const IGNORED: &str = "psync sync replconf replicaof slaveof failover cluster migrate restore-asking trimslots config acl \
+    save bgsave bgrewriteaof lastsave memory module command commandlog hotkeys debug lolwut ft._list ft.config \
+    client|pause client|unpause client|capa client|maint_notifications";
+const MAX_NAMED_COMMANDS: usize = 100;
+
+pub(super) fn warn(source: &mut Source, destination: &Destination, report: &Report) -> Result<(), Error> {
+    let info = source.link.ask_one(0, &[b"INFO", b"all"])?;
+    let policy = match info.info("maxmemory_policy") {
+        Some(policy) => policy.to_owned(),
+        None => setting(source, "maxmemory-policy")?,
+    };
+    if !matches!(&*policy, "" | "noeviction") {
+        report.say(&format!(
+            "warning: the source has maxmemory-policy {policy}, but the target never evicts: at its --max-memory, it \
+             refuses writes. Give cached keys lifetimes, and the target room for all of them"
+        ));
+    }
+    let mut letters = setting(source, SETTING_NAME)?;
+    let parse = |letters: &str| Setting::parse(letters.as_bytes()).ok();
+    let described = format!("{SETTING_NAME} {letters}");
+    letters.retain(|letter| parse(&letter.to_string()).is_some());
+    // Without one of these letters, nothing is published.
+    if letters.contains(['K', 'E']) {
+        let reply = Target::to(destination, 0, report).ask_one(0, &[b"CONFIG", b"GET", SETTING_NAME.as_bytes()])?;
+        let present = String::from_utf8_lossy(reply.field(SETTING_NAME).map_or(&[], Value::bytes));
+        if let Some(both) = parse(&(letters + &present)).filter(|both| Some(*both) != parse(&present)) {
+            report.say(&format!(
+                "warning: the source has {described}, which is not copied. For keyspace notifications, send the target: \
+                 CONFIG SET {SETTING_NAME} '{both}'"
+            ));
+        }
+    }
+    let mut missing = Vec::from_iter(info.info_lines().filter_map(missing_command).take(MAX_NAMED_COMMANDS));
+    missing.sort_unstable();
+    if !missing.is_empty() {
+        report.say(&format!(
+            "warning: the source has run commands that the target lacks: {}. Check that no application needs them",
+            missing.join(", ")
+        ));
+    }
+    Ok(())
+}
+
+/// Takes a line of `INFO`, such as `cmdstat_client|unblock:calls=3,usec=20`.
+fn missing_command((name, counts): (&str, &str)) -> Option<String> {
+    let name = name.strip_prefix("cmdstat_")?.to_ascii_lowercase();
+    let is_ignored = IGNORED.split(' ').any(|ignored| ignored == name || Some(ignored) == name.split('|').next());
+    let is_missing = !is_ignored && !counts.starts_with("calls=0,") && find(name.as_bytes()).is_none();
+    is_missing.then(|| name.to_ascii_uppercase().replace('|', " "))
+}
+
+/// Empty if the source does not tell. It is asked only once, because a proxy may close the connection instead.
+fn setting(source: &mut Source, name: &str) -> Result<String, Error> {
+    let reply = source.link.attempt(|connection| connection.call(&[b"CONFIG", b"GET", name.as_bytes()]))?;
+    Ok(String::from_utf8_lossy(reply.unwrap_or(Value::Null).field(name).map_or(&[], Value::bytes)).into_owned())
+}
