@@ -101,23 +101,23 @@ pub(crate) fn trials() -> impl Iterator<Item = Trial> {
         STREAQ.need().trial(&name, move || a_member_that_stays_hides_kills(STREAQ, kills))
     };
     let restricted = LIBRARIES.into_iter().filter_map(|library| {
-        let patterns = match library.package {
-            "bullmq" => "~bull:*",
-            "celery" => "~celery* ~_kombu.* ~unacked* ~*.pidbox* &*",
+        let rights = match library.package {
+            "bullmq" => ["~bull:*", "+client|list"],
+            "celery" => ["~celery* ~_kombu.* ~unacked* ~*.pidbox* &*", "~mail*"],
             _ => return None,
         };
-        Some(
-            library
-                .need()
-                .trial(&format!("users/{}", library.example), move || runs_as_a_restricted_user(library, patterns)),
-        )
+        Some([("killed", false), ("frozen", true)].map(|(fault, freezes)| {
+            let name = format!("users/{fault}/{}", library.example);
+            library.need().trial(&name, move || runs_as_a_restricted_user(library, rights, freezes))
+        }))
     });
-    failovers.chain(restricted).chain([moving, streaq(2), slow(streaq(20))])
+    failovers.chain(restricted.flatten()).chain([moving, streaq(2), slow(streaq(20))])
 }
 
-/// Jobs run through a failover, and through the manual's change of a password.
-fn runs_as_a_restricted_user(library: Library, patterns: &str) {
-    assert!(USERS_PAGE.contains(&format!("`{patterns}`")));
+/// Jobs run through a failover, and through the manual's change of a password. After that, the library does what needs the
+/// `extra` right.
+fn runs_as_a_restricted_user(library: Library, [patterns, extra]: [&str; 2], freezes: bool) {
+    assert!([patterns, extra].iter().all(|rules| USERS_PAGE.contains(&format!("`{rules}`"))));
     let users = users_of_manual().replace("~app:* &app:*", patterns);
     let mut cluster = Cluster::with_users(3, &users, &[]);
     let (leader, own) = (cluster.leader(), (cluster.leader() + 1) % 3);
@@ -128,6 +128,11 @@ fn runs_as_a_restricted_user(library: Library, patterns: &str) {
     queue.request(2 * JOBS);
     queue.wait("jobs flow", |jobs| !jobs.runs.is_empty());
     queue.request(JOBS);
+    if freezes {
+        cluster.signal(leader, Signal::STOP);
+        let all = queue.add(JOBS);
+        queue.wait("all jobs have run", |jobs| jobs.runs.len() == all);
+    }
     cluster.kill(leader);
     cluster.reload_users(&users.replace(">APP-", ">NEW-PASSWORD >APP-"));
     let all = queue.add(JOBS);
@@ -135,7 +140,10 @@ fn runs_as_a_restricted_user(library: Library, patterns: &str) {
 
     queue.stop_worker();
     queue.stop_producer();
-    queue.command.env("REDIS_URL", url.replace("APP-", "NEW-"));
+    let app = users.lines().find(|line| line.starts_with("user app ")).expect("a user");
+    let users = users.replace(app, &format!("{app} {extra}"));
+    cluster.reload_users(&users.replace(">APP-", ">NEW-PASSWORD >APP-"));
+    queue.command.env("REDIS_URL", url.replace("APP-", "NEW-")).env("QUEUE", "mail").env("LIST_WORKERS", "1");
     queue.start_producer();
     queue.start_worker();
     cluster.reload_users(&users.replace(">APP-", ">NEW-"));

@@ -11,7 +11,10 @@ const queue = new Queue("example", { connection }).on("error", console.error);
 const recovery = { lockDuration: 10_000, stalledInterval: 500 };
 
 jobs.main(
-  // ioredis repeats unanswered requests. Without an ID, that could add a job twice.
-  (number) => queue.add("task", { number }, { jobId: `job-${number}` }),
+  async (number) => {
+    if (process.env.LIST_WORKERS) await queue.getWorkers();
+    // ioredis repeats unanswered requests. Without an ID, that could add a job twice.
+    await queue.add("task", { number }, { jobId: `job-${number}` });
+  },
   () => new Worker("example", (job) => jobs.run(job.data.number), { connection, ...recovery }).on("error", console.error),
 );

@@ -1,5 +1,7 @@
 """Celery, with the cluster as both broker and result backend."""
 
+import os
+
 import jobs
 from celery import Celery
 from members import MEMBERS, URL
@@ -12,6 +14,7 @@ if not URL:
 app.conf.update(
     # Do not resend a job after a lost connection: the first attempt may have queued it already.
     task_publish_retry=False,
+    task_default_queue=os.environ.get("QUEUE", "celery"),
     worker_prefetch_multiplier=1,
 )
 
