@@ -249,6 +249,12 @@ impl Member {
         self.clients.unblock(connection);
     }
 
+    /// Ends a client's blocking request with `error`. One that is under way gets its data instead, if it finds any.
+    pub(crate) fn refuse_blocking(&mut self, connection: ConnectionId, error: Error) {
+        self.clients.blocked.refusals.insert(connection, error);
+        self.clients.unblock(connection);
+    }
+
     /// Records that a client has disconnected. Its requests may still take effect.
     pub fn note_client_disconnected(&mut self, connection: ConnectionId) {
         self.clients.remove(connection);

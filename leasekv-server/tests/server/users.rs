@@ -6,9 +6,11 @@ use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, MEMBERS_PASSWORD, users_of_manual, wait_until};
 use crate::dumping::{PROGRAM, command};
 use crate::operator::run_with_status;
+use crate::stalls::Stalls;
 
 const ADMIN: &str = "user admin on >ADMIN-PASSWORD ~* &* +@all\n";
 const NO_KEY: &str = "ACL failure in script: No permissions to access a key";
+const REFUSED_KEY: &str = "NOPERM No permissions to access a key";
 
 fn start(count: usize, options: &[&str]) -> Cluster {
     Cluster::with_users(count, &format!("{}{ADMIN}", users_of_manual()), options)
@@ -123,7 +125,7 @@ fn even_a_user_with_all_rights_does_not_reach_operators() {
 }
 
 #[test]
-fn a_reload_closes_only_connections_whose_rights_have_changed() {
+fn a_reload_changes_rights_and_passwords_and_removes_users() {
     let cluster = start(1, &[]);
     let [mut app, mut reader, mut admin] =
         ["app", "reader", "admin"].map(|it| cluster.standalone_client(0).logged_in(it));
@@ -133,13 +135,136 @@ fn a_reload_closes_only_connections_whose_rights_have_changed() {
     wait_until("it blocks", || admin.submit_line("CLIENT LIST").text().contains("flags=b").then_some(()));
 
     cluster.reload_users(&users_of_manual().replace(" ~app:*", " ~shop:*").replace("READER-", "NEW-"));
-    assert!(app.is_closed() && admin.is_closed());
+    assert!(admin.is_closed());
+    assert_eq!(app.read().expect("a reply").text(), REFUSED_KEY);
+    assert_reply(&mut app, "SET shop:1 1", "OK");
     assert_reply(&mut reader, "AUTH reader READER-PASSWORD", "WRONGPASS");
     assert_reply(&mut reader, "AUTH reader NEW-PASSWORD", "OK");
     assert_reply(&mut cluster.client(0), "RPUSH app:jobs 1; LLEN app:jobs", "1");
     assert_reply(&mut cluster.client(0), "CLIENT KILL USER default SKIPME no", "0");
     assert_reply(&mut cluster.client(0), "CLIENT KILL USER reader", "1");
     assert!(reader.is_closed());
+}
+
+/// A file in which `rules` take rights from `admin`.
+fn admin_with(rules: &str) -> String {
+    format!("user default off\n{} {rules}", ADMIN.trim_end())
+}
+
+/// Sends a request as `admin`, and waits until the member has taken it.
+fn begin(cluster: &Cluster, position: usize, client: Client, line: &str) -> Client {
+    let (mut client, words) = (client.logged_in("admin"), Vec::from_iter(line.split(' ')));
+    let (id, mut operator) = (client.submit_line("CLIENT ID").text(), cluster.client(position));
+    client.send(&request(&words)).expect("a connection");
+    let shown = format!("cmd={} ", words[0].to_lowercase());
+    wait_until(line, || operator.submit(&["CLIENT", "LIST", "ID", &id]).text().contains(&shown).then_some(()));
+    client
+}
+
+#[test]
+fn a_reload_cancels_only_the_waiting_requests_that_have_lost_their_right() {
+    let cluster = start(3, &[]);
+    let follower = (cluster.leader() + 1) % 3;
+    let mut other = cluster.standalone_client(follower).logged_in("admin");
+    assert_reply(&mut other, "XGROUP CREATE stream group $ MKSTREAM; EVAL return(1) 0", "1");
+    let [mut kept, refused @ ..] = [
+        "BRPOP kept 0",
+        "BLPOP kept lost 0",
+        "BLMOVE kept lost LEFT LEFT 0",
+        "BZPOPMIN kept 0",
+        "XREAD BLOCK 0 STREAMS stream $",
+        "XREADGROUP GROUP group one BLOCK 0 STREAMS stream >",
+    ]
+    .map(|line| begin(&cluster, follower, cluster.standalone_client(follower), line));
+    cluster.reload_users(&admin_with("resetkeys ~kept -bzpopmin"));
+    for mut client in refused {
+        assert!(client.read().expect("a reply").text().starts_with("NOPERM"));
+        assert_reply(&mut client, "BLPOP kept 0.001", "Null");
+    }
+    assert_reply(&mut other, "EVAL return(redis.call('GET','lost')) 0", NO_KEY);
+    assert_reply(&mut other, "LPUSH kept job", "1");
+    assert_eq!(kept.read().expect("a reply"), Value::List(vec![Value::bulk("kept"), Value::bulk("job")]));
+}
+
+#[test]
+fn pops_that_are_under_way_at_a_reload_are_answered_and_do_not_wait_again() {
+    let (mut cluster, stalls) = (start(1, &[]), Stalls::build());
+    cluster.terminate(0);
+    cluster.set_shell_prelude(&stalls.prelude());
+    cluster.restart(0);
+    for connect in [Cluster::standalone_client, Cluster::client] {
+        for rules in ["resetkeys", "off"] {
+            cluster.reload_users(&admin_with(""));
+            assert_reply(&mut connect(&cluster, 0).logged_in("admin"), "LPUSH jobs job", "1");
+            stalls.hang_syncs();
+            let [mut first, mut second] =
+                [(); 2].map(|()| begin(&cluster, 0, connect(&cluster, 0), "BLMOVE jobs done LEFT LEFT 0"));
+            cluster.reload_users(&admin_with(rules));
+            stalls.release_syncs();
+            assert_eq!(first.read().expect("a reply").text(), "job");
+            match rules {
+                "off" => assert!(first.is_closed() && second.is_closed()),
+                _ => assert_eq!(second.read().expect("a reply").text(), REFUSED_KEY),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_queued_transaction_meets_the_rights_of_a_reload() {
+    let (current, held) = (start(1, &[]), start(1, &["--hold-version"]));
+    let by_sha1 = "EVALSHA bc70ae583496ef68242126e5f723b4224435af02 0";
+    for (cluster, queued, rules, expected) in [
+        (&current, "INCR a; INCR b", "resetkeys ~b", "to touch the specified keys\"), Integer(1)]"),
+        (&current, "SELECT 1; INCR a; INCR b", "resetkeys ~a", "Integer(1), Error(\"NOPERM ACLs rules changed"),
+        (&current, "PUBLISH a 1", "resetchannels", "one of the channels"),
+        (&current, "CLIENT SETNAME a; CLIENT GETNAME", "-client|setname", "or subcommand\"), Null]"),
+        (&current, "EVAL return(redis.call('GET','a')) 0", "resetkeys", NO_KEY),
+        (&current, by_sha1, "-eval", "[Integer(7)]"),
+        (&current, &format!("PING; ONCE token {by_sha1}"), "-evalsha", "NOPERM"),
+        (&current, "SELECT 1; INCR a", "-select", "EXECABORT"),
+        (&held, "EVAL return(7) 0", "-get", "EXECABORT"),
+    ] {
+        cluster.reload_users(&admin_with(""));
+        let connect = if std::ptr::eq(cluster, &raw const held) { Cluster::client } else { Cluster::standalone_client };
+        let mut client = connect(cluster, 0).logged_in("admin");
+        assert_reply(&mut client, &format!("EVAL_RO return(7) 0; MULTI; {queued}"), "QUEUED");
+        cluster.reload_users(&admin_with(rules));
+        assert_reply(&mut client, "EXEC", expected);
+    }
+}
+
+#[test]
+fn a_reload_closes_those_who_may_no_longer_subscribe_monitor_or_track() {
+    let cluster = start(1, &[]);
+    for (line, enough, too_little) in [
+        ("SUBSCRIBE a", "resetchannels &a*", "resetchannels &b"),
+        ("SUBSCRIBE a", "-publish", "-subscribe"),
+        ("PSUBSCRIBE ab*", "resetchannels &ab*", "resetchannels &a*"),
+        ("SSUBSCRIBE a", "resetchannels &a", "resetchannels"),
+        ("MONITOR", "resetkeys", "-@admin"),
+        ("CLIENT TRACKING ON", "-set", "-client|tracking"),
+    ] {
+        cluster.reload_users(&admin_with(""));
+        let mut client = cluster.standalone_client(0).logged_in("admin");
+        client.submit_line(line);
+        cluster.reload_users(&admin_with(enough));
+        client.submit_line("PING");
+        (line == "MONITOR").then(|| client.read().expect("its own line"));
+        cluster.reload_users(&admin_with(too_little));
+        assert!(client.is_closed(), "{line}");
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_reload_closes_a_disabled_user_who_does_not_read() {
+    let cluster = start(1, &[]);
+    assert_reply(&mut cluster.client(0), "SETRANGE long 999999 x", "1000000");
+    let _client = begin(&cluster, 0, cluster.client(0), &format!("MGET{}", " long".repeat(30)));
+    cluster.reload_users(&admin_with("off"));
+    cluster.await_log(0, "its user admin is removed or disabled");
+    assert!(!cluster.log(0).contains("has read nothing"));
 }
 
 #[test]

@@ -83,6 +83,8 @@ pub(crate) struct Blocked {
     last_position: Position,
     /// The woken requests that are running again, as they were while they waited.
     woken: BTreeMap<ConnectionId, BlockingRequest>,
+    /// The errors for cancelled requests, which get them unless they are under way and find data.
+    pub refusals: BTreeMap<ConnectionId, Error>,
     waiters: BTreeMap<Position, Waiter>,
     by_key: BTreeSet<(KeyId, Line, Position)>,
     by_timeout: BTreeSet<(Time, Position)>,
@@ -105,6 +107,7 @@ impl Blocked {
     /// Assigns the next queue position to a new blocking request.
     pub(crate) fn assign_position(&mut self, request: &Submitted, applied: Index) {
         self.last_position += 1;
+        self.refusals.remove(&request.connection);
         self.woken.remove(&request.connection);
         self.positions.insert(request.connection, (self.last_position, request.arrived_at, applied));
     }

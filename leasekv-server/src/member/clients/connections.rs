@@ -106,6 +106,7 @@ impl Clients {
     /// Forgets a connection, whose requests may still take effect. Returns whether it was known.
     pub(crate) fn remove(&mut self, connection: ConnectionId) -> bool {
         self.blocked.cancel(connection);
+        self.blocked.refusals.remove(&connection);
         let client = self.table.entries.remove(&connection);
         self.table.standalone -= usize::from(client.is_some_and(|it| it.port == Port::Standalone));
         !self.paused.take(connection).is_empty() || client.is_some()
@@ -263,11 +264,19 @@ impl Clients {
 
     fn block_if_null(&mut self, request: &Submitted, wait: BlockingRequest) {
         self.replies.withhold(|reply| self.blocked.note_run(request.clone(), wait, Shape::of(reply)));
+        if let Some(error) = self.blocked.refusals.remove(&request.connection)
+            && self.replies.withhold(|reply| Shape::of(reply) == Shape::Null)
+        {
+            self.refuse(request, &error);
+        }
     }
 
     /// Answers a blocking request that has timed out or was cancelled.
     pub(crate) fn time_out(&mut self, request: Submitted) {
-        self.replies.add(request.connection, request.protocol, |reply| reply.null_array());
+        match self.blocked.refusals.remove(&request.connection) {
+            Some(error) => self.refuse(&request, &error),
+            None => self.replies.add(request.connection, request.protocol, |reply| reply.null_array()),
+        }
     }
 
     /// Times out the connection's blocking request, if it has one that waits.

@@ -23,6 +23,20 @@ impl Denial<'_> {
         self.behind("ERR ACL failure in script:", rights)
     }
 
+    /// The reply to a command that has lost its right since it was queued.
+    pub(crate) fn error_at_exec(self, rights: &Rights) -> Error {
+        let action = match self {
+            Denial::Command(_) => "execute the command or subcommand",
+            Denial::Key(_) => "touch the specified keys",
+            Denial::Channel(_) => "access one of the channels used as arguments",
+            Denial::SortOption(_) => return self.error(rights),
+        };
+        Error::new(format!(
+            "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command \
+             is no longer allowed for the following reason: no permission to {action}"
+        ))
+    }
+
     fn behind(self, start: &str, rights: &Rights) -> Error {
         match self {
             Denial::Command(_) => Error::new([start.as_bytes(), b" ", &self.explanation(rights)].concat()),

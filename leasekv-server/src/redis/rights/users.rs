@@ -61,9 +61,25 @@ impl Users {
         self.get(name).filter(|user| user.passwords.iter().any(|it| it.as_bytes().ct_eq(guess.as_bytes()).into()))
     }
 
-    /// Whether a user of an earlier file is still enabled, and has the same rights.
-    pub(crate) fn still_have(&self, user: &User) -> bool {
-        self.0.get(user.name()).is_some_and(|now| now.is_enabled && now.rights == user.rights)
+    /// Says what differs from an `earlier` file, for the log.
+    pub(crate) fn changes_since(&self, earlier: &Users) -> Vec<String> {
+        let removed = earlier.names().filter(|name| !self.0.contains_key(*name));
+        let mut changes: Vec<String> = removed.map(|name| format!("{name} is removed")).collect();
+        let has_more = |user: &User, other: &User| user.passwords.iter().any(|hash| !other.passwords.contains(hash));
+        for (name, new) in &self.0 {
+            let Some(old) = earlier.0.get(name) else {
+                changes.push(format!("{name} is new"));
+                continue;
+            };
+            let possible = [
+                (new.is_enabled != old.is_enabled, if new.is_enabled { "is enabled" } else { "is disabled" }),
+                (new.rights != old.rights, "has other rights"),
+                (has_more(new, old), "has a new password"),
+                (has_more(old, new), "has lost a password"),
+            ];
+            changes.extend(possible.iter().filter(|(applies, _)| *applies).map(|(_, what)| format!("{name} {what}")));
+        }
+        changes
     }
 
     /// A digest of all but the passwords.

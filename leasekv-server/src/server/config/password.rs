@@ -92,9 +92,9 @@ impl Password {
         self.warnings.iter().map(String::as_str)
     }
 
-    /// The number of passwords that are accepted.
-    pub(crate) fn count(&self) -> usize {
-        1 + usize::from(self.second.is_some())
+    /// The passwords that are accepted.
+    pub(crate) fn accepted(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.text()).chain(self.second.as_deref())
     }
 
     /// Compares the password and the second one with a guess in constant time, to prevent timing attacks.

@@ -82,8 +82,14 @@ fn recount_shared_messages(shared: &mut Shared) {
     }
 }
 
-/// Closes the connections that are stalled, or have been idle for too long without a client's place.
+/// Closes the connections that are stalled, have been idle for too long without a client's place, or have used up their
+/// time for last replies.
 fn disconnect_late(now: Time, shared: &mut Shared) {
+    for index in
+        select(shared, |connection| connection.client().and_then(|client| client.closes_at).is_some_and(|at| at <= now))
+    {
+        cut_off(index, shared);
+    }
     let is_stuck = |since: Time| now.since(since) > STALL_TIMEOUT;
     for index in select(shared, |it| it.stuck_since.is_some_and(is_stuck) || places::is_overdue(it, now)) {
         if let Some(from) = shared.connections.get(index).filter(|it| it.stuck_since.is_some()).map(|it| it.from) {

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use log::{info, warn};
 
-use super::closing::{cut_off, select};
+use super::closing::unblock_if_closed;
+use super::output::Output;
+use crate::member::ConnectionId;
 use crate::redis::rights::Users;
 use crate::server::config::password::{Password, check_readable_again, read_standalone_passwords};
 use crate::server::config::settings::Settings;
@@ -19,6 +21,8 @@ use crate::server::process::links::Links;
 use crate::server::process::system;
 use crate::server::process::tls::{Tls, Usage};
 use crate::server::session::Shared;
+use crate::server::session::connections::{Connections, Remote};
+use leasekv::text::excerpt;
 
 /// A reload counts as failed after this time. If it still ends, its files are used.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +30,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The most threads that may hang in one group of files. A further reload waits until one of them ends.
 const MAX_THREADS: usize = 16;
+/// How long a connection that a reload ends may wait for its last replies. That outlasts a failover.
+const CLOSING_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most characters of a list of changes in the log.
+const MAX_LISTED_CHARS: usize = 2_000;
 
 /// Files that are used together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -161,34 +169,34 @@ impl Reloads {
         self.reloaders.iter().any(|it| it.deadline.is_some()).then_some(POLL_INTERVAL)
     }
 
-    pub(super) fn request(&mut self, shared: &mut Shared) {
+    pub(super) fn request(&mut self) {
         if self.tls.is_none() {
             info!("SIGHUP: there are no TLS files to reload");
         }
         self.reloaders.iter_mut().for_each(Reloader::request);
-        self.advance(shared);
     }
 
-    /// Uses the files that have been read again.
-    pub(super) fn advance(&mut self, shared: &mut Shared) {
+    /// Begins the requested reloads, and uses the files that have been read again.
+    pub(super) fn advance(&mut self, shared: &mut Shared, output: &mut Output) {
         let (node, mut users) = (&shared.node, None);
         let warn_of = |password: &Password| password.warnings().for_each(|warning| warn!("{warning}"));
         for reloader in &mut self.reloaders {
             reloader.advance(&mut shared.settings, |contents, settings| {
                 match contents {
                     Contents::Tls(new) => {
+                        let changes = list_if(self.tls.iter().flat_map(|tls| tls.changes_in(&new)));
                         self.tls.as_ref().map_or(Ok(()), |tls| tls.adopt(new, Some(&Usage::of(node))))?;
-                        info!("SIGHUP: reloaded the TLS files for new connections");
+                        info!("SIGHUP: reloaded the TLS files for new connections; {changes}");
                     }
                     Contents::Passwords(new) => {
                         warn_of(&new);
-                        info!("SIGHUP: passwords for --listen: {}", new.count());
+                        log_passwords("--listen", settings.password.as_slice(), std::slice::from_ref(&new));
                         lock(&self.links).set_password(new.text(), node.now());
                         settings.password = Some(new);
                     }
                     Contents::StandalonePasswords(new) => {
                         new.iter().for_each(warn_of);
-                        info!("SIGHUP: passwords for --listen-standalone: {}", new.len());
+                        log_passwords("--listen-standalone", &settings.standalone_passwords, &new);
                         settings.standalone_passwords = new;
                     }
                     Contents::Users(new) => {
@@ -200,21 +208,57 @@ impl Reloads {
             });
         }
         if let Some(users) = users {
-            replace_users(users, shared);
+            replace_users(users, shared, output);
         }
         shared.metrics.has_reload_failed = self.reloaders.iter().any(|it| it.has_failed);
     }
 }
 
-/// Closes the connections whose rights have changed. That also ends their transactions, subscriptions and blocked requests.
-fn replace_users(users: Users, shared: &mut Shared) {
-    let outdated =
-        select(shared, |it| it.client().and_then(|it| it.user()).is_some_and(|user| !users.still_have(user)));
-    info!(
-        "SIGHUP: users: {}; connections closed because their rights have changed: {}",
-        users.names().len(),
-        outdated.len()
-    );
-    outdated.into_iter().for_each(|index| cut_off(index, shared));
-    shared.connections.users = Some(users);
+fn list(changes: &[String]) -> String {
+    match changes {
+        [] => "nothing has changed".to_owned(),
+        _ => excerpt(&changes.join(", "), MAX_LISTED_CHARS),
+    }
+}
+
+fn list_if(changes: impl IntoIterator<Item = (bool, &'static str)>) -> String {
+    list(&Vec::from_iter(changes.into_iter().filter(|(applies, _)| *applies).map(|(_, what)| what.to_owned())))
+}
+
+fn log_passwords(port: &str, old: &[Password], new: &[Password]) {
+    let [old, new] = [old, new].map(|passwords| Vec::from_iter(passwords.iter().flat_map(Password::accepted)));
+    let changes = list_if([
+        (new.iter().any(|text| !old.contains(text)), "a password is new"),
+        (old.iter().any(|text| !new.contains(text)), "a password is removed"),
+        (old.first() != new.first(), "the first has changed"),
+    ]);
+    info!("SIGHUP: passwords for {port}: {}; {changes}", new.len());
+}
+
+/// Gives open connections their new rights. Those that may not stay get no more messages, and close after their replies.
+pub(super) fn replace_users(users: Users, shared: &mut Shared, output: &mut Output) {
+    let (Shared { node, connections, .. }, mut closing) = (shared, Vec::new());
+    for connection in connections.iter_mut() {
+        let Remote::Client(client) = &mut connection.remote else { continue };
+        let Some(old) = client.user().filter(|_| client.closes_at.is_none()) else { continue };
+        match users.get(old.name().as_bytes()).filter(|new| new.is_enabled) {
+            Some(new) if new.rights == old.rights => {}
+            Some(new) if client.may_stay_with(&new.rights) => {
+                client.change_rights(new, ConnectionId(connection.id), connection.from, &mut node.member);
+            }
+            new => {
+                let what = new.map_or("is removed or disabled", |_| "has lost a right to subscribe, monitor or track");
+                client.closing_reason = Some(format!("its user {} {what}", old.name()));
+                client.closes_at = Some(node.now() + CLOSING_TIMEOUT);
+                client.subscriptions.unsubscribe_all(connection.id, &node.member);
+                output.end_session(connection);
+                unblock_if_closed(connection, node);
+                closing.push(connection.id);
+            }
+        }
+    }
+    closing.iter().for_each(|id| connections.monitors.remove(*id, Connections::index_of(*id)));
+    let changes = connections.users.as_ref().map(|earlier| users.changes_since(earlier)).unwrap_or_default();
+    info!("SIGHUP: users: {}; {}; connections to close: {}", users.names().len(), list(&changes), closing.len());
+    connections.users = Some(users);
 }

@@ -128,6 +128,7 @@ impl Server {
                 self.wait(events, pause);
                 self.begin_turn();
                 self.handle_events(events);
+                self.reloads.advance(&mut self.shared, &mut self.output);
                 self.read_input();
                 Ok(Some(Phase::Step))
             }
@@ -200,8 +201,14 @@ impl Server {
         let requested = self.signals.take();
         self.shared.is_shutdown_requested |= requested.shutdown || earlier.shutdown;
         if requested.reload || earlier.reload {
-            self.reloads.request(&mut self.shared);
+            self.reloads.request();
         }
+    }
+
+    /// Reloads the users without a file or a thread.
+    #[cfg(test)]
+    pub(crate) fn replace_users(&mut self, file: UsersFile) {
+        super::reloading::replace_users(file.users, &mut self.shared, &mut self.output);
     }
 
     /// Reads from the connections, and passes their requests and messages to the member.
@@ -271,10 +278,9 @@ impl Server {
 
     /// Does what is due at a time, and not after an event. [`pause`](Self::pause) must know each of these times.
     fn run_timers(&mut self) {
-        let Server { ports, shared, output, housekeeping, reloads, turn, .. } = self;
+        let Server { ports, shared, output, housekeeping, turn, .. } = self;
         output.lingering.advance();
         housekeeping.advance(turn.polled_at, shared, output, ports);
-        reloads.advance(shared);
         if ports.retry_at.is_some_and(|at| at <= shared.node.now()) {
             ports.accept_all(shared, &mut output.lingering);
         }

@@ -37,6 +37,8 @@ struct Configs {
     own: Option<OwnCertificate>,
     /// See [`Tls::expires_at`].
     expires_at: Option<i64>,
+    /// The server's own certificates, and those of the authorities.
+    contents: [Vec<CertificateDer<'static>>; 2],
 }
 
 /// What a server needs its certificate for.
@@ -201,6 +203,12 @@ impl Tls {
         Ok(())
     }
 
+    /// Says what differs in files that were read again, for the log.
+    pub(crate) fn changes_in(&self, new: &Tls) -> [(bool, &'static str); 2] {
+        let differs = |position: usize| self.configs().contents[position] != new.configs().contents[position];
+        [(differs(0), "the certificate has changed"), (differs(1), "the authorities have changed")]
+    }
+
     /// Checks the server's certificate as other members would, and logs what they might refuse.
     ///
     /// # Errors
@@ -275,7 +283,8 @@ impl Configs {
         let own = certificates(&files.certificates)?;
         let key = private_key(&files.key)?;
         let issuers = files.authorities.as_deref().map(certificates).transpose()?;
-        let expires_at = expiry::of_chain(&own, &issuers.unwrap_or_default());
+        let contents = [own.clone(), issuers.unwrap_or_default()];
+        let expires_at = expiry::of_chain(&own, &contents[1]);
         let unusable = |error| problem(&files.certificates, describe(&error));
         let versions = [&version::TLS13, &version::TLS12];
         let accepting = ServerConfig::builder_with_provider(Arc::clone(&provider))
@@ -285,7 +294,7 @@ impl Configs {
         let for_applications = Arc::new(for_applications.map_err(unusable)?);
         let Some(path) = &files.authorities else {
             let accepting = Arc::clone(&for_applications);
-            return Ok(Configs { accepting, for_applications, opening: None, own: None, expires_at });
+            return Ok(Configs { accepting, for_applications, opening: None, own: None, expires_at, contents });
         };
         let authorities = Arc::new(authorities(path)?);
         // Redis clients need no certificate, so the TLS handshake must succeed without one. Other members do need one,
@@ -307,6 +316,7 @@ impl Configs {
             for_applications,
             opening: Some(Arc::new(opening)),
             expires_at,
+            contents,
             own: Some(OwnCertificate {
                 path: files.certificates.clone(),
                 chain: own,

@@ -21,10 +21,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use crate::budget::Budget;
-use crate::member::{Port, Viewers};
+use crate::member::{ConnectionId, Member, Port, Viewers};
 use crate::redis::reply::Shape;
 use crate::redis::rights::{DEFAULT_USER, Requester, Rights, User};
-use crate::redis::{Error, Kind, Parser, Protocol, Reply, Spec};
+use crate::redis::{Error, Kind, Parser, Protocol, Reply, Spec, look_up, pack, unpack};
 use crate::server::backup::requests::Export;
 use crate::server::process::stream::Output;
 use leasekv::consensus::{Index, Time};
@@ -130,6 +130,8 @@ pub struct Client {
     pub(super) reply_mode: ReplyMode,
     /// Why the server closes the connection, if that belongs in the log. No further request runs.
     pub(crate) closing_reason: Option<String>,
+    /// When the connection is closed, even if replies are still missing.
+    pub(crate) closes_at: Option<Time>,
     /// The bytes of its output that were sent before the end of this turn.
     pub(crate) sent_early: usize,
     backlog: Backlog,
@@ -144,6 +146,8 @@ struct Backlog {
     reads: usize,
     /// Whether the last of them is a costly read, which other requests could pass.
     ends_with_costly_read: bool,
+    /// The packed words of the last of them, if it is a named user's and may block. Otherwise empty.
+    blocking_request: Vec<u8>,
     /// How many messages the client has caused for subscribers since it last had no unanswered request.
     deliveries: usize,
     /// The estimated total size of the replies to all unanswered requests.
@@ -187,7 +191,7 @@ impl Backlog {
         self.answered += 1;
         self.reads -= usize::from(!oldest.request.is_write);
         if self.pending.is_empty() {
-            (self.ends_with_costly_read, self.deliveries) = (false, 0);
+            (self.ends_with_costly_read, self.deliveries, self.blocking_request) = (false, 0, Vec::new());
         }
         self.expected_bytes -= oldest.request.reply_bytes;
         self.longest_write.remove_first(self.pending.len());
@@ -296,6 +300,7 @@ impl Client {
             export: None,
             reply_mode: ReplyMode::On,
             closing_reason: None,
+            closes_at: None,
             sent_early: 0,
             backlog: Backlog::default(),
         }
@@ -316,6 +321,38 @@ impl Client {
 
     pub(super) fn set_user(&mut self, user: Option<Arc<User>>) {
         (self.user, self.requester) = (user, None);
+    }
+
+    /// Whether `rights` allow its subscriptions, its monitoring and its tracking.
+    pub(crate) fn may_stay_with(&self, rights: &Rights) -> bool {
+        let may_run = |args: &[&[u8]]| look_up(args).is_ok_and(|spec| rights.check(spec, args).is_ok());
+        self.subscriptions.channels.iter().all(|name| may_run(&[b"subscribe", name]))
+            && self.subscriptions.patterns.iter().all(|name| may_run(&[b"psubscribe", name]))
+            && self.subscriptions.shard_channels.iter().all(|name| may_run(&[b"ssubscribe", name]))
+            && (!self.is_monitor || may_run(&[b"monitor"]))
+            && (self.tracking.is_none() || may_run(&[b"client", b"tracking", b"on"]))
+    }
+
+    /// Gives the client the new rights of its `user`, and cancels a blocking request that they do not allow.
+    pub(crate) fn change_rights(&mut self, user: &Arc<User>, id: ConnectionId, from: SocketAddr, member: &mut Member) {
+        self.set_user(Some(Arc::clone(user)));
+        if let Some(transaction) = &mut self.transaction {
+            transaction.has_new_rights = true;
+        }
+        if let Ok((args, _)) = unpack(&self.backlog.blocking_request)
+            && let Ok(spec) = look_up(&args)
+            && let Err(denial) = user.rights.check(spec, &args)
+        {
+            member.keyspace().statistics().audit().note_denial(self.label(from), spec.name, denial);
+            member.refuse_blocking(id, denial.error(&user.rights));
+        }
+    }
+
+    /// Keeps the words of its newest request, which may block, for [`change_rights`](Self::change_rights).
+    pub(super) fn note_blocking(&mut self, args: &[&[u8]]) {
+        if self.user.is_some() {
+            pack(args, &mut self.backlog.blocking_request);
+        }
     }
 
     /// The rights that its scripts must keep to; `None` if they may call anything.

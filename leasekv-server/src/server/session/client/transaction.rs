@@ -34,6 +34,10 @@ pub struct Transaction {
     is_aborted: bool,
     /// Whether it has a command that the server answers itself: see [`is_own`].
     has_own: bool,
+    /// Whether its user's rights have changed since `MULTI`.
+    pub(crate) has_new_rights: bool,
+    /// The numbers, from 1 on, of the commands in which a script's source has replaced its SHA-1.
+    pub(crate) with_source: Vec<usize>,
 }
 
 /// Whether this is a command about the server or the connection that the keyspace cannot answer in a transaction.
@@ -83,21 +87,25 @@ impl Transaction {
         Ok((spec, args))
     }
 
-    /// Replaces each command about the server or the connection. `replace` packs the new command, and returns whether
-    /// that is a write.
+    /// Like [`replace_commands`](Self::replace_commands), for those about the server or the connection.
     pub(crate) fn replace_own_commands(&mut self, mut replace: impl FnMut(&Spec, &[&[u8]], &mut Vec<u8>) -> bool) {
-        if !self.has_own {
-            return;
+        if self.has_own {
+            self.replace_commands(|args, packed| {
+                look_up(args).ok().filter(|spec| is_own(spec)).map(|spec| replace(spec, args, packed))
+            });
         }
+    }
+
+    /// `replace` packs a new command, and returns whether that is a write. With `None`, the old command stays.
+    pub(crate) fn replace_commands(&mut self, mut replace: impl FnMut(&[&[u8]], &mut Vec<u8>) -> Option<bool>) {
         let queued = take(&mut self.packed);
         let mut rest = &queued[..];
         while let Ok((args, after)) = unpack(rest) {
             rest = after;
-            let Some(spec) = look_up(&args).ok().filter(|spec| is_own(spec)) else {
-                pack(&args, &mut self.packed);
-                continue;
-            };
-            self.needs_entry |= replace(spec, &args, &mut self.packed);
+            match replace(&args, &mut self.packed) {
+                Some(is_write) => self.needs_entry |= is_write,
+                None => pack(&args, &mut self.packed),
+            }
             if self.packed.len() > MAX_BYTES {
                 return self.abort();
             }
@@ -107,6 +115,11 @@ impl Transaction {
     pub(crate) fn abort(&mut self) {
         self.is_aborted = true;
         self.packed = Vec::new();
+    }
+
+    /// Records that the last command was sent with a SHA-1 in place of its script.
+    pub(crate) fn note_source(&mut self) {
+        self.with_source.extend((!self.is_aborted).then_some(self.count));
     }
 
     /// Sets the database of the commands that follow.

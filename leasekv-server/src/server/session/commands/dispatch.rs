@@ -29,6 +29,9 @@ pub(crate) fn run(
                 reject(caller, args, &error, shared);
             }
         }
+        if scripts::has_got_source(args, sent) {
+            caller.client.transaction.iter_mut().for_each(|transaction| transaction.note_source());
+        }
         return false;
     }
     let (waiting, mut ends) = (caller.client.waiting(), false);

@@ -4,9 +4,10 @@ use std::mem::take;
 
 use super::caller::Caller;
 use super::submitting::submit_with;
-use super::{answering, config, monitor, tracking, transactions};
+use super::{answering, config, monitor, scripts, tracking, transactions, versions};
+use crate::redis::database::split_prefix;
 use crate::redis::transaction::SET_EVENTS;
-use crate::redis::{Error, pack};
+use crate::redis::{Args, Command, Error, look_up, pack};
 use crate::server::process::stream::Output;
 use crate::server::session::client::transaction::Transaction;
 use crate::server::session::shared::Shared;
@@ -15,6 +16,7 @@ use leasekv::consensus::Time;
 /// Submits the transaction's queued commands to the Raft layer as a single request.
 pub(super) fn run(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) -> Result<(), Error> {
     let mut transaction = transactions::end(caller.client)?;
+    transaction.apply_new_rights(caller, shared);
     let shown = shared.connections.monitors.are_present().then(|| monitor::queued_lines(caller, &transaction));
     // The transaction may change the tracking between two reads. In doubt, a read is tracked.
     let was_tracked = tracking::interest(caller.client, shared).tracks_reads;
@@ -46,6 +48,32 @@ pub(super) fn run(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) -> Re
 }
 
 impl Transaction {
+    /// Replaces each command that has lost its right by an error. As in Redis, the others still run.
+    fn apply_new_rights(&mut self, caller: &Caller<'_>, shared: &Shared) {
+        let Some(user) = caller.client.user().filter(|_| self.has_new_rights) else {
+            return;
+        };
+        let (with_source, mut number, mut must_abort) = (take(&mut self.with_source), 0, false);
+        self.replace_commands(|args, packed| {
+            let mut sent = Args::from(split_prefix(args).1);
+            number += 1;
+            if with_source.binary_search(&number).is_ok() {
+                scripts::restore_name(&mut sent);
+            }
+            let spec = look_up(&sent).ok()?;
+            must_abort |= versions::needs_rights(caller.client, spec, &sent, shared);
+            let denial = user.rights.check(spec, &sent).err()?;
+            shared.statistics().audit().note_denial(caller.label(), spec.name, denial);
+            // Without `SELECT`, later commands would change the wrong database. Old log versions cannot hold a reply.
+            must_abort |= spec.command == Command::Select || !shared.member().has_trials();
+            pack(&[b"echo", b"", format!("-{}\r\n", denial.error_at_exec(&user.rights)).as_bytes()], packed);
+            Some(false)
+        });
+        if must_abort {
+            self.abort();
+        }
+    }
+
     /// Runs the commands about the server and the connection, and replaces each one by its reply.
     pub fn answer_own_commands(&mut self, caller: &mut Caller<'_>, shared: &Shared, now: Time) {
         self.replace_own_commands(|spec, args, packed| {

@@ -63,6 +63,17 @@ pub fn with_source<'a>(args: &[&'a [u8]], text: &'a [u8]) -> Args<'a> {
     args
 }
 
+/// Whether [`with_source`] has made `args` of the request that was `sent`.
+pub(super) fn has_got_source(args: &[&[u8]], sent: &[&[u8]]) -> bool {
+    !std::ptr::eq(args, sent) && args.get(name_position(args)) != sent.get(name_position(sent))
+}
+
+/// Puts back the command's name that [`with_source`] has replaced.
+pub(super) fn restore_name(args: &mut [&[u8]]) {
+    let position = name_position(args);
+    args[position] = if args[position] == b"eval" { b"evalsha" } else { b"evalsha_ro" };
+}
+
 fn sha1(arg: &[u8]) -> String {
     text(arg).to_ascii_lowercase()
 }

@@ -5,7 +5,7 @@ use super::{databases, sizes, tracking};
 use crate::member;
 use crate::member::tracking::Interest;
 use crate::redis::channels::ChannelKind;
-use crate::redis::database::with_prefix;
+use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::transaction::CATCH_UP;
 use crate::redis::{Command, Error, Kind, Spec};
 use crate::server::session::client::transaction::discarded;
@@ -129,6 +129,9 @@ fn pass_on(
     let blocking_bytes = member::may_wait(spec, args).then_some(request_bytes);
     let pending = PendingRequest { blocking_bytes, at: now, is_write, reply_bytes };
     client.add_pending(pending, value_bytes.max(request_bytes));
+    if blocking_bytes.is_some() {
+        client.note_blocking(split_prefix(args).1);
+    }
     let request = member::Request {
         connection: member::ConnectionId(caller.connection_id),
         protocol: client.protocol,
