@@ -59,6 +59,7 @@ mod renewing;
 mod replies;
 mod rescuing;
 mod rewinding;
+mod routine;
 mod scripts;
 mod second_clusters;
 mod sentinel;
