@@ -56,6 +56,10 @@ pub(crate) enum Case {
     /// A member has lacked a majority for so long that it must have sent its clients away.
     GivenUp,
     PopTimedOut,
+    /// A reload has taken a pop's right.
+    PopRefused,
+    /// The same, but the pop was under way, and has delivered its job.
+    JobAfterLostRight,
     /// A read has missed a field of a hash that had expired.
     FieldExpired,
     /// Such a field has aborted a transaction.

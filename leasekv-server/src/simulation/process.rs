@@ -163,12 +163,22 @@ impl Cluster {
 
     /// Lets an operator or a fault act on a server between two turns. `None` if it is not serving, or is busy or frozen.
     pub(crate) fn with_node<R>(&mut self, index: usize, act: impl FnOnce(&mut Node) -> R) -> Option<R> {
+        self.with_server(index, |server| act(&mut server.shared.node))
+    }
+
+    /// Reloads a server's users, with these `rules` for the user `worker`. Returns whether it could.
+    pub(crate) fn reload_worker(&mut self, index: usize, rules: &str) -> bool {
+        let reloaded = self.with_server(index, |server| server.replace_users(restricted::users(index, rules)));
+        reloaded.inspect(|()| self.log(|| format!("{index} reloads: user worker {rules}"))).is_some()
+    }
+
+    fn with_server<R>(&mut self, index: usize, act: impl FnOnce(&mut Server) -> R) -> Option<R> {
         let machine = &mut self.machines[index];
         let process = machine.process.as_mut().filter(|_| machine.frozen_until <= self.now)?;
         let Stage::Serving(server, Phase::Input { .. }) = &mut process.stage else {
             return None;
         };
-        let (result, _) = enter(machine.host, || act(&mut server.shared.node));
+        let (result, _) = enter(machine.host, || act(server));
         // The act may have changed the members, and a keep-alive can announce a commit that needs those.
         self.check_step(index, false);
         self.wake(index);
@@ -200,7 +210,14 @@ impl Cluster {
         let Stage::Starting(starting) = process.stage else { unreachable!() };
         let (node, _, settings, ports) = *starting;
         let (server, _) = enter(machine.host, || {
-            Server::new(settings, ports, process.signals.clone(), None, Some(restricted::users(index)), node)
+            Server::new(
+                settings,
+                ports,
+                process.signals.clone(),
+                None,
+                Some(restricted::users(index, restricted::WORKER)),
+                node,
+            )
         });
         let server = server.expect("the ports are free");
         if let Some(bytes) = self.limits.link_bytes {

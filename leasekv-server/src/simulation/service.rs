@@ -49,7 +49,7 @@ const LONG_WORK: Duration = Duration::from_millis(50);
 pub(crate) enum Cause {
     /// The client has closed its sending side.
     ClientLeft,
-    /// The client has sent `QUIT`, or another one `CLIENT KILL`.
+    /// The client has sent `QUIT`, another one `CLIENT KILL`, or its user was disabled.
     Asked,
     /// The server was sent SIGTERM. If nothing else happens, its clients get the replies to all writes that take effect.
     Stop,

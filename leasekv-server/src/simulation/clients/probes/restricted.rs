@@ -27,8 +27,13 @@ const ATTEMPTS: [&[&str]; 9] = [
     &["MULTI", "SET own:a 1", "EVAL_RO return(redis.call('EXISTS','foreign')) 0", "EXEC"],
 ];
 
-pub(crate) fn users(member: usize) -> UsersFile {
-    let text = format!("user default on ~* &* +@all\nuser of-{member} on >secret ~own:* +@all");
+/// The usual rules of the user `worker`.
+pub(crate) const WORKER: &str = "on ~queue*";
+
+pub(crate) fn users(member: usize, worker: &str) -> UsersFile {
+    let text = format!(
+        "user default on ~* &* +@all\nuser of-{member} on >secret ~own:* +@all\nuser worker >secret +@all {worker}"
+    );
     let (users, warnings) = Users::parse(&text).expect("it is valid");
     UsersFile { path: "users".into(), users, warnings }
 }

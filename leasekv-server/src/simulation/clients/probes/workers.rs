@@ -2,12 +2,14 @@
 //!
 //! - No worker stays blocked beside a job, or beyond its timeout. None times out early.
 //! - Each job is delivered once, or is still there. Only a pop that was under way when its worker was lost may lose one.
+//! - A change of rights loses no job. A worker that has lost its right does not stay blocked, and the others notice nothing.
 
 use std::time::Duration;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
+use super::restricted::WORKER;
 use super::{Complaint, News, Probe, connect, integers, next_news, send};
 use crate::redis::Keyspace;
 use crate::simulation::SECOND;
@@ -15,6 +17,7 @@ use crate::simulation::clients::connection::{ConnectionId, Owner, words};
 use crate::simulation::cluster::Cluster;
 use crate::simulation::coverage::Case;
 use crate::simulation::judge::read;
+use crate::simulation::service::Cause;
 
 /// How to push, to pop and to count. `@` stands for the queue, `%` for a job, and `~` for a timeout.
 const KINDS: [[&str; 3]; 4] = [
@@ -36,9 +39,19 @@ enum State {
     Forgotten,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Login {
+    None,
+    Sent,
+    Accepted,
+}
+
 struct Worker {
     id: ConnectionId,
     state: State,
+    login: Login,
+    /// When its user has lost the right to the queue, or was disabled.
+    revoked_at: Option<Duration>,
     /// Zero if it waits for ever.
     timeout: Duration,
     /// When it was first seen to be blocked.
@@ -74,9 +87,14 @@ impl Round {
             let ms = if cluster.rng.random_bool(0.7) { 0 } else { cluster.rng.random_range(1..300) };
             let timeout = Duration::from_millis(ms);
             if let Some(id) = connect(cluster, owner, member) {
+                let mut login = Login::None;
+                if cluster.rng.random() && cluster.reload_worker(member, WORKER) {
+                    send(cluster, id, &["AUTH worker secret"]);
+                    login = Login::Sent;
+                }
                 send(cluster, id, &[kind[1].replace('@', &queue).replace('~', &timeout.as_secs_f64().to_string())]);
                 let (state, overlooked_for) = (State::Waiting, Duration::ZERO);
-                workers.push(Worker { id, state, timeout, blocked_at: None, overlooked_for });
+                workers.push(Worker { id, state, login, revoked_at: None, timeout, blocked_at: None, overlooked_for });
             }
         }
         Round { queue, kind, home, workers, pusher: None, sent: 0, acknowledged: 0, delivered: Vec::new() }
@@ -108,6 +126,9 @@ impl Round {
         if worker.state != State::Waiting || !is_blocked {
             return Ok(());
         }
+        if worker.login == Login::Accepted && worker.revoked_at.is_some() {
+            return Err((worker.id, "a worker stays blocked without the right".to_owned()));
+        }
         let wakes_at = cluster.machines[connection.member].alarm.0;
         let blocked_for = wakes_at - *worker.blocked_at.get_or_insert(cluster.now);
         if !worker.timeout.is_zero() && blocked_for > worker.timeout * 11 / 10 + Duration::from_millis(2) {
@@ -129,6 +150,24 @@ impl Round {
         }
     }
 
+    /// Changes the rights at the member of a worker, if possible one whose pop is under way.
+    fn change_rights(&mut self, cluster: &mut Cluster) {
+        let users = self.waiting().filter(|worker| worker.login != Login::None && worker.revoked_at.is_none());
+        let Some(chosen) = users.min_by_key(|worker| cluster.is_blocked(worker.id)) else {
+            return;
+        };
+        let member = cluster.connections[chosen.id].member;
+        let rules = ["on ~queue* ~more:*", "on ~other", "off"][cluster.rng.random_range(0..3)];
+        if cluster.reload_worker(member, rules) && !rules.starts_with(WORKER) {
+            for worker in &mut self.workers {
+                if worker.login != Login::None && cluster.connections[worker.id].member == member {
+                    worker.revoked_at = Some(cluster.now);
+                    cluster.connections[worker.id].is_to_be_closed = rules == "off";
+                }
+            }
+        }
+    }
+
     /// Pushes a job, unless an earlier one has not been taken. That would wake the workers again.
     fn push(&mut self, cluster: &mut Cluster, owner: Owner) {
         let sees_job = |it: &Worker| {
@@ -147,9 +186,12 @@ impl Round {
         }
     }
 
-    /// A worker has just been woken. Sometimes it leaves now, or the leader crashes, or both. Random faults rarely hit
-    /// that moment.
+    /// A worker has just been woken. Sometimes its rights change now, it leaves, or the leader crashes. Random faults
+    /// rarely hit that moment.
     fn interrupt(&mut self, cluster: &mut Cluster) {
+        if cluster.rng.random_bool(0.3) {
+            self.change_rights(cluster);
+        }
         if self.waiting().count() < 2 || !cluster.rng.random_bool(0.5) {
             return;
         }
@@ -178,6 +220,7 @@ impl Probe for Workers {
         match cluster.rng.random_range(0..12) {
             0 if round.sent == 0 => round.leave(cluster),
             1..5 => round.push(cluster, owner),
+            5 => round.change_rights(cluster),
             _ => {}
         }
         Ok(())
@@ -187,6 +230,12 @@ impl Probe for Workers {
         let (Some(round), Some(news)) = (self.rounds.last_mut(), next_news(cluster, id)) else {
             return Ok(());
         };
+        if let News::Reply(reply) = &news
+            && let Some(worker) = round.workers.iter_mut().find(|worker| worker.id == id && worker.login == Login::Sent)
+        {
+            worker.login = if reply == "+OK\r\n" { Login::Accepted } else { Login::None };
+            return self.on_news(cluster, id);
+        }
         cluster.close(id);
         if round.pusher.take_if(|pusher| *pusher == id).is_some() {
             match news {
@@ -203,7 +252,12 @@ impl Probe for Workers {
             return Ok(());
         };
         let News::Reply(reply) = news else {
-            worker.state = State::Lost;
+            // A disabled user's connection first gets its reply, within a limit of time.
+            let connection = &cluster.connections[id];
+            let is_orderly = connection.cause == Some(Cause::Asked)
+                && connection.life == cluster.machines[connection.member].life
+                && worker.revoked_at.is_some_and(|at| cluster.now < at + 5 * SECOND);
+            worker.state = if is_orderly { State::Answered } else { State::Lost };
             return Ok(());
         };
         worker.state = State::Answered;
@@ -211,7 +265,13 @@ impl Probe for Workers {
             !worker.timeout.is_zero() && cluster.now > cluster.connections[id].opened_at + worker.timeout * 9 / 10;
         match reply.lines().find(|line| line.starts_with("job")).map(str::to_owned) {
             Some(job) if round.delivered.contains(&job) => return Err((id, format!("{job} is delivered twice"))),
-            Some(job) => round.delivered.push(job),
+            Some(job) => {
+                worker.revoked_at.inspect(|_| cluster.coverage.count(Case::JobAfterLostRight));
+                round.delivered.push(job);
+            }
+            None if worker.revoked_at.is_some() && reply.starts_with("-NOPERM") => {
+                cluster.coverage.count(Case::PopRefused)
+            }
             None if may_time_out && reply.ends_with("-1\r\n") => cluster.coverage.count(Case::PopTimedOut),
             None => return Err((id, "a worker gets no job, although its time is not up".to_owned())),
         }
