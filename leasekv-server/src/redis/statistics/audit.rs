@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::net::SocketAddr;
 
 use log::{Level, log};
 
@@ -65,8 +64,6 @@ impl Audit {
     /// `line` must have only [`quoted`] words of clients, and no password.
     pub(crate) fn log(&mut self, topic: Topic, line: String) {
         let words = line.split(' ').take_while(|word| !(matches!(topic, Topic::Refusals) && word.starts_with('"')));
-        let without_port =
-            |word: &str| word.parse().map_or_else(|_| word.to_owned(), |from: SocketAddr| from.ip().to_string());
         let key: (usize, String) = (topic as usize, words.map(without_port).collect());
         if let Some(series) = self.series.get_mut(&key)
             && (series.logged.len() == LINES_PER_SERIES || series.logged.contains(&line))
@@ -74,7 +71,9 @@ impl Audit {
             (series.count, series.last) = (series.count + 1, line);
         } else if let Some(line) = self.limits[topic as usize].admit(line) {
             log!(TOPICS[topic as usize].1, "{line}");
-            if self.series.len() < MAX_SERIES || self.series.contains_key(&key) {
+            // Each change keeps its own line, because its time matters for a restore.
+            let is_denial = matches!(topic, Topic::FailedLogins | Topic::Refusals);
+            if is_denial && (self.series.len() < MAX_SERIES || self.series.contains_key(&key)) {
                 self.series.entry(key).or_default().logged.push(line);
             }
         }
@@ -126,6 +125,11 @@ impl Audit {
             }
         }
     }
+}
+
+/// Drops the port from a client's address. Other words stay as they are.
+fn without_port(word: &str) -> &str {
+    word.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(word, |(host, _)| host)
 }
 
 /// A client's word for the log: shortened, escaped and in quotes.

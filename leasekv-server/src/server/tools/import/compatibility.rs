@@ -11,7 +11,7 @@ use crate::redis::keyspace::events::{SETTING_NAME, Setting};
 /// What replicas, Sentinels, monitors and operators send, and what clients only try. A command includes its subcommands.
 const IGNORED: &str = "psync sync replconf replicaof slaveof failover cluster migrate restore-asking trimslots config acl \
     save bgsave bgrewriteaof lastsave memory module command commandlog hotkeys debug lolwut ft._list ft.config \
-    client|pause client|unpause client|capa client|maint_notifications";
+    client|pause client|unpause client|capa client|maint_notifications function|dump function|restore";
 const MAX_NAMED_COMMANDS: usize = 100;
 
 pub(super) fn warn(source: &mut Source, destination: &Destination, report: &Report) -> Result<(), Error> {

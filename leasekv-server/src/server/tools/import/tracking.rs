@@ -302,7 +302,7 @@ impl Dialer for TrackingDialer<'_> {
                 format!(
                     "warning: the source refuses SUBSCRIBE, so an import that stalls can fill its memory. It may then evict \
                      keys or refuse writes. To rule that out, {}. The error is: {error}",
-advice(&error, &format!("+subscribe &{CHANNEL}"))
+                    advice(&error, &format!("+subscribe &{CHANNEL}"))
                 )
             });
         }
