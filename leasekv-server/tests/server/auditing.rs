@@ -38,6 +38,17 @@ fn failed_logins_are_counted_and_logged_without_passwords_and_hide_no_flush() {
 }
 
 #[test]
+fn each_repeated_flush_has_its_own_line() {
+    let cluster = Cluster::start(1, &[]);
+    let mut client = cluster.client(0);
+    for command in ["FLUSHALL", "FLUSHALL", "FLUSHALL", "FLUSHDB"] {
+        client.submit(&[command]);
+    }
+    cluster.await_log(0, "has sent FLUSHDB");
+    assert_eq!(cluster.log(0).matches("has sent FLUSHALL").count(), 3);
+}
+
+#[test]
 fn commands_that_change_settings_functions_or_members_name_their_sender() {
     let cluster = server_with_two_passwords();
     let mut client = cluster.client(0);

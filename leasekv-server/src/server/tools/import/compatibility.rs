@@ -30,8 +30,8 @@ pub(super) fn warn(source: &mut Source, destination: &Destination, report: &Repo
     let parse = |letters: &str| Setting::parse(letters.as_bytes()).ok();
     let described = format!("{SETTING_NAME} {letters}");
     letters.retain(|letter| parse(&letter.to_string()).is_some());
-    // Without one of these letters, nothing is published.
-    if letters.contains(['K', 'E']) {
+    // Without one of these letters and a class of events, nothing is published.
+    if letters.contains(['K', 'E']) && letters.contains(|letter| !matches!(letter, 'K' | 'E')) {
         let reply = Target::to(destination, 0, report).ask_one(0, &[b"CONFIG", b"GET", SETTING_NAME.as_bytes()])?;
         let present = String::from_utf8_lossy(reply.field(SETTING_NAME).map_or(&[], Value::bytes));
         if let Some(both) = parse(&(letters + &present)).filter(|both| Some(*both) != parse(&present)) {
