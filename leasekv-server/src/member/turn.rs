@@ -74,6 +74,11 @@ impl Member {
         self.resume_confirmed();
         self.forwarding.advance(&mut self.core, &mut self.clients, &mut self.reads);
         self.handle_timeouts();
+        // A campaign that meets a later term ends with a whole election timeout, although the requests still wait.
+        let Core { consensus, hurried_in, .. } = &self.core;
+        if self.requests.awaits_leader() && consensus.leader().is_none() && *hurried_in < consensus.term() {
+            self.core.hurry_election();
+        }
     }
 
     /// The leader's work. A hand-over begins before the proposals, because it needs a last entry. It asks the successor

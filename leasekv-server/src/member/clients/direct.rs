@@ -249,6 +249,10 @@ impl Requests {
         }
     }
 
+    pub(crate) fn awaits_leader(&self) -> bool {
+        !self.held.is_empty()
+    }
+
     /// Restores the order in which held requests time out, after some were dispatched again.
     pub(crate) fn sort_held(&mut self) {
         self.held.make_contiguous().sort_by_key(|(request, _)| request.arrived_at);

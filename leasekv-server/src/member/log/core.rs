@@ -40,6 +40,8 @@ pub(crate) struct Core {
     pub store: Store,
     pub log_time: LogTime,
     pub progress: Progress,
+    /// The term of the last [`hurry_election`](Self::hurry_election).
+    pub hurried_in: Term,
     pub options: Options,
     pub disk: DiskState,
     /// Whether reads ignore the lease. A new leader still waits out its predecessor's, which may have used it.
@@ -58,6 +60,7 @@ impl Core {
             store,
             log_time,
             progress,
+            hurried_in: Term(0),
             options,
             disk: DiskState::Works,
             has_quorum_reads: false,
@@ -130,6 +133,7 @@ impl Core {
     /// Hastens the election, because a client waits for a leader. A candidate that has this member's vote is left the
     /// whole election timeout, because it may be far away.
     pub(crate) fn hurry_election(&mut self) {
+        self.hurried_in = self.consensus.term();
         let has_voted = self.consensus.voted_for().is_some_and(|id| id != self.id());
         if !has_voted || self.consensus.log().last().term == self.consensus.term() {
             self.consensus.hurry_election();
