@@ -162,8 +162,12 @@ fn an_older_copy_of_a_directory_is_refused_and_the_latest_one_welcome() {
         if !is_running {
             three.cluster.restart(position);
         }
-        assert_eq!(three.cluster.submit_with_retries(&["SET", "b", "2"]), Value::ok());
-        three.await_key(position, "b");
+        // A follower can apply a write before it has synced it. The copy is outdated only once the others know of that.
+        wait_until("both followers acknowledge a write", || {
+            let mut client = three.cluster.client(three.cluster.leader());
+            let replies = [client.submit(&["SET", "b", "2"]), client.submit(&["WAIT", "2", "1000"])];
+            (replies == [Value::ok(), Value::Integer(2)]).then_some(())
+        });
         three.cluster.terminate(position);
         fs::rename(&data, &latest).expect("one file system");
         copy(&old, &data);
