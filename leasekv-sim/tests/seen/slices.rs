@@ -19,6 +19,7 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_default_of_a_class_is_not_set_by_the_line_that_makes_the_object,
             a_case_is_shown_only_if_it_drops_the_message,
             a_malformed_answer_is_no_silence,
+            a_literal_datagram_without_a_field_is_shown,
             the_branch_that_forgets_a_request_is_shown,
             elections_do_not_explain_ignored_requests,
             a_value_that_is_no_string_leads_to_its_lookup,
@@ -178,6 +179,12 @@ fn a_malformed_answer_is_no_silence() {
 fn the_branch_that_forgets_a_request_is_shown() {
     let student = Student::new(FUNCTIONS, &[("reads.append((s.round + 1, len(log), msg))", "pass")]);
     assert_says(why(&student.play(&json!({}))), &[" in got_request, ", "^ true: msg['type'] = 'get'"], &["post("]);
+}
+
+fn a_literal_datagram_without_a_field_is_shown() {
+    let sends = r#"self.socket.sendto(b'{"type": "ok"}', ("localhost", self.port))"#;
+    let output = Student::new(CLASS, &[("self.on_request(message)", sends)]).play(&json!({}));
+    assert_says(why(&output), &["| self.socket.sendto(b'"], &[]);
 }
 
 fn elections_do_not_explain_ignored_requests() {

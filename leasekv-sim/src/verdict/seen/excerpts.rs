@@ -7,7 +7,7 @@ use super::slice::{Link, Slice, Step, Weighted};
 use super::stalls::{Blocker, Stall};
 use super::view::{Point, STEP, View, shown};
 use crate::record::sight::{Edit, Exception, Place, Probe, Sent, Value};
-use crate::record::syntax::{Kind, Role, Statement};
+use crate::record::syntax::{Kind, Statement};
 use crate::record::time::nanoseconds;
 use crate::verdict::causes::{Excerpt, Mark, seconds};
 use leasekv::id::Id;
@@ -44,8 +44,8 @@ pub(super) fn field(view: &View<'_>, point: Point, sent: &Sent, field: &str) -> 
     let sends = [view.code.makers(sent), view.code.places(origin(sent))].map(|places| Step::at(view, point, places));
     let found =
         sends.into_iter().flatten().map(|send| Slice::of_field(view, send, field)).find(|steps| !steps.is_empty());
-    // A missing field belongs where the others are.
-    let maker = || sends[0].filter(|send| send.statement.names(Role::Field).next().is_some()).map(|send| vec![send]);
+    // A missing field belongs where the message is made.
+    let maker = || sends[0].map(|send| vec![send]);
     draw(view, &found.or_else(maker)?, &[], None)
 }
 
