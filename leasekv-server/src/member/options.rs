@@ -29,12 +29,12 @@ pub struct Options {
     /// slow disk, because a timeout leaves the client unsure whether its write took effect.
     pub commit_timeout: Duration,
     /// The maximum number of log entries that are proposed but not yet applied. At the limit, new requests wait and are
-    /// then batched into one entry. This batching saves disk syncs.
+    /// then batched into one entry. This batching saves messages and disk syncs.
     pub max_in_flight: usize,
     /// The size at which an entry takes no further requests, and the size of the parts of an outcome.
     pub entry_bytes: usize,
-    /// Like `max_in_flight`, while further entries are already full, or the disk is idle because commits wait for the
-    /// network. Waiting would then save no sync.
+    /// Like `max_in_flight`, for entries that are full or have waited long enough. Four times as many small ones may be
+    /// in flight.
     pub max_full_in_flight: usize,
     /// The limit on buffered bytes: requests queued for the next log entry, plus pending replies. While it is exceeded,
     /// [`has_room`](super::Member::has_room) returns `false`, and the server does not read from clients.

@@ -17,8 +17,10 @@ const COMMITS_PER_LEASE: u32 = 4;
 /// The smoothing of the moving average: a new sample has the weight `1 / SMOOTHING`.
 const SMOOTHING: u32 = 16;
 /// The most entries that [`CommitLatency::next_entry_at`] spreads over the time of a commit, and their least interval.
-const ENTRIES_PER_COMMIT: u32 = 8;
-const MIN_ENTRY_INTERVAL: Duration = Duration::from_millis(1);
+const ENTRIES_PER_COMMIT: u32 = 16;
+const MIN_ENTRY_INTERVAL: Duration = Duration::from_micros(500);
+/// Quicker commits mostly wait for the processor, so that more entries would slow them down.
+const QUICK_COMMIT: Duration = Duration::from_millis(2);
 
 /// The average time from the creation of an entry until it is committed.
 #[derive(Debug, Default)]
@@ -52,13 +54,17 @@ impl CommitLatency {
         }
     }
 
-    /// From when a leader may add an entry to those in flight; `None` while its disk is busy with them, or if
-    /// commits are quick. So entries leave at even intervals only if commits usually wait for the network.
+    /// From when a leader may add an entry to those in flight; `None` if commits are quick.
+    ///
+    /// Entries leave at even intervals, whether commits wait for disks or for the network. Each disk then finds nearly
+    /// all requests when it begins its next sync. The rule looks at no disk, so a slow one cannot hold back the others.
     pub(super) fn next_entry_at(&self, consensus: &Consensus<Batch>) -> Option<Time> {
-        let interval = (self.commit_time / ENTRIES_PER_COMMIT).max(2 * consensus.sync_time()).max(MIN_ENTRY_INTERVAL);
-        let log = consensus.log();
-        let is_paced = 2 * interval < self.commit_time && log.durable_index() == log.last_index();
-        Some(is_paced.then(|| log.held_since(log.last_index()))?? + interval)
+        #[cfg(test)]
+        if PACES_ONLY_IDLE_DISKS.get() {
+            return tests::next_entry_on_idle_disk(self.commit_time, consensus);
+        }
+        let (log, interval) = (consensus.log(), (self.commit_time / ENTRIES_PER_COMMIT).max(MIN_ENTRY_INTERVAL));
+        Some(log.held_since(log.last_index()).filter(|_| self.commit_time > QUICK_COMMIT)? + interval)
     }
 
     /// Chooses a lease duration for the measured commit latency. `present` is the current duration.
@@ -75,8 +81,21 @@ impl CommitLatency {
 }
 
 #[cfg(test)]
+thread_local! {
+    /// Whether the leaders in this thread follow the rule of 0.6.0, for comparison.
+    pub(crate) static PACES_ONLY_IDLE_DISKS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
+
+    pub(super) fn next_entry_on_idle_disk(commit_time: Duration, consensus: &Consensus<Batch>) -> Option<Time> {
+        let interval = (commit_time / 8).max(2 * consensus.sync_time()).max(Duration::from_millis(1));
+        let (log, last) = (consensus.log(), consensus.log().last_index());
+        let is_paced = 2 * interval < commit_time && log.durable_index() == last && last.0 < log.commit_index().0 + 8;
+        Some(log.held_since(last).filter(|_| is_paced)? + interval)
+    }
 
     #[test]
     fn the_lease_grows_with_the_commit_time_and_shrinks_later() {

@@ -5,7 +5,7 @@
 //! | [`goal`] | goals such as replacing a member, and the next change that each one needs |
 //! | `lost_leader` | tells a crash of the leader from a reset of its connection |
 //! | `handover` | moves the leadership to another member |
-//! | `commit_latency` | measures commit latency, to choose the lease duration |
+//! | `commit_latency` | measures commit latency, to choose the pace of entries and the lease duration |
 //! | `configuring` | the leader's changes of members, addresses and lease |
 
 mod commit_latency;
@@ -14,6 +14,8 @@ pub mod goal;
 mod handover;
 mod lost_leader;
 
+#[cfg(test)]
+pub(crate) use commit_latency::PACES_ONLY_IDLE_DISKS;
 pub(super) use configuring::Configurator;
 pub(super) use handover::Succession;
 pub(super) use lost_leader::LostLeader;

@@ -9,6 +9,7 @@ use crate::member::clients::{Group, Load, Requests};
 use crate::member::forwarding::Inbox;
 use crate::member::log::batch::Record;
 use crate::member::log::{Core, Leadership, Upgrade};
+use crate::member::options::Options;
 use crate::redis::LogVersion;
 use leasekv::consensus::{Index, Time};
 
@@ -19,6 +20,8 @@ const EXPIRY_INTERVAL_MS: u64 = 100;
 const TIMESTAMP_INTERVAL_MS: u64 = 1_000;
 /// The age from which an entry's timestamp misleads a member that receives it.
 const OLD_ENTRY_MS: u64 = 200;
+/// How many small entries may be in flight in place of a full one.
+const SMALL_PER_FULL: usize = 4;
 
 /// What the member's other components have to say about the next entry.
 #[derive(Clone, Copy, Debug)]
@@ -43,14 +46,15 @@ impl Agenda {
             Leadership::Doubting(_) => self.must_inform_successor,
             Leadership::Following(_) | Leadership::Leaderless => false,
         };
-        let next_bytes = requests.gathered().front().map_or(0, Group::bytes) + inbox.bytes();
+        may_lead_on && requests.unfinished().is_none() && self.may_close_entry(core, requests, inbox)
+    }
+
+    /// An entry waits for more requests only if enough others are in flight, and then until it is due or full.
+    fn may_close_entry(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
+        let in_flight = requests.proposed().len();
+        let is_full = requests.gathered().front().map_or(0, Group::bytes) + inbox.bytes() >= core.options.entry_bytes;
         let is_due = self.next_entry_at.is_some_and(|at| at <= core.now());
-        let max_in_flight = match next_bytes >= core.options.entry_bytes {
-            _ if is_due => core.options.max_full_in_flight.max(core.options.max_in_flight),
-            true => core.options.max_full_in_flight,
-            false => core.options.max_in_flight,
-        };
-        may_lead_on && requests.unfinished().is_none() && requests.proposed().len() < max_in_flight
+        in_flight < core.options.max_in_flight || (is_due || is_full) && has_room_after(in_flight, core, requests)
     }
 
     /// Whether an idle leader has a reason to append an entry. One reason is to free the parts of an outcome that an
@@ -217,6 +221,17 @@ impl Proposer {
     }
 }
 
+/// Whether the first `count` entries in flight leave room for another one.
+fn has_room_after(count: usize, core: &Core, requests: &Requests) -> bool {
+    let Options { max_full_in_flight, entry_bytes, .. } = core.options;
+    let batches = requests.proposed().take(count).filter_map(|id| core.consensus.log().entry(id.index)?.command());
+    let has_bytes_left = || {
+        batches.map(|batch| batch.requests.len()).sum::<usize>()
+            < max_full_in_flight.saturating_sub(1).saturating_mul(entry_bytes)
+    };
+    count < max_full_in_flight || count / SMALL_PER_FULL < max_full_in_flight && has_bytes_left()
+}
+
 /// Whether requests wait for this leader to propose them.
 pub(crate) fn has_queued(requests: &Requests, inbox: &Inbox) -> bool {
     !requests.gathered().is_empty() || !inbox.is_empty()
@@ -229,7 +244,7 @@ fn must_follow_old_entries(core: &Core, requests: &Requests) -> bool {
     let log = core.consensus.log();
     let may_append = core.leadership.term().is_some()
         && requests.unfinished().is_none()
-        && requests.proposed().len() <= core.options.max_full_in_flight;
+        && has_room_after(requests.proposed().len().saturating_sub(1), core, requests);
     may_append
         && core.keyspace().next_expiry_ms().is_some()
         && core.log_time.ms_since_stamp(core.now()) >= OLD_ENTRY_MS

@@ -6,6 +6,7 @@ mod cut_off;
 mod expiry;
 mod failover;
 mod held;
+mod latency;
 mod reads;
 mod restarts;
 mod round_trips;
