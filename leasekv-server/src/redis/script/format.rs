@@ -132,7 +132,7 @@ impl Options {
 /// Writes a number with up to `precision` significant digits, as `%.*g` does.
 pub(crate) fn general(number: f64, precision: usize) -> Vec<u8> {
     // Most numbers are small integers, which need no rounding.
-    if number.fract() == 0.0 && number.abs() < 1e14 && precision >= 14 && number != 0.0 {
+    if number.fract() == 0.0 && number.abs() < 1e14 && precision >= 14 && number.to_bits() != (-0.0_f64).to_bits() {
         return itoa::Buffer::new().format(number as i64).as_bytes().to_vec();
     }
     let options = Options { precision: Some(precision), ..Options::default() };
@@ -190,6 +190,7 @@ mod tests {
         let text = |number, precision| String::from_utf8(general(number, precision)).expect("text");
         for (number, expected) in [
             (0.1, "0.1"),
+            (0.0, "0"),
             (-0.0, "-0"),
             (1e14, "1e+14"),
             (99_999_999_999_999.0, "99999999999999"),
