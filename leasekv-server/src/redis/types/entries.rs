@@ -5,6 +5,7 @@
 //! entry's names and values follow, [packed](crate::redis::pack). Otherwise only the values follow, each with its length.
 
 use std::ops::Range;
+use std::sync::OnceLock;
 
 use super::Text;
 use super::block::{Draft, Layout, NewRow, Row, put_number, take_number};
@@ -20,6 +21,8 @@ pub(crate) struct Entries {
     pub(super) rows: Sequence<Identified>,
     /// The entry that was added when the stream was last empty, packed without its values.
     names: Option<Text>,
+    /// Caches the number of entries in Redis' first block, once that is full. Only a removal can change it.
+    pub first_block_len: OnceLock<Option<u8>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -131,6 +134,9 @@ impl Entries {
 
     /// Positions beyond the end are ignored.
     pub(crate) fn remove_range(&mut self, range: Range<usize>) {
+        if !range.is_empty() {
+            self.first_block_len.take();
+        }
         self.rows.remove(range);
     }
 }

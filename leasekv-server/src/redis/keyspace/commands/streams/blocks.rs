@@ -21,7 +21,12 @@ pub(super) fn round_by_count(stream: &Stream, position: usize) -> usize {
 /// Like [`round_by_count`], but a block also ends at [`MAX_BLOCK_BYTES`]. There must be an entry at `position`.
 pub(super) fn round_by_size(stream: &Stream, position: usize) -> usize {
     let by_count = round_by_count(stream, position);
-    let len_from = |start: usize, end: usize| block_len(stream.entries.range(start..end));
+    let entries = &stream.entries;
+    let first_len = || entries.first_block_len.get_or_init(|| block_len(entries.iter()).map(|len| len as u8));
+    let len_from = |start: usize, end: usize| match start {
+        0 if position > 0 && entries.len() > MAX_BLOCK_LEN => first_len().map(usize::from).filter(|len| *len < end),
+        _ => block_len(entries.range(start..end)),
+    };
     let mut start = position.saturating_sub(MAX_MEASURED);
     // Most calls remove nothing, and need not look beyond `position` to find that out.
     let end = if by_count == 0 { position + 1 } else { usize::MAX };
@@ -79,5 +84,40 @@ fn text_bytes(text: &[u8]) -> usize {
         (None, len @ ..64) => len + 2,
         (None, len @ ..126) => len + 3,
         (None, len) => len + 4,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+    use crate::redis::types::stream::EntryId;
+
+    fn round_without_cache(stream: &Stream, position: usize) -> usize {
+        if block_len(stream.entries.iter()).is_none_or(|len| len == MAX_BLOCK_LEN) {
+            return round_by_count(stream, position);
+        }
+        let next = |start: &usize| Some(start + block_len(stream.entries.range(*start..position + 1))?);
+        std::iter::successors(Some(0), next).last().expect("the first block")
+    }
+
+    #[test]
+    fn the_cached_length_follows_additions_and_removals() {
+        let mut random = StdRng::seed_from_u64(1);
+        for longest in [5, 60, 300, 5_000] {
+            let mut stream = Stream::default();
+            for ms in 1..400 {
+                stream.add(EntryId(ms, 0), &[b"field", &vec![b'x'; random.random_range(0..longest)]]);
+                let at = random.random_range(0..stream.entries.len());
+                assert_eq!(round_by_size(&stream, at), round_without_cache(&stream, at), "{longest}, {ms}");
+                match random.random_range(0..20) {
+                    0 => stream.entries.remove_range(0..at.min(7)),
+                    1 => stream.entries.remove_range(at..at + 1),
+                    _ => {}
+                }
+            }
+        }
     }
 }
