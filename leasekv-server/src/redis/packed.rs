@@ -32,14 +32,15 @@ pub(super) fn pack_in_pieces(args: &[&[u8]], mut take: impl FnMut(&[u8])) {
 ///
 /// If the bytes do not begin with a complete request.
 pub fn unpack(bytes: &[u8]) -> Result<(Args<'_>, &[u8]), String> {
-    read(bytes).ok_or_else(|| {
+    unpack_next(bytes).ok_or_else(|| {
         let start = &bytes[..bytes.len().min(16)];
         let count = bytes.len();
         format!("not a packed request: {count} bytes that begin with {start:02x?}")
     })
 }
 
-fn read(bytes: &[u8]) -> Option<(Args<'_>, &[u8])> {
+/// Like [`unpack`], but formats no error. Use it where the end of the bytes is expected.
+pub(crate) fn unpack_next(bytes: &[u8]) -> Option<(Args<'_>, &[u8])> {
     // Reject an impossible count before allocating: each argument needs at least one byte of input.
     let (count, _) = length(bytes).filter(|(count, rest)| *count <= rest.len())?;
     let mut args = Args::with_capacity(count);

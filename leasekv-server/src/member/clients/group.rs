@@ -23,7 +23,10 @@ pub(crate) struct Load {
 impl Load {
     /// The load of one write, whose encoding has `packed_bytes`.
     pub(crate) fn of_write(spec: &Spec, args: &[&[u8]], packed_bytes: usize) -> Load {
-        let bytes = packed_bytes + padding_bytes(spec, args);
+        Load::of_padded_write(spec, args, packed_bytes + padding_bytes(spec, args))
+    }
+
+    pub(crate) fn of_padded_write(spec: &Spec, args: &[&[u8]], bytes: usize) -> Load {
         Load { bytes, growth: bytes + args.len() * BYTES_PER_WORD, is_costly: spec.is_costly(args) }
     }
 }

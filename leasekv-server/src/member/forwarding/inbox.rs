@@ -21,6 +21,7 @@ use crate::member::options::WORK_PER_TURN;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Calls;
+use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::trial::Trial;
 use crate::redis::marks::{Mark, Ticket};
 use crate::redis::rights::Requester;
@@ -329,19 +330,24 @@ fn measure(items: &[Item], mut writes: &[u8]) -> Option<Load> {
     let mut load = Load { bytes: items.len(), ..Load::default() };
     for _ in items.iter().filter(|item| **item != Item::Place) {
         let (args, rest) = unpack(writes).ok()?;
-        load = load + Load::of_write(spec_of(&args)?, &args, writes.len() - rest.len());
+        let (spec, mut bytes) = (spec_of(&args)?, writes.len() - rest.len());
+        let mut add_padding = |spec: &Spec, args: &[&[u8]]| bytes += padding_bytes(spec, args);
+        match spec.command {
+            Command::Exec => transaction::check_with(split_prefix(&args).1, add_padding).ok()?,
+            _ => add_padding(spec, &args),
+        }
+        load = load + Load::of_padded_write(spec, &args, bytes);
         writes = rest;
     }
     writes.is_empty().then_some(load)
 }
 
-/// The command of a forwarded write; `None` if no client's request looks like this.
+/// The command of a forwarded write; `None` if no client's request looks like this. Does not look into a transaction.
 fn spec_of(args: &[&[u8]]) -> Option<&'static Spec> {
     let args = split_prefix(args).1;
     let logged = find_write(args[0]);
     match logged.map(|spec| spec.command) {
-        Some(Command::Exec) => transaction::check(args).ok().and(logged),
-        Some(Command::Watch | Command::SetEvents) => logged,
+        Some(Command::Exec | Command::Watch | Command::SetEvents) => logged,
         _ => look_up(args).ok().and_then(|spec| match spec.command {
             Command::ScriptExists | Command::ScriptFlush | Command::ScriptLoad => Some(&SCRIPT_READ),
             _ => Some(spec).filter(|spec| spec.kind == Kind::Write),

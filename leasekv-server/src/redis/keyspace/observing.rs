@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::Keyspace;
 use crate::redis::database::{split_prefix, with_prefix};
-use crate::redis::packed::{Args, pack, unpack};
+use crate::redis::packed::{Args, pack, unpack_next};
 use crate::redis::statistics::resolved;
 use crate::redis::table::{Spec, look_up};
 
@@ -59,7 +59,7 @@ impl Calls {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static Spec, Args<'_>)> {
         let mut rest = &self.packed[..];
         let all = std::iter::from_fn(move || {
-            let (args, after) = unpack(rest).ok()?;
+            let (args, after) = unpack_next(rest)?;
             rest = after;
             Some(args)
         });

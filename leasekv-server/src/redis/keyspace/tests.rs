@@ -121,6 +121,19 @@ fn the_reply_to_a_transaction_counts_what_it_writes_itself() {
     assert!((18_000..19_000).contains(&expected(&[get, &[b"set", b"b", &long], get, get])));
 }
 
+/// Following a client's nested transactions would overflow the stack.
+#[test]
+fn estimates_do_not_look_into_an_exec_inside_once() {
+    let (keyspace, mut packed) = (keyspace_after(&["set a x"]), Vec::new());
+    pack(&[b"setrange", b"a", b"5000", b"x"], &mut packed);
+    pack(&[b"get", b"a"], &mut packed);
+    let sizes = |spec, args: &[&[u8]]| {
+        [keyspace.reply_bytes(spec, args), keyspace.value_bytes(spec, args), super::padding_bytes(spec, args)]
+    };
+    assert_eq!(sizes(&EXEC_WRITES, &[b"exec", &packed]), [5_000; 3]);
+    assert_eq!(sizes(find(b"once").expect("a command"), &[b"once", b"token", b"exec", &packed]), [0; 3]);
+}
+
 #[test]
 fn writes_that_return_the_old_value_have_long_replies() {
     let keyspace = keyspace_after(&[&format!("set a {}", "x".repeat(5_000))]);

@@ -22,7 +22,7 @@ mod old_scripts;
 pub mod outcome;
 pub(super) mod prefetch;
 mod scripts;
-mod sizes;
+pub(super) mod sizes;
 mod transactions;
 pub mod trial;
 #[cfg(test)]

@@ -9,7 +9,7 @@ use crate::redis::number::integer;
 use crate::redis::request_limits::MAX_REPLY_BYTES;
 use crate::redis::sketch;
 use crate::redis::table::{Command, Kind, MAX_UNTRIED_PADDING, MAX_UNTRIED_WORDS, Spec, Tag};
-use crate::redis::transaction::commands;
+use crate::redis::transaction::Reader;
 use crate::redis::types::{List, Stored};
 use crate::rope::ELEMENT_BYTES;
 
@@ -40,6 +40,14 @@ impl std::fmt::Display for DatabaseStats {
     }
 }
 
+/// What a server must know about a request before it submits it.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Estimate {
+    pub reply_bytes: usize,
+    pub value_bytes: usize,
+    pub has_script: bool,
+}
+
 /// Returns an upper bound on the zero padding that a request adds, in bytes. A short request such as
 /// `SETRANGE key 1000000 x` can allocate a megabyte.
 ///
@@ -51,9 +59,9 @@ pub fn padding_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
             let offset = integer(offset).and_then(|offset| usize::try_from(offset).ok());
             offset.filter(|it| *it <= MAX_VALUE_BYTES).unwrap_or(0)
         }
-        (spec, args @ [_, _, ..]) if spec.command == Command::Exec => {
-            let gaps = commands(args).map(|(spec, args)| padding_bytes(spec, &args));
-            gaps.sum()
+        (spec, args) if is_transaction(spec) => {
+            let mut reader = Reader::new(args.get(1));
+            std::iter::from_fn(|| reader.read().map(|(spec, args)| padding_bytes(spec, args))).sum()
         }
         (spec, [_, _, elements @ ..]) if spec.command == Command::Pfadd => {
             let becomes_dense = elements.iter().any(|it| sketch::needs_dense(it));
@@ -62,6 +70,11 @@ pub fn padding_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
         }
         (spec, args) => Some(bitmaps::padded_len(spec, args)).filter(|it| *it <= MAX_UNTRIED_PADDING).unwrap_or(0),
     }
+}
+
+/// Whether this is an EXEC that a server has encoded. One inside `ONCE` is a client's text, and may nest to any depth.
+fn is_transaction(spec: &Spec) -> bool {
+    spec.command == Command::Exec && spec.kind != Kind::Connection
 }
 
 /// Whether a command may store what is at its first key under another key.
@@ -140,28 +153,28 @@ impl Keyspace {
             _ if spec.needs_types_version() && spec.properties.accesses_values => {
                 values((spec.properties.is_fast || spec.may_block()).then_some(args.len()))
             }
-            Command::Exec => self.transaction_reply_bytes(args),
+            _ if is_transaction(spec) => self.estimate_transaction(args).reply_bytes,
             _ => 0,
         }
     }
 
-    /// Estimates the size of the reply to EXEC. A read may return a value that the same transaction has written. So
+    /// Estimates the sizes for EXEC in one pass. A read may return a value that the same transaction has written. So
     /// each read counts as at least as large as the largest write before it.
-    fn transaction_reply_bytes(&self, args: &[&[u8]]) -> usize {
-        let (mut sum, mut longest_write) = (0_usize, 0);
-        for (spec, args) in commands(args) {
-            let reply_bytes = self.reply_bytes(spec, &args);
-            sum += match spec.kind {
+    pub(crate) fn estimate_transaction(&self, args: &[&[u8]]) -> Estimate {
+        let (mut reader, mut estimate, mut longest_write) = (Reader::new(args.get(1)), Estimate::default(), 0);
+        while let Some((spec, args)) = reader.read() {
+            let (reply_bytes, value_bytes) = (self.reply_bytes(spec, args), self.value_bytes(spec, args));
+            estimate.reply_bytes += match spec.kind {
                 Kind::Read => reply_bytes.max(longest_write),
                 Kind::Write | Kind::Connection => reply_bytes,
             };
+            estimate.value_bytes = estimate.value_bytes.max(value_bytes);
+            estimate.has_script |= spec.is_script(args);
             if spec.kind == Kind::Write {
-                let request_bytes = args.iter().map(|arg| arg.len()).sum();
-                let value_bytes = self.value_bytes(spec, &args).max(request_bytes);
-                longest_write = longest_write.max(value_bytes);
+                longest_write = longest_write.max(value_bytes).max(args.iter().map(|arg| arg.len()).sum());
             }
         }
-        sum.min(MAX_REPLY_BYTES)
+        Estimate { reply_bytes: estimate.reply_bytes.min(MAX_REPLY_BYTES), ..estimate }
     }
 
     /// Estimates the size of the largest value that a request stores, not counting data sent in the request itself. For
@@ -180,10 +193,7 @@ impl Keyspace {
             (spec, args @ [_, key, ..]) if matches!(spec.command, Command::Setbit | Command::Bitfield) => {
                 Some(bitmaps::padded_len(spec, args)).filter(|len| *len > stored_bytes(key)).unwrap_or(0)
             }
-            (spec, args @ [_, _, ..]) if spec.command == Command::Exec => {
-                let values = commands(args).map(|(spec, args)| self.value_bytes(spec, &args));
-                values.max().unwrap_or(0)
-            }
+            (spec, args) if is_transaction(spec) => self.estimate_transaction(args).value_bytes,
             _ => padding_bytes(spec, args),
         }
     }

@@ -7,7 +7,7 @@ use crate::redis::keyspace::limits::{Outcome, check_reply};
 use crate::redis::reply::Reply;
 use crate::redis::statistics::{Statistics, resolved};
 use crate::redis::table::{Command, Spec};
-use crate::redis::transaction::commands;
+use crate::redis::transaction::{Reader, count};
 
 /// Runs the commands of a transaction, and writes their replies as an array. If one command fails, the others still
 /// run. Commands that read or write keys are passed to the callback `run`.
@@ -21,10 +21,11 @@ pub(super) fn run(
     mut run: impl FnMut(&Spec, &[&[u8]], &mut Reply),
 ) -> Outcome {
     let start = reply.position();
-    reply.array(commands(args).count());
-    for (spec, args) in commands(args) {
+    reply.array(count(args));
+    let mut reader = Reader::new(args.get(1));
+    while let Some((spec, args)) = reader.read() {
         reply.check_time()?;
-        if let (Command::Echo, [_, _, answered]) = (spec.command, &args[..]) {
+        if let (Command::Echo, [_, _, answered]) = (spec.command, args) {
             let outcome = |reply: &mut Reply| {
                 reply.encoded(answered);
                 check_reply(start, reply)
@@ -34,7 +35,7 @@ pub(super) fn run(
         }
         let (timer, own_start) = (statistics.start(spec), reply.position());
         let outcome = |reply: &mut Reply| {
-            match (spec.command, &args[..]) {
+            match (spec.command, args) {
                 (Command::Ping, [_]) => reply.simple("PONG"),
                 (Command::Ping | Command::Echo, [_, text]) => reply.bulk(text),
                 (Command::Ping, _) => return Err(Error::wrong_arity(spec.name)),
@@ -42,13 +43,13 @@ pub(super) fn run(
                 // - `SELECT`, because each queued command is already tagged with its database.
                 // - `UNWATCH`, because `EXEC` has already cleared all watches.
                 (Command::Select | Command::Unwatch, _) => reply.ok(),
-                _ => run(spec, &args, reply),
+                _ => run(spec, args, reply),
             }
             check_reply(start, reply)
         };
         run_or_reply_error(outcome, reply);
-        statistics.stop(timer, spec, &args, None);
-        statistics.note_reply(resolved(spec, split_prefix(&args).1).number, reply.since(own_start));
+        statistics.stop(timer, spec, args, None);
+        statistics.note_reply(resolved(spec, split_prefix(args).1).number, reply.since(own_start));
     }
     reply.check_time()
 }

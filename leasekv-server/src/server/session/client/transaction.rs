@@ -4,8 +4,9 @@ use std::mem::take;
 
 use crate::redis::database::with_prefix;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
+use crate::redis::packed::unpack_next;
 use crate::redis::transaction::{EXEC_READS, EXEC_WRITES};
-use crate::redis::{Args, Command, Error, Kind, Spec, look_up, pack, unpack};
+use crate::redis::{Args, Command, Error, Kind, Spec, look_up, pack};
 
 /// The maximum total size of a transaction's commands, in bytes. A transaction must fit into one Raft message, so it
 /// has the same limit as a single value.
@@ -49,7 +50,8 @@ fn is_own(spec: &Spec) -> bool {
 
 impl Transaction {
     pub(crate) fn new(database: usize) -> Transaction {
-        Transaction { database, ..Transaction::default() }
+        // Most transactions are short, and fit without growing the buffer.
+        Transaction { database, packed: Vec::with_capacity(128), ..Transaction::default() }
     }
 
     /// The length of the queued commands, in bytes.
@@ -100,7 +102,7 @@ impl Transaction {
     pub(crate) fn replace_commands(&mut self, mut replace: impl FnMut(&[&[u8]], &mut Vec<u8>) -> Option<bool>) {
         let queued = take(&mut self.packed);
         let mut rest = &queued[..];
-        while let Ok((args, after)) = unpack(rest) {
+        while let Some((args, after)) = unpack_next(rest) {
             rest = after;
             match replace(&args, &mut self.packed) {
                 Some(is_write) => self.needs_entry |= is_write,
@@ -139,6 +141,7 @@ impl Transaction {
         match (spec.command, spec.kind) {
             // Its words would name the write that it is in later log versions.
             (Command::FunctionFlush, Kind::Connection) => pack(&[b"echo", b"", b"+OK\r\n"], &mut self.packed),
+            _ if database == 0 => pack(args, &mut self.packed),
             _ => pack(&with_prefix(database, args), &mut self.packed),
         }
         self.count += 1;

@@ -6,6 +6,7 @@ use crate::member;
 use crate::member::tracking::Interest;
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::{split_prefix, with_prefix};
+use crate::redis::keyspace::Estimate;
 use crate::redis::transaction::CATCH_UP;
 use crate::redis::{Command, Error, Kind, Spec};
 use crate::server::session::client::transaction::discarded;
@@ -117,14 +118,15 @@ fn pass_on(
         true => returns_values,
         false => client.longest_write() > 0 || !shared.member().reads_at_once(),
     };
-    let reply_bytes = match has_long_reply {
-        true => keyspace.reply_bytes(spec, args).max(client.longest_write()),
-        false => 0,
+    let Estimate { reply_bytes, value_bytes, has_script } = match spec.command {
+        Command::Exec if is_write => keyspace.estimate_transaction(split_prefix(args).1),
+        _ => Estimate {
+            reply_bytes: if has_long_reply { keyspace.reply_bytes(spec, args) } else { 0 },
+            value_bytes: if is_write { keyspace.value_bytes(spec, args) } else { 0 },
+            has_script: spec.has_script(args),
+        },
     };
-    let value_bytes = match is_write {
-        true => keyspace.value_bytes(spec, args),
-        false => 0,
-    };
+    let reply_bytes = if has_long_reply { reply_bytes.max(client.longest_write()) } else { 0 };
     let request_bytes = args.iter().map(|arg| arg.len()).sum();
     let blocking_bytes = member::may_wait(spec, args).then_some(request_bytes);
     let pending = PendingRequest { blocking_bytes, at: now, is_write, reply_bytes };
@@ -139,7 +141,7 @@ fn pass_on(
         spec,
         arrived_at: now,
     };
-    let requester = spec.has_script(args).then(|| client.requester(caller.from));
+    let requester = has_script.then(|| client.requester(caller.from));
     shared.node.member.submit_with(request, interest, requester, args);
     // A `CONFIG GET` behind the new setting would not wait by itself.
     client.must_drain = spec.command == Command::SetEvents;
