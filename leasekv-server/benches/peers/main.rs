@@ -17,6 +17,8 @@
 //! - The PART `pauses` measures what a snapshot, a restart, deletions and a flush of 5 million hashes do to a cluster.
 //! - The PART `replicas` compares writes with a `valkey-server` that has two replicas. `sentinels` measures its outage
 //!   with three Sentinels. `distance` compares the latency with it and with etcd, at round trips of 2 and 40 ms.
+//! - The PART `uses` compares locks, a rate limiter, transactions and BullMQ with those three Valkeys, and `uses-alone`
+//!   one server with one Valkey, in pipelines. `syncs` measures the latency with syncs of 2 and 10 ms.
 //! - SECONDS is the length of each measurement (default 2).
 //! - The variable `BENCH_SERVER` names another leasekv-server to measure, such as an older release.
 //!
@@ -45,8 +47,10 @@ mod requests;
 mod resp;
 mod standalone;
 mod sweep;
+mod syncs;
 mod systems;
 mod table;
+mod uses;
 
 use std::time::Duration;
 

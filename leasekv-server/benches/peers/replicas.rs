@@ -16,8 +16,14 @@ use crate::{KEYS, ROUNDS};
 
 type Part = fn(Duration) -> Table;
 
-pub(crate) const PARTS: [(&str, Part); 3] =
-    [("replicas", writes), ("sentinels", outages), ("distance", crate::distance::latencies)];
+pub(crate) const PARTS: [(&str, Part); 6] = [
+    ("replicas", writes),
+    ("sentinels", outages),
+    ("distance", crate::distance::latencies),
+    ("uses", crate::uses::replicated),
+    ("uses-alone", crate::uses::alone),
+    ("syncs", crate::syncs::latencies),
+];
 
 fn table(header: &[&str]) -> Table {
     let mut table = Table::new();

@@ -4,6 +4,21 @@ use crate::codec::{Answer, Codec, VALUE};
 
 pub(crate) struct Resp;
 
+impl Resp {
+    /// Parses several lines as one answer. A bulk string counts as one line.
+    pub(crate) fn parse_lines(lines: usize, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>) {
+        let mut end = 0;
+        for _ in 0..lines {
+            match Resp.parse_answer(&input[end..], output) {
+                (used, Some(Answer::Done(_))) => end += used,
+                (used, Some(refused)) => return (end + used, Some(refused)),
+                (_, None) => return (0, None),
+            }
+        }
+        (end, Some(Answer::Done(end)))
+    }
+}
+
 impl Codec for Resp {
     fn open(&mut self, _: &mut Vec<u8>) {}
 
@@ -100,15 +115,8 @@ impl Codec for Waiting {
     fn parse_answer(&mut self, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>) {
         // The waits have no timeout, so any reply but an error is a success.
         let lines = if self.unanswered == 1 { 1 + self.wait.requests().1 } else { 1 };
-        let mut end = 0;
-        for _ in 0..lines {
-            match Resp.parse_answer(&input[end..], output) {
-                (used, Some(Answer::Done(_))) => end += used,
-                (used, Some(refused)) => return (end + used, Some(refused)),
-                (_, None) => return (0, None),
-            }
-        }
-        self.unanswered -= 1;
-        (end, Some(Answer::Done(end)))
+        let (used, answer) = Resp::parse_lines(lines, input, output);
+        self.unanswered -= usize::from(answer.is_some());
+        (used, answer)
     }
 }

@@ -160,6 +160,15 @@ impl Comparison {
     }
 }
 
+/// BullMQ's jobs per second, and the processor time for one in microseconds.
+pub(crate) fn job_rates(systems: &mut [System], rounds: usize, duration: Duration) -> [Figures; 2] {
+    take_turns(systems, rounds, |_, system| {
+        let (before, count) = (system.processor_time(), (JOBS_PER_SECOND * duration.as_secs_f64()).ceil());
+        let [jobs, seconds] = run_jobs_at(address(system, false), "process", count as u32);
+        [jobs / seconds, (system.processor_time() - before).as_secs_f64() * 1e6 / jobs]
+    })
+}
+
 /// The part `standalone`: pipelines and job queues.
 pub(crate) fn pipelines(duration: Duration) -> Table {
     let mut results = Comparison::new(Some(synced_peer()));
@@ -178,11 +187,7 @@ pub(crate) fn pipelines(duration: Duration) -> Table {
         results.add(what, &rates, wanted[0]);
         results.add("  processor time of all servers for one, µs", &times, wanted[1]);
     }
-    let [rates, times] = take_turns(systems, ROUNDS, |_, system| {
-        let (before, count) = (system.processor_time(), (JOBS_PER_SECOND * duration.as_secs_f64()).ceil());
-        let [jobs, seconds] = run_jobs_at(address(system, false), "process", count as u32);
-        [jobs / seconds, (system.processor_time() - before).as_secs_f64() * 1e6 / jobs]
-    });
+    let [rates, times] = job_rates(systems, ROUNDS, duration);
     results.add("BullMQ jobs/s, 64 at a time", &rates, "at least 0.6");
     results.add("  processor time of all servers for one, µs", &times, "");
     results.table

@@ -13,20 +13,7 @@ use crate::operating::http;
 use crate::stalls::Stalls;
 
 /// The source of a C library that delays `fsync` and `fdatasync` by `SYNC_MS`.
-const SLOW_SYNCS: &str = r#"
-#define _GNU_SOURCE
-#include <dlfcn.h>
-#include <stdlib.h>
-#include <unistd.h>
-
-static int slow(const char *name, int file) {
-    usleep(1000 * atoi(getenv("SYNC_MS")));
-    int (*sync)(int) = (int (*)(int))dlsym(RTLD_NEXT, name);
-    return sync(file);
-}
-int fsync(int file) { return slow("fsync", file); }
-int fdatasync(int file) { return slow("fdatasync", file); }
-"#;
+const SLOW_SYNCS: &str = include_str!("slow_syncs.c");
 
 /// Compiles [`SLOW_SYNCS`] and returns the path of the library. The server's build needs `cc`, too.
 fn build(directory: &Path) -> PathBuf {

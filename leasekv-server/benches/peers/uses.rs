@@ -1,0 +1,122 @@
+//! The parts `uses` and `uses-alone`: locks, a rate limiter, transactions and BullMQ, beside as many Valkeys as there are members.
+
+use std::collections::VecDeque;
+use std::io::Write;
+use std::time::Duration;
+
+use comfy_table::Table;
+
+use crate::codec::{Answer, Codec};
+use crate::load::{Load, Until};
+use crate::resp::{Resp, Wait};
+use crate::standalone::{Comparison, job_rates, take_turns};
+use crate::systems::{Kind, System};
+use crate::{KEYS, ROUNDS};
+
+const RELEASE: &str = "if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0";
+const LIMIT: &str =
+    "local n=redis.call('incr',KEYS[1]) if n==1 then redis.call('pexpire',KEYS[1],ARGV[1]) end return n";
+
+#[derive(Clone, Copy)]
+enum Use {
+    /// Taking a lock and releasing it are two requests.
+    Lock,
+    Limiter,
+    Transaction,
+}
+
+/// Sends the requests of a use in place of puts.
+struct Client {
+    usage: Use,
+    /// The hashes of [`RELEASE`] and [`LIMIT`].
+    hashes: [String; 2],
+    waits_for_replica: bool,
+    held_lock: Option<Vec<u8>>,
+    /// The number of lines in each awaited answer.
+    awaited: VecDeque<usize>,
+}
+
+fn encode(words: &[&[u8]], to: &mut Vec<u8>) {
+    write!(to, "*{}\r\n", words.len()).expect("memory");
+    for word in words {
+        write!(to, "${}\r\n", word.len()).expect("memory");
+        to.extend_from_slice(word);
+        to.extend_from_slice(b"\r\n");
+    }
+}
+
+impl Codec for Client {
+    fn open(&mut self, _: &mut Vec<u8>) {}
+
+    fn put(&mut self, key: &[u8], to: &mut Vec<u8>) {
+        let [release, limit] = self.hashes.each_ref().map(String::as_bytes);
+        match (self.usage, self.held_lock.take()) {
+            (Use::Lock, Some(lock)) => encode(&[b"EVALSHA", release, b"1", &lock, b"owner"], to),
+            (Use::Lock, None) => {
+                let lock = self.held_lock.insert([b"lock:", key].concat());
+                encode(&[b"SET", lock, b"owner", b"NX", b"PX", b"30000"], to);
+            }
+            (Use::Limiter, _) => encode(&[b"EVALSHA", limit, b"1", key, b"60000"], to),
+            (Use::Transaction, _) => {
+                let requests: [&[&[u8]]; 4] = [&[b"MULTI"], &[b"INCR", key], &[b"EXPIRE", key, b"60"], &[b"EXEC"]];
+                requests.into_iter().for_each(|words| encode(words, to));
+            }
+        }
+        self.awaited.push_back(if matches!(self.usage, Use::Transaction) { 6 } else { 1 });
+    }
+
+    fn get(&mut self, _: &[u8], _: &mut Vec<u8>) {
+        unreachable!("all uses write");
+    }
+
+    fn end_batch(&mut self, to: &mut Vec<u8>) {
+        if let Some(lines) = self.awaited.back_mut().filter(|_| self.waits_for_replica) {
+            encode(&[b"WAIT", b"1", b"0"], to);
+            *lines += 1;
+        }
+    }
+
+    fn parse_answer(&mut self, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>) {
+        let (used, answer) = Resp::parse_lines(*self.awaited.front().unwrap_or(&1), input, output);
+        self.awaited.pop_front_if(|_| answer.is_some());
+        (used, answer)
+    }
+}
+
+/// The requests per second, and the processor time for one in microseconds.
+fn run(system: &mut System, usage: Use, load: &Load) -> [f64; 2] {
+    let mut leader = redis::Client::open(format!("redis://{}", system.leader_address())).expect("a URL");
+    let hashes: [String; 2] =
+        [RELEASE, LIMIT].map(|script| redis::cmd("SCRIPT").arg("LOAD").arg(script).query(&mut leader).expect("a hash"));
+    let waits_for_replica = matches!(system.kind, Kind::ValkeyReplicated(_));
+    let measured = system.load_with(load, || {
+        Box::new(Client { usage, hashes: hashes.clone(), waits_for_replica, held_lock: None, awaited: VecDeque::new() })
+    });
+    [measured.per_second, measured.cpu_us]
+}
+
+fn compare(kind: Kind, peer: Kind, pipeline: u64, duration: Duration) -> Table {
+    let mut results = Comparison::new(Some(peer));
+    let systems = &mut results.start(kind, 0);
+    let mut add = |what: &str, [rates, times]: [_; 2]| {
+        results.add(what, &rates, "");
+        results.add("  processor time of all servers for one, µs", &times, "");
+    };
+    let load = Load { is_put: true, connections: 64, pipeline, keys: KEYS, until: Until::Elapsed(duration) };
+    for (what, usage) in
+        [("locks", Use::Lock), ("rate limiter", Use::Limiter), ("MULTI INCR EXPIRE EXEC", Use::Transaction)]
+    {
+        let figures = take_turns(systems, ROUNDS, |_, system| run(system, usage, &load));
+        add(&format!("{what}, pipelines of {pipeline}: requests/s"), figures);
+    }
+    add("BullMQ jobs/s, which wait for no replica of Valkey", job_rates(systems, ROUNDS, duration));
+    results.table
+}
+
+pub(crate) fn replicated(duration: Duration) -> Table {
+    compare(Kind::Leasekv, Kind::ValkeyReplicated(Wait::Receipt), 1, duration)
+}
+
+pub(crate) fn alone(duration: Duration) -> Table {
+    compare(Kind::LeasekvAlone, Kind::ValkeySynced, 16, duration)
+}
