@@ -1,4 +1,4 @@
-//! A TCP proxy in front of a member, which can be slow, stall or reset connections.
+//! A TCP proxy in front of a member, which can be slow, change bytes, and stall or reset connections.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -21,6 +21,7 @@ struct State {
     /// The number of bytes that were passed to the member.
     passed: AtomicUsize,
     change: OnceLock<fn(&str) -> Option<String>>,
+    to_damage: Mutex<Option<&'static str>>,
     stalls_new: AtomicBool,
     has_ended: AtomicBool,
 }
@@ -50,6 +51,12 @@ impl Connection {
             let count = (&self.ends[from]).read(&mut buffer).unwrap_or(0);
             if self.is_stalled.load(SeqCst) {
                 return;
+            }
+            if from == 0 {
+                state.to_damage.lock().expect("no panic").take_if(|text| {
+                    let found = memchr::memmem::find(&buffer[..count], text.as_bytes());
+                    found.inspect(|at| buffer[at + text.len() - 1] ^= 8).is_some()
+                });
             }
             let changed =
                 state.change.get().filter(|_| from == 1).and_then(|it| it(str::from_utf8(&buffer[..count]).ok()?));
@@ -103,6 +110,11 @@ impl Proxy {
     #[allow(dead_code, reason = "only `server_tools` uses it")]
     pub(crate) fn change_replies(&self, change: fn(&str) -> Option<String>) {
         self.state.change.set(change).expect("it is the first");
+    }
+
+    /// Changes a bit in the last byte of `text`, the next time that it is sent to the member.
+    pub(crate) fn damage(&self, text: &'static str) {
+        *self.state.to_damage.lock().expect("no panic") = Some(text);
     }
 
     pub(crate) fn throttle(&self, bytes_per_second: usize) {

@@ -8,6 +8,7 @@
 //! 3. Each further frame holds a consensus message or, if the highest bit of the length is set, a [`StatusUpdate`].
 //!
 //! From log version 5 on, the second highest bit marks a frame about [forwarded requests](forwarding).
+//! Between members of releases after 0.6.0, frames also have checksums (see `checksums.rs`).
 //!
 //! A response that ends with `PING_OFFER` allows two empty frames, [`Frame::Ping`] and [`Frame::Busy`]. After the first
 //! ping, the peer sends single bytes back as acknowledgements (see [`liveness`](super::liveness)).
@@ -17,6 +18,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::checksums::{self, DAMAGED};
 use crate::member::peers::handshake::{DiskState, Handshake, HandshakeResponse, StatusUpdate, TimeReport};
 use crate::member::{Batch, forwarding};
 use crate::server::config::settings::read_address;
@@ -106,11 +108,13 @@ pub fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut Vec<u8>)
     to.extend_from_slice(&MAGIC);
     to.extend_from_slice(&VERSION.to_le_bytes());
     write(to, |to| {
+        let start = to.len();
         encode(hello, to);
         encode(handshake, to);
         encode(&handshake.address.as_deref().unwrap_or_default(), to);
         if let Some(lineage) = &handshake.lineage {
             encode(lineage, to);
+            checksums::append_offer(start, to);
         }
     });
 }
@@ -122,7 +126,8 @@ pub fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut Vec<u8>)
 ///
 /// If the frame is invalid.
 pub fn read_hello(frame: &[u8]) -> Result<(Hello<'_>, Option<Handshake>), String> {
-    let (hello, rest) = take(frame)?;
+    let checked = checksums::strip_offer(frame)?;
+    let (hello, rest) = take(checked.unwrap_or(frame))?;
     let handshake = match rest.is_empty() {
         true => None,
         false => {
@@ -131,7 +136,12 @@ pub fn read_hello(frame: &[u8]) -> Result<(Hello<'_>, Option<Handshake>), String
                 true => ("", rest),
                 false => take(rest)?,
             };
-            Some(Handshake { address: read_address(address), lineage: take_if_any(rest)?, ..handshake })
+            let (lineage, rest) = (!rest.is_empty()).then(|| take(rest)).transpose()?.unzip();
+            // Releases without checksums send nothing more, so these are the remains of an offer.
+            if checked.is_none() && rest.is_some_and(|rest| !rest.is_empty()) {
+                return Err(DAMAGED.to_owned());
+            }
+            Some(Handshake { address: read_address(address), lineage, ..handshake })
         }
     };
     Ok((hello, handshake))
@@ -195,11 +205,16 @@ pub fn write_response(answer: &HandshakeResponse, to: &mut Vec<u8>) {
 
 pub(crate) fn write_response_with(answer: &HandshakeResponse, time: Option<TimeReport>, to: &mut Vec<u8>) {
     write(to, |to| {
+        let start = to.len();
         to.push(0);
         encode(answer, to);
         if let Some(lineage) = &answer.lineage {
             encode(lineage, to);
-            time.inspect(|time| encode(time, to));
+            // Earlier releases ignore only what follows the time.
+            if let Some(time) = &time {
+                encode(time, to);
+                checksums::append_offer(start, to);
+            }
         }
         to.extend_from_slice(PING_OFFER);
     });
@@ -208,6 +223,15 @@ pub(crate) fn write_response_with(answer: &HandshakeResponse, time: Option<TimeR
 /// Whether the peer's answer to the handshake allows pings.
 pub fn offers_pings(frame: &[u8]) -> bool {
     frame.ends_with(PING_OFFER)
+}
+
+/// Whether the sender of a handshake, or of the answer to one, knows checksums.
+///
+/// # Errors
+///
+/// If the frame's own checksum is wrong.
+pub(crate) fn offers_checksums(frame: &[u8]) -> Result<bool, String> {
+    Ok(checksums::strip_offer(frame.strip_suffix(PING_OFFER).unwrap_or(frame))?.is_some())
 }
 
 #[deprecated = "it drops the peer's time"]
@@ -239,7 +263,7 @@ pub(crate) fn read_response_with_time(frame: &[u8]) -> Result<(Option<HandshakeR
 
 #[deprecated = "it drops the state of the peer's disk"]
 pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String> {
-    Ok(next_with_supplement(bytes, at)?.map(|(frame, _)| frame))
+    Ok(next_with_supplement(bytes, at, false)?.map(|(frame, _)| frame))
 }
 
 /// Decodes the frame that begins at `at`, a Raft message or a status update, and moves `at` to its end. Returns `None`
@@ -248,9 +272,14 @@ pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String>
 /// # Errors
 ///
 /// If the frame is longer than [`MAX_BYTES`] or invalid.
-pub(crate) fn next_with_supplement(bytes: &[u8], at: &mut usize) -> Result<Option<(Frame, Supplement)>, String> {
+pub(crate) fn next_with_supplement(
+    bytes: &[u8],
+    at: &mut usize,
+    has_checksums: bool,
+) -> Result<Option<(Frame, Supplement)>, String> {
     let flags = bytes.get(*at + 3).map_or(0, |byte| u32::from(*byte) << 24);
-    let Some(frame) = next(bytes, at, MAX_BYTES)? else {
+    let frame = if has_checksums { next_checked(bytes, at) } else { next(bytes, at, MAX_BYTES) };
+    let Some(frame) = frame? else {
         return Ok(None);
     };
     let mut supplement = Supplement::None;
@@ -320,15 +349,35 @@ pub fn next<'a>(bytes: &'a [u8], at: &mut usize, max: usize) -> Result<Option<&'
     let Some((length, rest)) = bytes[*at..].split_first_chunk() else {
         return Ok(None);
     };
-    let length = (u32::from_le_bytes(*length) & !(STATUS_FLAG | FORWARDED_FLAG)) as usize;
-    if length > max {
-        return Err(format!("a frame of {length} bytes, but at most {max} are allowed"));
-    }
+    let length = read_length(*length, max)?;
     let frame = rest.get(..length);
     if frame.is_some() {
         *at += 4 + length;
     }
     Ok(frame)
+}
+
+/// Like [`next`], for a frame with checksums.
+fn next_checked<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8]>, String> {
+    let Some((head, rest)) = bytes[*at..].split_at_checked(4 + checksums::BYTES) else {
+        return Ok(None);
+    };
+    let length = read_length(checksums::strip(head)?.try_into().expect("four bytes are left"), MAX_BYTES)?;
+    let Some(frame) = rest.get(..length + checksums::BYTES) else {
+        return Ok(None);
+    };
+    *at += head.len() + frame.len();
+    if forwarding::makes(forwarding::Mistake::IgnoresChecksums) {
+        return Ok(Some(&frame[..length]));
+    }
+    Ok(Some(checksums::strip(frame)?))
+}
+
+fn read_length(field: [u8; 4], max: usize) -> Result<usize, String> {
+    match (u32::from_le_bytes(field) & !(STATUS_FLAG | FORWARDED_FLAG)) as usize {
+        length if length > max => Err(format!("a frame of {length} bytes, but at most {max} are allowed")),
+        length => Ok(length),
+    }
 }
 
 /// Decodes an optional value at the end of a frame.
@@ -423,7 +472,7 @@ mod tests {
             let (update, mut bytes) =
                 (StatusUpdate { moment: None, state: Status::default(), failover_term }, Vec::new());
             write_status_with(&update, disk, &mut bytes);
-            let read = next_with_supplement(&bytes, &mut 0);
+            let read = next_with_supplement(&bytes, &mut 0, false);
             assert_eq!(read, Ok(Some((Frame::StatusUpdate(update), Supplement::Disk(disk)))));
         }
     }
@@ -486,6 +535,7 @@ mod tests {
             let frame = next(&bytes, &mut 0, MAX_HELLO_BYTES).expect("short enough").expect("whole");
             assert_eq!(read_response_with_time(frame), Ok((Some(answer.clone()), time)));
             assert!(offers_pings(frame));
+            assert_eq!(offers_checksums(frame), Ok(time.is_some()));
         }
     }
 
@@ -500,6 +550,54 @@ mod tests {
         }
         let problem = next_frame(&[0, 0, 0, 5], &mut 0).expect_err("80 MiB");
         assert!(problem.contains("83886080 bytes"), "{problem}");
+    }
+
+    fn with_each_bit_changed(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+        (0..8 * bytes.len()).map(|bit| {
+            let mut changed = bytes.to_vec();
+            changed[bit / 8] ^= 1 << (bit % 8);
+            changed
+        })
+    }
+
+    #[test]
+    fn each_changed_bit_of_a_frame_is_noticed_without_further_bytes() {
+        let read = |bytes: &[u8]| next_with_supplement(bytes, &mut 0, true);
+        let mut long = Vec::new();
+        write_message(&message(), &mut long);
+        for (mut bytes, frame) in
+            [(long, Frame::Message(message())), (PING.into(), Frame::Ping), (BUSY.into(), Frame::Busy)]
+        {
+            checksums::add(0, &mut bytes);
+            assert_eq!(read(&bytes), Ok(Some((frame, Supplement::None))));
+            assert!((0..bytes.len()).all(|end| read(&bytes[..end]) == Ok(None)));
+            assert!(with_each_bit_changed(&bytes).all(|changed| read(&changed) == Err(DAMAGED.to_owned())));
+        }
+        assert_eq!(read(&[0; 12]), Err(DAMAGED.to_owned()));
+    }
+
+    #[test]
+    fn no_changed_bit_of_a_handshake_is_believed() {
+        let (mut opening, mut response) = (Vec::new(), Vec::new());
+        write_opening(&HELLO, &introduction(), &mut opening);
+        for changed in with_each_bit_changed(&opening[OPENING_BYTES + 4..]) {
+            assert_eq!(read_hello(&changed), Err(DAMAGED.to_owned()));
+        }
+        let answer = HandshakeResponse { refusal: None, lineage: introduction().lineage };
+        let time = Some(TimeReport::Counted { term: 3, ms: 5 });
+        write_response_with(&answer, time, &mut response);
+        // If the offer itself is hit, the peer refuses the first frame, which lacks its checksums.
+        for changed in with_each_bit_changed(&response[4..]).filter(|changed| offers_checksums(changed).is_ok()) {
+            assert_eq!(read_response_with_time(&changed), Ok((Some(answer.clone()), time)));
+        }
+    }
+
+    #[test]
+    fn the_handshake_of_a_release_without_checksums_is_understood() {
+        let (handshake, mut frame) = (introduction(), Vec::new());
+        encode(&(HELLO, &handshake, "a.example:7001", handshake.lineage.as_ref().expect("it has one")), &mut frame);
+        assert_eq!(read_hello(&frame), Ok((HELLO, Some(handshake))));
+        assert_eq!(offers_checksums(&frame), Ok(false));
     }
 
     #[test]

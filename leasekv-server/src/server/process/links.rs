@@ -18,6 +18,7 @@ use std::time::Duration;
 use log::{Level, info, log};
 use mio::{Interest, Token};
 
+use super::checksums;
 use super::frames::{self, Hello};
 use super::liveness::{ANSWER_TIMEOUT, Outgoing};
 use super::node::{FIRST_START, Node};
@@ -76,6 +77,8 @@ pub struct Links {
     wake: Arc<Waker>,
     /// [`MAX_WAITING_BYTES`], unless a test lowers it.
     pub(crate) max_waiting_bytes: usize,
+    /// The number of handshake responses with a wrong checksum.
+    pub(crate) damaged_frames: u64,
 }
 
 /// A finished address lookup, as `(member, host and port, result)`.
@@ -102,6 +105,7 @@ struct Link {
     output: Output,
     /// Whether the peer's release understands status updates (`StatusUpdate`).
     takes_status_updates: bool,
+    takes_checksums: bool,
     backoff: Duration,
     /// The last logged reason why the link cannot be opened.
     problem: String,
@@ -205,6 +209,7 @@ impl Links {
             lookups: channel(),
             wake,
             max_waiting_bytes: MAX_WAITING_BYTES,
+            damaged_frames: 0,
         }
     }
 
@@ -274,6 +279,9 @@ impl Links {
             if let State::Open(_, liveness, _) = &mut link.state {
                 liveness.note_message_sent(frame.len());
             }
+            if link.takes_checksums {
+                checksums::add(0, frame);
+            }
             match link.output.buffer_mut() {
                 buffer if buffer.is_empty() => std::mem::swap(buffer, frame),
                 buffer => buffer.extend_from_slice(frame),
@@ -298,10 +306,10 @@ impl Links {
             if let Some(messages) = messages {
                 let envelope = messages.iter().find(|envelope| envelope.to == link.to);
                 if let Some(envelope) = envelope.filter(|_| link.output.is_empty()) {
-                    frames::write_message(&envelope.message, link.output.buffer_mut());
+                    push(&mut link.output, link.takes_checksums, |to| frames::write_message(&envelope.message, to));
                 }
                 if liveness.takes_pings {
-                    link.output.buffer_mut().extend(frames::BUSY);
+                    push(&mut link.output, link.takes_checksums, |to| to.extend(frames::BUSY));
                 }
             }
             let before = link.output.len();
@@ -354,9 +362,9 @@ impl Links {
                 continue;
             }
             if liveness.takes_pings {
-                link.output.buffer_mut().extend(frames::PING);
+                push(&mut link.output, link.takes_checksums, |to| to.extend(frames::PING));
             } else if let Some(request) = node.echo_request(link.to, now) {
-                frames::write_message(&request, link.output.buffer_mut());
+                push(&mut link.output, link.takes_checksums, |to| frames::write_message(&request, to));
             } else {
                 continue;
             }
@@ -373,7 +381,7 @@ impl Links {
     pub(crate) fn broadcast_status_with(&mut self, update: &StatusUpdate, disk: DiskState) {
         let links = self.links.iter_mut();
         for link in links.filter(|link| link.takes_status_updates && link.has_room(self.max_waiting_bytes)) {
-            frames::write_status_with(update, disk, link.output.buffer_mut());
+            push(&mut link.output, link.takes_checksums, |to| frames::write_status_with(update, disk, to));
         }
     }
 
@@ -388,6 +396,7 @@ impl Links {
         let link = self.links.iter_mut().find(|link| link.token == token)?;
         let was_open = link.is_open();
         if let Err(problem) = link.receive(now, peers) {
+            self.damaged_frames += u64::from(matches!(&problem, Problem::Invalid(text) if text == checksums::DAMAGED));
             link.close_and_retry(now, &problem, peers);
         }
         (link.is_open() && !was_open).then_some(link.to)
@@ -407,6 +416,17 @@ impl Links {
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// Closes all links, and discards their unsent bytes. They stay closed while this is called in each turn.
+    pub(crate) fn suspend(&mut self, now: Time, peers: &mut Peers) {
+        for link in &mut self.links {
+            if let State::Open(mut stream, ..) = std::mem::replace(&mut link.state, State::Broken(now + MIN_BACKOFF)) {
+                stream.abort();
+            }
+            link.output = Output::with_idle_capacity(KEPT_BYTES);
+            peers.note_link(link.to, Contact::Connecting);
         }
     }
 
@@ -516,6 +536,15 @@ impl Links {
     }
 }
 
+/// Appends the frame that `write` encodes.
+fn push(output: &mut Output, takes_checksums: bool, write: impl FnOnce(&mut Vec<u8>)) {
+    let start = output.buffer_mut().len();
+    write(output.buffer_mut());
+    if takes_checksums {
+        checksums::add(start, output.buffer_mut());
+    }
+}
+
 impl Link {
     fn new(to: Id, addresses: Vec<String>, token: Token) -> Link {
         Link {
@@ -531,6 +560,7 @@ impl Link {
             state: State::Broken(Time::ZERO),
             output: Output::with_idle_capacity(KEPT_BYTES),
             takes_status_updates: false,
+            takes_checksums: false,
             backoff: MIN_BACKOFF,
             problem: String::new(),
             problem_level: Level::Warn,
@@ -662,6 +692,7 @@ impl Link {
             };
             answer.extend_from_slice(&buffer[..count]);
             if let Some(frame) = frames::next(answer, &mut 0, frames::MAX_HELLO_BYTES)? {
+                self.takes_checksums = frames::offers_checksums(frame).map_err(Problem::Invalid)?;
                 let liveness = Outgoing::new(frames::offers_pings(frame), now);
                 let (answer, time) = frames::read_response_with_time(frame).map_err(Problem::Refused)?;
                 let heard = peers.receive_response(self.to, answer.as_ref());

@@ -109,6 +109,8 @@ impl Outgoing {
 /// The state of the side that has accepted the connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Incoming {
+    /// Whether the peer's release adds checksums to its frames.
+    pub(crate) has_checksums: bool,
     /// When bytes last arrived after the handshake.
     heard_at: Option<Time>,
     /// When bytes were last acknowledged. `None` before the first ping, because older releases expect no such thing.

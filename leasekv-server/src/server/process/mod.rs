@@ -14,6 +14,7 @@
 //! | [`tls`] | certificates and keys |
 //! | `expiry` | reads when certificates expire |
 //! | [`frames`] | the protocol between members |
+//! | `checksums` | detects frames that have changed on their way |
 //! | [`links`] | the connections that this member opens to the others |
 //! | [`liveness`] | decides when a connection between members is dead |
 //! | [`keep_alive`] | signs of life for the other members during a long command |
@@ -22,6 +23,7 @@
 //! | `mistakes` | deliberate bugs for the fault test; not in ordinary builds |
 
 pub mod checkpoints;
+pub(super) mod checksums;
 pub mod clock;
 pub(super) mod digest;
 mod expiry;

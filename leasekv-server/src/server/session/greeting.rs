@@ -12,6 +12,7 @@ use super::shared::Shared;
 use crate::member::ConnectionId;
 use crate::member::peers::handshake::{Handshake, Refusal};
 use crate::member::peers::{self, former};
+use crate::server::process::checksums::DAMAGED;
 use crate::server::process::frames::{self, Hello};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
@@ -24,6 +25,14 @@ pub(crate) fn note_rejected(from: SocketAddr, shared: &mut Shared) {
     shared.metrics.rejected_connections += 1;
     let reason = format!("the server has reached its limit of {} clients (--max-clients)", shared.settings.max_clients);
     shared.connections.closings.log(from, &reason);
+}
+
+/// Counts and logs a frame that could not be read, if the `problem` is its checksum.
+pub(crate) fn note_if_damaged(problem: &str, connection: &Connection, shared: &mut Shared) {
+    if problem == DAMAGED {
+        shared.metrics.damaged_frames += 1;
+        shared.connections.closings.log(connection.from, problem);
+    }
 }
 
 /// Determines whether a connection comes from a client or from another member, and sets `connection.remote`. For a
@@ -68,7 +77,9 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
             let Some(frame) = frames::next(bytes, &mut at, frames::MAX_HELLO_BYTES)? else {
                 return Ok(0);
             };
-            let (hello, handshake) = frames::read_hello(frame)?;
+            let (hello, handshake) =
+                frames::read_hello(frame).inspect_err(|problem| note_if_damaged(problem, connection, shared))?;
+            connection.liveness.has_checksums = frames::offers_checksums(frame)?;
             let from = hello.from;
             let checked = authenticate(&hello, connection.stream.is_certified(), shared);
             if checked.is_ok() && is_former_member(&hello, handshake.as_ref(), shared) {
