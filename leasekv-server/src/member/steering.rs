@@ -1,6 +1,9 @@
 //! What an operator can ask of a member: changes of the members and the leader, a shutdown, and checkpoints.
 
+use std::time::Duration;
+
 use super::cluster::goal::{Goal, GoalError};
+use super::cluster::{commit_wait, successors_despite_backlog};
 use super::log::Checkpoint;
 use super::peers::Peers;
 use super::state::Member;
@@ -36,6 +39,9 @@ impl Member {
     ///
     /// There is none, or none yet. The error says why.
     pub fn choose_successor(&mut self, peers: &Peers) -> Result<Id, GoalError> {
+        if let Some((id, _)) = successors_despite_backlog(peers, &self.core).max_by_key(|(_, matched)| *matched) {
+            return Ok(id);
+        }
         self.succession.check_transfer(&self.core)?;
         let id = self.configurator.choose_successor(peers, &self.core)?;
         self.configurator.check_successor(id, peers, &self.core, &mut self.proposer).map(|()| id)
@@ -47,6 +53,12 @@ impl Member {
     ///
     /// The transfer is still in progress, or was refused. The error says why.
     pub fn transfer_to(&mut self, to: Id, peers: &Peers) -> Result<(), GoalError> {
+        if successors_despite_backlog(peers, &self.core).any(|(id, _)| id == to) {
+            // If another voter is elected, it gets the repeated request.
+            self.succession.leave_backlog(&mut self.core);
+            self.update_leadership();
+            return Err(GoalError::Waiting("the leader has a backlog of writes to commit".to_owned()));
+        }
         self.succession.check_transfer(&self.core)?;
         if to == self.id() {
             return Ok(());
@@ -54,6 +66,16 @@ impl Member {
         self.configurator.check_successor(to, peers, &self.core, &mut self.proposer)?;
         self.begin_transfer(Some(to));
         Err(GoalError::Waiting(format!("the leader hands over to member {to}")))
+    }
+
+    /// See [`commit_wait`].
+    pub(crate) fn commit_wait(&self, now: Time) -> Duration {
+        commit_wait(&self.core, now)
+    }
+
+    /// Whether this former leader's links must be closed, so that the others elect one of themselves.
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.succession.is_withdrawn()
     }
 
     /// Begins to hand over to `to`, or to any voter. If that voter does not catch up soon, this member goes on leading.

@@ -14,6 +14,7 @@ use crate::certificates::Authority;
 use crate::client::{Value, request};
 use crate::cluster::{Cluster, wait_until};
 use crate::needs::{Need, trials};
+use crate::proxy::Proxy;
 use crate::stalls::Stalls;
 use prometheus::{Scrape, assert_alerts, rules};
 
@@ -23,6 +24,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         [
             a_cluster_has_no_alert_until_it_has_elections_and_loses_members,
             slow_syncs_and_hanging_ones_have_alerts,
+            a_changed_bit_and_a_narrow_link_have_alerts,
             limits_and_forgotten_options_have_alerts,
             a_certificate_and_a_short_disk_have_alerts,
             members_with_different_users_have_an_alert,
@@ -132,6 +134,24 @@ fn slow_syncs_and_hanging_ones_have_alerts() {
         hanging[0].0.remove(lacking).expect(lacking);
         assert_alerts(rules(), &hanging, &hanging, &["LeasekvSyncsHang"]);
     }
+}
+
+fn a_changed_bit_and_a_narrow_link_have_alerts() {
+    let mut watched = Watched { cluster: Cluster::launch(0, &[], None), http: Vec::new() };
+    let addresses = free_addresses(2);
+    let proxies: Vec<Proxy> = addresses.iter().copied().map(Proxy::start).collect();
+    watched.cluster.set_peers(&[proxies[0].address, proxies[1].address]);
+    addresses.into_iter().for_each(|address| watched.add(address, &[]));
+    let before =
+        watched.scrape_when("all are ready", |all| all.iter().all(|scrape| scrape.value("leasekv_ready") > 0.0));
+    let leader = watched.cluster.leader();
+    let mut client = watched.cluster.client(leader);
+    proxies[1 - leader].damage("amount=1");
+    client.submit(&["SET", "order", "amount=1"]);
+    proxies[1 - leader].throttle(150_000);
+    client.send(&request(&["SET", "long", &"x".repeat(8_000_000)])).expect("it is read");
+    let after = watched.scrape_above("leasekv_commit_wait_seconds", 1.0);
+    assert_alerts(rules(), &before, &after, &["LeasekvFramesDamaged", "LeasekvCommitsSlow"]);
 }
 
 fn limits_and_forgotten_options_have_alerts() {

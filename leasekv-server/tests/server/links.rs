@@ -1,16 +1,16 @@
-//! Tests of the connections between members, when these are slow, stall or are reset.
+//! Tests of the connections between members, when these are slow, change bits, stall or are reset.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use crate::addresses::free_addresses;
 use crate::client::{Value, request};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::proxy::Proxy;
 
 /// Three members, each of which the others reach through a proxy.
 fn behind_proxies() -> (Cluster, Vec<Proxy>) {
-    let mut cluster = Cluster::launch(0, &[], None);
+    let mut cluster = Cluster::launch(0, &[STANDALONE], None);
     let addresses = free_addresses(3);
     let proxies: Vec<Proxy> = addresses.iter().copied().map(Proxy::start).collect();
     cluster.set_peers(&proxies.iter().map(|it| it.address).collect::<Vec<_>>());
@@ -75,6 +75,35 @@ fn resets_cause_no_election() {
         write_to_all(&cluster, &round.to_string());
     }
     assert_eq!(count_in_logs(&cluster, "leading term"), elections);
+}
+
+#[test]
+fn a_changed_bit_in_an_entry_or_a_forwarded_write_is_not_stored() {
+    let (cluster, proxies) = behind_proxies();
+    // Only the first two members have a standalone port.
+    let (leader, follower) = (0, 1);
+    cluster.run_member("transfer 1");
+    for (from, to, value) in [(leader, follower, "amount=1"), (follower, leader, "price=1")] {
+        proxies[to].damage(value);
+        assert_eq!(cluster.standalone_client(from).submit(&["SET", "order", value]), Value::ok());
+        cluster.await_log(to, "a frame has a wrong checksum");
+        (0..3).for_each(|position| cluster.await_value(position, "order", value));
+    }
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_transfer_replaces_a_leader_whose_links_are_too_narrow_for_its_writes() {
+    let (cluster, proxies) = behind_proxies();
+    let (leader, mut client) = (cluster.leader(), cluster.leader_client());
+    let (follower, before) = (&proxies[(leader + 1) % 3], proxies[(leader + 1) % 3].passed());
+    proxies.iter().for_each(|proxy| proxy.throttle(150_000));
+    client.send(&request(&["SET", "long", &"x".repeat(15_000_000)])).expect("it is read");
+    wait_until("the leader has a backlog", || (follower.passed() > before + 300_000).then_some(()));
+    cluster.run_member("transfer");
+    cluster.await_log(leader, "stepping down without a hand-over");
+    write_to_all(&cluster, "second");
+    assert_ne!(cluster.leader(), leader);
 }
 
 /// The long value alone takes more time than the timeouts for elections and for links.

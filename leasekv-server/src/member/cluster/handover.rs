@@ -1,5 +1,9 @@
 //! Hands the leadership to another member: for a shutdown, for the leader's removal, because of its disk, or at an
 //! operator's request.
+//!
+//! A successor needs the whole log, which a leader with a narrow link may take minutes to send. At an operator's
+//! request, such a leader *withdraws*: it steps down and closes its links, so that the others elect as after a crash.
+//! With open links, its queued appends would postpone the election, and its longer log would win it.
 
 use std::time::Duration;
 
@@ -10,7 +14,7 @@ use crate::member::clients::Requests;
 use crate::member::log::Core;
 use crate::member::peers::Peers;
 use crate::member::peers::handshake::DiskState;
-use leasekv::consensus::{Term, Time};
+use leasekv::consensus::{Index, Term, Time};
 use leasekv::id::Id;
 
 /// The retry interval for a leadership transfer. On fast disks, a near successor is usually elected within this time.
@@ -22,6 +26,32 @@ const ROUND_TRIPS_TO_WAIT: u32 = 3;
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The least time between two hand-overs because of the disk. Each one that fails is a pause for clients.
 const BROKEN_DISK_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a leader with a backlog tries to commit it, before it withdraws.
+const DRAIN_TIME: Duration = Duration::from_secs(5);
+/// How long such a hand-over outlasts the operator's last request. The operator may use the narrow link, too.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+/// A withdrawal ends after this time even if the others have elected nobody.
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The age of a leader's oldest uncommitted entry. Zero if there is none, or this member does not lead.
+pub(crate) fn commit_wait(core: &Core, now: Time) -> Duration {
+    let log = core.consensus.log();
+    let since = log.held_since(log.commit_index().next()).filter(|_| core.consensus.is_leader());
+    since.map_or(Duration::ZERO, |since| now.since(since))
+}
+
+/// The voters for which this leader would withdraw, each with its match index. There are none unless its commits take
+/// longer than its disk explains, and the others can do without it.
+pub(crate) fn successors_despite_backlog(peers: &Peers, core: &Core) -> impl Iterator<Item = (Id, Index)> {
+    let consensus = &core.consensus;
+    let limit = consensus.options().timing.quorum_doubt + 3 * consensus.sync_time();
+    // A new leader's oldest entries may have waited under its predecessor.
+    let has_backlog = consensus.is_up_to_date() && commit_wait(core, core.now()) >= limit;
+    let may_withdraw = has_backlog && peers.are_others_a_majority();
+    consensus
+        .match_indices()
+        .filter(move |(id, _)| may_withdraw && consensus.members().is_voter(*id) && peers.is_linked(*id))
+}
 
 /// Why this member gives up the leadership. While it does, new writes wait for the next leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +101,7 @@ pub(crate) struct Succession {
     failover: Option<Failover>,
     /// When this member has last begun to hand over because of its disk; `None` while the disk works.
     left_disk_at: Option<Time>,
+    withdrawn_until: Option<Time>,
 }
 
 impl Succession {
@@ -109,6 +140,25 @@ impl Succession {
             let until = self.failover.map_or(now + FAILOVER_TIMEOUT, |it| it.until);
             self.failover = to.is_none().then_some(Failover { term: core.consensus.term(), until });
         }
+    }
+
+    /// Takes the next step to replace a leader that has [a backlog](successors_despite_backlog), by any voter.
+    pub(crate) fn leave_backlog(&mut self, core: &mut Core) {
+        let now = core.now();
+        self.begin_transfer(None, REQUEST_TIMEOUT, core);
+        let Some(transfer @ Handover::Transfer { .. }) = &mut self.handover else {
+            return;
+        };
+        transfer.prolong(now + REQUEST_TIMEOUT);
+        if now.since(self.began_at) >= DRAIN_TIME {
+            warn!("stepping down without a hand-over, because the others receive this leader's entries too slowly");
+            core.consensus.step_down();
+            self.withdrawn_until = Some(now + WITHDRAWAL_TIMEOUT);
+        }
+    }
+
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.withdrawn_until.is_some()
     }
 
     /// Hands over if this leader's disk does not work, as soon as the others can do without it.
@@ -152,6 +202,7 @@ impl Succession {
     /// Starts or retries the leadership transfer, and ends a hand-over that has succeeded or taken too long.
     pub(crate) fn advance(&mut self, core: &mut Core, requests: &Requests) {
         let now = core.now();
+        self.withdrawn_until.take_if(|until| *until <= now || core.consensus.leader().is_some());
         let is_over = |it: &mut Handover| it.ends_at().is_some_and(|at| at <= now || !core.consensus.is_leader());
         match self.handover.take_if(is_over) {
             // A leader that has asked nobody to take over still has its lease, and can go on.

@@ -83,6 +83,8 @@ pub struct Metrics {
     pub commands: u64,
     /// The connections that were refused because there were too many.
     pub rejected_connections: u64,
+    /// The frames with a wrong checksum, on connections that other members have opened.
+    pub(crate) damaged_frames: u64,
     /// The value of `--max-clients`, as far as the system allows it.
     pub(crate) max_clients: usize,
     /// Whether the last reload of any file has failed, or hangs.
@@ -116,6 +118,7 @@ impl Default for Metrics {
         Metrics {
             commands: 0,
             rejected_connections: 0,
+            damaged_frames: 0,
             max_clients: 0,
             has_reload_failed: false,
             input_bytes: 0,
@@ -218,14 +221,14 @@ impl Metrics {
         for (name, help, histogram) in histograms {
             registry.register(name, help, histogram.clone());
         }
-        let mut text = self.counters(node, connections);
+        let mut text = self.counters(node, connections, links);
         encode(&mut text, &registry).expect("writing to a string cannot fail");
         text
     }
 
     /// Formats the counters by hand, in the classic Prometheus text format. `prometheus_client` would write
     /// OpenMetrics, which omits the suffix `_total` in the `# TYPE` line.
-    fn counters(&self, node: &Node, connections: &Connections) -> String {
+    fn counters(&self, node: &Node, connections: &Connections, links: &Links) -> String {
         let audit = node.member.keyspace().statistics().audit();
         let counters = [
             ("connections_accepted", "Connections since the start", connections.total),
@@ -241,6 +244,7 @@ impl Metrics {
                 "Commands that their user had no right to",
                 audit.denied_commands + audit.denied_keys + audit.denied_channels,
             ),
+            ("frames_damaged", "Frames from members with a wrong checksum", self.damaged_frames + links.damaged_frames),
             ("log_lines_dropped", "Lines of the log that stderr has not taken", logging::dropped_lines()),
         ];
         let lines = counters.map(|(name, help, value)| {
@@ -275,6 +279,7 @@ impl Metrics {
             ("age_seconds", "How much older the keys here may be than the leader's", age),
             ("last_index", "The last entry of the log", log.last_index().0 as f64),
             ("commit_index", "The last entry that is known to be committed", log.commit_index().0 as f64),
+            ("commit_wait_seconds", "At the leader: the age of the oldest entry that is not committed", member.commit_wait(node.now()).as_secs_f64()),
             ("applied_index", "The last entry that is applied to the keys", numbers.applied.0 as f64),
             ("requests_waiting", "Requests that wait for the log, or for a majority to confirm the leader", numbers.waiting as f64),
             ("requests_held", "Requests that wait for a leader", numbers.held as f64),
