@@ -14,7 +14,9 @@ impl Member {
     /// waits out the old leader's lease, counting from the arrival of the last entry; with an earlier time, it would
     /// stop waiting too soon.
     pub fn receive(&mut self, now: Time, from: Id, message: Message<Batch>) {
-        self.freshness.note_message(now, &message, &self.core.consensus);
+        let echoed =
+            if forwarding::has_probes(&self.core) { self.forwarding.health.echoed(message.term) } else { Some(now) };
+        self.freshness.note_message(now, &message, echoed, &self.core.consensus);
         self.core.consensus.receive(now, from, message);
     }
 
@@ -47,6 +49,16 @@ impl Member {
     pub fn note_receiving(&mut self, now: Time, peer: Id) {
         self.core.consensus.note_receiving(now, peer);
         self.note_peer_busy();
+    }
+
+    /// Records that `bytes` from `peer` are at hand, of which the last `partial` ones are an incomplete frame.
+    pub(crate) fn note_bytes(&mut self, peer: Id, bytes: usize, partial: usize) {
+        self.forwarding.health.note_bytes(peer, bytes, partial);
+    }
+
+    /// Records that `peer` has begun to use a new connection.
+    pub(crate) fn note_peer_connected(&mut self, peer: Id) {
+        self.forwarding.health.note_break(peer);
     }
 
     /// Records that the connection from `peer` has broken. Losing the leader's connection makes this member start an

@@ -89,7 +89,7 @@ impl Member {
                 requests.gather(request, args, core.options.entry_bytes, clients);
             }
             Leadership::Following(_) | Leadership::Leaderless if is_next_read && request.is_readonly => {
-                match self.freshness.is_fresh(&core.consensus, core.now()) {
+                match self.freshness.is_readable(&core.consensus, core.now()) {
                     true => self.read(&request, args),
                     false => clients.refuse(&request, &LOADING),
                 }

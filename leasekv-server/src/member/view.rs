@@ -226,10 +226,20 @@ impl Member {
     /// An idle leader confirms its leadership only every few seconds. In between it returns zero, unless it suspects
     /// that it has lost its quorum.
     pub fn staleness(&self, now: Time) -> Option<Duration> {
-        self.freshness.staleness(self.consensus(), now)
+        self.freshness.age(self.consensus(), now)
     }
 
     /// Whether this member's keys are recent enough for `READONLY` connections.
+    pub(crate) fn is_readable(&self, now: Time) -> bool {
+        self.freshness.is_readable(self.consensus(), now)
+    }
+
+    /// The leader, if this voter's link to it is too poor to serve clients, while the other members serve theirs.
+    pub(crate) fn sick_link(&self) -> Option<Id> {
+        self.forwarding.health.sick_link()
+    }
+
+    /// Whether this member's keys are recent, not counting the network's delay.
     pub fn is_fresh(&self, now: Time) -> bool {
         self.freshness.is_fresh(self.consensus(), now)
     }

@@ -33,6 +33,8 @@ pub(super) struct Situation {
     pub is_held_back: bool,
     /// A request has waited too long for a commit.
     pub is_stuck: bool,
+    /// See [`health`](super::health).
+    pub is_sick: bool,
 }
 
 /// The connections that must be closed.
@@ -59,13 +61,13 @@ impl Patience {
     pub(super) fn update(&mut self, now: Time, seen: Situation) -> Option<Closing> {
         let step = now.since(std::mem::replace(&mut self.last_turn, now)).min(LONGEST_STEP);
         self.held_back_for = if seen.is_held_back { self.held_back_for + step } else { Duration::ZERO };
-        let has_waited_in_vain = self.held_back_for >= OLD_VERSION_TIMEOUT;
-        if self.availability == Availability::Closed && (has_waited_in_vain || !seen.has_leader || !seen.is_fresh) {
+        let must_close = seen.is_sick || self.held_back_for >= OLD_VERSION_TIMEOUT;
+        if self.availability == Availability::Closed && (must_close || !seen.has_leader || !seen.is_fresh) {
             return None;
         }
         self.unable_for = if seen.has_leader && seen.is_able { Duration::ZERO } else { self.unable_for + step };
         self.availability = if seen.is_able { Availability::Open } else { Availability::Starting };
-        if self.unable_for >= LEADERLESS_TIMEOUT || has_waited_in_vain {
+        if self.unable_for >= LEADERLESS_TIMEOUT || must_close {
             (self.availability, self.unable_for) = (Availability::Closed, Duration::ZERO);
             return Some(Closing::All);
         }
@@ -77,8 +79,14 @@ impl Patience {
 mod tests {
     use super::*;
 
-    const WORKING: Situation =
-        Situation { has_leader: true, is_fresh: true, is_able: true, is_held_back: false, is_stuck: false };
+    const WORKING: Situation = Situation {
+        has_leader: true,
+        is_fresh: true,
+        is_able: true,
+        is_held_back: false,
+        is_stuck: false,
+        is_sick: false,
+    };
     const LEADERLESS: Situation = Situation { has_leader: false, ..WORKING };
 
     /// Plays turns at these seconds. Returns the closings with their seconds, and the last availability.
@@ -89,6 +97,13 @@ mod tests {
             Some((second, patience.update(now, seen)?))
         };
         (turns.into_iter().filter_map(&mut turn).collect(), patience.availability)
+    }
+
+    #[test]
+    fn a_sick_member_closes_at_once_and_opens_when_it_has_recovered() {
+        let sick = || (1..=20).map(|second| (second, Situation { is_sick: true, ..WORKING }));
+        assert_eq!(play(sick()), (vec![(1, Closing::All)], Availability::Closed));
+        assert_eq!(play(sick().chain([(21, WORKING)])).1, Availability::Open);
     }
 
     #[test]

@@ -14,12 +14,15 @@ use crate::redis::rights::{MAX_LINE_BYTES, Requester, Rights};
 use leasekv::consensus::{Index, LogId, Term, bytes};
 use leasekv::id::Id;
 
+/// More than a jumbo frame. With each probe, it makes about 100 kB/s.
+const PADDING_BYTES: usize = 24 << 10;
+
 /// A message about forwarded requests. Any of them may be lost, but a link does not reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     /// To the leader: requests for the log. From the leader: no requests, but what it has found out by trying some.
     Parcel(Parcel),
-    /// To the leader: the sender has clients, and has sent so many requests in this run.
+    /// To the leader: the sender has sent so many requests in this run.
     Probe { run: u64, sent: u64 },
     /// From the leader, after a probe: the requests of this run from number `from` on have not arrived.
     Resend { run: u64, from: u64 },
@@ -47,7 +50,10 @@ impl Message {
     /// Whether it is an origin's message, which only a leader takes.
     pub(crate) fn is_for_leader(&self) -> bool {
         match self {
-            Message::Parcel(parcel) => !matches!(parcel.appendix, Some(Appendix::Accesses(_))),
+            Message::Parcel(parcel) => match Signal::of(parcel) {
+                Some(signal) => signal == Signal::PaddedProbe,
+                None => !matches!(parcel.appendix, Some(Appendix::Accesses(_))),
+            },
             _ => matches!(self, Message::Probe { .. } | Message::Question { .. }),
         }
     }
@@ -75,6 +81,27 @@ impl Parcel {
     pub(super) fn with_accesses(term: Term, accesses: Vec<(u64, u64, Accesses)>) -> Parcel {
         let appendix = Some(Appendix::Accesses(accesses));
         Parcel { term, run: 0, first: 0, items: Vec::new(), writes: Vec::new(), appendix }
+    }
+}
+
+/// A message about [health](super::health). It travels as a parcel without requests, which releases up to 0.6.0 ignore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Signal {
+    /// To the other followers: the sender serves its clients.
+    Testimony = 1,
+    PaddedProbe = 2,
+    PaddedEcho = 3,
+}
+
+impl Signal {
+    pub(super) fn of(parcel: &Parcel) -> Option<Signal> {
+        let mut all = [Signal::Testimony, Signal::PaddedProbe, Signal::PaddedEcho].into_iter();
+        all.find(|signal| parcel.items.is_empty() && *signal as u64 == parcel.first)
+    }
+
+    pub(super) fn message(self, term: Term, number: u64) -> Message {
+        let writes = vec![0; if self == Signal::Testimony { 0 } else { PADDING_BYTES }];
+        Message::Parcel(Parcel { term, run: number, first: self as u64, items: Vec::new(), writes, appendix: None })
     }
 }
 

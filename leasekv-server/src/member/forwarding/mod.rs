@@ -25,11 +25,13 @@
 //! | `inbox` | the requests that the leader has received |
 //! | `subscribers` | tells the other members how many clients are subscribed here |
 //! | `copies` | tells how many members have an entry on their disks |
+//! | `health` | the facts on a follower's link to its leader |
 //! | `availability` | decides when a member takes clients, and when it gives up on them |
 //! | this one | connects the others, and takes part in the turns of a [`Member`](super::Member) |
 
 mod availability;
 mod copies;
+mod health;
 mod inbox;
 mod message;
 mod mistakes;
@@ -47,10 +49,10 @@ use super::peers::Peers;
 use super::peers::handshake::DiskState;
 use availability::{Closing, Patience, Situation};
 use copies::Copies;
+use health::{Health, OVERDUE, Turn};
 use leasekv::consensus::{LogId, Term, Time};
 use leasekv::id::Id;
-use message::Appendix;
-use mistakes::makes;
+use message::{Appendix, Signal};
 
 pub use super::clients::{Claim, NOBODY};
 pub use availability::Availability;
@@ -58,16 +60,22 @@ pub(super) use inbox::Inbox;
 pub use message::{Message, Parcel};
 #[cfg(test)]
 pub(crate) use mistakes::MISTAKE;
-pub(crate) use mistakes::Mistake;
+pub(crate) use mistakes::{Mistake, makes};
 pub(super) use origin::Origin;
 
 /// How often an origin sends a probe, and repeats an unanswered question.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Whether followers probe the [`health`] of their links.
+pub(super) fn has_probes(core: &Core) -> bool {
+    core.version().has_forwarding() && !makes(Mistake::TrustsSignsOfLife)
+}
+
 #[derive(Debug)]
 pub(super) struct Forwarding {
     pub origin: Origin,
     pub inbox: Inbox,
+    pub health: Health,
     patience: Patience,
     informed: subscribers::Informed,
     outbox: Vec<(Id, Message)>,
@@ -91,6 +99,7 @@ impl Forwarding {
         Forwarding {
             origin: Origin::new(id, seed),
             inbox: Inbox::default(),
+            health: Health::new(seed),
             patience: Patience::new(if may_be_behind { Availability::Closed } else { Availability::Starting }, now),
             informed: subscribers::Informed::default(),
             outbox: Vec::new(),
@@ -107,6 +116,7 @@ impl Forwarding {
     /// Makes the next turn repair what may have been lost on the previous link to `peer`.
     pub(super) fn note_link_opened(&mut self, peer: Id) {
         self.informed.note_link_opened(peer);
+        self.health.note_break(peer);
         // The peer may have restarted, before its last connection was seen to break.
         self.inbox.drop_parcels(|origin| origin == peer);
         self.probe_at = Time::ZERO;
@@ -114,6 +124,7 @@ impl Forwarding {
 
     /// Drops the requests, claims and subscribers of `peer`, which may have ended.
     pub(super) fn note_peer_disconnected(&mut self, peer: Id, core: &Core, clients: &mut Clients) {
+        self.health.forget_testimony(peer);
         clients.blocked.claims.remove_all(|member| member == peer);
         self.inbox.drop_parcels(|origin| origin == peer);
         core.keyspace().channels().elsewhere.remove(&peer.0);
@@ -138,20 +149,30 @@ impl Forwarding {
 
     pub(super) fn receive(&mut self, from: Id, message: Message, core: &Core, clients: &mut Clients) {
         self.update_inbox(core);
-        let Forwarding { origin, inbox, reported, .. } = self;
+        let Forwarding { origin, inbox, health, reported, .. } = self;
         if message.is_for_leader() && inbox.term.is_none() {
             return;
         }
         match message {
             Message::Parcel(Parcel { appendix: Some(Appendix::Accesses(all)), .. }) => origin.note_accesses(all),
-            Message::Parcel(parcel) => inbox.accept(from, parcel),
+            Message::Parcel(parcel) => match Signal::of(&parcel) {
+                None => inbox.accept(from, parcel),
+                Some(Signal::Testimony) => health.note_testimony(from, parcel.term, core.now()),
+                Some(Signal::PaddedProbe) => {
+                    self.outbox.push((from, Signal::PaddedEcho.message(parcel.term, parcel.run)))
+                }
+                Some(Signal::PaddedEcho) => health.note_echo(from, parcel.run),
+            },
             Message::Probe { run, sent } => {
                 let expected = inbox.expected(run);
                 if expected < sent {
                     self.send(from, Message::Resend { run, from: expected }, core, clients);
                 }
             }
-            Message::Resend { run, from } => origin.resend(run, from),
+            Message::Resend { run, from: number } => {
+                health.note_echo(from, run);
+                origin.resend(run, number);
+            }
             Message::Question { serial } => inbox.questions.add(from, serial, core.now()),
             Message::Answer { serial, commit, at_ms } => {
                 origin.note_answer(serial, commit.index, at_ms);
@@ -197,9 +218,14 @@ impl Forwarding {
     pub(super) fn update_links(&mut self, peers: &Peers, core: &Core, freshness: &Freshness) {
         core.keyspace().channels().elsewhere.retain(|member, _| peers.knows(Id(*member)));
         self.inbox.drop_parcels(|origin| origin != core.id() && !peers.knows(origin));
+        self.health.note_links(|id| peers.is_linked(id));
         self.is_linked = match core.consensus.leader() {
             None => false,
-            Some(leader) if leader == core.id() => peers.reaches_majority(),
+            Some(leader) if leader == core.id() && makes(Mistake::TrustsSignsOfLife) => peers.reaches_majority(),
+            // A leader that nobody can reach never learns that it was replaced.
+            Some(leader) if leader == core.id() => {
+                core.consensus.members().is_quorum(|id| id == leader || peers.is_linked(id))
+            }
             Some(leader) => {
                 peers.is_linked(leader) && (peers.reaches_majority() || freshness.is_fresh(&core.consensus, core.now()))
             }
@@ -313,7 +339,26 @@ impl Forwarding {
             let news = claim.map_or(Message::Release { position }, |claim| Message::Claim { position, claim });
             outbox.extend(core.consensus.members().peers().iter().map(|member| (*member, news.clone())));
         }
+        self.update_health(core, freshness);
         self.update_availability(core, clients, requests, freshness, format);
+    }
+
+    fn update_health(&mut self, core: &Core, freshness: &Freshness) {
+        let now = core.now();
+        match core.consensus.leader().filter(|_| has_probes(core)) {
+            Some(leader) if leader == core.id() => return self.health.lead(),
+            Some(leader) => self.health.follow(leader, core.consensus.term(), now),
+            None => {}
+        }
+        let is_overdue = self.origin.first_arrival().is_some_and(|at| at + OVERDUE <= now);
+        let turn = Turn {
+            now,
+            members: core.consensus.members(),
+            is_fresh: freshness.is_fresh(&core.consensus, now),
+            is_serving: self.availability() == Availability::Open && core.disk == DiskState::Works && !is_overdue,
+            request_bytes: self.origin.bytes(),
+        };
+        self.health.update(turn, &mut self.outbox);
     }
 
     fn update_availability(
@@ -341,12 +386,16 @@ impl Forwarding {
             },
             is_held_back: !has_switched && matches!(core.leadership, Leadership::Following(_)),
             is_stuck: self.origin.first_arrival().is_some_and(|at| timeout_at(at) <= now),
+            is_sick: self.health.sick_link().is_some(),
         };
         let Some(closing) = self.patience.update(now, seen) else {
             return;
         };
         match closing {
             _ if !self.is_in_use(clients) => {}
+            Closing::All if seen.is_sick => {
+                warn!("closing the standalone connections: the link to the leader is too poor")
+            }
             Closing::All if seen.is_held_back => info!("closing the standalone connections: another member leads"),
             Closing::All if seen.has_leader => {
                 warn!("closing the standalone connections: this member is not up to date")

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::backlog::Backlog;
 use super::batch::Batch;
+use super::transit::Transit;
 use leasekv::consensus::{Body, Consensus, Index, Message, Time};
 
 /// How stale a member's data may be before the member stops serving `READONLY` clients, which accept stale reads. An
@@ -25,17 +26,29 @@ pub(crate) struct Freshness {
     backlog: Backlog,
     /// Since when that message may have waited unread, if it has.
     unread_since: Option<Time>,
+    transit: Transit,
+    /// Like `fresh_at`, but by the time at which the leader's message has left.
+    current_at: Time,
 }
 
 impl Freshness {
-    /// Call this before Raft gets a message.
-    pub(crate) fn note_message(&mut self, now: Time, message: &Message<Batch>, consensus: &Consensus<Batch>) {
+    /// Call this before Raft gets a message. It has left after `echoed`.
+    pub(crate) fn note_message(
+        &mut self,
+        now: Time,
+        message: &Message<Batch>,
+        echoed: Option<Time>,
+        consensus: &Consensus<Batch>,
+    ) {
         let (in_doubt, stamp) = match &message.body {
             _ if message.term < consensus.term() => return,
             Body::Append(append) => (append.in_doubt, Some((message.term, append.sent_at))),
             Body::Snapshot(part) => (part.in_doubt, None),
             _ => return,
         };
+        if let Body::Append(append) = &message.body {
+            self.transit.note(now, (message.term, append.sent_at), append.entries.is_empty(), echoed);
+        }
         self.is_leader_in_doubt = in_doubt;
         self.unread_since = self.backlog.date(now, stamp);
     }
@@ -68,6 +81,8 @@ impl Freshness {
         };
         if let Some(ago) = heard_ago.filter(|_| !is_behind && consensus.is_up_to_date()) {
             self.fresh_at = self.fresh_at.max(Some(consensus.now() - ago));
+            let left_at = if consensus.is_leader() { consensus.now() } else { self.transit.left_at };
+            self.current_at = self.current_at.max(left_at);
             let commit = consensus.log().commit_index();
             if consensus.is_leader() || self.proven.is_none_or(|(index, _)| index < commit) {
                 self.proven = self.fresh_at.map(|at| (commit, at));
@@ -89,6 +104,18 @@ impl Freshness {
         self.fresh_at.is_some()
     }
 
+    /// Whether `READONLY` clients and caches may use the keys.
+    pub(crate) fn is_readable(&self, consensus: &Consensus<Batch>, now: Time) -> bool {
+        self.age(consensus, now).is_some_and(|age| age <= MAX_AGE)
+    }
+
+    /// The [staleness](Self::staleness), with the network's delay.
+    pub(crate) fn age(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
+        let staleness = self.staleness(consensus, now)?;
+        Some(if consensus.is_leader() { staleness } else { staleness.max(now.since(self.current_at)) })
+    }
+
+    /// Leaves out the network's delay, or evenly full links would make all followers unready.
     pub(crate) fn is_fresh(&self, consensus: &Consensus<Batch>, now: Time) -> bool {
         self.staleness(consensus, now).is_some_and(|age| age <= MAX_AGE)
     }
@@ -97,7 +124,7 @@ impl Freshness {
     ///
     /// An idle leader renews its lease only every few seconds, so it cannot prove that its data is current. It still
     /// reports zero, unless a renewal is overdue or it suspects that it has lost its quorum.
-    pub(crate) fn staleness(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
+    fn staleness(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
         let age = self.fresh_at.map(|at| now.since(at))?;
         let has_no_doubt = consensus.is_leader() && !consensus.doubts_quorum();
         let timeout = IDLE_RENEWAL + consensus.options().timing.quorum_doubt;

@@ -10,6 +10,7 @@
 //! | `core` | the state that all components work on: the log, the keys, and who leads |
 //! | `format` | decides when the log switches to a later version |
 //! | `backlog` | the age of messages that have waited unread |
+//! | `transit` | when the leader's messages have left it |
 //! | `freshness` | how far this member's keys may be behind the leader's |
 //! | `reads` | decides when a read may run, and when reads are worth a lease |
 
@@ -23,6 +24,7 @@ mod observer;
 mod progress;
 mod reads;
 mod store;
+mod transit;
 
 pub(super) use self::core::{Core, Leadership};
 pub use batch::Batch;

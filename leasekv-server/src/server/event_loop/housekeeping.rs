@@ -57,7 +57,8 @@ impl Housekeeping {
     fn protect_caches(&mut self, now: Time, shared: &mut Shared, output: &mut Output) {
         let node = &shared.node;
         let is_cut_off = node.is_cut_off(now);
-        let is_stale = node.member.is_following() && node.member.staleness(now).is_some() && !node.member.is_fresh(now);
+        let is_stale =
+            node.member.is_following() && node.member.staleness(now).is_some() && !node.member.is_readable(now);
         let was_at_risk = std::mem::replace(&mut self.are_caches_at_risk, is_cut_off || is_stale);
         // After a long turn or a pause of its own, a member gets one tick to open its links again and catch up.
         let has_paused = now.since(self.next_tick) >= TICK;

@@ -11,6 +11,7 @@ use crate::server::process::links::Links;
 use crate::server::process::node::Node;
 use crate::server::session::Shared;
 use crate::server::session::connections::{Connection, Remote};
+use crate::server::session::greeting;
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
@@ -28,6 +29,9 @@ pub(super) fn send(links: &Mutex<Links>, polled_at: Time, node: &mut Node) {
     node.send_messages_shared(links);
     lock(links).ping(node);
     let now = node.now();
+    if node.member.is_withdrawn() {
+        lock(links).suspend(now, &mut node.peers);
+    }
     lock(links).advance_as_of(now, polled_at, &mut node.peers);
 }
 
@@ -52,9 +56,13 @@ pub(super) fn receive(
         // The peer has reconnected. Its handshake alone did not show that, because it may have been a late one.
         let is_old = |other: &Connection| other.liveness.is_in_use() || other.id < connection.id;
         disconnect(from, "the member has opened a new connection", is_old, shared);
+        shared.node.member.note_peer_connected(from);
     }
     let (mut at, mut has_ping, mut has_answer) = (0, false, false);
-    while let Some((frame, supplement)) = frames::next_with_supplement(bytes, &mut at)? {
+    while let Some((frame, supplement)) =
+        frames::next_with_supplement(bytes, &mut at, connection.liveness.has_checksums)
+            .inspect_err(|problem| greeting::note_if_damaged(problem, connection, shared))?
+    {
         has_ping |= matches!(frame, Frame::Ping);
         has_answer |= frame.is_answer();
         match frame {
@@ -64,6 +72,7 @@ pub(super) fn receive(
         }
         shared.node.receive_with(now, from, frame, supplement);
     }
+    shared.node.member.note_bytes(from, bytes.len(), bytes.len() - at);
     if at < bytes.len() {
         shared.node.member.note_receiving(now, from);
     }

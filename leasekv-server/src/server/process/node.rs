@@ -93,6 +93,8 @@ pub struct Node {
     catches_up_until: Time,
     /// Whether the keys were fresh, or the member was catching up, when the present turn began.
     was_current: bool,
+    /// The same, with the network's delay.
+    was_readable: bool,
     /// The buffer in which a message is encoded.
     frame: Vec<u8>,
 }
@@ -226,6 +228,7 @@ impl Node {
             dispensable_since: None,
             catches_up_until: Time::ZERO,
             was_current: false,
+            was_readable: false,
             frame: Vec::new(),
         };
         if !settings.members.is_empty() {
@@ -277,6 +280,7 @@ impl Node {
     pub fn begin_turn(&mut self, now: Time) {
         self.member.note_input_read(now);
         self.was_current = self.member.is_fresh(now) || now < self.catches_up_until;
+        self.was_readable = self.member.is_readable(now) || now < self.catches_up_until;
     }
 
     /// Records that the present turn has been a long one. The member gets as long again to catch up.
@@ -292,7 +296,8 @@ impl Node {
     /// Whether this follower's keys are stale only because it has been busy. `READONLY` clients then wait instead of
     /// getting an error, and the member stays ready.
     pub fn is_catching_up(&self, now: Time) -> bool {
-        self.was_current && !self.member.is_leader() && !self.member.is_fresh(now)
+        !self.member.is_leader()
+            && (self.was_current && !self.member.is_fresh(now) || self.was_readable && !self.member.is_readable(now))
     }
 
     /// Processes everything that has happened since the last call: progress of the disk, messages, requests and
@@ -554,7 +559,8 @@ impl Node {
             DiskState::LostFiles => Some(Unready::LostFiles),
             DiskState::Works => {
                 let problem = problem.or(self.is_storing_received_snapshot().then_some(Problem::Behind));
-                self.peers.rival(self.now()).map(Unready::SecondCluster).or(problem.map(Unready::Problem))
+                let sick = self.member.sick_link().filter(|_| self.peers.refused().is_none()).map(Unready::Sick);
+                self.peers.rival(self.now()).map(Unready::SecondCluster).or(sick).or(problem.map(Unready::Problem))
             }
         }
     }

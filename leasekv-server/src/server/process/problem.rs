@@ -19,6 +19,8 @@ pub(crate) enum Unready {
     LostFiles,
     /// This member serves clients, but its cluster was founded without the given member, which has another one's data.
     SecondCluster(Id),
+    /// This voter's link to the given leader is too poor to serve clients.
+    Sick(Id),
 }
 
 impl Unready {
@@ -47,6 +49,11 @@ impl fmt::Display for Unready {
                  directories. Both may have granted the same lock. To keep that member's data: stop all members, move the others' \
                  directories aside, run `leasekv-server member recover` at member {id}, and start all with --members. To keep this \
                  cluster's data: stop member {id}, move its directory aside, and start it again"
+            ),
+            Unready::Sick(id) => write!(
+                f,
+                "this member cannot serve clients, although the others can: its link to the leader, member {id}, is too poor. \
+                 Check the MTU, packet loss and bandwidth at both ends"
             ),
             Unready::LostFiles => f.write_str(
                 "files of the data directory were removed or replaced, so this member stores nothing more. It ends if the other members work. \

@@ -1,0 +1,317 @@
+//! The facts on a follower's link to its leader. The standalone port, `/ready` and `READONLY` draw their own conclusions.
+//!
+//! A follower sends probes, and the leader *echoes* them. Both queue behind requests and entries, but wait for no disk
+//! and no quorum. A voter that serves its clients tells the others so, and is then their *witness*.
+//!
+//! A voter is *sick* if its echoes stay overdue, the load does not explain that, and its witnesses and the leader are a
+//! majority. So what delays all members, such as a long script, makes none of them sick.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem::replace;
+use std::time::Duration;
+
+use super::PROBE_INTERVAL;
+use super::message::{Message, Signal};
+use crate::member::log::LONGEST_STEP;
+use leasekv::consensus::{Members, Term, Time};
+use leasekv::id::Id;
+
+/// A member is *prompt* while its last echoed probe is younger than this. A stalled link takes longer to be replaced.
+const PROMPT: Duration = Duration::from_millis(1_500);
+/// An echo or a request is overdue after this long. It takes as long again to become sick, and to recover.
+pub(super) const OVERDUE: Duration = Duration::from_secs(5);
+/// A link that is at least this fast (1 Mbit/s) is only loaded, however long its queue is.
+const TIME_PER_BYTE: Duration = Duration::from_micros(8);
+/// After this many broken connections without an echo, load is no excuse. One reset can break two.
+const MAX_BREAKS: u8 = 3;
+/// The time between padded probes while they are late, so that their queue drains.
+const SLOW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_PROBES: usize = 1_024;
+const TESTIMONY_INTERVAL: Duration = Duration::from_millis(500);
+/// Together with [`PROMPT`], less than [`OVERDUE`]: if the leader stops, no witness is left when echoes are overdue.
+const TESTIMONY_LIFETIME: Duration = Duration::from_secs(3);
+/// How long a member stays sick without witnesses. A poor network loses their messages, too.
+const SICK_WITHOUT_WITNESSES: Duration = Duration::from_secs(20);
+
+/// What a follower knows in one turn.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Turn<'a> {
+    pub now: Time,
+    pub members: &'a Members,
+    pub is_fresh: bool,
+    /// It takes clients, and none of their requests is overdue.
+    pub is_serving: bool,
+    /// The size of its unanswered requests, which may be ahead of a probe.
+    pub request_bytes: usize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    /// A probe's number is this plus its time in milliseconds, so that an echo for an earlier process fits none.
+    seed: u64,
+    /// The link to the last known leader; `None` if that is this member.
+    link: Option<Link>,
+    testimonies: BTreeMap<Id, Time>,
+    testify_at: Time,
+    witnessed_at: Time,
+    last_turn: Time,
+    /// While this member is sick: when it recovers, if it stays prompt and fresh.
+    sick_until: Option<Time>,
+}
+
+#[derive(Debug)]
+struct Link {
+    leader: Id,
+    term: Term,
+    since: Time,
+    is_open: bool,
+    probed_at: Option<Time>,
+    /// When each unanswered probe has left, and how long the requests ahead of it may take.
+    probes: VecDeque<(Time, Duration)>,
+    /// When the last echoed probe has left.
+    echoed: Option<Time>,
+    /// The connections that have broken since that echo.
+    breaks: u8,
+    overdue_for: Duration,
+    /// The bytes that have arrived while echoes were overdue.
+    received: usize,
+    /// The bytes of an incomplete frame that are already counted.
+    partial: usize,
+}
+
+impl Health {
+    pub(super) fn new(seed: u64) -> Health {
+        Health { seed, ..Health::default() }
+    }
+
+    /// The leader, if this member is sick.
+    pub(crate) fn sick_link(&self) -> Option<Id> {
+        self.sick_until.and(self.link.as_ref()).map(|link| link.leader)
+    }
+
+    /// A time before which the leader of `term` has sent nothing that is still to arrive; `None` before its first echo.
+    pub(crate) fn echoed(&self, term: Term) -> Option<Time> {
+        self.link.as_ref().filter(|link| link.term == term)?.echoed
+    }
+
+    pub(super) fn lead(&mut self) {
+        (self.link, self.sick_until) = (None, None);
+    }
+
+    pub(super) fn follow(&mut self, leader: Id, term: Term, now: Time) {
+        if self.link.as_ref().is_none_or(|link| link.term != term) {
+            self.link = Some(Link {
+                leader,
+                term,
+                since: now,
+                is_open: true,
+                probed_at: None,
+                probes: VecDeque::new(),
+                echoed: None,
+                breaks: 0,
+                overdue_for: Duration::ZERO,
+                received: 0,
+                partial: 0,
+            });
+        }
+    }
+
+    fn link_to(&mut self, peer: Id) -> Option<&mut Link> {
+        self.link.as_mut().filter(|link| link.leader == peer)
+    }
+
+    pub(super) fn note_links(&mut self, is_linked: impl Fn(Id) -> bool) {
+        self.link.iter_mut().for_each(|link| link.is_open = is_linked(link.leader));
+    }
+
+    /// Records that a connection to or from `peer` was replaced.
+    pub(crate) fn note_break(&mut self, peer: Id) {
+        if let Some(link) = self.link_to(peer) {
+            link.breaks = link.breaks.saturating_add(1);
+        }
+    }
+
+    /// Records that `bytes` from `peer` are at hand. The last `partial` ones will be reported again.
+    pub(crate) fn note_bytes(&mut self, peer: Id, bytes: usize, partial: usize) {
+        if let Some(link) = self.link_to(peer) {
+            link.received = link.received.saturating_add(bytes.saturating_sub(replace(&mut link.partial, partial)));
+        }
+    }
+
+    pub(super) fn note_echo(&mut self, from: Id, number: u64) {
+        let sent = Duration::from_millis(number.wrapping_sub(self.seed));
+        if let Some(link) = self.link_to(from)
+            && link.probed_at.is_some_and(|at| sent <= at.since_epoch())
+        {
+            (link.echoed, link.breaks) = (link.echoed.max(Some(Time::from_epoch(sent))), 0);
+            link.probes.retain(|(at, _)| at.since_epoch().as_millis() > sent.as_millis());
+        }
+    }
+
+    pub(super) fn note_testimony(&mut self, from: Id, term: Term, now: Time) {
+        if self.link.as_ref().is_some_and(|link| link.term == term) {
+            self.testimonies.insert(from, now);
+        }
+    }
+
+    pub(super) fn forget_testimony(&mut self, from: Id) {
+        self.testimonies.remove(&from);
+    }
+
+    /// Takes note of a turn, and sends what is due. Heartbeats and pings cause enough turns.
+    pub(super) fn update(&mut self, turn: Turn<'_>, outbox: &mut Vec<(Id, Message)>) {
+        let Turn { now, members, .. } = turn;
+        let step = now.since(replace(&mut self.last_turn, now));
+        let Some(link) = &mut self.link else {
+            return;
+        };
+        let is_voter = members.is_voter(members.own_id());
+        self.testimonies.retain(|_, at| now.since(*at) < TESTIMONY_LIFETIME);
+        let has_witnesses = is_voter && members.is_quorum(|id| id == link.leader || self.testimonies.contains_key(&id));
+        if has_witnesses {
+            self.witnessed_at = now;
+        }
+        if step > LONGEST_STEP || !link.is_overdue(now) {
+            (link.overdue_for, link.received) = (Duration::ZERO, 0);
+        } else if has_witnesses && link.is_open {
+            link.overdue_for += step;
+        }
+        let is_prompt = now.since(link.echoed.unwrap_or(link.since)) < PROMPT;
+        let is_well = is_prompt && link.echoed.is_some() && turn.is_fresh;
+        if link.overdue_for >= OVERDUE || self.sick_until.is_some() && !is_well {
+            self.sick_until = Some(now + OVERDUE);
+        }
+        self.sick_until.take_if(|until| *until <= now || now.since(self.witnessed_at) >= SICK_WITHOUT_WITNESSES);
+
+        // Small probes pass on each new connection, and on a narrow link once its clients have left. Padding may stall
+        // the link, so it is used only while the cluster can do without this member.
+        let is_padded = has_witnesses && (self.sick_until.is_some() || !is_prompt && link.breaks > 0);
+        let interval = if is_padded && !is_prompt { SLOW_PROBE_INTERVAL } else { PROBE_INTERVAL };
+        if link.probed_at.is_none_or(|at| now.since(at) >= interval) {
+            link.probed_at = Some(now);
+            if link.probes.len() < MAX_PROBES {
+                link.probes.push_back((now, time_for(turn.request_bytes)));
+            }
+            let number = self.seed.wrapping_add(now.since_epoch().as_millis() as u64);
+            outbox.extend(is_padded.then(|| (link.leader, Signal::PaddedProbe.message(link.term, number))));
+            // Every release answers a probe of an unknown run with `Resend`.
+            outbox.push((link.leader, Message::Probe { run: number, sent: 1 }));
+        }
+        if is_voter && is_well && turn.is_serving && self.testify_at <= now {
+            self.testify_at = now + TESTIMONY_INTERVAL;
+            let others = members.peers().iter().filter(|id| **id != link.leader && members.is_voter(**id));
+            outbox.extend(others.map(|id| (*id, Signal::Testimony.message(link.term, 0))));
+        }
+    }
+}
+
+impl Link {
+    /// Whether an echo is overdue, and the load in neither direction explains it.
+    fn is_overdue(&self, now: Time) -> bool {
+        self.probes.front().is_some_and(|&(at, allowance)| {
+            let is_loaded = now < at + OVERDUE + allowance || time_for(self.received) >= OVERDUE;
+            now >= at + OVERDUE && (!is_loaded || self.breaks >= MAX_BREAKS)
+        })
+    }
+}
+
+fn time_for(bytes: usize) -> Duration {
+    TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEADER: Id = Id(2);
+    const WITNESS: Id = Id(3);
+
+    /// What a follower meets during one second.
+    #[derive(Clone, Copy)]
+    struct Second {
+        runs: bool,
+        has_echoes: bool,
+        passes_padding: bool,
+        has_witness: bool,
+        breaks: bool,
+        received: usize,
+        request_bytes: usize,
+    }
+
+    const WELL: Second = Second {
+        runs: true,
+        has_echoes: true,
+        passes_padding: true,
+        has_witness: true,
+        breaks: false,
+        received: 0,
+        request_bytes: 0,
+    };
+    const LATE: Second = Second { has_echoes: false, ..WELL };
+
+    /// Plays phases of so many seconds. Returns the seconds in which the follower becomes sick, or recovers.
+    fn changes(phases: &[(usize, Second)]) -> Vec<u64> {
+        let (members, mut health) = (Members::new(Id(1), &[LEADER, WITNESS]), Health::new(u64::MAX - 7));
+        let mut changes = Vec::new();
+        let tenths = phases.iter().flat_map(|(seconds, second)| std::iter::repeat_n(second, 10 * seconds));
+        for (tenth, second) in (0..).zip(tenths).filter(|(_, second)| second.runs) {
+            let (now, mut outbox) = (Time::from_epoch(Duration::from_millis(100 * tenth + 500)), Vec::new());
+            health.follow(LEADER, Term(1), now);
+            health.note_bytes(LEADER, second.received / 10, 0);
+            if second.has_witness {
+                health.note_testimony(WITNESS, Term(1), now);
+            }
+            if second.breaks && tenth % 20 == 0 {
+                health.note_break(LEADER);
+            }
+            let request_bytes = second.request_bytes;
+            health
+                .update(Turn { now, members: &members, is_fresh: true, is_serving: true, request_bytes }, &mut outbox);
+            for (_, message) in outbox {
+                match message {
+                    Message::Probe { run, .. } if second.has_echoes => health.note_echo(LEADER, run),
+                    Message::Parcel(_) if !second.passes_padding => break,
+                    _ => {}
+                }
+            }
+            if health.sick_link().is_some() != (changes.len() % 2 == 1) {
+                changes.push((tenth + 1) / 10);
+            }
+        }
+        changes
+    }
+
+    #[test]
+    fn a_narrow_link_makes_a_voter_sick_until_it_has_been_prompt_for_five_seconds() {
+        let narrow = Second { received: 50_000, ..LATE };
+        assert_eq!(changes(&[(20, narrow), (3, WELL), (7, narrow), (20, WELL)]), [10, 35]);
+    }
+
+    #[test]
+    fn small_probes_do_not_hide_a_link_that_drops_large_packets() {
+        assert_eq!(
+            changes(&[(2, Second { breaks: true, ..LATE }), (60, Second { passes_padding: false, ..WELL })]),
+            [10]
+        );
+    }
+
+    #[test]
+    fn load_in_either_direction_is_an_excuse_unless_the_link_keeps_breaking() {
+        for loaded in [Second { received: 140_000, ..LATE }, Second { request_bytes: 16 << 20, ..LATE }] {
+            assert!(changes(&[(100, loaded)]).is_empty());
+            assert_eq!(changes(&[(100, Second { breaks: true, ..loaded })]), [10]);
+        }
+    }
+
+    #[test]
+    fn nobody_becomes_or_stays_sick_without_witnesses() {
+        let alone = Second { has_witness: false, ..LATE };
+        assert!(changes(&[(5, WELL), (2, LATE), (300, alone), (2, LATE), (10, WELL)]).is_empty());
+        assert_eq!(changes(&[(20, LATE), (60, alone)]), [10, 42]);
+    }
+
+    #[test]
+    fn a_long_turn_of_its_own_does_not_make_a_member_sick() {
+        assert!(changes(&[(8, LATE), (20, Second { runs: false, ..LATE }), (3, LATE), (10, WELL)]).is_empty());
+    }
+}
