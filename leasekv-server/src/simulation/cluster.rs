@@ -11,6 +11,7 @@ use super::clients::connection::{ConnectionId, Connections};
 use super::clients::scripts;
 use super::coverage::{Case, Coverage, LogReader};
 use super::event::Event;
+use super::health::SCRIPT_TIME;
 use super::limits::{Limits, pick_limits};
 use super::machine::Machine;
 use super::service::Disturbance;
@@ -133,6 +134,9 @@ impl Cluster {
         let mut settings = Settings::read(given, |_| None, Purpose::Serve).expect("they are valid");
         if self.plan.has_scripts || self.plan.has_deadlines {
             settings.max_request_time = self.tick * scripts::TIME_LIMIT_TICKS;
+        }
+        if self.plan.condition.is_some() {
+            settings.max_request_time = SCRIPT_TIME;
         }
         if self.plan.has_scripts {
             (settings.max_memory, settings.max_outcome_bytes) = (Some(scripts::MAX_MEMORY), scripts::OUTCOME_BYTES);

@@ -23,6 +23,12 @@ pub(crate) struct Limits {
 
 /// Picks the limits of a run. `has_large` says that its values have up to several megabytes.
 pub(super) fn pick_limits(plan: &Plan, has_large: bool, rng: &mut Xoshiro256PlusPlus) -> (Options, Limits) {
+    if plan.condition.is_some() {
+        budget::SEED.set(None);
+        let usual = Options::default();
+        let log_bytes = if plan.keeps_log { usize::MAX } else { usual.log_bytes };
+        return (Options { log_bytes, ..usual }, Limits::default());
+    }
     let log_bytes = match has_large {
         _ if plan.keeps_log => usize::MAX,
         true => rng.random_range(1 << 20..4 << 20),

@@ -23,6 +23,7 @@
 //! | `timekeeping` | wrong rates of clocks, and when keys must expire on time |
 //! | `coverage` | counts the rare cases that runs have met |
 //! | `short_runs`, `deadlines` | runs with dense faults, and with lasting ones |
+//! | `health` | runs with one sick member, and with strains that must raise no alarm |
 //! | `scenarios` | tests of single cases |
 
 mod clients;
@@ -32,6 +33,7 @@ mod deadlines;
 mod due;
 mod event;
 mod faults;
+mod health;
 mod judge;
 mod limits;
 mod link_faults;
@@ -67,6 +69,10 @@ const SECOND: Duration = Duration::from_secs(1);
 fn play(seed: u64, plan: &Plan) -> Result<(Coverage, u64), String> {
     let play = || {
         let mut world = World::new(seed, plan);
+        if let Some(condition) = plan.condition {
+            condition.play(&mut world)?;
+            return Ok((world.cluster.coverage, system::with_network(|network| network.trace())));
+        }
         if plan.has_caches && !plan.has_standalone {
             clients::caches::play(&mut world)?;
             return Ok((world.cluster.coverage, system::with_network(|network| network.trace())));

@@ -12,6 +12,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::coverage::Coverage;
+use super::health::Condition;
 use super::world::Plan;
 use super::{pick, play, play_many, seeds_from_env, system};
 
@@ -27,12 +28,15 @@ pub(super) enum Kind {
     Deadlines,
     /// A run with many requests, and faults that last for seconds.
     Long,
+    /// A run with a sick member or a strained cluster: see [`health`](super::health).
+    Health,
 }
 
 impl Kind {
     pub(super) fn of(seed: u64) -> Kind {
         match seed % 10 {
             _ if seed % 50 == 49 => Kind::Long,
+            _ if seed % 100 == 98 => Kind::Health,
             0 | 3 | 5 => Kind::Quiet,
             1 => Kind::Caches,
             6 => Kind::Deadlines,
@@ -77,6 +81,7 @@ pub(super) fn plan(seed: u64) -> Plan {
             ticks_us: &[10, 1_000, 5_000],
             ..base
         },
+        Kind::Health => Condition::of_run(seed / 100).plan(base.members.max(3), base.has_quorum_reads),
         Kind::Long => {
             let has_connection_faults = rng.random_bool(0.3);
             let lease = (!has_connection_faults && rng.random_bool(0.3)).then_some(Duration::from_millis(1_500));
@@ -86,7 +91,7 @@ pub(super) fn plan(seed: u64) -> Plan {
 }
 
 /// Asserts that no run has a violation. Returns the cases that they have met.
-fn assert_no_violations(seeds: impl Iterator<Item = u64> + Send) -> Coverage {
+pub(super) fn assert_no_violations(seeds: impl Iterator<Item = u64> + Send) -> Coverage {
     let (broken, coverage) = play_many(seeds, usize::MAX, plan);
     let describe = |(seed, what): &(u64, String)| format!("SEED={seed} ({:?}): {what}", Kind::of(*seed));
     let lines: Vec<String> = broken.iter().map(describe).collect();
@@ -99,7 +104,7 @@ fn chosen_seeds(usual: Range<u64>) -> impl Iterator<Item = u64> + Send {
     let kind = env::var("KIND").ok().filter(|kind| !kind.is_empty());
     let is_meant =
         move |seed: &u64| kind.as_ref().is_none_or(|kind| format!("{:?}", Kind::of(*seed)).eq_ignore_ascii_case(kind));
-    assert!((0..50).any(|seed| is_meant(&seed)), "KIND is dense, quiet, caches, deadlines or long");
+    assert!((0..100).any(|seed| is_meant(&seed)), "KIND is dense, quiet, caches, deadlines, long or health");
     seeds_from_env().unwrap_or(usual).filter(is_meant)
 }
 

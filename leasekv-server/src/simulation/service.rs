@@ -66,6 +66,8 @@ pub(crate) enum Cause {
     Snapshot,
     /// There was no leader, or no commit, for too long.
     Outage,
+    /// The run is one of [`health`](super::health), which judges closings itself.
+    Condition,
 }
 
 /// What has been done to the whole cluster.
@@ -202,7 +204,7 @@ impl Cluster {
             let mut ways = network.speeds.iter();
             (first.is_some(), ways.any(|((_, to), speed)| Some(*to) != first || !speed.latency.is_zero()))
         });
-        if is_unpredictable {
+        if is_unpredictable || with_network(|network| !network.defects.is_empty()) {
             return self.disturb(WATCH_INTERVAL);
         }
         let Disturbance { until, work, work_at_fault, clean_stop } = self.disturbance;
@@ -316,6 +318,7 @@ impl Cluster {
             (Cause::LeaderChange, !is_standalone && may_lose_leader),
             (Cause::CutOff, (connection.has_tracked || connection.owner == Owner::Tracker) && !is_undisturbed),
             (Cause::ClientLeft, connection.has_left),
+            (Cause::Condition, self.plan.condition.is_some()),
             (Cause::Asked, connection.is_to_be_closed),
         ];
         causes.into_iter().find_map(|(cause, applies)| applies.then_some(cause))

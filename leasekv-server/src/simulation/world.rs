@@ -14,6 +14,7 @@ use super::clients::twins::Twins;
 use super::cluster::{Cluster, id};
 use super::event::Event;
 use super::faults::{self, Faults};
+use super::health::Condition;
 use super::machine::Machine;
 use super::operators::{OPERATORS, Operators, outlives_removal};
 use crate::member::forwarding;
@@ -58,6 +59,8 @@ pub(crate) struct Plan {
     pub(crate) is_short: bool,
     /// Whether this is a run with [`deadlines`](super::deadlines).
     pub(crate) has_deadlines: bool,
+    /// The condition in a run of [`health`](super::health).
+    pub(crate) condition: Option<Condition>,
     /// The choices for the work between two readings of a server's stopwatch, in microseconds.
     pub(crate) ticks_us: &'static [u64],
     /// Whether logs are never compacted, so that no member needs a snapshot.
@@ -88,6 +91,7 @@ impl Default for Plan {
             is_quiet: false,
             is_short: false,
             has_deadlines: false,
+            condition: None,
             ticks_us: &[10, 30],
             keeps_log: false,
             is_verbose: false,

@@ -13,6 +13,10 @@ pub(crate) enum Mistake {
     AcceptGaps,
     /// An origin sends a script's rights only the first time.
     RightsOnlyOnce,
+    /// A member counts as well as long as it hears from others, however late.
+    TrustsSignsOfLife,
+    /// A member accepts a frame whose checksum is wrong.
+    IgnoresChecksums,
 }
 
 #[cfg(test)]
@@ -22,11 +26,11 @@ thread_local! {
 }
 
 #[cfg(test)]
-pub(super) fn makes(mistake: Mistake) -> bool {
+pub(crate) fn makes(mistake: Mistake) -> bool {
     MISTAKE.get() == Some(mistake)
 }
 
 #[cfg(not(test))]
-pub(super) fn makes(_: Mistake) -> bool {
+pub(crate) fn makes(_: Mistake) -> bool {
     false
 }

@@ -24,7 +24,7 @@ fn reach_goal(world: &mut World, goal: &Goal) -> Id {
     }
 }
 
-pub(super) fn join(world: &mut World) -> Id {
+pub(crate) fn join(world: &mut World) -> Id {
     let goal = add_machine(&mut world.cluster);
     reach_goal(world, &goal)
 }

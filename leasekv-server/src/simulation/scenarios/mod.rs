@@ -21,6 +21,8 @@ use std::time::Duration;
 use super::SECOND;
 use super::world::{Plan, World};
 
+pub(super) use changes::join;
+
 /// Creates a cluster without random faults, and runs it for a second.
 pub(crate) fn calm_world_of(seed: u64, plan: Plan) -> World {
     let plan = Plan { has_faults: false, ..plan };

@@ -7,9 +7,11 @@
 //! | --- | --- |
 //! | this one | clocks, chance and threads |
 //! | `network` | TCP between the machines |
+//! | `defects` | its lasting faults |
 //! | `sockets` | the handles and the events of mio, and signals |
 //! | `directory` | stands in for the data directory and its thread |
 
+pub(super) mod defects;
 mod directory;
 pub(super) mod network;
 mod sockets;

@@ -13,6 +13,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use rustc_hash::FxHasher;
 
+use super::defects::Defects;
 use crate::simulation::cluster::MAX_MACHINES;
 
 /// The machine of all clients. Its ways are never cut or slow.
@@ -82,6 +83,8 @@ struct Way {
     retransmission: Duration,
     /// The most bytes that the next arrival brings; `None` if none is scheduled.
     next_bytes: Option<usize>,
+    /// A bit changes in the next packet that has at least this many bytes.
+    changes_bit_from: Option<usize>,
 }
 
 impl Way {
@@ -164,6 +167,7 @@ pub(crate) struct Network {
     pub(crate) sides: [bool; MAX_MACHINES],
     /// The slow ways, by sender and receiver.
     pub(crate) speeds: BTreeMap<(usize, usize), Speed>,
+    pub(crate) defects: Defects,
     /// How long the first bytes of the next connection take, by sender and receiver.
     pub(crate) handshake_delays: BTreeMap<(usize, usize), Duration>,
     /// The opener's end of the latest connection from one member to another.
@@ -191,6 +195,7 @@ impl Network {
             split_probability: 0.0,
             sides: [true; MAX_MACHINES],
             speeds: BTreeMap::new(),
+            defects: Defects::default(),
             handshake_delays: BTreeMap::new(),
             links: BTreeMap::new(),
             heard_links: BTreeMap::new(),
@@ -349,8 +354,9 @@ impl Network {
     /// Sends a reset, and discards the output for which the other end has no room yet.
     fn abort(&mut self, id: SocketId) {
         self.note_last_output(id);
+        let is_unsent = self.defects.holds_back(self.route(id.other_end()));
         let other = self.socket(id.other_end());
-        other.way.truncate(other.room());
+        other.way.truncate(if is_unsent { 0 } else { other.room() });
         self.transmit(id.other_end(), Packet::Reset);
     }
 
@@ -391,11 +397,25 @@ impl Network {
 
 /// The travel of packets.
 impl Network {
-    fn transmit(&mut self, to: SocketId, packet: Packet) {
+    fn transmit(&mut self, to: SocketId, mut packet: Packet) {
         let latency = self.speeds.get(&self.route(to)).map_or(Duration::ZERO, |it| it.latency);
         let due = self.now + latency + Duration::from_micros(self.rng.random_range(50..400));
-        let way = &mut self.socket(to).way;
+        let is_held_back = self.defects.holds_back(self.route(to));
+        let way = &mut self.sockets[to.0].way;
         way.bytes += packet.len();
+        if let Packet::Bytes(bytes) = &mut packet {
+            if way.changes_bit_from.take_if(|least| bytes.len() >= *least).is_some() {
+                let position = self.rng.random_range(0..bytes.len());
+                bytes[position] ^= 1_u8 << self.rng.random_range(0..8_u32);
+            }
+            // TCP joins the writes that wait.
+            if is_held_back
+                && way.packets.len() > 1
+                && let Some((_, Packet::Bytes(last))) = way.packets.back_mut()
+            {
+                return last.append(bytes);
+            }
+        }
         way.packets.push_back((due, packet));
         self.schedule_arrival(to);
     }
@@ -414,6 +434,8 @@ impl Network {
             bytes = bytes.min(speed.bytes_a_second / PIECES_A_SECOND);
             at += Duration::from_secs_f64(bytes as f64 / speed.bytes_a_second as f64);
         }
+        let route = self.route(id);
+        let (at, bytes) = self.defects.pace(route, at, bytes);
         self.socket(id).way.next_bytes = Some(bytes);
         self.arrivals.push(Reverse((at, id)));
     }
@@ -426,8 +448,11 @@ impl Network {
     pub(crate) fn deliver(&mut self) {
         let Reverse((_, id)) = self.arrivals.pop().expect("an arrival is scheduled");
         let (from, to) = self.route(id);
-        let is_cut = from.max(to) < CLIENT_HOST && self.sides[from] != self.sides[to];
+        let acceptor = self.sockets[id.0 | 1].host;
         let way = &mut self.sockets[id.0].way;
+        let bytes = way.packets.front().map_or(0, |(_, packet)| packet.len());
+        let is_cut = from.max(to) < CLIENT_HOST
+            && (self.sides[from] != self.sides[to] || self.defects.drops((from, to), acceptor, bytes, &mut self.rng));
         let most = way.next_bytes.take().expect("it was scheduled");
         if is_cut && way.held_until <= self.now {
             way.retransmission = MIN_RETRANSMISSION.max(2 * way.retransmission);
@@ -530,6 +555,13 @@ impl Network {
 
     pub(crate) fn is_listening(&self, address: SocketAddr) -> bool {
         self.listeners.contains_key(&address)
+    }
+
+    /// Changes a bit in the next packet of at least `min_bytes` on the present connection from one member to another.
+    pub(crate) fn change_bit(&mut self, from: usize, to: usize, min_bytes: usize) {
+        if let Some(id) = self.link(from, to) {
+            self.socket(id.other_end()).way.changes_bit_from = Some(min_bytes);
+        }
     }
 
     /// Lets a connection pass no more bytes.
