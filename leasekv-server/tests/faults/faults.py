@@ -20,6 +20,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
+from health import SICKNESSES, play_long_rounds
 from history import Violation
 from nemesis import FAULTS, FEWEST_VOTERS, MOST_VOTERS, Round, schedule
 from network import CannotRun, Network, check_machine
@@ -49,6 +50,9 @@ def parse_options() -> argparse.Namespace:
     add("--faults", type=fault_names, default=FAULTS, metavar="NAME,...", help=f"some of: {', '.join(FAULTS)}")
     add("--patience", type=float, default=30, metavar="SECONDS", help="for recovery after a healing (default: 30)")
     add("--mistake", metavar="NAME", help="a deliberate bug to find: LearnersCount or LeaseSurvivesRestart")
+    lasting = f"instead, play lasting faults, each for a minute: all, or some of {', '.join(SICKNESSES)}"
+    add("--sick", nargs="+", default=[], choices=["all", *SICKNESSES], metavar="NAME", help=lasting)
+    add("--update-from", type=Path, metavar="PROGRAM", help="instead, check that an update raises no false alarm")
     return parser.parse_args()
 
 
@@ -79,12 +83,12 @@ def check_long_pipeline(cluster: Cluster) -> None:
         raise Violation(f"a long pipeline has failed without a fault: {problem}")
 
 
+def say(text: str) -> None:
+    print(f"{now():8.2f} s  {text}", flush=True)
+
+
 def play(cluster: Cluster, workload: Workload, options: argparse.Namespace) -> None:
     records, end = workload.records, now() + options.seconds
-
-    def say(text: str) -> None:
-        print(f"{now():8.2f} s  {text}", flush=True)
-
     workload.start()
     try:
         # The clients begin on a healthy cluster, so that even a short run checks every kind of request.
@@ -100,6 +104,9 @@ def play(cluster: Cluster, workload: Workload, options: argparse.Namespace) -> N
 
 def find_violations(cluster: Cluster, options: argparse.Namespace) -> Iterator[str]:
     cluster.has_standalone_ports = cluster.offers_standalone_port()
+    update = None
+    if options.update_from:
+        update, cluster.program = cluster.program, str(options.update_from.resolve())
     try:
         cluster.found(options.members)
     except Violation as violation:
@@ -107,6 +114,10 @@ def find_violations(cluster: Cluster, options: argparse.Namespace) -> Iterator[s
         return
     if options.mistake and "deliberate mistake" not in cluster.servers[0].log.read_text():
         raise CannotRun("--mistake needs a server that was built with `--features mistakes`")
+    if update or options.sick:
+        sicknesses = SICKNESSES if "all" in options.sick else options.sick
+        yield from play_long_rounds(cluster, options.seed, update, sicknesses, say)
+        return
     workload = (BothPorts if cluster.has_standalone_ports else Workload)(cluster, options.seed)
     try:
         play(cluster, workload, options)

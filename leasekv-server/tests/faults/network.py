@@ -20,7 +20,7 @@ from periods import Periods
 CLONE_NEWNET = 0x40000000
 SUBNET = "10.35.0"
 CLIENTS = f"{SUBNET}.254"
-PORT, STANDALONE_PORT = 7001, 6379
+PORT, STANDALONE_PORT, HTTP_PORT = 7001, 6379, 9001
 PACKAGES = {"ip": "iproute2", "ss": "iproute2", "tc": "iproute2", "nft": "nftables", "openssl": "openssl"}
 PACKAGES |= {"nsenter": "util-linux", "setpriv": "util-linux"}
 
@@ -84,7 +84,12 @@ class Network:
     def __init__(self, hosts: int) -> None:
         self.hosts = [Host(number, enter_new_namespace()) for number in range(1, hosts + 1)]
         enter_new_namespace()
-        steps = ["link add name hub type bridge", f"address add {CLIENTS}/24 dev hub", "link set hub up"]
+        steps = [
+            "link add name hub type bridge",
+            f"address add {CLIENTS}/24 dev hub",
+            "link set hub up",
+            "link set lo up",
+        ]
         # A bridge would otherwise take its hardware address from its ports.
         steps += ["link set hub address 02:00:00:00:00:fe"]
         for host in self.hosts:
@@ -95,6 +100,7 @@ class Network:
             steps = [f"address add {host.ip}/24 dev eth0", "link set eth0 up", "link set lo up"]
             run(*host.inside("ip", "-batch", "-"), stdin="\n".join(steps))
         self.throttled: set[Host] = set()
+        self.narrowed: set[Host] = set()
         # Each begins with a fault. Its user ends it when the members have recovered.
         self.faults = Periods()
         self.drop([])
@@ -134,8 +140,24 @@ class Network:
         run(*host.inside("tc", "qdisc", "replace", "dev", "eth0", "root", *bucket.split()))
         self.throttled.add(host)
 
+    def narrow(self, host: Host, bytes_a_second: int) -> None:
+        """Limits each direction between `host` and the other members. Clients keep their speed."""
+        self.faults.begin()
+        for prefix, device, clients_end in [(host.inside(), "eth0", "dst"), ([], host.bridge_port, "src")]:
+            steps = [
+                f"qdisc replace dev {device} root handle 1: htb default 1",
+                *(f"class add dev {device} parent 1: classid 1:{number} htb rate 1gbit" for number in (1, 2)),
+                f"qdisc add dev {device} parent 1:1 tbf rate {bytes_a_second}bps burst 16kb latency 100ms",
+                f"filter add dev {device} parent 1: protocol ip u32 match ip {clients_end} {CLIENTS} flowid 1:2",
+            ]
+            run(*prefix, "tc", "-batch", "-", stdin="\n".join(steps) + "\n")
+        self.throttled.add(host)
+        self.narrowed.add(host)
+
     def heal(self) -> None:
         self.drop([], replace=True)
+        while self.narrowed:
+            run("tc", "qdisc", "delete", "dev", self.narrowed.pop().bridge_port, "root")
         while self.throttled:
             run(*self.throttled.pop().inside("tc", "qdisc", "delete", "dev", "eth0", "root"))
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from history import Violation
-from network import STANDALONE_PORT, Host, Network, run
+from network import CLIENTS, HTTP_PORT, STANDALONE_PORT, Host, Network, run
 from periods import Periods, now
 from resp import PASSWORD, Connection
 from standalone_checks import Life
@@ -89,7 +89,7 @@ class Server:
 
 
 def make_certificates(directory: Path, hosts: list[Host]) -> None:
-    """Writes ca.pem, and server.pem and server.key for all hosts."""
+    """Writes ca.pem, and server.pem and server.key for all hosts and a balancer."""
 
     def make(name: str, *options: str) -> None:
         request = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -subj /CN={name}"
@@ -97,7 +97,7 @@ def make_certificates(directory: Path, hosts: list[Host]) -> None:
         run("openssl", *request.split(), *files, *options)
 
     make("ca", "-addext", "keyUsage=keyCertSign")
-    names = "subjectAltName=" + ",".join(f"IP:{host.ip}" for host in hosts)
+    names = f"subjectAltName=IP:{CLIENTS}," + ",".join(f"IP:{host.ip}" for host in hosts)
     issuer = ["-CA", f"{directory}/ca.pem", "-CAkey", f"{directory}/ca.key"]
     make("server", *issuer, "-addext", names, "-addext", "basicConstraints=CA:FALSE")
 
@@ -149,6 +149,7 @@ class Cluster:
         identity = [] if "--members" in options else ["--id", name]
         options = [*options, *identity, "--listen", host.address, "--data", str(self.directory / name)]
         options += ["--listen-standalone", f"{host.ip}:{STANDALONE_PORT}"] if self.has_standalone_ports else []
+        options += ["--http", f"{host.ip}:{HTTP_PORT}"]
         server = Server(name, host, options + self.tls_options, self.directory / f"{name}.log")
         self.servers.append(server)
         self.start(server)

@@ -1,0 +1,192 @@
+"""Lasting faults after which one member must step aside, and a rolling update in which none may."""
+
+from __future__ import annotations
+
+import random
+import socket
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from functools import partial
+from http.client import HTTPConnection
+
+from history import Violation
+from nemesis import Round, ips
+from network import HTTP_PORT, PORT, STANDALONE_PORT, between, one_way
+from periods import now
+from resp import Connection
+from servers import Cluster, Server
+from visitors import PATIENCE, Visitors, start_haproxy
+
+SICKNESSES = ["mtu-in", "mtu-out", "narrow-follower", "lossy-follower"]
+SICKNESSES += ["blocked-leader", "narrow-leader", "one-large-write"]
+# Seconds: until all new clients are served, until the repair, and for `member transfer`.
+NOTICE_TIME, FAULT_TIME, TRANSFER_TIME = 30, 45, 15
+# With values of up to this size, the clients write 200 kB a second.
+MAX_BYTES = 40_000
+
+
+def is_open(server: Server) -> bool:
+    try:
+        socket.create_connection((server.host.ip, STANDALONE_PORT), PATIENCE).close()
+    except ConnectionError:
+        return False
+    return True
+
+
+def is_ready(server: Server) -> bool:
+    with closing(HTTPConnection(server.host.ip, HTTP_PORT, timeout=PATIENCE)) as connection:
+        connection.request("GET", "/ready")
+        return connection.getresponse().status == 200
+
+
+def check_kept(residents: dict[Server, Connection]) -> None:
+    for server, connection in residents.items():
+        try:
+            connection.call("PING")
+        except OSError as error:
+            raise Violation(f"{server} is healthy, but has not kept its client: {error}") from None
+
+
+class LongRound(Round):
+    # The faults. Each returns the member that may refuse clients.
+
+    def mtu_in(self) -> Server:
+        *others, follower = self.lineup()
+        self.drop_large(others, [follower])
+        return follower
+
+    def mtu_out(self) -> Server:
+        *others, follower = self.lineup()
+        self.drop_large([follower], others)
+        return follower
+
+    def narrow_follower(self) -> Server:
+        follower = self.lineup()[-1]
+        self.network.narrow(follower.host, 50_000)
+        return follower
+
+    def lossy_follower(self) -> Server:
+        *others, follower = self.lineup()
+        self.network.drop(f"{match} numgen random mod 100 < 30" for match in between([follower.host.ip], ips(others)))
+        return follower
+
+    def blocked_leader(self) -> Server:
+        leader, *others = self.lineup()
+        self.network.drop(f"{match} tcp dport {PORT}" for match in one_way(ips(others), [leader.host.ip]))
+        self.cluster.wait_for(f"{leader} to close its port", lambda: not is_open(leader))
+        return leader
+
+    def narrow_leader(self) -> Server:
+        leader, *others = self.lineup()
+        self.network.narrow(leader.host, 140_000 * len(others))
+        time.sleep(20)
+        asked = now()
+        if self.cluster.leader() is leader:
+            self.cluster.command("transfer")
+            self.say(f"`member transfer` took {now() - asked:.1f} s")
+        if now() > asked + TRANSFER_TIME or self.cluster.leader() is leader:
+            raise Violation(f"`member transfer` has not replaced {leader} within {TRANSFER_TIME} s")
+        self.cluster.wait_for("open ports", lambda: all(map(is_open, others)))
+        return leader
+
+    def one_large_write(self) -> Server:
+        leader, *others = self.lineup()
+        self.drop_large(others, [leader])
+        with closing(self.cluster.connect(others[0].host, PATIENCE, standalone=True)) as connection:
+            connection.send([["SET", "large", "v" * 3000]])
+            time.sleep(1)
+        return others[0]
+
+    def drop_large(self, senders: list[Server], receivers: list[Server]) -> None:
+        self.network.drop(f"{match} meta length > 1400" for match in one_way(ips(senders), ips(receivers)))
+
+    def settle(self, stack: ExitStack, servers: list[Server]) -> dict[Server, Connection]:
+        """Opens a connection that each of the `servers` must keep."""
+        connect = partial(self.cluster.connect, timeout=self.cluster.patience, standalone=True)
+        return {server: stack.enter_context(closing(connect(server.host))) for server in servers}
+
+    def wait_until_ready(self) -> None:
+        self.cluster.wait_for("all members to be ready", lambda: all(map(is_ready, self.cluster.servers)))
+
+    def play_sickness(self, name: str) -> None:
+        visitors = Visitors(self.cluster, self.rng, 20 if name == "one-large-write" else MAX_BYTES)
+        with closing(visitors), ExitStack() as stack:
+            time.sleep(2)
+            began = now()
+            victim = getattr(self, name.replace("-", "_"))()
+            # For a narrow leader, the promise begins with the operator's cure.
+            began = now() if name == "narrow-leader" else began
+            residents = self.settle(stack, self.others(victim))
+            self.watch(victim, began)
+            check_kept(residents)
+        last = max(visitors.failures, default=began) - began
+        self.say(f"{len(visitors.written)} clients served, {len(visitors.failures)} not, the last after {last:.1f} s")
+        visitors.check_reads()
+        visitors.check_served(began + NOTICE_TIME)
+
+    def watch(self, victim: Server, began: float) -> None:
+        has_closed = False
+        while (lasted := now() - began) < FAULT_TIME:
+            if is_open(victim) == has_closed:
+                if has_closed:
+                    raise Violation(f"{victim} opens its port again, {lasted:.1f} s after its fault")
+                has_closed = True
+                self.say(f"{victim} refuses clients after {lasted:.1f} s")
+            if lasted >= NOTICE_TIME and has_closed and is_ready(victim):
+                raise Violation(f"{victim} is ready, but refuses clients")
+            if lasted >= NOTICE_TIME and not all(map(is_ready, self.others(victim))):
+                raise Violation("a healthy member is not ready")
+            time.sleep(0.2)
+
+    def play_update(self, program: str) -> None:
+        """Each member gets `program`, follows for a while, and then leads for a while."""
+        self.cluster.program = program
+        for server in reversed(self.lineup()):
+            self.say(f"update {server}")
+            with ExitStack() as stack:
+                residents = self.settle(stack, self.others(server))
+                self.cluster.terminate(server)
+                self.cluster.start(server)
+                self.cluster.wait_for_standalone_ports()
+                residents |= self.settle(stack, [server])
+                self.check_calm()
+                self.cluster.command("transfer", server.id)
+                self.check_calm()
+                check_kept(residents)
+
+    def check_calm(self) -> None:
+        self.wait_until_ready()
+        leader, began = self.cluster.wait_until_healthy(), now()
+        term = self.cluster.info(leader).get("term")
+        with closing(Visitors(self.cluster, self.rng, MAX_BYTES)) as visitors:
+            while now() < began + NOTICE_TIME / 2:
+                if not all(map(is_ready, self.cluster.servers)):
+                    raise Violation("a member is not ready, without a fault")
+                time.sleep(0.2)
+        visitors.check_served(began)
+        if self.cluster.info(leader).get("term") != term:
+            raise Violation("there was an election without a fault")
+
+
+def play_long_rounds(
+    cluster: Cluster, seed: int, update: str | None, sicknesses: list[str], say: Callable[[str], None]
+) -> Iterator[str]:
+    """Updates the members to the program `update`, if there is one, and then plays the faults. Yields violations."""
+    play = LongRound(cluster, random.Random(seed), say)
+    rounds = {"update": partial(play.play_update, update)} if update else {}
+    rounds |= {name: partial(play.play_sickness, name) for name in sicknesses}
+    try:
+        start_haproxy(cluster)
+        for name, play_round in rounds.items():
+            say(f"-- {name}")
+            try:
+                play_round()
+            except (Violation, OSError) as violation:
+                say(f"failed: {violation}")
+                yield f"{name}: {violation}"
+            play.heal()
+            play.wait_until_ready()
+        cluster.command("verify")
+    except Violation as violation:
+        yield str(violation)
