@@ -197,6 +197,7 @@ pub(crate) enum Tag {
     MarkPlace,
     MarkReply,
     Monitor,
+    SentinelCkquorum,
     SlowlogLen,
     SlowlogReset,
     Smove,

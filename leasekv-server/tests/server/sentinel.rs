@@ -96,6 +96,39 @@ fn every_member_names_the_leader_and_the_others() {
 }
 
 #[test]
+fn ckquorum_counts_the_voters_that_are_in_touch() {
+    let mut cluster = Cluster::start(3, &[]);
+    let mut client = cluster.client(2);
+    assert_eq!(client.submit_line("SENTINEL CKQUORUM other").text(), "ERR No such master with that name");
+    for (position, expected) in ["OK 3 usable", "OK 2 usable", "NOQUORUM 1 usable"].into_iter().enumerate() {
+        wait_until(expected, || {
+            client.submit_line("SENTINEL CKQUORUM mymaster").text().starts_with(expected).then_some(())
+        });
+        cluster.kill(position);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn role_gives_the_offset_that_each_follower_has_stored() {
+    let (mut cluster, stalls) = (Cluster::with_data(3, &[]), crate::stalls::Stalls::build());
+    cluster.kill(0);
+    cluster.submit_with_retries(&["SET", "key", "stored"]);
+    cluster.set_shell_prelude(&stalls.prelude());
+    cluster.restart(0);
+    cluster.await_value(0, "key", "stored");
+    stalls.hang_syncs();
+    cluster.submit_with_retries(&["SET", "key", "missed"]);
+    wait_until("only one follower has the leader's offset", || {
+        let [_, offset, Value::List(followers)] = &list(&mut cluster.leader_client(), &["ROLE"])[..] else {
+            return None;
+        };
+        let has_all = |follower: &Value| matches!(follower, Value::List(fields) if fields[2].text() == offset.text());
+        followers.iter().map(has_all).eq([false, true]).then_some(())
+    });
+}
+
+#[test]
 fn a_connection_that_is_used_only_for_a_sentinel_is_told_that_it_has_one() {
     let cluster = Cluster::start(3, &[]);
     let is_sentinel = |client: &mut Client| client.submit(&["INFO", "server"]).text().contains("redis_mode:sentinel");

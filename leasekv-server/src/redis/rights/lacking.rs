@@ -14,7 +14,7 @@ const COMMANDS: &str = "\
     failover function|dump function|restore geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
     georadiusbymember_ro geosearch geosearchstore hotkeys increx lastsave lcs lolwut memory|doctor \
     memory|malloc-stats memory|purge memory|stats migrate module msetex pfdebug pfselftest psync replconf replicaof \
-    restore restore-asking save script|debug script|show sentinel|ckquorum sentinel|config sentinel|debug \
+    restore restore-asking save script|debug script|show sentinel|config sentinel|debug \
     sentinel|flushconfig sentinel|info-cache sentinel|is-master-down-by-addr sentinel|monitor sentinel|myid \
     sentinel|pending-scripts sentinel|remove sentinel|reset sentinel|set sentinel|simulate-failure slaveof swapdb \
     sync trimslots vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim \

@@ -139,6 +139,7 @@ pub(super) fn answer(
         Command::Role if is_standalone => standalone::role(shared, reply),
         Command::Role => sentinel::role(shared, reply),
         Command::SentinelGetmasteraddrbyname => sentinel::address(args[2], shared, reply),
+        Command::SentinelMaster if spec.tag == Tag::SentinelCkquorum => sentinel::check_quorum(&shared.node, reply),
         Command::SentinelMaster => sentinel::master(shared, reply),
         Command::SentinelMasters => {
             reply.array(1);

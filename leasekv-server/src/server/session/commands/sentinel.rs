@@ -9,6 +9,7 @@
 
 use super::cluster::{self, NodeInfo};
 use crate::member::goal::Health;
+use crate::member::peers::handshake::DiskState;
 use crate::redis::{Error, Reply, Spec};
 use crate::server::process::node::Node;
 use crate::server::session::client::Client;
@@ -93,6 +94,23 @@ pub(super) fn failover(name: &[u8], node: &mut Node) -> Result<(), Error> {
     }
 }
 
+/// Replies to `SENTINEL CKQUORUM`. A voter is usable if it is connected with this member, and can store its vote.
+pub(super) fn check_quorum(node: &Node, reply: &mut Reply<'_>) {
+    let is_usable =
+        |id| (id == node.identity.id || node.peers.is_linked(id)) && node.peers.disk(id) == DiskState::Works;
+    let members = node.member.members();
+    let usable = members.voters().iter().filter(|id| is_usable(**id)).count();
+    match members.is_quorum(is_usable) {
+        true => {
+            reply.simple(&format!("OK {usable} usable Sentinels. Quorum and failover authorization can be reached"))
+        }
+        false => reply.error(&Error::new(format!(
+            "NOQUORUM {usable} usable Sentinels. Not enough available Sentinels to reach the specified quorum for this \
+             master. Not enough available Sentinels to reach the majority and authorize a failover"
+        ))),
+    }
+}
+
 /// Replies to `SENTINEL MASTER`.
 pub(super) fn master(shared: &Shared, reply: &mut Reply<'_>) {
     let members = cluster::members(shared);
@@ -174,7 +192,9 @@ pub(super) fn role(shared: &Shared, reply: &mut Reply<'_>) {
             reply.array(3);
             reply.bulk(follower.host.as_bytes());
             reply.bulk(follower.port.to_string().as_bytes());
-            reply.bulk(offset.to_string().as_bytes());
+            let matched = shared.member().consensus().match_indices().find(|(id, _)| *id == follower.id);
+            let stored = matched.map_or(0, |(_, index)| index.min(shared.member().commit_index()).0);
+            reply.bulk(stored.to_string().as_bytes());
         }
     } else {
         let link = match shared.node.claimed_leader() {
