@@ -26,7 +26,7 @@ use leasekv_server::server::event_loop;
 use leasekv_server::server::process::{logging, service};
 use leasekv_server::server::storage::replay::marker;
 use leasekv_server::server::tools::import::{self, Destination};
-use leasekv_server::server::tools::{dump, history, members, remote};
+use leasekv_server::server::tools::{dump, history, members, remote, status};
 
 /// Lua allocates through it, too. Unlike glibc's, it can return memory to the system without locking the heap.
 /// `allocator.c` has its early settings. AddressSanitizer sees only the blocks of the system's allocator.
@@ -269,7 +269,7 @@ fn read_config_file(arguments: &mut Arguments) -> Result<(), Fatal> {
     Ok(arguments.given.parse_file(file, &text)?)
 }
 
-/// Runs `leasekv-server member`. An error means that the arguments cannot be used.
+/// Runs `leasekv-server member` or `status`. An error means that the arguments cannot be used.
 fn member(mut arguments: Arguments) -> Result<ExitCode, String> {
     end_on_signals();
     read_config_file(&mut arguments)?;
@@ -289,9 +289,16 @@ fn member(mut arguments: Arguments) -> Result<ExitCode, String> {
         members::recovery::recover(&settings)
     } else if found.contains_key("force") {
         return Err("--force works only with `member recover`".to_owned());
+    } else if command == ["status"] {
+        let settings = settings(Purpose::Client)?;
+        let report = status::ask(read_all_members(&found, &settings)?, &settings, read_timeout(&found, "5")?)?;
+        print(&if found.contains_key("json") { report.json() } else { report.table() });
+        return Ok(ExitCode::from(report.exit_status()));
     } else {
         let (request, settings) = (member_request(&command)?, settings(Purpose::Client)?);
-        let (at, timeout) = (read_at(&found, &settings)?, read_timeout(&found, "600")?);
+        // An outdated config file must not lead a change to another cluster.
+        let find = if matches!(command[..], ["list" | "verify"]) { read_all_members } else { read_at };
+        let (at, timeout) = (find(&found, &settings)?, read_timeout(&found, "600")?);
         let report = |reason: &str| drop(writeln!(std::io::stderr(), "waiting: {reason}"));
         if command == ["verify"] {
             return Ok(match members::verifying::verify(at, &settings, timeout, report) {
@@ -326,6 +333,17 @@ fn read_at(found: &BTreeMap<&str, String>, settings: &Settings) -> Result<Vec<St
         Some(at) => read_addresses(at).ok_or(format!("--at {at:?}: expected {ADDRESSES}")),
         None => Ok(vec![remote::own_address(settings.listen).to_string()]),
     }
+}
+
+/// Like [`read_at`], but without `--at` it adds the other members that the options name.
+fn read_all_members(found: &BTreeMap<&str, String>, settings: &Settings) -> Result<Vec<String>, String> {
+    let mut at = read_at(found, settings)?;
+    if !found.contains_key("at") {
+        let own = at[0].clone();
+        let named = settings.members.iter().chain(settings.peers.values()).chain(&settings.join);
+        at.extend(named.filter(|address| **address != own).cloned());
+    }
+    Ok(at)
 }
 
 fn read_timeout(found: &BTreeMap<&str, String>, default: &str) -> Result<Duration, String> {

@@ -70,7 +70,9 @@ const CASES: &[(&str, i32, &str)] = &[
     ("--insecure=yes", 2, "--insecure takes no value"),
     ("--dump=", 2, "--dump takes no value"),
     ("--help=x", 2, "--help takes no value"),
-    ("help", 2, "unexpected argument help;"),
+    ("help", 2, "unexpected argument help; use `leasekv-server --help`"),
+    ("backup", 2, "`leasekv-server --dump "),
+    ("--config good.conf restore backup", 2, "`leasekv-server import FILE"),
     ("''", 2, "unexpected argument \"\";"),
     ("--dump --data d member list", 2, "unexpected argument member;"),
     ("--dump --check-backup -", 2, "separate commands"),
@@ -93,6 +95,12 @@ const CASES: &[(&str, i32, &str)] = &[
     ("cluster --replicas --help", 0, "--keep"),
     ("cluster nonsense -h", 0, "--keep"),
     ("cluster --version", 2, "unknown option --version;"),
+    // status
+    ("status --nonsense -h", 0, "--json"),
+    ("--config good.conf status --listen UP --timeout 60", 0, "healthy"),
+    ("status --at UP now", 2, "unexpected argument now;"),
+    ("status --at UP --timeout 0", 2, "expected a time above 0"),
+    ("member list --at UP --json", 2, "unknown option --json;"),
     // member
     ("member list --at UP", 0, "0001"),
     ("member --at UP list", 0, "0001"),

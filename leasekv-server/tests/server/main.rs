@@ -70,6 +70,7 @@ mod skipping;
 mod slow_disks;
 mod standalone;
 mod starting;
+mod status;
 mod switching;
 mod tls;
 mod together;

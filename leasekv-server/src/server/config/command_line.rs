@@ -21,6 +21,7 @@ leasekv-server --data DIR [OPTIONS]
        leasekv-server --config FILE --list-writes [--since TIME|INDEX] [--until TIME|INDEX]
        leasekv-server --dump --at HOST:PORT,... [OPTIONS]
        leasekv-server --check-backup FILE
+       leasekv-server status [OPTIONS]
        leasekv-server member COMMAND [OPTIONS]
        leasekv-server import URL|FILE [OPTIONS]
        leasekv-server cluster [OPTIONS]";
@@ -59,6 +60,17 @@ Exit status:
   2 an option, a file or an address cannot be used
   With --check-backup: 0 whole, 1 not whole, 2 unreadable,
   3 made by an earlier release, without a checksum";
+
+const STATUS_NOTES: &str = "\
+Examples:
+  leasekv-server status --config /etc/leasekv/server.conf
+  leasekv-server status --at 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001 --json
+
+Exit status:
+  0 healthy
+  1 serving with a problem
+  2 an option, a file or the password cannot be used
+  3 not serving";
 
 const MEMBER_NOTES: &str = "\
 Arguments:
@@ -137,6 +149,16 @@ const COMMAND_LINE_OPTIONS: &[OptionSpec] = &[
 /// The hidden option with which a package is built.
 const WRITE_MANUALS: &str = "write-manuals";
 
+/// The options of `status`, in addition to those of a server.
+#[rustfmt::skip]
+const STATUS_OPTIONS: &[OptionSpec] = &[
+    option("at", "HOST:PORT,...", "Any members of the cluster [default: the server at --listen, and those in --members, --peers or --join]"),
+    option("config", "FILE", "A server's config file, for its addresses, password and TLS files"),
+    option("timeout", "SECONDS", "Wait this long for the cluster to be healthy [default: 5]"),
+    option("user", "NAME", "Log in as this user, whose password is in --password-file"),
+    option("json", "", "Print the report as JSON"),
+];
+
 /// The commands of `member`: name, operands and description.
 #[rustfmt::skip]
 const MEMBER_COMMANDS: [(&str, &[&str], &str); 7] = [
@@ -182,8 +204,8 @@ const IMPORT_OPTIONS: &[OptionSpec] = &[
     option("source-key", "FILE", "The key of --source-cert"),
 ];
 
-/// The options of a server that `import --help` lists.
-const SHARED_WITH_IMPORT: [&str; 2] = ["password-file", "tls-ca"];
+/// The options of a server that `import --help` and `status --help` list.
+const SHARED_WITH_CLIENTS: [&str; 2] = ["password-file", "tls-ca"];
 
 /// The ID of the operand of `import`.
 const SOURCE: &str = "URL|FILE";
@@ -210,6 +232,7 @@ pub enum Invocation {
     WriteManuals(PathBuf),
     /// Run a server, `--dump`, `--list-writes` or `--check-backup`.
     Server(Arguments),
+    /// Run a command of `member`, or `status`. The first operand says which.
     Member(Arguments),
     /// Run `import`. There is exactly one operand.
     Import(Arguments),
@@ -244,6 +267,9 @@ pub fn parse(arguments: &[String]) -> Result<Invocation, String> {
     if arguments.first().is_some_and(|first| first == "import") {
         return parse_import(&arguments[1..]);
     }
+    if arguments.first().is_some_and(|first| first == "status") {
+        return parse_status(&arguments[1..]);
+    }
     if asks_for_help(arguments) {
         return Ok(Invocation::Print(help(if is_member { member } else { program }(Scope::Documented))));
     }
@@ -260,7 +286,7 @@ pub fn parse(arguments: &[String]) -> Result<Invocation, String> {
     Arguments::default().with(&matches, COMMAND_LINE_OPTIONS).map(Invocation::Server)
 }
 
-/// Moves `member` or `import` in front of a leading `--config FILE`, which the Docker image puts before all arguments.
+/// Moves a command in front of a leading `--config FILE`, which the Docker image puts before all arguments.
 fn with_command_first(arguments: &[String]) -> Vec<String> {
     let mut arguments = arguments.to_vec();
     let position = match arguments.first().map(String::as_str) {
@@ -268,7 +294,7 @@ fn with_command_first(arguments: &[String]) -> Vec<String> {
         Some(first) if first.starts_with("--config=") => 1,
         _ => 0,
     };
-    if arguments.get(position).is_some_and(|word| word == "member" || word == "import") {
+    if arguments.get(position).is_some_and(|word| ["status", "member", "import"].contains(&word.as_str())) {
         arguments[..=position].rotate_right(1);
     }
     arguments
@@ -297,6 +323,14 @@ fn parse_member(arguments: &[String]) -> Result<Arguments, String> {
         parsed.operands.push(operand.clone());
     }
     Ok(parsed)
+}
+
+fn parse_status(arguments: &[String]) -> Result<Invocation, String> {
+    if asks_for_help(arguments) {
+        return Ok(Invocation::Print(help(status(Scope::Documented))));
+    }
+    let parsed = Arguments { operands: vec!["status".to_owned()], ..Arguments::default() };
+    parsed.with(&matches(status(Scope::Accepted), arguments)?, STATUS_OPTIONS).map(Invocation::Member)
 }
 
 fn parse_import(arguments: &[String]) -> Result<Invocation, String> {
@@ -362,9 +396,11 @@ impl Arguments {
     }
 }
 
-/// The whole program, with `member`, `import` and `cluster`.
+/// The whole program, with its commands.
 pub(super) fn program(scope: Scope) -> Command {
-    server(scope).subcommands([member(scope), import(scope), cluster(scope)]).args_conflicts_with_subcommands(true)
+    server(scope)
+        .subcommands([status(scope), member(scope), import(scope), cluster(scope)])
+        .args_conflicts_with_subcommands(true)
 }
 
 fn server(scope: Scope) -> Command {
@@ -383,6 +419,16 @@ fn server(scope: Scope) -> Command {
     }
     let hidden = (scope == Scope::Accepted).then(|| argument(&option(WRITE_MANUALS, "DIR", "")).hide(true));
     command.args(arguments).args(hidden)
+}
+
+fn status(scope: Scope) -> Command {
+    let is_listed =
+        |name: &str| SHARED_WITH_CLIENTS.contains(&name) || STATUS_OPTIONS.iter().any(|own| own.name == name);
+    command("status")
+        .about("Ask all members, and say whether the cluster is healthy")
+        .override_usage(format!("{PROGRAM} status [OPTIONS]"))
+        .after_help(STATUS_NOTES)
+        .args(arguments(STATUS_OPTIONS).filter(|arg| scope == Scope::Accepted || is_listed(arg.get_id().as_str())))
 }
 
 fn member(scope: Scope) -> Command {
@@ -406,7 +452,7 @@ fn member(scope: Scope) -> Command {
 }
 
 fn import(scope: Scope) -> Command {
-    let is_listed = |name: &str| SHARED_WITH_IMPORT.contains(&name) || IMPORT_OPTIONS.iter().any(|it| it.name == name);
+    let is_listed = |name: &str| SHARED_WITH_CLIENTS.contains(&name) || IMPORT_OPTIONS.iter().any(|it| it.name == name);
     let source = Arg::new(SOURCE).value_hint(ValueHint::FilePath).help("The source of the keys");
     command("import")
         .about("Copy the keys of a running Redis, or of a backup, into an empty cluster; repeat it to continue after a failure")
@@ -485,7 +531,18 @@ fn unexpected(argument: &str, command: &Command) -> String {
     let hint = suggestion(name, "--", command.get_arguments().filter_map(Arg::get_long));
     match argument.starts_with('-') && argument != "-" {
         true => format!("unknown option {}{}", shown(name), hint.as_deref().unwrap_or("; see --help")),
-        false => format!("unexpected argument {}; see --help", shown(argument)),
+        false => format!("unexpected argument {}; {}", shown(argument), advice(argument)),
+    }
+}
+
+/// Names the right command for a word that other programs have as one.
+fn advice(word: &str) -> &'static str {
+    match word {
+        "backup" | "dump" => "make a backup with `leasekv-server --dump --at HOST:PORT > FILE`",
+        "restore" => "restore a backup with `leasekv-server import FILE --at HOST:PORT`",
+        "help" => "use `leasekv-server --help`",
+        "version" => "use `leasekv-server --version`",
+        _ => "see --help",
     }
 }
 

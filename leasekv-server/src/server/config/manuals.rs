@@ -47,7 +47,7 @@ fn completions(shell: Shell, name: &str) -> Vec<u8> {
     script
 }
 
-/// One page for the whole program, with a section for each of `member`, `import` and `cluster`.
+/// One page for the whole program, with a section for each of `status`, `member`, `import` and `cluster`.
 fn man_page() -> io::Result<Vec<u8>> {
     let program = command_line::program(Scope::Documented);
     let mut page = Vec::new();

@@ -6,6 +6,7 @@
 //! | [`history`] | `--list-writes`, and the keys of a past moment: reads a member's history |
 //! | [`dump`] | `--dump`: prints all keys as a backup |
 //! | [`members`] | `member`, `--join` and `--members`: lists, changes and compares the members |
+//! | [`status`] | `status`: says whether the cluster is healthy |
 //! | [`import`] | `import`: copies the keys of a Redis or of a backup into a cluster |
 
 pub mod dump;
@@ -13,3 +14,4 @@ pub mod history;
 pub mod import;
 pub mod members;
 pub mod remote;
+pub mod status;

@@ -1,4 +1,4 @@
-//! A blocking connection to a server, for `--dump`, `--join`, `member` and `import`.
+//! A blocking connection to a server, for `--dump`, `--join`, `member`, `status` and `import`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,6 +11,9 @@ use crate::server::process::tls;
 
 /// The maximum size of a reply that is read into memory, in bytes.
 const MAX_BYTES: u64 = 16 << 10;
+
+/// The error of a connection on which a read or a write has timed out.
+pub(super) const NO_REPLY: &str = "it does not reply";
 
 /// The most reasons that [`Reported`] remembers.
 const MAX_REPORTED: usize = 256;
@@ -98,7 +101,7 @@ impl ErrorReply<'_> {
 impl From<io::Error> for RequestError {
     fn from(error: io::Error) -> RequestError {
         RequestError::Connection(match error.kind() {
-            ErrorKind::WouldBlock => "it does not reply".to_owned(),
+            ErrorKind::WouldBlock => NO_REPLY.to_owned(),
             _ => tls::error_in(&error).map_or_else(|| error.to_string(), tls::describe),
         })
     }

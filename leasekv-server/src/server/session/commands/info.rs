@@ -277,8 +277,21 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
     to.add("state_age_ms", age);
     to.add("master_repl_offset", log.commit_index());
     to.add("ready", u8::from(node.problem().is_none()));
+    if let Some(problem) = node.problem() {
+        to.add("not_ready_reason", problem);
+    }
+    to.add("commit_wait_ms", node.member.commit_wait(node.now()).as_millis());
     to.add("voters", voters);
     to.add("learners", learners);
+    let peers = consensus.members().peers();
+    if !is_standalone && !peers.is_empty() {
+        let addresses =
+            peers.iter().chain([&node.identity.id]).filter_map(|id| Some(format!("{id}={}", node.address(*id)?)));
+        to.add("member_addresses", addresses.collect::<Vec<_>>().join(","));
+        let unlinked = peers.iter().filter(|id| !node.peers.is_linked(**id)).map(ToString::to_string);
+        let unlinked = unlinked.collect::<Vec<_>>().join(",");
+        to.add("unlinked_members", if unlinked.is_empty() { "-" } else { &unlinked });
+    }
     if !lags.is_empty() {
         let list = |value: fn(&metrics::Lag) -> u128| {
             let pairs = lags.iter().map(|lag| format!("{}={}", lag.member, value(lag)));

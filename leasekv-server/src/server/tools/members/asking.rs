@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(40);
 /// present member.
 const REDIRECTING: Duration = Duration::from_secs(1);
 /// The longest wait for a connection or a reply, after which another member is tried.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a new member keeps trying to join the cluster.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a learner without a log keeps trying to announce its address.

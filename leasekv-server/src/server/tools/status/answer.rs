@@ -1,0 +1,79 @@
+//! What one server says about itself and its cluster. Earlier releases lack some fields.
+
+use std::collections::BTreeMap;
+
+use leasekv::consensus::members::MAX_MEMBERS;
+
+/// The latest result from each address.
+pub(super) type Answers = BTreeMap<String, Result<Answer, Failure>>;
+
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// The connection has not failed, but there is no recent reply.
+    Silent,
+    Unavailable(String),
+    /// The server refuses this tool, which says nothing about its health.
+    Refused(String),
+}
+
+#[derive(Debug)]
+pub(super) struct Answer {
+    pub(super) info: String,
+    /// The table of `member list`, or the leader's address if the server has redirected that request.
+    pub(super) list: Result<String, String>,
+}
+
+/// A member as another one sees it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Listed<'a> {
+    pub(super) id: &'a str,
+    pub(super) address: &'a str,
+    pub(super) role: Option<&'a str>,
+    pub(super) state: Option<&'a str>,
+}
+
+impl Answer {
+    pub(super) fn field(&self, name: &str) -> Option<&str> {
+        self.info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    }
+
+    pub(super) fn number(&self, name: &str) -> Option<u64> {
+        self.field(name)?.parse().ok()
+    }
+
+    /// Reads a field of the form `ID=VALUE,...`.
+    pub(super) fn by_member(&self, name: &str) -> BTreeMap<&str, &str> {
+        self.field(name).unwrap_or_default().split(',').filter_map(|pair| pair.split_once('=')).collect()
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        self.field("raft_role") == Some("leader") && self.list.is_ok()
+    }
+
+    /// The ID of the leader from which this follower has just heard. A busy leader still sends heartbeats.
+    pub(super) fn heard_leader(&self) -> Option<&str> {
+        self.field("leader").filter(|id| *id != "-" && self.number("master_last_io_seconds_ago") == Some(0))
+    }
+
+    /// The members that this server names. A follower of an earlier release names only its leader.
+    pub(super) fn members(&self) -> Vec<Listed<'_>> {
+        match &self.list {
+            Ok(table) => table.lines().skip(1).filter_map(read_line).take(MAX_MEMBERS).collect(),
+            Err(leader_address) => {
+                let leader = self.field("leader").filter(|id| *id != "-");
+                let mut addresses = self.by_member("member_addresses");
+                if addresses.is_empty() {
+                    addresses.extend(leader.map(|id| (id, leader_address.as_str())));
+                }
+                let role = |id| (leader == Some(id)).then_some("leader");
+                let members = addresses.into_iter().take(MAX_MEMBERS);
+                members.map(|(id, address)| Listed { id, address, role: role(id), state: None }).collect()
+            }
+        }
+    }
+}
+
+fn read_line(line: &str) -> Option<Listed<'_>> {
+    let mut cells = line.split("  ").map(str::trim).filter(|cell| !cell.is_empty());
+    Some(Listed { id: cells.next()?, address: cells.next()?, role: cells.next(), state: cells.next() })
+}

@@ -1,0 +1,212 @@
+//! Makes the report from the servers' answers.
+
+use std::collections::BTreeSet;
+
+use super::answer::{Answer, Answers, Failure, Listed};
+use super::{Report, Row, Verdict};
+
+/// A follower with this lag has a problem.
+const LONG_LAG_MS: u64 = 5_000;
+/// A leader whose oldest uncommitted entry has this age has a problem.
+const SLOW_COMMIT_MS: u64 = 1_000;
+/// From this age of that entry on, the cluster is not serving.
+const STUCK_COMMIT_MS: u64 = 10_000;
+
+pub(super) fn judge(answers: &Answers) -> Report {
+    // The best informed server: the latest leader, or else one of its followers.
+    let view = answers.values().flatten().max_by_key(|answer| {
+        (answer.number("term"), answer.leads(), answer.heard_leader().is_some(), answer.members().len())
+    });
+    let (mut rows, mut shown) = (Vec::new(), BTreeSet::new());
+    if let Some(view) = view {
+        for member in view.members() {
+            let answer = answer_of(member, answers);
+            shown.extend(answer.map(|answer| answer.field("run_id")));
+            rows.push(member_row(member, answer, view, answers));
+        }
+    }
+    // A config file may name former members, so an address that is not listed counts only if a server answers there.
+    for (address, result) in answers {
+        let (answer, problem) = match result {
+            Err(_) if view.is_none() => (None, Some(absence(result, None))),
+            Ok(answer) if shown.insert(answer.field("run_id")) => match view.is_some_and(Answer::leads) {
+                true => (Some(answer), Some("no member: the leader does not list this server".to_owned())),
+                false => (Some(answer), own_problem(answer)),
+            },
+            _ => continue,
+        };
+        rows.push(Row { problem, ..own_row(address, answer) });
+    }
+    let (verdict, reason) = match view {
+        Some(view) => verdict(view, &rows),
+        None => (Verdict::NotServing, "no member answers. If there are others, name them in --at".to_owned()),
+    };
+    Report { rows, verdict, reason }
+}
+
+/// A member may answer at another address than the listed one, as behind a forwarded port.
+fn answer_of<'a>(member: Listed<'_>, answers: &'a Answers) -> Option<&'a Answer> {
+    let mut candidates = answers.get(member.address).into_iter().chain(answers.values()).flatten();
+    candidates.find(|answer| answer.field("member") == Some(member.id))
+}
+
+fn own_row(address: &str, answer: Option<&Answer>) -> Row {
+    let field = |name| Some(answer?.field(name)?.to_owned());
+    let role = field("raft_role").map(|role| if role.ends_with("candidate") { "follower".to_owned() } else { role });
+    Row { id: field("member"), address: address.to_owned(), role, version: field("leasekv_version"), ..Row::default() }
+}
+
+fn member_row(member: Listed<'_>, answer: Option<&Answer>, view: &Answer, answers: &Answers) -> Row {
+    let lag = |name| match view.leads() && view.field("member") == Some(member.id) {
+        true => Some(0),
+        false => view.by_member(name).get(member.id)?.parse::<u64>().ok(),
+    };
+    let (lag_entries, lag_ms) = match lag("follower_lag_entries") {
+        // A leader counts its whole log for a member that has been absent since the election.
+        entries if answer.is_none() && entries == view.number("commit_index") => (None, None),
+        entries => (entries, lag("follower_lag_ms")),
+    };
+    let is_heard = match member.state {
+        Some(state) => Some(state != "unreachable"),
+        None if view.heard_leader() == Some(member.id) => Some(true),
+        None => view.field("unlinked_members").map(|ids| !ids.contains(member.id)),
+    };
+    let problem = match answer {
+        None => Some(absence(answers.get(member.address).unwrap_or(&Err(Failure::Silent)), is_heard)),
+        Some(answer) => own_problem(answer).or_else(|| {
+            // A member that is down has its own line.
+            let is_unlinked = |other: &Listed<'_>| {
+                answer.field("unlinked_members").is_some_and(|ids| ids.contains(other.id))
+                    && answer_of(*other, answers).is_some()
+            };
+            match (view.members().into_iter().find(is_unlinked), lag_ms) {
+                (Some(other), _) => Some(format!("no link: it is not connected with member {} both ways", other.id)),
+                _ if view.leads() && is_heard == Some(false) => Some("no link: the leader does not hear it".to_owned()),
+                (_, Some(LONG_LAG_MS..)) => Some(format!("lags: it lacks {} of the committed entries", lag_entries?)),
+                _ => None,
+            }
+        }),
+    };
+    let own = own_row(member.address, answer);
+    let role = member.role.map(str::to_owned).or(own.role);
+    Row { id: Some(member.id.to_owned()), role, lag_entries, lag_ms, problem, ..own }
+}
+
+/// Why a member has not answered. A busy one keeps in touch with the others from a thread, and a frozen one does not.
+fn absence(result: &Result<Answer, Failure>, is_heard: Option<bool>) -> String {
+    let text = match (result, is_heard) {
+        (Ok(_), _) => "unreachable: another server has its address",
+        (Err(Failure::Unavailable(reason) | Failure::Refused(reason)), _) => reason.as_str(),
+        (Err(Failure::Silent), Some(true)) => "busy: it does not reply, but other members hear it",
+        (Err(Failure::Silent), Some(false)) => "frozen: it does not reply, and other members do not hear it",
+        (Err(Failure::Silent), None) => "no reply: it is busy or frozen, and no other member tells which",
+    };
+    text.to_owned()
+}
+
+fn own_problem(answer: &Answer) -> Option<String> {
+    // Writes are refused before the keys reach the limit.
+    let full = answer.number("maxmemory").filter(|bytes| *bytes > 0).map(|bytes| bytes - bytes / 100);
+    if answer.number("ready") == Some(0) {
+        Some(format!("not ready: {}", answer.field("not_ready_reason").unwrap_or("its log and /ready say why")))
+    } else if let Some(ms @ SLOW_COMMIT_MS..) = answer.number("commit_wait_ms") {
+        Some(format!(
+            "slow commits: a write has waited for {} s. Check the disks, or try `member transfer`",
+            ms / 1_000
+        ))
+    } else if answer.number("disk_short") == Some(1) {
+        Some("disk nearly full: delete keys, or enlarge it".to_owned())
+    } else if full.is_some() && answer.number("used_memory") >= full {
+        Some("memory full: delete keys, or raise --max-memory".to_owned())
+    } else {
+        None
+    }
+}
+
+fn verdict(view: &Answer, rows: &[Row]) -> (Verdict, String) {
+    if !view.leads() {
+        return match view.heard_leader() {
+            Some(leader) => (Verdict::Problem, format!("member {leader} leads, but has not answered")),
+            None => (Verdict::NotServing, "there is no leader".to_owned()),
+        };
+    }
+    let leader = view.field("member").unwrap_or("-");
+    let mut voters = view.members();
+    voters.retain(|member| member.role != Some("learner"));
+    let working = voters.iter().filter(|member| matches!(member.state, Some("up to date" | "catching up"))).count();
+    let sick: Vec<&str> = rows.iter().filter(|row| row.problem.is_some()).filter_map(|row| row.id.as_deref()).collect();
+    if working <= voters.len() / 2 {
+        (Verdict::NotServing, format!("member {leader} leads, but has no working majority"))
+    } else if view.number("commit_wait_ms") >= Some(STUCK_COMMIT_MS) {
+        (Verdict::NotServing, format!("member {leader} leads, but completes no write in time"))
+    } else if sick.is_empty() {
+        (Verdict::Healthy, format!("member {leader} leads"))
+    } else {
+        (Verdict::Problem, format!("member {leader} leads; look at {}", sick.join(", ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TABLE: &str = "ID    ADDRESS  ROLE      STATE\n\
+                         0001  a:1      leader    up to date\n\
+                         0002  b:1      follower  up to date\n\
+                         0003  c:1      follower  catching up\n";
+
+    /// Three members, of which the first leads. Each has only the fields of 0.6.0, and its `changes`.
+    fn answers(changes: [&str; 3]) -> Answers {
+        let members = ["a:1", "b:1", "c:1"].into_iter().zip(changes).zip(1..).map(|((address, changes), id)| {
+            let (role, list) = match id {
+                1 => ("leader", Ok(TABLE.to_owned())),
+                _ => ("follower\nmaster_last_io_seconds_ago:0", Err("a:1".to_owned())),
+            };
+            let info =
+                format!("{changes}\nrun_id:{id}\nmember:000{id}\nleader:0001\nterm:2\nready:1\nraft_role:{role}");
+            (address.to_owned(), Ok(Answer { info, list }))
+        });
+        members.collect()
+    }
+
+    fn problems(report: &Report) -> Vec<&str> {
+        report
+            .rows
+            .iter()
+            .map(|row| row.problem.as_ref().and_then(|text| text.split(':').next()).unwrap_or(""))
+            .collect()
+    }
+
+    #[test]
+    fn each_problem_is_on_the_line_of_its_member() {
+        use Verdict::{Healthy, NotServing, Problem};
+        for (changes, expected, verdict) in [
+            (["follower_lag_entries:0003=9\nfollower_lag_ms:0003=900", "", ""], ["", "", ""], Healthy),
+            (["follower_lag_entries:0003=9\nfollower_lag_ms:0003=6000", "", ""], ["", "", "lags"], Problem),
+            (["commit_wait_ms:2000", "", ""], ["slow commits", "", ""], Problem),
+            (["commit_wait_ms:20000", "", ""], ["slow commits", "", ""], NotServing),
+            (["", "unlinked_members:0003", "unlinked_members:0002"], ["", "no link", "no link"], Problem),
+            (["", "disk_short:1", "ready:0"], ["", "disk nearly full", "not ready"], Problem),
+            (["maxmemory:500\nused_memory:499", "maxmemory:0\nused_memory:6", ""], ["memory full", "", ""], Problem),
+        ] {
+            let report = judge(&answers(changes));
+            assert_eq!((problems(&report), report.verdict), (expected.to_vec(), verdict), "{changes:?}");
+        }
+    }
+
+    #[test]
+    fn followers_of_an_earlier_release_tell_that_their_leader_is_busy() {
+        let mut answers = answers([""; 3]);
+        answers.insert("a:1".to_owned(), Err(Failure::Silent));
+        let report = judge(&answers);
+        assert_eq!((problems(&report), report.verdict), (vec!["busy", "", ""], Verdict::Problem));
+    }
+
+    #[test]
+    fn a_servers_text_is_escaped() {
+        let report = judge(&answers(["", "ready:0\nnot_ready_reason:\"\\\x1b", ""]));
+        let json: serde_json::Value = serde_json::from_str(&report.json()).expect("JSON");
+        assert_eq!(json["members"][1]["problem"], "not ready: \"\\\u{fffd}");
+        assert!(!report.table().contains('\x1b'));
+    }
+}

@@ -1,0 +1,91 @@
+//! `leasekv-server status`: asks all members, and says whether the cluster is healthy.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | this one | the report, as a table and as JSON |
+//! | `polling` | finds the members, and asks them until the cluster is healthy or the time is over |
+//! | `answer` | what one server says |
+//! | `judging` | makes the report from the answers, without I/O |
+
+mod answer;
+mod judging;
+mod polling;
+
+use leasekv::text::printable;
+
+pub use polling::ask;
+
+/// The state of a cluster and of its members.
+#[derive(Debug)]
+pub struct Report {
+    rows: Vec<Row>,
+    verdict: Verdict,
+    reason: String,
+}
+
+/// The values are the exit statuses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Healthy = 0,
+    Problem = 1,
+    NotServing = 3,
+}
+
+/// The line of one server. `None` is unknown, or no problem.
+#[derive(Debug, Default)]
+struct Row {
+    id: Option<String>,
+    address: String,
+    role: Option<String>,
+    version: Option<String>,
+    lag_entries: Option<u64>,
+    lag_ms: Option<u64>,
+    problem: Option<String>,
+}
+
+impl Report {
+    pub fn exit_status(&self) -> u8 {
+        self.verdict as u8
+    }
+
+    fn verdict_name(&self) -> &'static str {
+        match self.verdict {
+            Verdict::Healthy => "healthy",
+            Verdict::Problem => "serving with a problem",
+            Verdict::NotServing => "not serving",
+        }
+    }
+
+    pub fn table(&self) -> String {
+        let width = self.rows.iter().map(|row| row.address.len()).fold(7, usize::max).min(256);
+        let mut text = format!("ID    {:width$}  ROLE      VERSION  LAG      PROBLEM\n", "ADDRESS");
+        for row in &self.rows {
+            let lag = row.lag_ms.map(|ms| format!("{:.1}s", ms as f64 / 1e3));
+            let [id, role, version, lag, problem] =
+                [&row.id, &row.role, &row.version, &lag, &row.problem].map(|cell| cell.as_deref().unwrap_or("-"));
+            text += &printable(&format!("{id:4}  {:width$}  {role:8}  {version:7}  {lag:7}  {problem}", row.address));
+            text.push('\n');
+        }
+        format!("{text}{}: {}\n", self.verdict_name(), printable(&self.reason))
+    }
+
+    pub fn json(&self) -> String {
+        let quoted = |text: &str| format!("\"{}\"", printable(text).replace('\\', r"\\").replace('"', "\\\""));
+        let members = self.rows.iter().map(|row| {
+            let fields = [
+                ("id", row.id.as_deref().map(quoted)),
+                ("address", Some(quoted(&row.address))),
+                ("role", row.role.as_deref().map(quoted)),
+                ("version", row.version.as_deref().map(quoted)),
+                ("lag_entries", row.lag_entries.map(|entries| entries.to_string())),
+                ("lag_ms", row.lag_ms.map(|ms| ms.to_string())),
+                ("problem", row.problem.as_deref().map(quoted)),
+            ];
+            let fields = fields.map(|(name, value)| format!("\"{name}\":{}", value.as_deref().unwrap_or("null")));
+            format!("{{{}}}", fields.join(","))
+        });
+        let (verdict, reason) = (self.verdict_name(), quoted(&self.reason));
+        let members = members.collect::<Vec<_>>().join(",");
+        format!("{{\"verdict\":\"{verdict}\",\"reason\":{reason},\"members\":[{members}]}}\n")
+    }
+}

@@ -1,0 +1,106 @@
+//! Asks each server on a thread of its own, so that no frozen member or slow name lookup delays the report.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::answer::{Answer, Answers, Failure};
+use super::{Report, Verdict, judging};
+use crate::server::config::settings::Settings;
+use crate::server::session::commands::members::COMMAND;
+use crate::server::tools::members::asking::{MAX_ADDRESSES, TIMEOUT, explained};
+use crate::server::tools::remote::{ErrorReply, NO_REPLY, RequestError, Server};
+
+const INTERVAL: Duration = Duration::from_millis(200);
+/// How long an answer counts. Also how long a silent address that is no member's delays the report.
+const MAX_AGE: Duration = Duration::from_secs(2);
+
+/// Asks the servers in `at`, and the members that they name, until the cluster is healthy or `timeout` has passed.
+///
+/// # Errors
+///
+/// If all servers that reply refuse the request, as for a wrong password, or if no thread can be started.
+pub fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -> Result<Report, String> {
+    let began = Instant::now();
+    let (sender, results) = sync_channel(MAX_ADDRESSES);
+    let (mut answers, mut answered_at) = (Answers::new(), BTreeMap::new());
+    loop {
+        for address in std::mem::take(&mut at) {
+            if answers.len() < MAX_ADDRESSES && !answers.contains_key(&address) {
+                answers.insert(address.clone(), Err(Failure::Silent));
+                let (settings, sender) = (settings.clone(), sender.clone());
+                let started = thread::Builder::new().spawn(move || poll(&address, &settings, &sender));
+                started.map_err(|error| format!("cannot start a thread: {error}"))?;
+            }
+        }
+        if let Ok((address, result)) = results.recv_timeout(INTERVAL.min(timeout.saturating_sub(began.elapsed()))) {
+            at.extend(result.iter().flat_map(Answer::members).map(|member| member.address.to_owned()));
+            answered_at.insert(address.clone(), Instant::now());
+            answers.insert(address, result);
+        }
+        for (address, result) in &mut answers {
+            if result.is_ok() && answered_at[address].elapsed() > MAX_AGE {
+                *result = Err(Failure::Silent);
+            }
+        }
+        let is_over = began.elapsed() >= timeout;
+        if !is_over && answered_at.len() < answers.len() && began.elapsed() < MAX_AGE {
+            continue;
+        }
+        if answers.values().all(Result::is_err)
+            && let Some(Err(Failure::Refused(reason))) =
+                answers.values().find(|result| matches!(result, Err(Failure::Refused(_))))
+        {
+            return Err(reason.clone());
+        }
+        let report = judging::judge(&answers);
+        if is_over || report.verdict == Verdict::Healthy {
+            return Ok(report);
+        }
+    }
+}
+
+/// Asks one server until it refuses, or nobody receives the results.
+fn poll(address: &str, settings: &Settings, results: &SyncSender<(String, Result<Answer, Failure>)>) {
+    let mut connection = None;
+    loop {
+        let result = request(&mut connection, address, settings).map_err(|error| failure(error, address));
+        let is_refused = matches!(result, Err(Failure::Refused(_)));
+        if results.send((address.to_owned(), result)).is_err() || is_refused {
+            return;
+        }
+        thread::sleep(INTERVAL);
+    }
+}
+
+fn request(connection: &mut Option<Server>, address: &str, settings: &Settings) -> Result<Answer, RequestError> {
+    let mut server = connection.take().map_or_else(|| Server::resolve_and_connect(address, settings, TIMEOUT), Ok)?;
+    // `request` shows a carriage return as a question mark.
+    let info = server.request(&["INFO", "server", "memory", "persistence", "replication"])?.replace("?\n", "\n");
+    let list = match server.request(&[COMMAND, "LIST"]) {
+        Ok(table) => Ok(table),
+        Err(error) => match ErrorReply::parse(&error.to_string()) {
+            ErrorReply::Moved(leader) => Err(leader.to_owned()),
+            _ => return Err(error),
+        },
+    };
+    *connection = Some(server);
+    Ok(Answer { info, list })
+}
+
+fn failure(error: RequestError, address: &str) -> Failure {
+    match error {
+        RequestError::Connection(problem) if problem.contains(NO_REPLY) => Failure::Silent,
+        RequestError::Connection(problem) => Failure::Unavailable(format!("unreachable: {problem}")),
+        RequestError::Reply(error) => match ErrorReply::parse(&error) {
+            ErrorReply::NotReady | ErrorReply::TryAgain(_) | ErrorReply::TooManyClients => {
+                Failure::Unavailable(format!("not ready: {error}"))
+            }
+            ErrorReply::NoPermission => {
+                Failure::Refused(format!("the server at {address}: {error}. `status` needs +info +leasekv.member"))
+            }
+            _ => Failure::Refused(explained(&error, address)),
+        },
+    }
+}

@@ -1,0 +1,154 @@
+//! Tests of `leasekv-server status`.
+
+use std::fs;
+use std::process::Command;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::addresses::free_addresses;
+use crate::certificates::Authority;
+use crate::child;
+use crate::client::request;
+use crate::cluster::{Cluster, MEMBERS_PASSWORD, wait_until};
+use crate::operator::{member_command, run_with_status};
+
+const PROBLEM: (&str, i32) = ("serving with a problem", 1);
+const NOT_SERVING: (&str, i32) = ("not serving", 3);
+
+fn status(options: &str) -> Command {
+    let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+    command.arg("status").args(options.split(' '));
+    command
+}
+
+/// A `status` that knows one member, and has ample time.
+fn patient(cluster: &Cluster, position: usize) -> Command {
+    status(&format!("--at {} --timeout 60", cluster.address(position)))
+}
+
+/// Repeats `status` until it gives this verdict, and each member's problem begins with its text. `-` stands for none.
+fn await_report(at: &str, (verdict, exit_status): (&str, i32), problems: &[&str]) -> Value {
+    wait_until("the report is as expected", || {
+        let output = status(&format!("--json --timeout 2 --at {at}")).output().expect("it runs");
+        let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        println!("{report}");
+        let members = report["members"].as_array().expect("a list");
+        let fits = |(member, start): (&Value, &&str)| member["problem"].as_str().unwrap_or("-").starts_with(start);
+        let is_expected = members.len() == problems.len() && members.iter().zip(problems).all(fits);
+        assert_eq!(report["verdict"] == verdict, output.status.code() == Some(exit_status));
+        (is_expected && report["verdict"] == verdict).then_some(report)
+    })
+}
+
+/// The problems of three members, of which one has `problem`.
+fn only(position: usize, problem: &str) -> [&str; 3] {
+    std::array::from_fn(|other| if other == position { problem } else { "-" })
+}
+
+#[test]
+fn a_single_server_is_healthy_until_it_is_frozen_or_stopped() {
+    let mut cluster = Cluster::start(1, &[]);
+    let at = cluster.running_addresses();
+    let report = run_with_status(patient(&cluster, 0).arg("--json"), 0);
+    let member = json!({"id": "0001", "address": at, "role": "leader", "version": env!("CARGO_PKG_VERSION"),
+        "lag_entries": 0, "lag_ms": 0, "problem": null});
+    let expected = json!({"verdict": "healthy", "reason": "member 0001 leads", "members": [member]});
+    assert_eq!(serde_json::from_str::<Value>(&report).expect("JSON"), expected);
+    cluster.signal(0, Signal::STOP);
+    await_report(&at, NOT_SERVING, &["no reply: "]);
+    cluster.kill(0);
+    await_report(&at, NOT_SERVING, &["unreachable: "]);
+}
+
+#[test]
+fn any_member_leads_to_all_others_and_to_learners() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    let learner = cluster.add(free_addresses(1)[0]);
+    cluster.restart_with(learner, &["--learner", "--join", &cluster.running_addresses()]);
+    cluster.await_value(learner, "first", "kept");
+    for position in 0..4 {
+        let text = run_with_status(&mut patient(&cluster, position), 0);
+        assert_eq!([" leader ", " follower ", " learner "].map(|role| text.matches(role).count()), [1, 2, 1], "{text}");
+        assert!(text.lines().last().expect("a verdict").starts_with("healthy: "), "{text}");
+    }
+}
+
+#[test]
+fn a_frozen_leader_is_a_problem_and_a_second_failure_ends_the_service() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    let (at, frozen) = (cluster.running_addresses(), cluster.leader());
+    cluster.signal(frozen, Signal::STOP);
+    let mut problems = only(frozen, "frozen: ");
+    let report = await_report(&at, PROBLEM, &problems);
+    assert_eq!(report["members"][frozen]["role"], "follower");
+    assert_eq!(report["members"][frozen]["lag_ms"], Value::Null, "the new leader has never heard from it");
+
+    let (killed, last) = ((frozen + 1) % 3, (frozen + 2) % 3);
+    cluster.kill(killed);
+    (problems[killed], problems[last]) = ("unreachable: ", "not ready: th");
+    await_report(&at, NOT_SERVING, &problems);
+
+    let mut waiting = patient(&cluster, last);
+    let waiting = std::thread::spawn(move || run_with_status(&mut waiting, 0));
+    cluster.signal(frozen, Signal::CONT);
+    cluster.restart(killed);
+    waiting.join().expect("it waits for the election");
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_member_in_a_long_script_is_busy() {
+    for distance_from_leader in [0, 1] {
+        let cluster = Cluster::with_data(3, &["--max-request-time", "100"]);
+        let busy = (cluster.leader() + distance_from_leader) % 3;
+        let mut client = cluster.client(busy);
+        client.submit(&["READONLY"]);
+        client.send(&request(&["EVAL_RO", "while true do end", "1", "first"])).expect("it is read");
+        let at = cluster.address((busy + 1) % 3).to_string();
+        // The second report comes after a frozen member would have lost its links.
+        for _ in 0..2 {
+            await_report(&at, PROBLEM, &only(busy, "busy: "));
+        }
+    }
+}
+
+#[test]
+fn the_config_file_of_a_stopped_member_leads_to_the_others_with_tls() {
+    let (authority, files) = (Authority::new(), tempfile::tempdir().expect("a directory"));
+    authority.issue(files.path(), "127.0.0.1");
+    let [cert, key, ca, config] =
+        ["cert", "key", "ca", "conf"].map(|name| files.path().join(name).display().to_string());
+    let options = ["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &ca];
+    let mut cluster = Cluster::start_with(3, &options, Some(authority.client_config()));
+    let (own, members, former) = (cluster.address(0), cluster.running_addresses(), free_addresses(1)[0]);
+    fs::write(&config, format!("listen = {own}\nmembers = {members},{former}\ntls-ca = {ca}\n")).expect("a file");
+    run_with_status(&mut status(&format!("--config {config} --timeout 60")), 0);
+    cluster.kill(0);
+    run_with_status(&mut member_command(&format!("list --config {config}")), 0);
+    wait_until("the others serve", || {
+        let output = status(&format!("--config {config} --timeout 2")).output().expect("it runs");
+        output.stdout.ends_with(b"look at 0001\n").then_some(())
+    });
+}
+
+#[test]
+fn a_refused_login_is_no_verdict() {
+    let users = "user default off\nuser watcher on >W +info +leasekv.member\nuser lister on >L +leasekv.member\n";
+    let cluster = Cluster::with_users(3, users, &[]);
+    for (options, password, exit_status, expected) in [
+        (&[][..], MEMBERS_PASSWORD, 0, "healthy"),
+        (&["--user", "watcher"], "W", 0, "healthy"),
+        (&["--user", "lister"], "L", 2, "needs +info +leasekv.member"),
+        (&[], "wrong", 2, "needs its password"),
+    ] {
+        let text = run_with_status(patient(&cluster, 0).args(options).env("LEASEKV_PASSWORD", password), exit_status);
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn servers_of_two_clusters_are_not_healthy() {
+    let clusters = [(); 2].map(|()| Cluster::start(1, &[]));
+    await_report(&clusters.each_ref().map(Cluster::running_addresses).join(","), PROBLEM, &["-", "no member: "]);
+}
