@@ -39,6 +39,7 @@ pub(super) struct Turn<'a> {
     pub now: Time,
     pub members: &'a Members,
     pub is_fresh: bool,
+    pub is_closed: bool,
     /// It takes clients, and none of their requests is overdue.
     pub is_serving: bool,
     /// The size of its unanswered requests, which may be ahead of a probe.
@@ -72,6 +73,9 @@ struct Link {
     echoed: Option<Time>,
     /// The connections that have broken since that echo.
     breaks: u8,
+    /// The same since this member was last prompt and fresh, and when that was.
+    breaks_since_well: u8,
+    well_at: Time,
     overdue_for: Duration,
     /// The bytes that have arrived while echoes were overdue.
     received: usize,
@@ -109,6 +113,8 @@ impl Health {
                 probes: VecDeque::new(),
                 echoed: None,
                 breaks: 0,
+                breaks_since_well: 0,
+                well_at: now,
                 overdue_for: Duration::ZERO,
                 received: 0,
                 partial: 0,
@@ -128,6 +134,7 @@ impl Health {
     pub(crate) fn note_break(&mut self, peer: Id) {
         if let Some(link) = self.link_to(peer) {
             link.breaks = link.breaks.saturating_add(1);
+            link.breaks_since_well = link.breaks_since_well.saturating_add(1);
         }
     }
 
@@ -178,7 +185,13 @@ impl Health {
         }
         let is_prompt = now.since(link.echoed.unwrap_or(link.since)) < PROMPT;
         let is_well = is_prompt && link.echoed.is_some() && turn.is_fresh;
-        if link.overdue_for >= OVERDUE || self.sick_until.is_some() && !is_well {
+        if is_well {
+            (link.breaks_since_well, link.well_at) = (0, now);
+        }
+        // Heavy loss closes the port for lack of a leader. It must not open at the first good moment, as it does after a cut.
+        let is_unsteady =
+            turn.is_closed && link.breaks_since_well >= MAX_BREAKS && self.witnessed_at > link.well_at + OVERDUE;
+        if link.overdue_for >= OVERDUE || is_unsteady || self.sick_until.is_some() && !is_well {
             self.sick_until = Some(now + OVERDUE);
         }
         self.sick_until.take_if(|until| *until <= now || now.since(self.witnessed_at) >= SICK_WITHOUT_WITNESSES);
@@ -230,6 +243,7 @@ mod tests {
     #[derive(Clone, Copy)]
     struct Second {
         runs: bool,
+        is_closed: bool,
         has_echoes: bool,
         passes_padding: bool,
         has_witness: bool,
@@ -240,6 +254,7 @@ mod tests {
 
     const WELL: Second = Second {
         runs: true,
+        is_closed: false,
         has_echoes: true,
         passes_padding: true,
         has_witness: true,
@@ -257,6 +272,7 @@ mod tests {
         for (tenth, second) in (0..).zip(tenths).filter(|(_, second)| second.runs) {
             let (now, mut outbox) = (Time::from_epoch(Duration::from_millis(100 * tenth + 500)), Vec::new());
             health.follow(LEADER, Term(1), now);
+            health.note_links(|_| !second.is_closed);
             health.note_bytes(LEADER, second.received / 10, 0);
             if second.has_witness {
                 health.note_testimony(WITNESS, Term(1), now);
@@ -265,8 +281,17 @@ mod tests {
                 health.note_break(LEADER);
             }
             let request_bytes = second.request_bytes;
-            health
-                .update(Turn { now, members: &members, is_fresh: true, is_serving: true, request_bytes }, &mut outbox);
+            health.update(
+                Turn {
+                    now,
+                    members: &members,
+                    is_fresh: true,
+                    is_closed: second.is_closed,
+                    is_serving: true,
+                    request_bytes,
+                },
+                &mut outbox,
+            );
             for (_, message) in outbox {
                 match message {
                     Message::Probe { run, .. } if second.has_echoes => health.note_echo(LEADER, run),
@@ -301,6 +326,13 @@ mod tests {
             assert!(changes(&[(100, loaded)]).is_empty());
             assert_eq!(changes(&[(100, Second { breaks: true, ..loaded })]), [10]);
         }
+    }
+
+    #[test]
+    fn a_closed_member_must_prove_a_link_that_kept_breaking_but_not_one_that_was_cut() {
+        let cut = Second { is_closed: true, ..LATE };
+        assert!(changes(&[(20, cut), (10, WELL)]).is_empty());
+        assert_eq!(changes(&[(20, Second { breaks: true, ..cut }), (10, WELL)]).len(), 2);
     }
 
     #[test]

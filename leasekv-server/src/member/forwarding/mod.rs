@@ -355,6 +355,7 @@ impl Forwarding {
             now,
             members: core.consensus.members(),
             is_fresh: freshness.is_fresh(&core.consensus, now),
+            is_closed: self.availability() == Availability::Closed,
             is_serving: self.availability() == Availability::Open && core.disk == DiskState::Works && !is_overdue,
             request_bytes: self.origin.bytes(),
         };
