@@ -115,6 +115,7 @@ impl Strain {
             (Strain::Learner, Sign::Unready) => index >= world.cluster.initial_members,
             // The leader doubts its majority while the answers queue behind the load.
             (Strain::TwoOfThree, Sign::Unready) => true,
+            (Strain::Overload, Sign::Unready) => world.cluster.leader_term(index).is_some(),
             _ => false,
         }
     }
@@ -138,7 +139,8 @@ impl Strain {
                 }
                 narrow(routes_from(follower), SLOW);
                 narrow(routes_to(follower), SLOW * pick(&[1, 10], &mut world.cluster.rng));
-                let count = pick(&[50, 150, 600], &mut world.cluster.rng);
+                // If the only follower's answers queue for over five seconds, the cluster has an outage.
+                let count = if self == Strain::BulkLoad { pick(&[50, 150, 600], &mut world.cluster.rng) } else { 50 };
                 vec![Loader::new(world, follower, writes(count, 10_000), 600 / count)]
             }
             Strain::LongScript => {
