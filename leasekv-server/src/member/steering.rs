@@ -55,7 +55,7 @@ impl Member {
     pub fn transfer_to(&mut self, to: Id, peers: &Peers) -> Result<(), GoalError> {
         if successors_despite_backlog(peers, &self.core).any(|(id, _)| id == to) {
             // If another voter is elected, it gets the repeated request.
-            self.succession.leave_backlog(&mut self.core);
+            self.succession.leave_backlog(to, &mut self.core);
             self.update_leadership();
             return Err(GoalError::Waiting("the leader has a backlog of writes to commit".to_owned()));
         }

@@ -26,6 +26,8 @@ const ROUND_TRIPS_TO_WAIT: u32 = 3;
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The least time between two hand-overs because of the disk. Each one that fails is a pause for clients.
 const BROKEN_DISK_INTERVAL: Duration = Duration::from_secs(10);
+/// Fewer uncommitted bytes are no backlog: they wait for the followers' disks, not for the link.
+const MIN_BACKLOG_BYTES: usize = 16 << 10;
 /// How long a leader with a backlog tries to commit it, before it withdraws.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 /// How long such a hand-over outlasts the operator's last request. The operator may use the narrow link, too.
@@ -45,8 +47,10 @@ pub(crate) fn commit_wait(core: &Core, now: Time) -> Duration {
 pub(crate) fn successors_despite_backlog(peers: &Peers, core: &Core) -> impl Iterator<Item = (Id, Index)> {
     let consensus = &core.consensus;
     let limit = consensus.options().timing.quorum_doubt + 3 * consensus.sync_time();
+    let uncommitted = consensus.log().entries_from(consensus.log().commit_index().next());
+    let bytes: usize = uncommitted.filter_map(|entry| entry.command()).map(|batch| batch.requests.len()).sum();
     // A new leader's oldest entries may have waited under its predecessor.
-    let has_backlog = consensus.is_up_to_date() && commit_wait(core, core.now()) >= limit;
+    let has_backlog = consensus.is_up_to_date() && commit_wait(core, core.now()) >= limit && bytes >= MIN_BACKLOG_BYTES;
     let may_withdraw = has_backlog && peers.are_others_a_majority();
     consensus
         .match_indices()
@@ -142,10 +146,10 @@ impl Succession {
         }
     }
 
-    /// Takes the next step to replace a leader that has [a backlog](successors_despite_backlog), by any voter.
-    pub(crate) fn leave_backlog(&mut self, core: &mut Core) {
+    /// Takes the next step to replace a leader that has [a backlog](successors_despite_backlog).
+    pub(crate) fn leave_backlog(&mut self, to: Id, core: &mut Core) {
         let now = core.now();
-        self.begin_transfer(None, REQUEST_TIMEOUT, core);
+        self.begin_transfer(Some(to), REQUEST_TIMEOUT, core);
         let Some(transfer @ Handover::Transfer { .. }) = &mut self.handover else {
             return;
         };
