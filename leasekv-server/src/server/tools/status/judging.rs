@@ -8,7 +8,7 @@ use super::{Report, Row, Verdict};
 /// A follower with this lag has a problem.
 const LONG_LAG_MS: u64 = 5_000;
 /// A leader whose oldest uncommitted entry has this age has a problem.
-const SLOW_COMMIT_MS: u64 = 1_000;
+pub(super) const SLOW_COMMIT_MS: u64 = 1_000;
 /// From this age of that entry on, the cluster is not serving.
 const STUCK_COMMIT_MS: u64 = 10_000;
 
@@ -74,15 +74,15 @@ fn member_row(member: Listed<'_>, answer: Option<&Answer>, view: &Answer, answer
     let problem = match answer {
         None => Some(absence(answers.get(member.address).unwrap_or(&Err(Failure::Silent)), is_heard)),
         Some(answer) => own_problem(answer).or_else(|| {
-            // A member that is down has its own line.
+            // A member that is down or not ready has its own line.
             let is_unlinked = |other: &Listed<'_>| {
                 answer.field("unlinked_members").is_some_and(|ids| ids.contains(other.id))
-                    && answer_of(*other, answers).is_some()
+                    && answer_of(*other, answers).is_some_and(|answer| answer.number("ready") != Some(0))
             };
             match (view.members().into_iter().find(is_unlinked), lag_ms) {
                 (Some(other), _) => Some(format!("no link: it is not connected with member {} both ways", other.id)),
-                _ if view.leads() && is_heard == Some(false) => Some("no link: the leader does not hear it".to_owned()),
                 (_, Some(LONG_LAG_MS..)) => Some(format!("lags: it lacks {} of the committed entries", lag_entries?)),
+                _ if view.leads() && is_heard == Some(false) => Some("no link: the leader does not hear it".to_owned()),
                 _ => None,
             }
         }),
@@ -186,6 +186,7 @@ mod tests {
             (["commit_wait_ms:2000", "", ""], ["slow commits", "", ""], Problem),
             (["commit_wait_ms:20000", "", ""], ["slow commits", "", ""], NotServing),
             (["", "unlinked_members:0003", "unlinked_members:0002"], ["", "no link", "no link"], Problem),
+            (["unlinked_members:0003", "unlinked_members:0003", "ready:0"], ["", "", "not ready"], Problem),
             (["", "disk_short:1", "ready:0"], ["", "disk nearly full", "not ready"], Problem),
             (["maxmemory:500\nused_memory:499", "maxmemory:0\nused_memory:6", ""], ["memory full", "", ""], Problem),
         ] {

@@ -15,6 +15,8 @@ use crate::server::tools::remote::{ErrorReply, NO_REPLY, RequestError, Server};
 const INTERVAL: Duration = Duration::from_millis(200);
 /// How long an answer counts. Also how long a silent address that is no member's delays the report.
 const MAX_AGE: Duration = Duration::from_secs(2);
+/// A commit that has waited for longer may turn out to be slow.
+const QUICK_COMMIT_MS: u64 = 100;
 
 /// Asks the servers in `at`, and the members that they name, until the cluster is healthy or `timeout` has passed.
 ///
@@ -25,6 +27,7 @@ pub fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -> Resul
     let began = Instant::now();
     let (sender, results) = sync_channel(MAX_ADDRESSES);
     let (mut answers, mut answered_at) = (Answers::new(), BTreeMap::new());
+    let mut slow: Option<(Instant, Report)> = None;
     loop {
         for address in std::mem::take(&mut at) {
             if answers.len() < MAX_ADDRESSES && !answers.contains_key(&address) {
@@ -55,8 +58,15 @@ pub fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -> Resul
             return Err(reason.clone());
         }
         let report = judging::judge(&answers);
-        if is_over || report.verdict == Verdict::Healthy {
-            return Ok(report);
+        // The wait begins anew with each commit, so a short one does not prove that slow commits are over.
+        let wait_ms = answers.values().flatten().filter_map(|answer| answer.number("commit_wait_ms")).max();
+        slow.take_if(|(seen_at, _)| seen_at.elapsed() >= MAX_AGE);
+        let is_healthy = report.verdict == Verdict::Healthy;
+        if is_over || is_healthy && slow.is_none() && wait_ms < Some(QUICK_COMMIT_MS) {
+            return Ok(slow.filter(|_| is_healthy).map_or(report, |(_, report)| report));
+        }
+        if wait_ms >= Some(judging::SLOW_COMMIT_MS) {
+            slow = Some((Instant::now(), report));
         }
     }
 }
