@@ -20,8 +20,8 @@ use leasekv::id::Id;
 const PROMPT: Duration = Duration::from_millis(1_500);
 /// An echo or a request is overdue after this long. It takes as long again to become sick, and to recover.
 pub(super) const OVERDUE: Duration = Duration::from_secs(5);
-/// A link that is at least this fast (1 Mbit/s) is only loaded, however long its queue is.
-const TIME_PER_BYTE: Duration = Duration::from_micros(8);
+/// A link that is at least this fast (83 kB/s) is only loaded, however long its queue is.
+const TIME_PER_BYTE: Duration = Duration::from_micros(12);
 /// After this many broken connections without an echo, load is no excuse. One reset can break two.
 const MAX_BREAKS: u8 = 3;
 /// The time between padded probes while they are late, so that their queue drains.
@@ -188,9 +188,10 @@ impl Health {
         if is_well {
             (link.breaks_since_well, link.well_at) = (0, now);
         }
-        // Heavy loss closes the port for lack of a leader. It must not open at the first good moment, as it does after a cut.
-        let is_unsteady =
-            turn.is_closed && link.breaks_since_well >= MAX_BREAKS && self.witnessed_at > link.well_at + OVERDUE;
+        // Under heavy loss, single echoes pass, or the port closes for lack of a leader. It must not open at the first
+        // good moment then, as it does after a cut.
+        let patience = if turn.is_closed { OVERDUE } else { 2 * OVERDUE };
+        let is_unsteady = link.breaks_since_well >= MAX_BREAKS && self.witnessed_at > link.well_at + patience;
         if link.overdue_for >= OVERDUE || is_unsteady || self.sick_until.is_some() && !is_well {
             self.sick_until = Some(now + OVERDUE);
         }
@@ -243,6 +244,7 @@ mod tests {
     #[derive(Clone, Copy)]
     struct Second {
         runs: bool,
+        is_fresh: bool,
         is_closed: bool,
         has_echoes: bool,
         passes_padding: bool,
@@ -254,6 +256,7 @@ mod tests {
 
     const WELL: Second = Second {
         runs: true,
+        is_fresh: true,
         is_closed: false,
         has_echoes: true,
         passes_padding: true,
@@ -285,7 +288,7 @@ mod tests {
                 Turn {
                     now,
                     members: &members,
-                    is_fresh: true,
+                    is_fresh: second.is_fresh,
                     is_closed: second.is_closed,
                     is_serving: true,
                     request_bytes,
@@ -322,7 +325,7 @@ mod tests {
 
     #[test]
     fn load_in_either_direction_is_an_excuse_unless_the_link_keeps_breaking() {
-        for loaded in [Second { received: 140_000, ..LATE }, Second { request_bytes: 16 << 20, ..LATE }] {
+        for loaded in [Second { received: 100_000, ..LATE }, Second { request_bytes: 16 << 20, ..LATE }] {
             assert!(changes(&[(100, loaded)]).is_empty());
             assert_eq!(changes(&[(100, Second { breaks: true, ..loaded })]), [10]);
         }
@@ -333,6 +336,12 @@ mod tests {
         let cut = Second { is_closed: true, ..LATE };
         assert!(changes(&[(20, cut), (10, WELL)]).is_empty());
         assert_eq!(changes(&[(20, Second { breaks: true, ..cut }), (10, WELL)]).len(), 2);
+    }
+
+    #[test]
+    fn echoes_do_not_hide_a_link_that_breaks_too_often_to_catch_up() {
+        assert!(changes(&[(60, Second { breaks: true, ..WELL })]).is_empty());
+        assert_eq!(changes(&[(60, Second { breaks: true, is_fresh: false, ..WELL })]), [10]);
     }
 
     #[test]

@@ -14,8 +14,8 @@ use crate::redis::rights::{MAX_LINE_BYTES, Requester, Rights};
 use leasekv::consensus::{Index, LogId, Term, bytes};
 use leasekv::id::Id;
 
-/// More than a jumbo frame. With each probe, it makes about 100 kB/s.
-const PADDING_BYTES: usize = 24 << 10;
+/// More than a jumbo frame. With each probe, it makes about 80 kB/s.
+const PADDING_BYTES: usize = 16 << 10;
 
 /// A message about forwarded requests. Any of them may be lost, but a link does not reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
