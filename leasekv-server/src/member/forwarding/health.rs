@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::replace;
 use std::time::Duration;
 
-use super::PROBE_INTERVAL;
 use super::message::{Message, Signal};
 use crate::member::log::LONGEST_STEP;
 use leasekv::consensus::{Members, Term, Time};
@@ -24,6 +23,7 @@ pub(super) const OVERDUE: Duration = Duration::from_secs(5);
 const TIME_PER_BYTE: Duration = Duration::from_micros(12);
 /// After this many broken connections without an echo, load is no excuse. One reset can break two.
 const MAX_BREAKS: u8 = 3;
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// The time between padded probes while they are late, so that their queue drains.
 const SLOW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_PROBES: usize = 1_024;
@@ -73,9 +73,12 @@ struct Link {
     echoed: Option<Time>,
     /// The connections that have broken since that echo.
     breaks: u8,
-    /// The same since this member was last prompt and fresh, and when that was.
+    /// The same since `unwell_for` was last zero.
     breaks_since_well: u8,
+    /// When this member was last *well*: prompt and fresh.
     well_at: Time,
+    /// Grows while the others are well and this member is not, and shrinks as fast while it is.
+    unwell_for: Duration,
     overdue_for: Duration,
     /// The bytes that have arrived while echoes were overdue.
     received: usize,
@@ -115,6 +118,7 @@ impl Health {
                 breaks: 0,
                 breaks_since_well: 0,
                 well_at: now,
+                unwell_for: Duration::ZERO,
                 overdue_for: Duration::ZERO,
                 received: 0,
                 partial: 0,
@@ -185,13 +189,11 @@ impl Health {
         }
         let is_prompt = now.since(link.echoed.unwrap_or(link.since)) < PROMPT;
         let is_well = is_prompt && link.echoed.is_some() && turn.is_fresh;
-        if is_well {
-            (link.breaks_since_well, link.well_at) = (0, now);
-        }
-        // Under heavy loss, single echoes pass, or the port closes for lack of a leader. It must not open at the first
-        // good moment then, as it does after a cut.
-        let patience = if turn.is_closed { OVERDUE } else { 2 * OVERDUE };
-        let is_unsteady = link.breaks_since_well >= MAX_BREAKS && self.witnessed_at > link.well_at + patience;
+        link.count(is_well, now.since(self.witnessed_at) < OVERDUE, step.min(LONGEST_STEP), now);
+        // Heavy loss leaves good moments. They must not keep the port open, nor open it at once, as the end of a cut does.
+        let has_lasted = has_witnesses && !is_well && link.unwell_for >= 2 * OVERDUE
+            || turn.is_closed && self.witnessed_at > link.well_at + OVERDUE;
+        let is_unsteady = has_lasted && link.breaks_since_well >= MAX_BREAKS;
         if link.overdue_for >= OVERDUE || is_unsteady || self.sick_until.is_some() && !is_well {
             self.sick_until = Some(now + OVERDUE);
         }
@@ -220,6 +222,17 @@ impl Health {
 }
 
 impl Link {
+    fn count(&mut self, is_well: bool, are_others_well: bool, step: Duration, now: Time) {
+        if is_well {
+            (self.unwell_for, self.well_at) = (self.unwell_for.saturating_sub(step), now);
+            if self.unwell_for.is_zero() {
+                self.breaks_since_well = 0;
+            }
+        } else if are_others_well {
+            self.unwell_for = (self.unwell_for + step).min(2 * OVERDUE);
+        }
+    }
+
     /// Whether an echo is overdue, and the load in neither direction explains it.
     fn is_overdue(&self, now: Time) -> bool {
         self.probes.front().is_some_and(|&(at, allowance)| {
@@ -339,9 +352,11 @@ mod tests {
     }
 
     #[test]
-    fn echoes_do_not_hide_a_link_that_breaks_too_often_to_catch_up() {
+    fn good_moments_do_not_hide_a_link_that_keeps_breaking() {
         assert!(changes(&[(60, Second { breaks: true, ..WELL })]).is_empty());
-        assert_eq!(changes(&[(60, Second { breaks: true, is_fresh: false, ..WELL })]), [10]);
+        let behind = Second { breaks: true, is_fresh: false, ..WELL };
+        assert!(changes(&[(3, behind), (4, WELL)].repeat(10)).is_empty());
+        assert!(matches!(changes(&[(4, behind), (1, WELL)].repeat(10))[..], [13..=16]));
     }
 
     #[test]
