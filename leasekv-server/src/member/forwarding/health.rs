@@ -229,7 +229,7 @@ impl Link {
                 self.breaks_since_well = 0;
             }
         } else if are_others_well {
-            self.unwell_for = (self.unwell_for + step).min(2 * OVERDUE);
+            self.unwell_for = (self.unwell_for + step).min(2 * OVERDUE).min(now.since(self.since));
         }
     }
 
