@@ -102,6 +102,10 @@ impl Client {
         Ok(Client { wire: BufReader::new(wire), socket })
     }
 
+    pub(crate) fn set_reply_timeout(&self, timeout: Duration) {
+        self.socket.0.set_read_timeout(Some(timeout)).expect("a socket");
+    }
+
     /// Sends bytes unchanged.
     pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.wire.get_mut().write_all(bytes)

@@ -1,5 +1,7 @@
 //! Tests of requests that take far more time or memory than their size shows. None of them may harm the cluster.
 
+use std::time::Duration;
+
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
 
@@ -191,6 +193,7 @@ fn many_short_elements_reach_the_limit_before_the_process_does() {
     // On a busy machine, the usual time limit would come first.
     let cluster = small_cluster(&["--max-request-time", "120"]);
     let mut client = cluster.leader_client();
+    client.set_reply_timeout(Duration::from_secs(120));
     let fill = "for i = 1, 20000 do redis.call('ZADD', 'z', i, 'm' .. i) end";
     client.submit(&["EVAL", fill, "0"]);
     let reply = transaction(&mut client, numbered("ZUNIONSTORE k# 1 z", 300));
