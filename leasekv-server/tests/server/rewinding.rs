@@ -4,7 +4,6 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::child;
 use crate::client::Value;
@@ -231,26 +230,26 @@ fn a_quiet_cluster_gives_its_last_acknowledged_write_but_no_write_that_lacks_a_m
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn dumps_are_consistent_while_files_are_added_and_removed() {
     let cluster = Cluster::with_data(1, &["--max-history", "1mb", "--disk-reserve", "8mb"]);
-    let (data, addresses, is_done) = (cluster.data_dir(0), cluster.addresses(), AtomicBool::new(false));
+    let (data, addresses) = (cluster.data_dir(0), cluster.addresses());
     let script = "redis.call('SET', 'large', ARGV[1]) redis.call('DEL', 'large') \
                   redis.call('SET', 'copy', redis.call('INCR', 'count'))";
     std::thread::scope(|scope| {
-        scope.spawn(|| {
+        let writer = scope.spawn(|| {
             let text = "x".repeat(300_000);
-            wait_until("the first segment is removed for good", || {
+            let is_removed = (0..200).any(|_| {
                 (0..20).for_each(|_| drop(addresses.submit_with_retries(&mut None, &["EVAL", script, "0", &text])));
-                (!data.join("history/log-000000000001").exists()).then_some(())
+                !data.join("history/log-000000000001").exists()
             });
-            is_done.store(true, Ordering::Relaxed);
+            assert!(is_removed, "the first segment is still in the history");
         });
-        wait_until("the writes have ended", || {
-            let has_ended = is_done.load(Ordering::Relaxed);
+        let mut has_ended = false;
+        while !has_ended {
+            has_ended = writer.is_finished();
             let (backup, said) = run(&data, &["--dump", "--until", "now"]);
             let value = |key| backup.split_once(&format!("\r\n{key}\r\n")).and_then(|it| it.1.lines().nth(1));
             assert!(value("count") == value("copy") && value("first") == Some("kept"), "{backup}");
             assert!(!said.contains("byte"), "{said}");
-            has_ended.then_some(())
-        });
+        }
     });
 }
 
