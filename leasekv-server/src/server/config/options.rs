@@ -32,8 +32,8 @@ pub(super) const fn option(name: &'static str, value: &'static str, help: &'stat
 #[rustfmt::skip]
 pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("id", "ID", "This member's ID, one to four hexadecimal digits [default: the ID in --data; else 1, or an unused one with --join]"),
-    option("listen", "IP:PORT", "The address on which clients and other members connect [default: 127.0.0.1:6379]"),
-    option("listen-standalone", "IP:PORT", "The address for applications, at which every member looks like one ordinary Redis server and hides failovers"),
+    option("listen", "IP:PORT", "The cluster port, for other members, operators, and cluster and Sentinel clients; a single server serves any client here [default: 127.0.0.1:6379]"),
+    option("listen-standalone", "IP:PORT", "The standalone port, for applications; here every member looks like one ordinary Redis server and hides failovers"),
     option("peers", "ID=HOST:PORT,...", "The other members of a new cluster. If this member is listed too, clients are sent the address given here. Prefer --members: with --peers, a majority that has lost its directories founds a second cluster"),
     option("join", "HOST:PORT,...", "If --data is empty, join the cluster of these members, at first without a vote"),
     option("members", "HOST:PORT,...", "All voters of a cluster, the same list everywhere; it takes the place of --id, --peers and --join. If --data is empty, found a cluster once all of them are empty, or else join theirs and replace the member that had this address"),

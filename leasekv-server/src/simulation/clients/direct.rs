@@ -29,7 +29,7 @@ impl World {
         self.cluster.machines[index].member().map(|member| member.availability())
     }
 
-    /// Connects to the port of `--listen`.
+    /// Connects to the cluster port.
     pub(crate) fn connect(&mut self, index: usize) -> ConnectionId {
         self.cluster.connect(Owner::Test, index, Port::Listen)
     }

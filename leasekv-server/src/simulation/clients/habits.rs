@@ -10,7 +10,7 @@ use crate::simulation::{pick, pick_some};
 /// A kind of client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// It follows the leader at the port of `--listen`.
+    /// It follows the leader at the cluster port.
     Redirected,
     Readonly,
     Standalone,

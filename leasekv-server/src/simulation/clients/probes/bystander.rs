@@ -1,4 +1,4 @@
-//! A client that reads a key at the leader's port of `--listen`, and then stays idle. It must be disconnected once that
+//! A client that reads a key at the leader's cluster port, and then stays idle. It must be disconnected once that
 //! member follows another one, or it would never look for the new leader.
 
 use super::{Complaint, News, Probe, next_news, send};
