@@ -158,9 +158,15 @@ fn options_to_tune_are_in_the_list_of_options() {
     }
 }
 
+/// Only code blocks may have long lines, because commands and their output cannot be wrapped.
 fn readme_is_short() {
-    let lines = read(&Path::new(ROOT).join("README.md")).lines().count();
-    assert!(lines <= 120, "README.md has {lines} lines, expected 120 at most");
+    let readme = read(&Path::new(ROOT).join("README.md"));
+    let words = readme.split_whitespace().count();
+    assert!(words <= 1200, "README.md has {words} words, expected 1200 at most");
+    for line in readme.split("```").step_by(2).flat_map(str::lines) {
+        let width = line.chars().count();
+        assert!(width <= 120, "README.md has a line of {width} characters, expected 120 at most: {line}");
+    }
 }
 
 /// Checks that the documentation's example commands print the documented output. Runs a command only if `wanted`
