@@ -178,6 +178,8 @@ impl fmt::Display for RecoveryError {
     }
 }
 
+impl std::error::Error for RecoveryError {}
+
 /// Like [`read`] or [`read_and_apply`], with an error that keeps its cause.
 ///
 /// # Errors

@@ -26,6 +26,15 @@ pub enum DecodeError {
     Malformed(String),
 }
 
+impl fmt::Display for DecodeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (DecodeError::Unreadable(text) | DecodeError::Malformed(text)) = self;
+        f.write_str(text)
+    }
+}
+
+impl std::error::Error for DecodeError {}
+
 /// Decodes and validates a datagram from a replica. A message to another replica keeps its raw bytes, for forwarding.
 ///
 /// If the header is well-formed, the result is `Ok`, so that the caller can use the header. An unknown destination or

@@ -3,6 +3,8 @@
 //! The leader does not store goals. The operator's command keeps resending its goal, and the leader works out the next
 //! step from the current configuration. So a goal can be retried after any failure, even with a new leader.
 
+use std::fmt;
+
 use leasekv::consensus::{Change, Configuration};
 use leasekv::id::Id;
 
@@ -51,6 +53,15 @@ pub enum GoalError {
     /// The goal is impossible or unsafe.
     Refused(String),
 }
+
+impl fmt::Display for GoalError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (GoalError::Waiting(text) | GoalError::Refused(text)) = self;
+        f.write_str(text)
+    }
+}
+
+impl std::error::Error for GoalError {}
 
 /// The next step towards a requested membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]

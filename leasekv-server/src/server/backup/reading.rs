@@ -40,6 +40,8 @@ pub enum Flaw {
     },
 }
 
+impl std::error::Error for Flaw {}
+
 impl fmt::Display for Flaw {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
