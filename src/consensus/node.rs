@@ -1,5 +1,7 @@
 //! The public interface of a Raft replica: its inputs and outputs. Also handles changes of term and role.
 
+use std::fmt;
+
 use ::log::{debug, error, info, warn};
 
 use super::configuration::Configuration;
@@ -21,7 +23,12 @@ use super::time::Time;
 use super::types::{Index, LogId, Term};
 use crate::id::Id;
 
-/// One replica of the replicated log.
+/// One replica of the replicated log. `examples/counter.rs` in the repository is a whole program with three of them.
+///
+/// **By default, a replica stores nothing, and cannot rejoin after a restart.** For one that can, set
+/// [`Options::storage`] to [`Storage::Stable`](super::Storage::Stable), and start it with [`restore`](Self::restore)
+/// if it has stored a state. The module `stored` keeps that state in files; [`durable`](super::durable) has the rules
+/// for a storage of your own.
 ///
 /// The caller's event loop repeats these steps whenever an input has arrived or the [`deadline`](Self::deadline) is
 /// reached. This file has the functions in the same order.
@@ -33,7 +40,9 @@ use crate::id::Id;
 /// 4. Call [`flush`](Self::flush), which sends new entries to every follower. (A caller that uses
 ///    [`routes`](crate::routes) to save messages calls `Routes::flush` instead.)
 /// 5. Send the messages from [`drain_outbox`](Self::drain_outbox), and store what [`take_write`](Self::take_write)
-///    returns.
+///    returns. Once that is synced, its number is an input for step 1.
+///
+/// A linearizable read of the applied state needs a [lease](Self::lease_left) or a [round](Self::request_round).
 #[derive(Clone, Debug)]
 pub struct Consensus<C> {
     pub(super) core: Core<C>,
@@ -44,11 +53,20 @@ pub struct Consensus<C> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotLeader;
 
+impl fmt::Display for NotLeader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("this replica does not lead")
+    }
+}
+
+impl std::error::Error for NotLeader {}
+
 impl<C: Command> Consensus<C> {
     /// A new replica: a follower in term 0 with an empty log.
     ///
     /// `peers` are the other members of the cluster. `seed` is the only source of randomness. It determines the
     /// election timeouts and the incarnation (a random ID by which peers notice that a replica has lost its state).
+    /// So outside of tests, draw a random seed at each start.
     ///
     /// # Panics
     ///
@@ -210,7 +228,8 @@ impl<C: Command> Consensus<C> {
         self.assert_invariants();
     }
 
-    /// Appends a command to the log, if this replica leads.
+    /// Appends a command to the log, if this replica leads. A later leader may replace it: it has taken effect only if
+    /// the entry that is committed at the returned index has the returned term.
     ///
     /// # Errors
     ///
@@ -318,7 +337,8 @@ impl<C: Command> Consensus<C> {
     }
 
     /// Takes the state changes that must be written to disk, if there are any. Call it after each
-    /// [`flush`](Self::flush). Writes must be stored in order; several may be made durable together.
+    /// [`flush`](Self::flush). Writes must be stored in order; several may be made durable together. Always `None` with
+    /// [`Storage::Memory`](super::Storage::Memory).
     pub fn take_write(&mut self) -> Option<Write<C>> {
         self.core.take_write()
     }
