@@ -83,7 +83,7 @@ fn server(arguments: Arguments) -> ExitCode {
     };
     let _log = logging::start();
     purge_in_background();
-    for warning in warnings.into_iter().chain(marker::warning(&settings)) {
+    for warning in warnings {
         log::warn!("{warning}");
     }
     match event_loop::run_server(settings, safeguards, users) {

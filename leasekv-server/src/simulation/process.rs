@@ -339,7 +339,7 @@ impl Cluster {
         }
     }
 
-    /// Does what `serve` does after the last turn.
+    /// Does what `run_server` does after the last turn.
     fn end_server(&mut self, index: usize) {
         let machine = &mut self.machines[index];
         let mut process = machine.process.take().expect("it runs");

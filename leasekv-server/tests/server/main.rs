@@ -24,6 +24,7 @@ mod crashes;
 mod cut_off;
 mod databases;
 mod dumping;
+mod embedding;
 mod field_backups;
 mod first_start;
 mod forgetting;

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
+use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use super::fatal::Fatal;
-use super::options::GivenOptions;
+use super::options::{GivenOptions, SERVER_OPTIONS};
 use super::settings::{Purpose, Settings};
 use super::values::{read_flag, read_path};
 use super::{addresses, limits, security};
@@ -14,6 +15,10 @@ use crate::redis::RequestLimits;
 
 impl Settings {
     /// Reads the settings from the options. `variable` returns the value of an environment variable.
+    ///
+    /// For a server, first take out the [`Safeguards`](super::safeguards::Safeguards) and the
+    /// [`UsersFile`](super::users::UsersFile). Otherwise `users-file` is an error, and each safeguard is dropped with a
+    /// warning: in the log, or on stderr if no logger takes it.
     ///
     /// # Errors
     ///
@@ -56,8 +61,22 @@ impl Settings {
         security::read(&mut given, variable, purpose, &mut settings)?;
         if purpose == Purpose::Serve {
             addresses::check_ports_differ(&settings)?;
+            for option in SERVER_OPTIONS {
+                if given.take(option.name, "", |_| Some(()))?.is_some() {
+                    warn_of_dropped(option.name);
+                }
+            }
         }
         Ok(settings)
+    }
+}
+
+fn warn_of_dropped(name: &str) {
+    let warning = format!("--{name} is ignored: this program has not called `Safeguards::take` for `run_server`");
+    // Many programs read their options before they start a logger.
+    match log::log_enabled!(log::Level::Warn) {
+        true => log::warn!("{warning}"),
+        false => _ = writeln!(io::stderr(), "leasekv-server: {warning}"),
     }
 }
 

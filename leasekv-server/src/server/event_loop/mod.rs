@@ -51,6 +51,7 @@ mod tokens;
 mod turn;
 mod waiting;
 
+use std::fmt;
 use std::sync::Arc;
 
 use log::{info, warn};
@@ -65,6 +66,7 @@ use crate::server::process::system::{Events, Signals};
 use crate::server::process::tls::Usage;
 use crate::server::process::{machine, service};
 use crate::server::storage::identity;
+use crate::server::storage::replay::marker;
 use crate::server::tools::members::{asking, enrolling};
 use leasekv::disk::Failure;
 use waiting::EarlySignals;
@@ -84,20 +86,24 @@ pub enum Problem {
     Failed(String),
 }
 
-/// Runs a server until it is stopped by a signal or by `SHUTDOWN`, or is removed from its cluster.
-///
-/// # Errors
-///
-/// If the server cannot start, or its disk fails.
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Problem::Unusable(text) | Problem::Failed(text)) = self;
+        f.write_str(text)
+    }
+}
+
+impl std::error::Error for Problem {}
+
+/// Like [`run_server`], with the default safeguards and without named users.
+#[deprecated(since = "0.7.0", note = "use `run_server`, which takes all options")]
 pub fn serve(settings: Settings) -> Result<(), Problem> {
+    #[expect(deprecated, reason = "both remain for earlier callers")]
     serve_with(settings, Safeguards::default())
 }
 
-/// Like [`serve`], with other safeguards than the default ones.
-///
-/// # Errors
-///
-/// If the server cannot start, or its disk fails.
+/// Like [`run_server`], without named users.
+#[deprecated(since = "0.7.0", note = "use `run_server`, which takes all options")]
 pub fn serve_with(settings: Settings, safeguards: Safeguards) -> Result<(), Problem> {
     run_server(settings, safeguards, None).map_err(|Fatal { cause, text }| match cause {
         Cause::Failed => Problem::Failed(text),
@@ -105,12 +111,25 @@ pub fn serve_with(settings: Settings, safeguards: Safeguards) -> Result<(), Prob
     })
 }
 
-/// Like [`serve_with`], with named users, and an error that keeps its cause.
+/// Runs a server on this thread, until it is stopped by a signal or by `SHUTDOWN`, or is removed from its cluster.
+///
+/// The server shares the process with its caller:
+/// - SIGINT and SIGTERM stop it, and SIGHUP makes it read passwords, users and certificates again. These signals no
+///   longer end the process, even after this function has returned.
+/// - It logs through the crate `log`, raises the limit of open files, and reports to systemd when it is ready.
+/// - It works with any allocator. The manual's figures for speed and memory hold for that of `src/main.rs`.
+///
+/// # Examples
+///
+/// ```no_run
+#[cfg_attr(doc, doc = include_str!("../../../examples/embedded.rs"))]
+/// ```
 ///
 /// # Errors
 ///
 /// If the server cannot start, or its disk fails.
 pub fn run_server(settings: Settings, safeguards: Safeguards, users: Option<UsersFile>) -> Result<(), Fatal> {
+    marker::warning(&settings).iter().for_each(|warning| warn!("{warning}"));
     if users.is_some() && settings.password.is_none() {
         return Err(format!(
             "--users-file needs the members' password, from --password-file FILE or {PASSWORD_VARIABLE}: without one, \

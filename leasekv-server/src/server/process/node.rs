@@ -100,7 +100,7 @@ pub struct Node {
 }
 
 impl Node {
-    #[deprecated = "use `event_loop::serve` for a whole server, or `Member::start`"]
+    #[deprecated = "use `event_loop::run_server` for a whole server, or `Member::start`"]
     pub fn start(settings: &Settings, wake: impl Fn() + Send + 'static) -> Result<Node, String> {
         Node::start_with(settings, Safeguards::default(), wake)
             .map_err(|error| identity::with_remedy(error, &settings.data).into())
