@@ -3,6 +3,12 @@
 //! - `leasekv-sim`, the bench that `./run` starts: it reads `configs`, and simulates clients, the network and faults.
 //! - `leasekv-server`, the store for Redis clients: their commands, keys and connections.
 //!
+//! Only these items, and the types that they take and return, are meant for other projects:
+//! - [`consensus::Consensus`] replicates a state machine of your own, and [`stored`] keeps its state in files.
+//!   `examples/counter.rs` uses both.
+//! - [`replica::Replica`], with [`options`], is the course's replica for a network of your own.
+//! - [`linearizability::check`] checks a history of gets and puts.
+//!
 //! A module may use only the modules above it in this table. A module without I/O uses no sockets, clocks, threads or
 //! files: it is passed events with the current time, and returns the actions to carry out. The test `architecture`
 //! checks the code against this table.

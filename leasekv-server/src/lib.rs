@@ -1,6 +1,11 @@
 //! A small, strongly consistent, durable store for Redis clients. It runs as a cluster of members or as a single
 //! server.
 //!
+//! Only these items, and the types that they take and return, are meant for other projects:
+//! - [`run_server`](server::event_loop::run_server) runs a server in your process. It has an example.
+//! - [`logging::start`](server::process::logging::start) writes that server's log to stderr.
+//! - [`Member`](member::Member) is a member for sockets and clocks of your own.
+//!
 //! A module may use only itself and the modules above it in this table. A module without I/O must not use sockets,
 //! clocks, threads or files. The test `architecture` checks both rules.
 //!

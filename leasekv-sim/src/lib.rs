@@ -1,6 +1,8 @@
 //! The simulator, also called the bench. It tests replicas of a key-value store on an unreliable network, and reports
 //! the results. It works with any replica that speaks the protocol of the university course named in the README.
 //!
+//! No item of this library is meant for other projects: run the program `leasekv-sim`.
+//!
 //! A module may use the modules above it in this table. A module without I/O uses no sockets, clocks, threads or files.
 //! The test `architecture` checks the code against the table.
 //!
