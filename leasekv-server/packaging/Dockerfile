@@ -9,6 +9,7 @@ FROM debian:bookworm-slim
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -r /var/lib/apt/lists/*
 RUN useradd --system --uid 999 --user-group leasekv && install -d -o leasekv -g leasekv /data
 COPY --from=build /source/target/release/leasekv-server /usr/bin/
+COPY LICENSE leasekv-server/NOTICES.txt /usr/share/doc/leasekv-server/
 # Options after the image's name override this file.
 RUN mkdir /etc/leasekv && printf 'data = /data\nlisten = 0.0.0.0:6379\n' >/etc/leasekv/server.conf
 USER 999

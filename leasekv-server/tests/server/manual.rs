@@ -190,6 +190,12 @@ fn the_manifest_pauses_before_a_stop_and_has_the_memory_that_the_manual_asks_for
 }
 
 #[test]
+fn the_image_has_the_notices() {
+    let last_stage = DOCKERFILE.rsplit("\nFROM ").next().expect("a stage");
+    assert!(last_stage.contains("\nCOPY LICENSE leasekv-server/NOTICES.txt /usr/share/doc/"));
+}
+
+#[test]
 fn the_image_runs_the_operators_commands() {
     let (cluster, directory) = (Cluster::with_data(1, &[]), tempfile::tempdir().expect("a directory"));
     fs::write(directory.path().join("server.conf"), format!("data = none\nlisten = {}\n", cluster.address(0)))
