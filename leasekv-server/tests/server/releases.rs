@@ -14,11 +14,17 @@ use crate::operator::{member_command, run_with_status};
 
 const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/releases");
 
+/// The shell prelude that starts the command in `LEASEKV_EMULATED` instead of the server. `.ci/long platforms` sets it.
+pub(crate) fn emulation() -> Option<String> {
+    std::env::var("LEASEKV_EMULATED").ok().map(|command| format!("shift; set -- {command} \"$@\"; "))
+}
+
 impl Cluster {
     /// Starts servers on directories from an archive. `names` has the directory of each server, or "" for one that is
     /// not started. A single server keeps the ID that its directory has.
     fn from_archive(archive: &str, names: &[&str], options: &[&str]) -> Cluster {
         let mut cluster = Cluster::launch(0, options, None);
+        cluster.set_shell_prelude(&emulation().unwrap_or_default());
         let addresses = free_addresses(names.len());
         if names.len() > 1 {
             cluster.set_peers(&addresses);

@@ -410,43 +410,47 @@ fn members_of_the_seventh_release_stay_equal_under_random_commands() {
     assert_equal_under_random_commands(SEVENTH_RELEASE, HAS_VERSION_8);
 }
 
-/// Every member runs commands such as `SPOP` itself. `has_switched` is the release's message about its log version.
+/// `has_switched` is the release's message about its log version.
 fn assert_equal_under_random_commands(release: &str, has_switched: &str) {
-    const KEYS: u64 = 200;
-    const IN_2096: u64 = 4_000_000_000_000;
     let mut cluster = old_cluster(release);
     (0..3).for_each(|position| cluster.await_log(position, has_switched));
     let random = &mut StdRng::seed_from_u64(1);
     for leader in [0, 1, 0, 2] {
         restart_on_binary(&mut cluster, 0, None);
         cluster.run_member(&format!("transfer {}", leader + 1));
-        let mut clients = [0, 1].map(|position| cluster.standalone_client(position));
-        for round in 0..200 {
-            // The first keys become large.
-            let scale =
-                if round % 5 == 0 { Scale { keys: 5, members: 600 } } else { Scale { keys: KEYS, members: 50 } };
-            let mut lines: Vec<_> = (0..100).map(|_| random_command(random, scale, IN_2096..IN_2096 + 9)).collect();
-            lines.insert(80, "multi".to_owned());
-            lines.push("exec".to_owned());
-            pipeline(&mut clients[round % 2], &lines);
-        }
-        cluster.run_member("verify");
-        for read in [
-            "hgetall h#",
-            "hscan h# 0",
-            "lrange l# 0 -1",
-            "smembers s#",
-            "sscan s# 0",
-            "zscan z# 0",
-            "xrange x# - +",
-            "zrange z# 0 -1 withscores",
-            "memory usage h#",
-            "memory usage z#",
-            "object encoding s#",
-        ] {
-            let lines: Vec<_> = (0..KEYS).map(|key| read.replace('#', &key.to_string())).collect();
-            assert_eq!(pipeline(&mut clients[0], &lines), pipeline(&mut clients[1], &lines), "{read}");
-        }
+        assert_members_stay_equal(&cluster, random, 200);
+    }
+}
+
+/// Sends 100 random commands in each round, and compares the members. Each runs commands such as `SPOP` itself.
+pub(crate) fn assert_members_stay_equal(cluster: &Cluster, random: &mut StdRng, rounds: usize) {
+    const KEYS: u64 = 200;
+    const IN_2096: u64 = 4_000_000_000_000;
+    let mut clients = [0, 1].map(|position| cluster.standalone_client(position));
+    for round in 0..rounds {
+        // The first keys become large.
+        let scale = if round % 5 == 0 { Scale { keys: 5, members: 600 } } else { Scale { keys: KEYS, members: 50 } };
+        let mut lines: Vec<_> = (0..100).map(|_| random_command(random, scale, IN_2096..IN_2096 + 9)).collect();
+        lines.insert(80, "multi".to_owned());
+        lines.push("exec".to_owned());
+        pipeline(&mut clients[round % 2], &lines);
+    }
+    cluster.run_member("verify");
+    for read in [
+        "hgetall h#",
+        "hscan h# 0",
+        "lrange l# 0 -1",
+        "smembers s#",
+        "sscan s# 0",
+        "zscan z# 0",
+        "xrange x# - +",
+        "zrange z# 0 -1 withscores",
+        "memory usage h#",
+        "memory usage z#",
+        "object encoding s#",
+    ] {
+        let lines: Vec<_> = (0..KEYS).map(|key| read.replace('#', &key.to_string())).collect();
+        assert_eq!(pipeline(&mut clients[0], &lines), pipeline(&mut clients[1], &lines), "{read}");
     }
 }
 
