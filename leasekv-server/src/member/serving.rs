@@ -15,9 +15,34 @@ use crate::redis::keyspace::observing::Calls;
 use crate::redis::rights::Requester;
 use crate::redis::{Command, Error, unpack};
 use leasekv::consensus::Time;
+use leasekv::id::Id;
 
 /// The reply to a read on a `READONLY` connection if this member's data is too stale.
 const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in memory");
+
+/// What happens to a request next.
+enum Way {
+    /// It never runs, because its connection has been closed.
+    Drop,
+    /// It waits behind the paused reads of its connection.
+    Pause,
+    /// It reads the leader's keys now, and is linearizable.
+    Read,
+    /// It reads this member's keys now, which are recent enough for `READONLY`.
+    ReadStale,
+    /// It gets `LOADING`, because this member's keys are too old even for `READONLY`.
+    RefuseStale,
+    /// This member passes it to the leader, on behalf of a client of the standalone port.
+    Forward,
+    /// It is dispatched again once it, or the read before it, is confirmed.
+    AwaitRound,
+    /// It runs with the next log entry. With `needs_later_time`, that entry is proposed even if it has no writes.
+    JoinEntry { needs_later_time: bool },
+    /// Its client is sent to this leader.
+    Redirect(Id),
+    /// It waits for a working leader.
+    Hold,
+}
 
 impl Member {
     /// Handles a client's request. If it is a blocking one, such as `BLPOP`, the event loop must hold back the
@@ -57,51 +82,78 @@ impl Member {
         self.dispatch(request, args, false);
     }
 
-    /// Answers a request, queues it for a round or the next log entry, forwards or redirects it to the leader, or holds it
-    /// until there is a working leader.
+    /// Sends a request on the way that [`decide`](Self::decide) chooses.
     fn dispatch(&mut self, request: Submitted, args: &[&[u8]], is_new: bool) {
-        // The closing has dropped earlier requests of this connection, so no later one may run.
-        if self.clients.replies.is_closed(request.connection) {
-            return;
-        }
-        if self.clients.paused.has(request.connection) {
-            return self.clients.paused.push(request, args);
-        }
-        let (route, is_next_read) = self.clients.route(&request, self.core.version());
-        // A leader passes `SCRIPT` on to the other members by a log entry.
-        let is_logged = request.spec.command == Command::Script && self.has_trials();
-        let is_local = is_next_read && !is_logged;
-        // A new read also waits until this turn has applied what is committed. If that is not all, it joins an entry.
-        let must_wait = is_local && (!is_confirmed(request.arrived_at, &self.core) || is_new && self.core.is_behind());
-        let may_run =
-            is_local && !must_wait && self.reads.may_run(&self.core) && !self.awaits_pop(route, &request, args);
+        let way = self.decide(&request, args, is_new);
         let Member { core, clients, requests, .. } = self;
-        if may_run && !core.keyspace().read_needs_entry(request.spec, args, core.log_ms()) {
-            return self.read(&request, args);
-        }
-        match core.leadership {
-            _ if route == Route::Forwarded => self.forwarding.origin.add(request, args, core.keyspace(), clients),
-            _ if must_wait && core.is_leading() || requests.is_behind_unconfirmed(&request) => {
-                requests.await_round(request, args, clients);
-            }
-            _ if core.is_leading() => {
-                self.proposer.needs_entry |= may_run;
+        match way {
+            Way::Drop => {}
+            Way::Pause => clients.paused.push(request, args),
+            Way::Read | Way::ReadStale => self.read(&request, args),
+            Way::RefuseStale => clients.refuse(&request, &LOADING),
+            Way::Forward => self.forwarding.origin.add(request, args, core.keyspace(), clients),
+            Way::AwaitRound => requests.await_round(request, args, clients),
+            Way::JoinEntry { needs_later_time } => {
+                self.proposer.needs_entry |= needs_later_time;
                 requests.gather(request, args, core.options.entry_bytes, clients);
             }
-            Leadership::Following(_) | Leadership::Leaderless if is_next_read && request.is_readonly => {
-                match self.freshness.is_readable(&core.consensus, core.now()) {
-                    true => self.read(&request, args),
-                    false => clients.refuse(&request, &LOADING),
-                }
-            }
-            Leadership::Following(leader) => {
+            Way::Redirect(leader) => {
                 let moved = self.moved(leader, request.spec, args);
                 self.clients.redirect(&request, &moved);
             }
-            _ => {
+            Way::Hold => {
                 requests.hold(request, args, &core.options, clients);
                 core.hurry_election();
             }
+        }
+    }
+
+    /// Chooses the way of a request.
+    ///
+    /// A read must see every write that was acknowledged before it arrived. So it runs at once only if:
+    /// 1. no earlier request of its connection is waiting;
+    /// 2. the lease, or a round sent since its arrival, confirms that this member leads;
+    /// 3. all committed entries are applied, no pop from its keys is pending, and the turn has time left;
+    /// 4. its result does not depend on the time since the last entry, as that of an expired key does.
+    ///
+    /// Otherwise it waits, or goes to the leader. Only a `READONLY` connection may read a follower's older keys.
+    fn decide(&self, request: &Submitted, args: &[&[u8]], is_new: bool) -> Way {
+        // The closing has dropped earlier requests of this connection, so no later one may run.
+        if self.clients.replies.is_closed(request.connection) {
+            return Way::Drop;
+        }
+        if self.clients.paused.has(request.connection) {
+            return Way::Pause;
+        }
+        let core = &self.core;
+        let (route, is_next_read) = self.clients.route(request, core.version());
+        // A leader passes `SCRIPT` on to the other members by a log entry.
+        let is_logged = request.spec.command == Command::Script && core.has_trials();
+        let as_leader = if !is_next_read || is_logged {
+            Way::JoinEntry { needs_later_time: false }
+        } else if !is_confirmed(request.arrived_at, core) || is_new && core.is_behind() {
+            // A new read also waits until this turn has applied what is committed. If that is not all, it joins an entry.
+            Way::AwaitRound
+        } else if !self.reads.may_run(core) || self.awaits_pop(route, request, args) {
+            Way::JoinEntry { needs_later_time: false }
+        } else if core.keyspace().read_needs_entry(request.spec, args, core.log_ms()) {
+            Way::JoinEntry { needs_later_time: true }
+        } else {
+            return Way::Read;
+        };
+        if route == Route::Forwarded {
+            return Way::Forward;
+        }
+        if self.requests.is_behind_unconfirmed(request) {
+            return Way::AwaitRound;
+        }
+        match core.leadership {
+            Leadership::Leading(_) => as_leader,
+            Leadership::Following(_) | Leadership::Leaderless if is_next_read && request.is_readonly => {
+                if self.is_readable(core.now()) { Way::ReadStale } else { Way::RefuseStale }
+            }
+            Leadership::Following(leader) => Way::Redirect(leader),
+            Leadership::Doubting(_) | Leadership::Leaderless => Way::Hold,
         }
     }
 
