@@ -21,7 +21,7 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        let key = KeyPair::generate().expect("a key");
+        let key = new_key();
         let certificate = params.self_signed(&key).expect("a certificate").pem();
         Authority { issuer: Issuer::new(params, key), certificate }
     }
@@ -33,7 +33,7 @@ impl Authority {
 
     /// Like [`issue`](Self::issue), but lets `change` alter the certificate.
     pub(crate) fn issue_with(&self, directory: &Path, host: &str, change: impl Fn(&mut CertificateParams)) {
-        let key = KeyPair::generate().expect("a key");
+        let key = new_key();
         let mut params = CertificateParams::new(vec![host.to_owned()]).expect("a host");
         change(&mut params);
         let signed = params.signed_by(&key, &self.issuer).expect("a certificate");
@@ -68,4 +68,9 @@ impl Authority {
             .expect("there are some");
         config.with_root_certificates(roots)
     }
+}
+
+/// Uses the manual's curve. `ring` has no assembly code for the default, P-384, which costs a second in each test.
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
 }
