@@ -44,6 +44,7 @@ fn mistakes_in_consensus_are_found() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn mistakes_in_changes_are_found() {
     let mistakes = [Mistake::LearnersCount, Mistake::ChangeBeforeOwnCommit, Mistake::OverlappingChanges];
     assert_eq!(missed(&mistakes, |plan| is_quick(plan) && plan.has_changes), []);

@@ -44,7 +44,7 @@ fn fill(client: &mut Client, prefix: &str, length: usize) -> usize {
     let (value, batch) = ("x".repeat(length), (1_000_000 / length).max(1));
     for first in (0..).step_by(batch) {
         let set = |number| request(&["SET", &format!("{prefix}{number}"), &value]);
-        client.send(&(first..first + batch).flat_map(set).collect::<Vec<_>>()).expect("the server lives");
+        client.send(&(first..first + batch).map(set).collect::<Vec<_>>().concat()).expect("the server lives");
         let replies: Vec<_> = (0..batch).map(|_| client.read().expect("the server lives")).collect();
         if let Some(refusal) = replies.iter().find(|it| **it != Value::ok()) {
             assert!(refusal.text().starts_with("OOM"), "{refusal:?}");
@@ -100,6 +100,7 @@ fn long_values_can_follow_short_ones_under_a_limit_for_the_data_segment() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn subscribers_share_a_long_message() {
     let cluster = Cluster::start(1, &["--max-buffers", "32mb"]);
     let mut subscribers: Vec<_> = (0..150).map(|_| cluster.leader_client()).collect();

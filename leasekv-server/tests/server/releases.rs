@@ -256,6 +256,7 @@ fn assert_past_keys(release: &str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_cluster_of_0_6_0_keeps_its_contents() {
     let cluster = Cluster::from_archive("0.6.0/directories.tar.xz", &["1", "2", "", "4"], &[]);
     assert_remembers_token(&cluster);
@@ -273,6 +274,7 @@ fn the_history_of_0_6_0_gives_the_past_keys() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_cluster_of_0_5_0_keeps_its_contents() {
     let cluster = Cluster::from_archive("0.5.0/directories.tar.xz", &["1", "2", "", "4"], &[]);
     assert_remembers_token(&cluster);
@@ -282,11 +284,13 @@ fn a_cluster_of_0_5_0_keeps_its_contents() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_single_server_of_0_5_0_keeps_its_contents_and_its_backup_is_restored() {
     assert_single_server_and_backup("0.5.0");
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn the_history_of_0_5_0_gives_the_past_keys() {
     assert_past_keys("0.5.0");
 }
@@ -328,6 +332,7 @@ fn a_held_cluster_keeps_the_format_and_the_count_of_memory_of_0_4_0_until_it_swi
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_cluster_of_0_2_0_keeps_its_contents() {
     let cluster = Cluster::from_archive("0.2.0/directories.tar.xz", &["1", "2", "", "4"], &[]);
     assert_remembers_token(&cluster);

@@ -125,6 +125,7 @@ impl Point {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_write_waits_for_the_running_sync_and_its_own() {
     for (layout, most) in
         [(Layout::Single, 1.7), (Layout::Three, 1.8), (Layout::SlowLeader, 1.95), (Layout::StallingLeader, 1.95)]

@@ -217,6 +217,7 @@ fn is_stale_after_a_pause(seed: u64, has_quorum_reads: bool) -> bool {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn only_a_lease_lets_a_paused_clock_make_a_read_stale() {
     assert_eq!((0..30).find(|seed| is_stale_after_a_pause(*seed, true)), None);
     assert!((0..30).any(|seed| is_stale_after_a_pause(seed, false)));

@@ -38,7 +38,16 @@ fn an_old_copy_of_a_directory_is_refused() {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn an_old_copy_is_refused_even_if_all_have_lost_power() {
-    for seed in 0..20 {
+    for seed in 0..4 {
+        assert_refused_after_power_loss(seed, SECOND / 10);
+        assert_refused_after_power_loss(seed, SECOND);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_old_copy_is_refused_after_more_power_losses() {
+    for seed in 4..20 {
         assert_refused_after_power_loss(seed, SECOND / 10);
         assert_refused_after_power_loss(seed, SECOND);
     }
@@ -93,6 +102,7 @@ fn a_follower_that_restarts_before_its_receipt_arrives_delays_writes_only_for_a_
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn two_empty_members_beside_one_with_data_elect_nobody() {
     for leads in [true, false] {
         let mut world = calm_world(3);

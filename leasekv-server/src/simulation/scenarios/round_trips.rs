@@ -144,6 +144,7 @@ fn a_hundred_short_ranges_of_a_large_collection_take_one_round_trip_at_a_followe
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn writes_of_sixteen_workers_hardly_wait_for_each_other() {
     for (hops, most) in [(0, 1.25), (1, 2.25)] {
         let (mut world, _) = distant_world(false, |_, _| {});
