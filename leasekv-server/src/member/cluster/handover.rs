@@ -26,7 +26,7 @@ const ROUND_TRIPS_TO_WAIT: u32 = 3;
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The least time between two hand-overs because of the disk. Each one that fails is a pause for clients.
 const BROKEN_DISK_INTERVAL: Duration = Duration::from_secs(10);
-/// Fewer uncommitted bytes are no backlog: they wait for the followers' disks, not for the link.
+/// Fewer uncommitted bytes are no backlog: they wait for the followers, not for the link.
 const MIN_BACKLOG_BYTES: usize = 16 << 10;
 /// How long a leader with a backlog tries to commit it, before it withdraws.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
@@ -43,7 +43,7 @@ pub(crate) fn commit_wait(core: &Core, now: Time) -> Duration {
 }
 
 /// The voters for which this leader would withdraw, each with its match index. There are none unless its commits take
-/// longer than its disk explains, and the others can do without it.
+/// longer than the disks explain, and the others can do without it.
 pub(crate) fn successors_despite_backlog(peers: &Peers, core: &Core) -> impl Iterator<Item = (Id, Index)> {
     let consensus = &core.consensus;
     let limit = consensus.options().timing.quorum_doubt + 3 * consensus.sync_time();
@@ -51,7 +51,8 @@ pub(crate) fn successors_despite_backlog(peers: &Peers, core: &Core) -> impl Ite
     let bytes: usize = uncommitted.filter_map(|entry| entry.command()).map(|batch| batch.requests.len()).sum();
     // A new leader's oldest entries may have waited under its predecessor.
     let has_backlog = consensus.is_up_to_date() && commit_wait(core, core.now()) >= limit && bytes >= MIN_BACKLOG_BYTES;
-    let may_withdraw = has_backlog && peers.are_others_a_majority();
+    // Followers answer heartbeats while they sync, so a recent answer shows that the link has no queue.
+    let may_withdraw = has_backlog && !consensus.has_confirmed(core.now() - limit) && peers.are_others_a_majority();
     consensus
         .match_indices()
         .filter(move |(id, _)| may_withdraw && consensus.members().is_voter(*id) && peers.is_linked(*id))
