@@ -69,7 +69,7 @@ impl Member {
     /// Goes on with the requests that have waited: for data, a round, the leader or an entry. Only those that must
     /// still wait can time out.
     fn resume_requests(&mut self) {
-        let ready = self.clients.take_ready(&self.core);
+        let ready = self.clients.take_ready(&self.core, self.defers_pops());
         self.wake(ready);
         self.resume_confirmed();
         self.forwarding.advance(&mut self.core, &mut self.clients, &mut self.reads);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::clients::tracking::TrackingStats;
 use super::clients::{ConnectionId, Port};
 use super::cluster::goal::Health;
-use super::forwarding::Availability;
+use super::forwarding::{Availability, Mistake, makes};
 use super::log::{Batch, Core, Leadership, is_confirmed};
 use super::peers::Peers;
 use super::peers::handshake::TimeReport;
@@ -237,6 +237,11 @@ impl Member {
     /// The leader, if this voter's link to it is too poor to serve clients, while the other members serve theirs.
     pub(crate) fn sick_link(&self) -> Option<Id> {
         self.forwarding.health.sick_link()
+    }
+
+    /// Whether blocked pops must stay blocked. If this member closed its port before their replies, the elements would be lost.
+    pub(crate) fn defers_pops(&self) -> bool {
+        self.forwarding.health.is_late(self.term(), self.core.now()) && !makes(Mistake::WakesWhileLate)
     }
 
     /// Whether this member's keys are recent, not counting the network's delay.

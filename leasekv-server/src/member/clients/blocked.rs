@@ -90,6 +90,8 @@ pub(crate) struct Blocked {
     by_timeout: BTreeSet<(Time, Position)>,
     /// The keys that may have changed. Requests that are blocked on them must be checked again.
     changed: BTreeSet<KeyId>,
+    /// The changed keys whose pops are checked only when pops are no longer deferred.
+    deferred: BTreeSet<KeyId>,
     /// The keys that a woken request, such as a `BLPOP`, is about to pop from, each with the pop's expected log index.
     ///
     /// Reads of these keys wait for the pop. In Redis, no read can run between a push and the pop that it triggers.
@@ -193,12 +195,15 @@ impl Blocked {
     ///
     /// Also fails requests that have become invalid, such as an `XREADGROUP` whose consumer group was deleted.
     ///
+    /// With `defers_pops`, requests that pop stay blocked. They still time out.
+    ///
     /// `may_claim` tells the connections whose requests are announced to the other members.
     pub(crate) fn take_ready(
         &mut self,
         keyspace: &Keyspace,
         replies: &mut Replies,
         now: Time,
+        defers_pops: bool,
         may_claim: impl Fn(ConnectionId) -> bool,
     ) -> Vec<Packed> {
         for position in self.newcomers.drain(..) {
@@ -208,12 +213,19 @@ impl Blocked {
         }
         self.claims.drop_overdue(now);
         self.changed.extend(self.claims.freed.drain(..));
+        if !defers_pops {
+            self.changed.append(&mut self.deferred);
+        }
         let mut round = Round::default();
         for key in std::mem::take(&mut self.changed) {
             let (mut left_for, mut next) = (None, Some((key, Line::FIRST, 0)));
             while let Some(&(_, line, _)) = next.and_then(|it| self.by_key.range(it..).next()).filter(|it| it.0 == key)
             {
                 next = Some((key, line, Position::MAX));
+                if defers_pops && line.pops {
+                    self.deferred.insert(key);
+                    continue;
+                }
                 let Some((position, has_yielded)) = self.examine(key, line, keyspace, &mut round) else {
                     continue;
                 };

@@ -323,10 +323,10 @@ impl Clients {
 
     /// Removes and returns the blocked requests for which data has arrived. Forwarded ones take turns with those at
     /// other members.
-    pub(crate) fn take_ready(&mut self, core: &Core) -> Vec<Packed> {
+    pub(crate) fn take_ready(&mut self, core: &Core, defers_pops: bool) -> Vec<Packed> {
         self.blocked.popping.retain(|_, index| *index > core.applied());
         let may_claim = |it| core.version().has_forwarding() && self.table.is_standalone(it);
-        self.blocked.take_ready(core.keyspace(), &mut self.replies, core.now(), may_claim)
+        self.blocked.take_ready(core.keyspace(), &mut self.replies, core.now(), defers_pops, may_claim)
     }
 
     /// Removes and returns the blocked requests that only the leader serves.

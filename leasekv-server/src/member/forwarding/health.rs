@@ -32,6 +32,8 @@ const TESTIMONY_INTERVAL: Duration = Duration::from_millis(500);
 const TESTIMONY_LIFETIME: Duration = Duration::from_secs(3);
 /// How long a member stays sick without witnesses. A poor network loses their messages, too.
 const SICK_WITHOUT_WITNESSES: Duration = Duration::from_secs(20);
+/// How long a member is [late](Health::is_late) at most. One that is not sick by then may serve slowly for good.
+const MAX_LATE: Duration = Duration::from_secs(15);
 
 /// What a follower knows in one turn.
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +79,7 @@ struct Link {
     breaks_since_well: u8,
     /// When this member was last *well*: prompt and fresh.
     well_at: Time,
+    received_since_well: usize,
     /// Grows while the others are well and this member is not, and shrinks as fast while it is.
     unwell_for: Duration,
     overdue_for: Duration,
@@ -94,6 +97,12 @@ impl Health {
     /// The leader, if this member is sick.
     pub(crate) fn sick_link(&self) -> Option<Id> {
         self.sick_until.and(self.link.as_ref()).map(|link| link.leader)
+    }
+
+    /// Whether this voter may be about to become sick: it has witnesses, and an echo takes longer than the load explains.
+    pub(crate) fn is_late(&self, term: Term, now: Time) -> bool {
+        self.witnessed_at == self.last_turn
+            && self.link.as_ref().is_some_and(|link| link.term == term && link.is_late(now))
     }
 
     /// A time before which the leader of `term` has sent nothing that is still to arrive; `None` before its first echo.
@@ -118,6 +127,7 @@ impl Health {
                 breaks: 0,
                 breaks_since_well: 0,
                 well_at: now,
+                received_since_well: 0,
                 unwell_for: Duration::ZERO,
                 overdue_for: Duration::ZERO,
                 received: 0,
@@ -145,7 +155,9 @@ impl Health {
     /// Records that `bytes` from `peer` are at hand. The last `partial` ones will be reported again.
     pub(crate) fn note_bytes(&mut self, peer: Id, bytes: usize, partial: usize) {
         if let Some(link) = self.link_to(peer) {
-            link.received = link.received.saturating_add(bytes.saturating_sub(replace(&mut link.partial, partial)));
+            let new = bytes.saturating_sub(replace(&mut link.partial, partial));
+            link.received = link.received.saturating_add(new);
+            link.received_since_well = link.received_since_well.saturating_add(new);
         }
     }
 
@@ -225,12 +237,18 @@ impl Link {
     fn count(&mut self, is_well: bool, are_others_well: bool, step: Duration, now: Time) {
         if is_well {
             (self.unwell_for, self.well_at) = (self.unwell_for.saturating_sub(step), now);
+            self.received_since_well = 0;
             if self.unwell_for.is_zero() {
                 self.breaks_since_well = 0;
             }
         } else if are_others_well {
             self.unwell_for = (self.unwell_for + step).min(2 * OVERDUE).min(now.since(self.since));
         }
+    }
+
+    fn is_late(&self, now: Time) -> bool {
+        self.probes.front().is_some_and(|&(at, allowance)| now >= at + PROMPT + allowance)
+            && (time_for(self.received_since_well)..MAX_LATE).contains(&now.since(self.well_at))
     }
 
     /// Whether an echo is overdue, and the load in neither direction explains it.
@@ -282,6 +300,10 @@ mod tests {
 
     /// Plays phases of so many seconds. Returns the seconds in which the follower becomes sick, or recovers.
     fn changes(phases: &[(usize, Second)]) -> Vec<u64> {
+        changes_of(|health, _| health.sick_link().is_some(), phases)
+    }
+
+    fn changes_of(verdict: fn(&Health, Time) -> bool, phases: &[(usize, Second)]) -> Vec<u64> {
         let (members, mut health) = (Members::new(Id(1), &[LEADER, WITNESS]), Health::new(u64::MAX - 7));
         let mut changes = Vec::new();
         let tenths = phases.iter().flat_map(|(seconds, second)| std::iter::repeat_n(second, 10 * seconds));
@@ -315,7 +337,7 @@ mod tests {
                     _ => {}
                 }
             }
-            if health.sick_link().is_some() != (changes.len() % 2 == 1) {
+            if verdict(&health, now) != (changes.len() % 2 == 1) {
                 changes.push((tenth + 1) / 10);
             }
         }
@@ -364,6 +386,18 @@ mod tests {
         let alone = Second { has_witness: false, ..LATE };
         assert!(changes(&[(5, WELL), (2, LATE), (300, alone), (2, LATE), (10, WELL)]).is_empty());
         assert_eq!(changes(&[(20, LATE), (60, alone)]), [10, 42]);
+    }
+
+    #[test]
+    fn a_member_is_late_only_for_a_while_with_witnesses_and_without_load() {
+        let lateness = |seconds, second| {
+            changes_of(|health, now| health.is_late(Term(1), now), &[(10, WELL), (seconds, second), (10, WELL)])
+        };
+        assert_eq!(lateness(4, LATE), [11, 14]);
+        assert_eq!(lateness(60, Second { received: 50_000, ..LATE }), [11, 26]);
+        assert_eq!(lateness(60, Second { has_witness: false, ..LATE }), [11, 13]);
+        assert!(lateness(60, Second { received: 100_000, ..LATE }).is_empty());
+        assert!(lateness(60, Second { request_bytes: 16 << 20, ..LATE }).is_empty());
     }
 
     #[test]

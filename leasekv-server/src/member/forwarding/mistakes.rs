@@ -15,6 +15,8 @@ pub(crate) enum Mistake {
     RightsOnlyOnce,
     /// A member counts as well as long as it hears from others, however late.
     TrustsSignsOfLife,
+    /// A member wakes blocked pops although it may be about to close their connections.
+    WakesWhileLate,
     /// A member accepts a frame whose checksum is wrong.
     IgnoresChecksums,
 }

@@ -6,7 +6,9 @@
 //! | `visitors` | the clients, and the promises that always hold |
 //! | `sickness` | faults after which one member cannot serve, and must step aside |
 //! | `strain` | conditions that must raise no alarm |
+//! | `scenarios` | single cases: blocked pops at a late member, and `member transfer` with a backlog |
 
+mod scenarios;
 mod sickness;
 mod strain;
 mod visitors;

@@ -134,7 +134,7 @@ impl Round {
         if !worker.timeout.is_zero() && blocked_for > worker.timeout * 11 / 10 + Duration::from_millis(2) {
             return Err((worker.id, "a member sleeps beyond a worker's timeout".to_owned()));
         }
-        worker.overlooked_for += interval * u32::from(is_idle && has_job);
+        worker.overlooked_for += interval * u32::from(is_idle && has_job && !member.defers_pops());
         match worker.overlooked_for > SECOND / 8 + TIME_FOR_RIVAL * rivals as u32 {
             true => Err((worker.id, "a worker stays blocked beside a job".to_owned())),
             false => Ok(()),
