@@ -485,9 +485,12 @@ impl Peers {
     /// A peer that runs an old release sends no handshake. If it is accepted, it gets no answer.
     pub fn receive_handshake(&mut self, from: Id, handshake: Option<&Handshake>) -> Option<HandshakeResponse> {
         let refusal = self.refusal_reason(from, handshake);
+        let is_overtaken = handshake.is_some_and(|handshake| self.is_overtaken(from, handshake));
         match (refusal, self.peers.get_mut(&from)) {
             (None, _) => self.accept(from, handshake),
             (Some(_), None) => {}
+            // A record would shut the peer out when its working connection ends.
+            (Some(_), Some(peer)) if is_overtaken && peer.is_connected => {}
             (Some(_), Some(peer)) => {
                 peer.rejected = refusal;
                 if peer.is_answer_unproven && peer.shut_out() == Some(Refusal::Stranger) {
@@ -499,6 +502,15 @@ impl Peers {
             self.note_log(handshake.is_some_and(|it| it.state.has_log));
         }
         (handshake.is_some() || refusal.is_some()).then(|| HandshakeResponse { refusal, lineage: Some(self.lineage()) })
+    }
+
+    /// Whether a handshake lacks data only compared with what the same process has reported on another connection.
+    ///
+    /// Its sender has usually given up on it. It is still rejected, because a machine may be rolled back with its memory.
+    pub(crate) fn is_overtaken(&self, from: Id, handshake: &Handshake) -> bool {
+        let stamps = self.peers.get(&from).and_then(|peer| peer.stamp).zip(handshake.history.stamp());
+        stamps.is_some_and(|(known, sent)| known.is_of_same_start(&sent))
+            && matches!(self.refusal_reason(from, Some(handshake)), Some(Refusal::OldCopy | Refusal::Emptied))
     }
 
     /// Whether this handshake would be accepted in place of another process of `from` that is still connected.

@@ -354,6 +354,30 @@ fn a_refused_handshake_leaves_the_connected_member_as_it_is() {
 }
 
 #[test]
+fn an_overtaken_handshake_is_refused_but_not_held_against_the_connected_member() {
+    // The same process without a connection may have been rolled back with its machine.
+    for (is_same_process, is_connected, is_blamed) in [(true, true, false), (true, false, true), (false, true, true)] {
+        let [mut one, mut two] = [1, 2].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
+        let copy = Member::start(2, &two.metadata, 3).with_log();
+        let handshake = if is_same_process { two.peers.handshake() } else { copy.peers.handshake() };
+        two.peers.note_write();
+        two.save(after(1));
+        assert!(two.join(&mut one) && one.join(&mut two));
+        if !is_connected {
+            one.peers.note_disconnected(two.id);
+        }
+        assert!(!one.peers.is_overtaken(two.id, &two.peers.handshake()));
+        assert_eq!(one.peers.is_overtaken(two.id, &handshake), is_same_process);
+        let answer = one.peers.receive_handshake(two.id, Some(&handshake));
+        assert_eq!(answer.and_then(|answer| answer.refusal), Some(Refusal::OldCopy));
+
+        one.peers.note_disconnected(two.id);
+        assert_eq!(one.peers.is_reachable(two.id), !is_blamed);
+        assert_eq!(one.peers.refused_peer_without_majority(), is_blamed.then_some(two.id));
+    }
+}
+
+#[test]
 fn a_voter_that_is_connected_in_one_direction_is_named() {
     let [mut one, mut two] = [1, 2].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
     assert_eq!(one.peers.half_linked_voter(), None);

@@ -104,6 +104,7 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
         }
         Ok((from, handshake)) => {
             let peers = &mut shared.node.peers;
+            let is_overtaken = handshake.as_ref().is_some_and(|handshake| peers.is_overtaken(from, handshake));
             let answer = peers.receive_handshake(from, handshake.as_ref());
             let has_log = handshake.as_ref().is_some_and(|it| it.state.has_log);
             let has_lineage = handshake.is_some_and(|it| it.lineage.is_some());
@@ -130,6 +131,10 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
                     shared.connections.places.release(connection.id);
                     return Ok(at);
                 }
+                Some(_) if is_overtaken => format!(
+                    "the handshake of member {from} is outdated. The network has delayed it, unless that member's log \
+                     reports a problem with its directory"
+                ),
                 Some(refusal) => peers::refusal_message(from, refusal),
             }
         }
