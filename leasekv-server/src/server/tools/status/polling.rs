@@ -27,7 +27,7 @@ pub fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -> Resul
     let began = Instant::now();
     let (sender, results) = sync_channel(MAX_ADDRESSES);
     let (mut answers, mut answered_at) = (Answers::new(), BTreeMap::new());
-    let mut slow: Option<(Instant, Report)> = None;
+    let mut commits = SlowCommits::default();
     loop {
         for address in std::mem::take(&mut at) {
             if answers.len() < MAX_ADDRESSES && !answers.contains_key(&address) {
@@ -57,17 +57,31 @@ pub fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -> Resul
         {
             return Err(reason.clone());
         }
-        let report = judging::judge(&answers);
-        // The wait begins anew with each commit, so a short one does not prove that slow commits are over.
         let wait_ms = answers.values().flatten().filter_map(|answer| answer.number("commit_wait_ms")).max();
-        slow.take_if(|(seen_at, _)| seen_at.elapsed() >= MAX_AGE);
+        if let Some(report) = commits.conclude(judging::judge(&answers), wait_ms, began.elapsed(), is_over) {
+            return Ok(report);
+        }
+    }
+}
+
+/// The leader's wait begins anew with each commit, so a short one does not prove that slow commits are over.
+#[derive(Default)]
+struct SlowCommits {
+    last_seen: Option<(Duration, Report)>,
+}
+
+impl SlowCommits {
+    /// Returns the final report; `None` if the servers must be asked again.
+    fn conclude(&mut self, report: Report, wait_ms: Option<u64>, now: Duration, is_over: bool) -> Option<Report> {
+        self.last_seen.take_if(|(at, _)| now >= *at + MAX_AGE);
         let is_healthy = report.verdict == Verdict::Healthy;
-        if is_over || is_healthy && slow.is_none() && wait_ms < Some(QUICK_COMMIT_MS) {
-            return Ok(slow.filter(|_| is_healthy).map_or(report, |(_, report)| report));
+        if is_over || is_healthy && self.last_seen.is_none() && wait_ms < Some(QUICK_COMMIT_MS) {
+            return Some(self.last_seen.take().filter(|_| is_healthy).map_or(report, |(_, report)| report));
         }
         if wait_ms >= Some(judging::SLOW_COMMIT_MS) {
-            slow = Some((Instant::now(), report));
+            self.last_seen = Some((now, report));
         }
+        None
     }
 }
 
@@ -112,5 +126,33 @@ fn failure(error: RequestError, address: &str) -> Failure {
             }
             _ => Failure::Refused(explained(&error, address)),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Takes the leader's wait in each second up to the timeout. Returns the second of the report, and its verdict.
+    fn conclusion(waits_ms: [u64; 6]) -> Option<(u64, Verdict)> {
+        let mut commits = SlowCommits::default();
+        (0..).zip(waits_ms).find_map(|(second, wait_ms)| {
+            let verdict = if wait_ms < judging::SLOW_COMMIT_MS { Verdict::Healthy } else { Verdict::Problem };
+            let report = Report { rows: Vec::new(), verdict, reason: String::new() };
+            let report = commits.conclude(report, Some(wait_ms), Duration::from_secs(second), second == 5)?;
+            Some((second, report.verdict))
+        })
+    }
+
+    #[test]
+    fn a_short_wait_between_slow_commits_is_not_healthy() {
+        assert_eq!(conclusion([500, 1_500, 10, 1_010, 2_010, 10]), Some((5, Verdict::Problem)));
+    }
+
+    #[test]
+    fn commits_that_are_not_slow_or_no_longer_slow_are_healthy() {
+        assert_eq!(conclusion([10; 6]), Some((0, Verdict::Healthy)));
+        assert_eq!(conclusion([300; 6]), Some((5, Verdict::Healthy)));
+        assert_eq!(conclusion([1_500, 10, 10, 10, 10, 10]), Some((2, Verdict::Healthy)));
     }
 }
