@@ -203,8 +203,10 @@ impl Health {
         let is_well = is_prompt && link.echoed.is_some() && turn.is_fresh;
         link.count(is_well, now.since(self.witnessed_at) < OVERDUE, step.min(LONGEST_STEP), now);
         // Heavy loss leaves good moments. They must not keep the port open, nor open it at once, as the end of a cut does.
-        let has_lasted = has_witnesses && !is_well && link.unwell_for >= 2 * OVERDUE
-            || turn.is_closed && self.witnessed_at > link.well_at + OVERDUE;
+        // If the leader stops, the witnesses outlast this member only by their last testimony.
+        let is_outlasted = self.witnessed_at > link.well_at + TESTIMONY_LIFETIME + TESTIMONY_INTERVAL;
+        let has_lasted = (has_witnesses || turn.is_closed) && !is_well && link.unwell_for >= 2 * OVERDUE
+            || turn.is_closed && is_outlasted;
         let is_unsteady = has_lasted && link.breaks_since_well >= MAX_BREAKS;
         if link.overdue_for >= OVERDUE || is_unsteady || self.sick_until.is_some() && !is_well {
             self.sick_until = Some(now + OVERDUE);
@@ -371,6 +373,16 @@ mod tests {
         let cut = Second { is_closed: true, ..LATE };
         assert!(changes(&[(20, cut), (10, WELL)]).is_empty());
         assert_eq!(changes(&[(20, Second { breaks: true, ..cut }), (10, WELL)]).len(), 2);
+    }
+
+    #[test]
+    fn a_port_that_heavy_loss_has_closed_does_not_open_at_the_next_good_moment() {
+        let behind = Second { breaks: true, is_fresh: false, ..WELL };
+        let alone = Second { has_witness: false, ..behind };
+        let closed = |second| Second { is_closed: true, ..second };
+        assert_eq!(changes(&[(5, behind), (1, WELL), (3, behind), (1, closed(behind)), (10, WELL)]).len(), 2);
+        assert_eq!(changes(&[(7, behind), (1, WELL), (4, alone), (1, closed(alone)), (10, WELL)]).len(), 2);
+        assert!(changes(&[(10, WELL), (15, closed(alone)), (10, WELL)]).is_empty(), "an outage of all members");
     }
 
     #[test]
