@@ -52,6 +52,7 @@ mod notifications;
 mod operating;
 mod pipelines;
 mod places;
+mod platforms;
 mod polling;
 mod random_commands;
 mod reference;
