@@ -58,6 +58,7 @@ pub(crate) struct Health {
     testify_at: Time,
     witnessed_at: Time,
     last_turn: Time,
+    was_closed: bool,
     /// While this member is sick: when it recovers, if it stays prompt and fresh.
     sick_until: Option<Time>,
 }
@@ -185,6 +186,7 @@ impl Health {
     pub(super) fn update(&mut self, turn: Turn<'_>, outbox: &mut Vec<(Id, Message)>) {
         let Turn { now, members, .. } = turn;
         let step = now.since(replace(&mut self.last_turn, now));
+        let has_closed = !replace(&mut self.was_closed, turn.is_closed) && turn.is_closed;
         let Some(link) = &mut self.link else {
             return;
         };
@@ -207,7 +209,9 @@ impl Health {
         let is_outlasted = self.witnessed_at > link.well_at + TESTIMONY_LIFETIME + TESTIMONY_INTERVAL;
         let has_lasted = (has_witnesses || turn.is_closed) && !is_well && link.unwell_for >= 2 * OVERDUE
             || turn.is_closed && is_outlasted;
-        let is_unsteady = has_lasted && link.breaks_since_well >= MAX_BREAKS;
+        // Loss can also silence the leader until the port closes. A member that is cut off hears no witnesses either.
+        let is_singled_out = has_closed && is_outlasted && link.is_late(now) && link.unwell_for >= TESTIMONY_LIFETIME;
+        let is_unsteady = has_lasted && link.breaks_since_well >= MAX_BREAKS || is_singled_out;
         if link.overdue_for >= OVERDUE || is_unsteady || self.sick_until.is_some() && !is_well {
             self.sick_until = Some(now + OVERDUE);
         }
@@ -383,6 +387,15 @@ mod tests {
         assert_eq!(changes(&[(5, behind), (1, WELL), (3, behind), (1, closed(behind)), (10, WELL)]).len(), 2);
         assert_eq!(changes(&[(7, behind), (1, WELL), (4, alone), (1, closed(alone)), (10, WELL)]).len(), 2);
         assert!(changes(&[(10, WELL), (15, closed(alone)), (10, WELL)]).is_empty(), "an outage of all members");
+    }
+
+    #[test]
+    fn a_member_that_closes_while_it_hears_witnesses_must_prove_its_link() {
+        let outage =
+            |second| changes(&[(10, WELL), (6, second), (2, Second { is_closed: true, ..second }), (10, WELL)]);
+        assert_eq!(outage(LATE), [16, 23]);
+        assert!(outage(Second { has_witness: false, ..LATE }).is_empty());
+        assert!(outage(Second { received: 100_000, ..LATE }).is_empty());
     }
 
     #[test]
