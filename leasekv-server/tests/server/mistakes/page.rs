@@ -5,6 +5,7 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::import::contents::{repeat, send};
@@ -254,7 +255,10 @@ fn assert_is_rescued(cluster: &mut Cluster, machine: &Machine) {
 fn the_keys_of_a_running_server_are_rescued_after_rm() {
     let mut cluster = Cluster::with_data(1, &[]);
     let machine = Machine::of(&cluster, 0);
+    // Between the two removals, the server could link the log into a new history, and so lose nothing.
+    cluster.signal(0, Signal::STOP);
     machine.run_script("rm -r /var/lib/leasekv/history /var/lib/leasekv/log-*");
+    cluster.signal(0, Signal::CONT);
     wait_until("it refuses writes", || {
         let reply = cluster.client(0).try_submit(&["SET", "first", "kept"]);
         (reply.ok()? != Value::ok()).then_some(())
