@@ -252,7 +252,7 @@ fn a_death_in_the_last_moment_or_just_before_a_scheduled_kill_counts() {
 "$ECHO" "$@" &
 sleep 1
 kill -STOP $PPID
-kill -9 $!
+{ kill -9 $!; wait $!; } 2>/dev/null
 setsid sh -c "sleep 5; kill -CONT $PPID; sleep 2" &
 echo oh no >&2
 exit 4"#;
@@ -312,7 +312,7 @@ fn what_a_replica_sent_before_its_death_is_heard_first() {
 kill -STOP $PPID
 "$ECHO" "$@" &
 sleep 0.5
-kill -9 $!
+{ kill -9 $!; wait $!; } 2>/dev/null
 (sleep 0.3; kill -CONT $PPID) &
 exit 1"#;
     let output = bench.run(&bench.script("dies", script), &["--silence"]);
@@ -327,7 +327,7 @@ fn a_replica_may_say_hello_again_from_elsewhere() {
     let bench = Bench::new(json!({"start_wait": 2}));
     let script = r#""$ECHO" "$@" &
 sleep 0.5
-kill -9 $!
+{ kill -9 $!; wait $!; } 2>/dev/null
 exec "$ECHO" "$@""#;
     bench.run(&bench.script("again", script), &["--json", "out.jsonl"]);
     let result = fs::read_to_string(bench.path("out.jsonl")).unwrap();
