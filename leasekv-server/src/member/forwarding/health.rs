@@ -23,6 +23,10 @@ pub(super) const OVERDUE: Duration = Duration::from_secs(5);
 const TIME_PER_BYTE: Duration = Duration::from_micros(12);
 /// After this many broken connections without an echo, load is no excuse. One reset can break two.
 const MAX_BREAKS: u8 = 3;
+/// After this many *silences*, in which a member gives up on a leader that the others keep, one break is enough.
+const MAX_SILENCES: u8 = 3;
+/// About how long a silence has lasted when it is noticed.
+const SILENCE: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// The time between padded probes while they are late, so that their queue drains.
 const SLOW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,6 +44,7 @@ const MAX_LATE: Duration = Duration::from_secs(15);
 pub(super) struct Turn<'a> {
     pub now: Time,
     pub members: &'a Members,
+    pub has_leader: bool,
     pub is_fresh: bool,
     pub is_closed: bool,
     /// It takes clients, and none of their requests is overdue.
@@ -59,6 +64,7 @@ pub(crate) struct Health {
     witnessed_at: Time,
     last_turn: Time,
     was_closed: bool,
+    had_leader: bool,
     /// While this member is sick: when it recovers, if it stays prompt and fresh.
     sick_until: Option<Time>,
 }
@@ -78,6 +84,7 @@ struct Link {
     breaks: u8,
     /// The same since `unwell_for` was last zero.
     breaks_since_well: u8,
+    silences_since_well: u8,
     /// When this member was last *well*: prompt and fresh.
     well_at: Time,
     received_since_well: usize,
@@ -127,6 +134,7 @@ impl Health {
                 echoed: None,
                 breaks: 0,
                 breaks_since_well: 0,
+                silences_since_well: 0,
                 well_at: now,
                 received_since_well: 0,
                 unwell_for: Duration::ZERO,
@@ -187,6 +195,7 @@ impl Health {
         let Turn { now, members, .. } = turn;
         let step = now.since(replace(&mut self.last_turn, now));
         let has_closed = !replace(&mut self.was_closed, turn.is_closed) && turn.is_closed;
+        let has_lost_leader = replace(&mut self.had_leader, turn.has_leader) && !turn.has_leader;
         let Some(link) = &mut self.link else {
             return;
         };
@@ -203,16 +212,21 @@ impl Health {
         }
         let is_prompt = now.since(link.echoed.unwrap_or(link.since)) < PROMPT;
         let is_well = is_prompt && link.echoed.is_some() && turn.is_fresh;
-        link.count(is_well, now.since(self.witnessed_at) < OVERDUE, step.min(LONGEST_STEP), now);
-        // Heavy loss leaves good moments. They must not keep the port open, nor open it at once, as the end of a cut does.
-        // If the leader stops, the witnesses outlast this member only by their last testimony.
-        let is_outlasted = self.witnessed_at > link.well_at + TESTIMONY_LIFETIME + TESTIMONY_INTERVAL;
-        let has_lasted = (has_witnesses || turn.is_closed) && !is_well && link.unwell_for >= 2 * OVERDUE
-            || turn.is_closed && is_outlasted;
-        // Loss can also silence the leader until the port closes. A member that is cut off hears no witnesses either.
-        let is_singled_out = has_closed && is_outlasted && link.is_late(now) && link.unwell_for >= TESTIMONY_LIFETIME;
-        let is_unsteady = has_lasted && link.breaks_since_well >= MAX_BREAKS || is_singled_out;
-        if link.overdue_for >= OVERDUE || is_unsteady || self.sick_until.is_some() && !is_well {
+        let are_others_well = now.since(self.witnessed_at) < OVERDUE;
+        if has_lost_leader && are_others_well {
+            link.silences_since_well = link.silences_since_well.saturating_add(1);
+            link.unwell_for += SILENCE;
+        }
+        link.count(is_well, are_others_well, step.min(LONGEST_STEP), now);
+        // Heavy loss leaves good moments, which must not keep the port open.
+        let has_lasted = (has_witnesses || turn.is_closed) && !is_well && link.unwell_for >= 2 * OVERDUE;
+        let is_lossy = has_lasted && link.is_unsteady();
+        // Nor may they open a port that has closed for lack of a leader. The end of a cut or an outage does that at once:
+        // there, the witnesses outlast this member only by their last testimony.
+        let is_outlasted = has_witnesses || self.witnessed_at > link.well_at + TESTIMONY_LIFETIME + TESTIMONY_INTERVAL;
+        let is_suspect = link.is_unsteady() || link.is_late(now) && link.unwell_for >= TESTIMONY_LIFETIME;
+        let is_singled_out = has_closed && is_outlasted && is_suspect;
+        if link.overdue_for >= OVERDUE || is_lossy || is_singled_out || self.sick_until.is_some() && !is_well {
             self.sick_until = Some(now + OVERDUE);
         }
         self.sick_until.take_if(|until| *until <= now || now.since(self.witnessed_at) >= SICK_WITHOUT_WITNESSES);
@@ -245,11 +259,16 @@ impl Link {
             (self.unwell_for, self.well_at) = (self.unwell_for.saturating_sub(step), now);
             self.received_since_well = 0;
             if self.unwell_for.is_zero() {
-                self.breaks_since_well = 0;
+                (self.breaks_since_well, self.silences_since_well) = (0, 0);
             }
         } else if are_others_well {
             self.unwell_for = (self.unwell_for + step).min(2 * OVERDUE).min(now.since(self.since));
         }
+    }
+
+    /// Whether the link keeps failing. Silences alone do not show that, because a full link drops packets, too.
+    fn is_unsteady(&self) -> bool {
+        self.breaks_since_well >= if self.silences_since_well >= MAX_SILENCES { 1 } else { MAX_BREAKS }
     }
 
     fn is_late(&self, now: Time) -> bool {
@@ -281,6 +300,7 @@ mod tests {
     #[derive(Clone, Copy)]
     struct Second {
         runs: bool,
+        has_leader: bool,
         is_fresh: bool,
         is_closed: bool,
         has_echoes: bool,
@@ -293,6 +313,7 @@ mod tests {
 
     const WELL: Second = Second {
         runs: true,
+        has_leader: true,
         is_fresh: true,
         is_closed: false,
         has_echoes: true,
@@ -329,6 +350,7 @@ mod tests {
                 Turn {
                     now,
                     members: &members,
+                    has_leader: second.has_leader,
                     is_fresh: second.is_fresh,
                     is_closed: second.is_closed,
                     is_serving: true,
@@ -404,6 +426,22 @@ mod tests {
         let behind = Second { breaks: true, is_fresh: false, ..WELL };
         assert!(changes(&[(3, behind), (4, WELL)].repeat(10)).is_empty());
         assert!(matches!(changes(&[(4, behind), (1, WELL)].repeat(10))[..], [13..=16]));
+    }
+
+    #[test]
+    fn repeated_silences_of_the_leader_count_once_a_connection_has_broken() {
+        let stalls = [(2, Second { has_leader: false, ..LATE }), (1, LATE), (1, WELL)].repeat(10);
+        assert!(changes(&stalls).is_empty());
+        let broken = [&stalls[..6], &[(2, Second { breaks: true, ..LATE })], &stalls[..]].concat();
+        assert_eq!(changes(&broken).len(), 1);
+    }
+
+    #[test]
+    fn reconnections_at_the_end_of_a_cut_do_not_keep_the_port_closed() {
+        let cut = Second { has_leader: false, has_witness: false, ..LATE };
+        let reconnecting = Second { is_closed: true, breaks: true, ..cut };
+        let catching_up = Second { is_closed: true, is_fresh: false, ..WELL };
+        assert!(changes(&[(10, WELL), (6, cut), (6, reconnecting), (1, catching_up), (10, WELL)]).is_empty());
     }
 
     #[test]

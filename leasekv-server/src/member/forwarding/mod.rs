@@ -354,6 +354,7 @@ impl Forwarding {
         let turn = Turn {
             now,
             members: core.consensus.members(),
+            has_leader: core.consensus.leader().is_some(),
             is_fresh: freshness.is_fresh(&core.consensus, now),
             is_closed: self.availability() == Availability::Closed,
             is_serving: self.availability() == Availability::Open && core.disk == DiskState::Works && !is_overdue,
