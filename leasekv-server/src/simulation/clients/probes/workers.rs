@@ -28,6 +28,8 @@ const KINDS: [[&str; 3]; 4] = [
 ];
 /// How long a member leaves a job to a worker at another member, which may claim it twice.
 const TIME_FOR_RIVAL: Duration = Duration::from_millis(2 * 220);
+/// The manual's bound for a member that may soon step aside.
+const MAX_DEFERRAL: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -58,6 +60,8 @@ struct Worker {
     blocked_at: Option<Duration>,
     /// For how long it has been seen blocked beside the present job.
     overlooked_for: Duration,
+    /// The same while its member defers pops. Up to [`MAX_DEFERRAL`], that time does not count above.
+    deferred_for: Duration,
 }
 
 struct Round {
@@ -93,8 +97,17 @@ impl Round {
                     login = Login::Sent;
                 }
                 send(cluster, id, &[kind[1].replace('@', &queue).replace('~', &timeout.as_secs_f64().to_string())]);
-                let (state, overlooked_for) = (State::Waiting, Duration::ZERO);
-                workers.push(Worker { id, state, login, revoked_at: None, timeout, blocked_at: None, overlooked_for });
+                let (state, overlooked_for, deferred_for) = (State::Waiting, Duration::ZERO, Duration::ZERO);
+                workers.push(Worker {
+                    id,
+                    state,
+                    login,
+                    revoked_at: None,
+                    timeout,
+                    blocked_at: None,
+                    overlooked_for,
+                    deferred_for,
+                });
             }
         }
         Round { queue, kind, home, workers, pusher: None, sent: 0, acknowledged: 0, delivered: Vec::new() }
@@ -134,7 +147,11 @@ impl Round {
         if !worker.timeout.is_zero() && blocked_for > worker.timeout * 11 / 10 + Duration::from_millis(2) {
             return Err((worker.id, "a member sleeps beyond a worker's timeout".to_owned()));
         }
-        worker.overlooked_for += interval * u32::from(is_idle && has_job && !member.defers_pops());
+        let waited = interval * u32::from(is_idle && has_job);
+        match member.defers_pops() && worker.deferred_for < MAX_DEFERRAL {
+            true => worker.deferred_for += waited,
+            false => worker.overlooked_for += waited,
+        }
         match worker.overlooked_for > SECOND / 8 + TIME_FOR_RIVAL * rivals as u32 {
             true => Err((worker.id, "a worker stays blocked beside a job".to_owned())),
             false => Ok(()),
@@ -181,7 +198,9 @@ impl Round {
         self.pusher = connect(cluster, owner, member);
         if let Some(id) = self.pusher {
             self.sent += 1;
-            self.workers.iter_mut().for_each(|it| it.overlooked_for = Duration::ZERO);
+            self.workers
+                .iter_mut()
+                .for_each(|worker| (worker.overlooked_for, worker.deferred_for) = Default::default());
             send(cluster, id, &[self.kind[0].replace('@', &self.queue).replace('%', &format!("job{}", self.sent))]);
         }
     }
