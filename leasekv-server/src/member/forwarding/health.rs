@@ -23,8 +23,12 @@ pub(super) const OVERDUE: Duration = Duration::from_secs(5);
 const TIME_PER_BYTE: Duration = Duration::from_micros(12);
 /// After this many broken connections without an echo, load is no excuse. One reset can break two.
 const MAX_BREAKS: u8 = 3;
+/// Breaks and silences count for this long. Under lasting load, a member may never be well enough to forget them.
+const RECENT: Duration = Duration::from_secs(20);
+/// A link with this many recent breaks is *unsteady*. Two resets do not suffice.
+const MAX_RECENT_BREAKS: usize = 5;
 /// After this many *silences*, in which a member gives up on a leader that the others keep, one break is enough.
-const MAX_SILENCES: u8 = 3;
+const MAX_SILENCES: usize = 3;
 /// About how long a silence has lasted when it is noticed.
 const SILENCE: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
@@ -82,9 +86,9 @@ struct Link {
     echoed: Option<Time>,
     /// The connections that have broken since that echo.
     breaks: u8,
-    /// The same since `unwell_for` was last zero.
-    breaks_since_well: u8,
-    silences_since_well: u8,
+    /// The times of the last breaks and silences since `unwell_for` was zero, the newest first.
+    last_breaks: VecDeque<Time>,
+    last_silences: VecDeque<Time>,
     /// When this member was last *well*: prompt and fresh.
     well_at: Time,
     received_since_well: usize,
@@ -133,8 +137,8 @@ impl Health {
                 probes: VecDeque::new(),
                 echoed: None,
                 breaks: 0,
-                breaks_since_well: 0,
-                silences_since_well: 0,
+                last_breaks: VecDeque::new(),
+                last_silences: VecDeque::new(),
                 well_at: now,
                 received_since_well: 0,
                 unwell_for: Duration::ZERO,
@@ -155,9 +159,11 @@ impl Health {
 
     /// Records that a connection to or from `peer` was replaced.
     pub(crate) fn note_break(&mut self, peer: Id) {
+        let now = self.last_turn;
         if let Some(link) = self.link_to(peer) {
             link.breaks = link.breaks.saturating_add(1);
-            link.breaks_since_well = link.breaks_since_well.saturating_add(1);
+            link.last_breaks.push_front(now);
+            link.last_breaks.truncate(MAX_RECENT_BREAKS);
         }
     }
 
@@ -212,24 +218,27 @@ impl Health {
         }
         let is_prompt = now.since(link.echoed.unwrap_or(link.since)) < PROMPT;
         let is_well = is_prompt && link.echoed.is_some() && turn.is_fresh;
-        let are_others_well = now.since(self.witnessed_at) < OVERDUE;
-        if has_lost_leader && are_others_well {
-            link.silences_since_well = link.silences_since_well.saturating_add(1);
+        if has_lost_leader && has_witnesses {
+            link.last_silences.push_front(now);
+            link.last_silences.truncate(MAX_SILENCES);
             link.unwell_for += SILENCE;
         }
-        link.count(is_well, are_others_well, step.min(LONGEST_STEP), now);
+        link.count(is_well, now.since(self.witnessed_at) < OVERDUE, step.min(LONGEST_STEP), now);
         // Heavy loss leaves good moments, which must not keep the port open.
         let has_lasted = (has_witnesses || turn.is_closed) && !is_well && link.unwell_for >= 2 * OVERDUE;
-        let is_lossy = has_lasted && link.is_unsteady();
+        let is_lossy = has_lasted && link.is_unsteady(now);
         // Nor may they open a port that has closed for lack of a leader. The end of a cut or an outage does that at once:
         // there, the witnesses outlast this member only by their last testimony.
         let is_outlasted = has_witnesses || self.witnessed_at > link.well_at + TESTIMONY_LIFETIME + TESTIMONY_INTERVAL;
-        let is_suspect = link.is_unsteady() || link.is_late(now) && link.unwell_for >= TESTIMONY_LIFETIME;
+        let is_suspect = link.is_unsteady(now) || link.is_late(now) && link.unwell_for >= TESTIMONY_LIFETIME;
         let is_singled_out = has_closed && is_outlasted && is_suspect;
         if link.overdue_for >= OVERDUE || is_lossy || is_singled_out || self.sick_until.is_some() && !is_well {
             self.sick_until = Some(now + OVERDUE);
         }
-        self.sick_until.take_if(|until| *until <= now || now.since(self.witnessed_at) >= SICK_WITHOUT_WITNESSES);
+        if self.sick_until.take_if(|until| *until <= now).is_some() {
+            link.forget_faults();
+        }
+        self.sick_until.take_if(|_| now.since(self.witnessed_at) >= SICK_WITHOUT_WITNESSES);
 
         // Small probes pass on each new connection, and on a narrow link once its clients have left. Padding may stall
         // the link, so it is used only while the cluster can do without this member.
@@ -259,7 +268,7 @@ impl Link {
             (self.unwell_for, self.well_at) = (self.unwell_for.saturating_sub(step), now);
             self.received_since_well = 0;
             if self.unwell_for.is_zero() {
-                (self.breaks_since_well, self.silences_since_well) = (0, 0);
+                self.forget_faults();
             }
         } else if are_others_well {
             self.unwell_for = (self.unwell_for + step).min(2 * OVERDUE).min(now.since(self.since));
@@ -267,8 +276,14 @@ impl Link {
     }
 
     /// Whether the link keeps failing. Silences alone do not show that, because a full link drops packets, too.
-    fn is_unsteady(&self) -> bool {
-        self.breaks_since_well >= if self.silences_since_well >= MAX_SILENCES { 1 } else { MAX_BREAKS }
+    fn is_unsteady(&self, now: Time) -> bool {
+        let recent = |times: &VecDeque<Time>| times.iter().filter(|at| now.since(**at) < RECENT).count();
+        recent(&self.last_breaks) >= if recent(&self.last_silences) >= MAX_SILENCES { 1 } else { MAX_RECENT_BREAKS }
+    }
+
+    fn forget_faults(&mut self) {
+        self.last_breaks.clear();
+        self.last_silences.clear();
     }
 
     fn is_late(&self, now: Time) -> bool {
@@ -432,7 +447,7 @@ mod tests {
     fn repeated_silences_of_the_leader_count_once_a_connection_has_broken() {
         let stalls = [(2, Second { has_leader: false, ..LATE }), (1, LATE), (1, WELL)].repeat(10);
         assert!(changes(&stalls).is_empty());
-        let broken = [&stalls[..6], &[(2, Second { breaks: true, ..LATE })], &stalls[..]].concat();
+        let broken = [&stalls[..], &[(2, Second { breaks: true, ..LATE })], &stalls[..]].concat();
         assert_eq!(changes(&broken).len(), 1);
     }
 
@@ -442,6 +457,21 @@ mod tests {
         let reconnecting = Second { is_closed: true, breaks: true, ..cut };
         let catching_up = Second { is_closed: true, is_fresh: false, ..WELL };
         assert!(changes(&[(10, WELL), (6, cut), (6, reconnecting), (1, catching_up), (10, WELL)]).is_empty());
+    }
+
+    #[test]
+    fn rare_faults_do_not_add_up_under_lasting_load() {
+        let loaded = Second { received: 200_000, ..LATE };
+        let batch = [(6, loaded), (2, WELL)];
+        let with_reset = [(4, Second { breaks: true, ..loaded }), (2, loaded), (2, WELL)];
+        let with_silence = [(1, Second { has_leader: false, ..loaded }), (5, loaded), (2, WELL)];
+        assert!(changes(&[&with_reset[..], &with_reset, &with_silence, &batch].concat().repeat(9)).is_empty());
+    }
+
+    #[test]
+    fn a_member_that_has_recovered_does_not_close_again_under_load() {
+        let loaded = Second { received: 200_000, ..LATE };
+        assert_eq!(changes(&[(14, Second { breaks: true, ..loaded }), (6, WELL), (60, loaded)]).len(), 2);
     }
 
     #[test]
