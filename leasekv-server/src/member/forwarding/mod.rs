@@ -373,7 +373,7 @@ impl Forwarding {
     ) {
         let now = core.now();
         let (has_switched, may_switch) = (core.version().has_forwarding(), format.allowed().has_forwarding());
-        let timeout_at = |arrived_at| core.progress.timeout_at(arrived_at, core.options.commit_timeout);
+        let has_timed_out = |arrived_at| core.progress.has_timed_out(arrived_at, core.options.commit_timeout);
         let has_caught_up = freshness.has_caught_up();
         let is_fresh = freshness.is_fresh(&core.consensus, now);
         // The leader sends only so many entries that a follower has not stored.
@@ -387,7 +387,7 @@ impl Forwarding {
                 false => core.consensus.is_leader() && !may_switch,
             },
             is_held_back: !has_switched && matches!(core.leadership, Leadership::Following(_)),
-            is_stuck: self.origin.first_arrival().is_some_and(|at| timeout_at(at) <= now),
+            is_stuck: self.origin.first_arrival().is_some_and(has_timed_out),
             is_sick: self.health.sick_link().is_some(),
         };
         let Some(closing) = self.patience.update(now, seen) else {

@@ -45,6 +45,11 @@ impl Progress {
         arrived_at.max(self.at) + timeout
     }
 
+    /// Whether that time had come by the last [`note_turn`](Self::note_turn). The time since then is this member's own work.
+    pub(crate) fn has_timed_out(&self, arrived_at: Time, timeout: Duration) -> bool {
+        self.awaited_at.is_some_and(|turn| self.timeout_at(arrived_at, timeout) <= turn)
+    }
+
     /// When the next turn is needed, so that a pause is not taken for a freeze.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.awaited_at.map(|at| at + LONGEST_STEP)

@@ -90,6 +90,14 @@ fn a_strained_cluster_raises_no_false_alarm() {
 }
 
 #[test]
+fn a_long_script_closes_no_connection_that_waits_for_a_commit() {
+    // Here, the leader reads its clock between the script and the end of that turn.
+    const SEED: u64 = 931_053_598;
+    assert_eq!(plan(SEED).condition, Some(Condition::Strained(Strain::LongScript)));
+    assert_no_violations([SEED].into_iter());
+}
+
+#[test]
 #[ignore = "slow"]
 fn clients_are_served_beside_a_sick_member() {
     assert_no_violations(Sickness::ALL.into_iter().flat_map(|sickness| seeds_of(Condition::Sick(sickness)).take(1)));
