@@ -1,5 +1,5 @@
 //! Conditions in which a cluster is slow or unusual, but no member is sick. None may close a connection, fail `/ready` or
-//! cause an election.
+//! cause an election, unless the manual gives another reason than sickness.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::{leader_and_follower, routes_from, routes_to};
 use crate::simulation::clients::connection::{ConnectionId, Request, request};
 use crate::simulation::scenarios::join;
 use crate::simulation::system::network::Speed;
-use crate::simulation::system::with_network;
+use crate::simulation::system::{enter, with_network};
 use crate::simulation::world::World;
 use crate::simulation::{SECOND, pick};
 
@@ -65,6 +65,16 @@ fn writes(count: usize, bytes: usize) -> Vec<Request> {
     vec![request(&["SET", "load", &"v".repeat(bytes)]); count]
 }
 
+/// Whether a member that is not sick has received no entry for five seconds.
+/// A full entry of 1 MiB takes longer on a slow link.
+fn is_stale(world: &World, index: usize) -> bool {
+    world.cluster.machines[index].node().is_some_and(|node| {
+        let (log, now) = (node.member.consensus().log(), enter(world.cluster.machines[index].host, || node.now()).0);
+        node.member.sick_link().is_none()
+            && log.held_since(log.last_index()).is_some_and(|at| now.since(at) >= 5 * SECOND)
+    })
+}
+
 impl Strain {
     pub(super) const ALL: [Strain; 10] = [
         Strain::Overload,
@@ -86,20 +96,30 @@ impl Strain {
         let (began, term) = (world.cluster.now, world.cluster.leader_term(leader));
         // The first and the last time of each alarm.
         let mut alarms = BTreeMap::new();
+        let (mut was_in_doubt, mut has_elected) = (false, false);
         while world.cluster.now < began + STRAIN_TIME {
             loaders.iter_mut().for_each(|loader| loader.go_on(world));
             let mut signs = visitors.step(world)?;
             let loading = loaders.iter().map(|loader| &world.cluster.connections[loader.connection]);
             signs.extend(loading.filter(|loader| loader.has_ended).map(|loader| (loader.member, Sign::Fails(began))));
             let now = world.cluster.now;
+            // An overloaded leader that doubts its majority may be replaced. That must close nothing and make nobody sick.
+            has_elected |= world.cluster.leader_term(leader) != term || world.cluster.leader_count() > 1;
+            if !has_elected {
+                was_in_doubt = self == Strain::Overload && signs.contains(&(leader, Sign::Unready));
+            }
+            if was_in_doubt {
+                signs.retain(|(index, sign)| {
+                    *sign != Sign::Unready || world.cluster.member(*index).sick_link().is_some()
+                });
+            }
             for (index, sign) in signs.into_iter().filter(|(index, sign)| !self.explains(world, *index, *sign)) {
                 let sign = if matches!(sign, Sign::Fails(_)) { Sign::Fails(began) } else { sign };
                 alarms.entry((index, sign)).or_insert(now..now).end = now;
             }
         }
-        let has_elected = world.cluster.leader_term(leader) != term;
         let has_stalled = self != Strain::Idle && visitors.written_at() < began + STRAIN_TIME / 2;
-        if has_elected || has_stalled || !alarms.is_empty() {
+        if has_elected && !was_in_doubt || has_stalled || !alarms.is_empty() {
             let roles = format!("leader {leader}, follower {follower}");
             return Err(format!(
                 "from {began:?}, {roles}; election: {has_elected}, stall: {has_stalled}, {alarms:.1?}"
@@ -115,7 +135,7 @@ impl Strain {
             (Strain::Learner, Sign::Unready) => index >= world.cluster.initial_members,
             // The leader doubts its majority while the answers queue behind the load.
             (Strain::TwoOfThree, Sign::Unready) => true,
-            (Strain::Overload, Sign::Unready) => world.cluster.leader_term(index).is_some(),
+            (Strain::Overload, Sign::Unready) => world.cluster.leader_term(index).is_some() || is_stale(world, index),
             _ => false,
         }
     }
