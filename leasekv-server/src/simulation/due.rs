@@ -150,17 +150,32 @@ impl Cluster {
         }
     }
 
+    fn is_near(&self, index: usize, other: usize) -> bool {
+        with_network(|network| network.sides[other] == network.sides[index])
+            && self.machines.get(other).is_some_and(|machine| machine.node().is_some())
+    }
+
+    fn has_majority(&self, index: usize) -> bool {
+        let members = self.machines[index].member().map(|member| member.consensus().members());
+        members.is_some_and(|members| members.is_quorum(|id| self.is_near(index, usize::from(id.0))))
+    }
+
+    /// Call this at each fault and repair, because a majority may come and go between two checks.
+    pub(super) fn note_majorities(&mut self) {
+        for index in 0..self.machines.len() {
+            if self.machines[index].duty.vigil.stranded.is_some() && self.has_majority(index) {
+                self.machines[index].duty.vigil.stranded = None;
+            }
+        }
+    }
+
     /// Checks a server if it sleeps. The last check was `interval` ago.
     pub(crate) fn check_due(&mut self, index: usize, interval: Duration) {
         let Some(member) = self.machines[index].member() else {
             return;
         };
-        let sides = with_network(|network| network.sides);
-        let is_near = |other: usize| {
-            sides[other] == sides[index] && self.machines.get(other).is_some_and(|it| it.node().is_some())
-        };
-        let has_majority = member.consensus().members().is_quorum(|id| is_near(usize::from(id.0)));
-        let has_company = (0..self.machines.len()).any(|other| other != index && is_near(other));
+        let has_majority = self.has_majority(index);
+        let has_company = (0..self.machines.len()).any(|other| other != index && self.is_near(index, other));
         let is_stopping = self.machines[index].process.as_ref().is_some_and(|it| it.is_stopping());
         let is_asleep = self.sleeper(index).is_some();
         let commit = member.consensus().log().commit_index();

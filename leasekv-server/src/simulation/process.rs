@@ -4,6 +4,7 @@
 //! arrivals and faults happen in between.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -325,6 +326,7 @@ impl Cluster {
             }
             process.node_mut().into_iter().for_each(|node| node.directory.note_synced(op));
         }
+        process.node_mut().into_iter().for_each(|node| node.has_synced.store(true, Ordering::Relaxed));
         process.waker.wake().expect("it cannot fail");
     }
 

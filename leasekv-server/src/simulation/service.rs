@@ -124,6 +124,7 @@ impl Cluster {
         self.disturbance.until = self.disturbance.until.max(self.now + duration);
         self.disturbance.work_at_fault = self.disturbance.work;
         self.machines.iter_mut().for_each(|machine| machine.duty.owed_since = None);
+        self.note_majorities();
     }
 
     pub(crate) fn note_start(&mut self, index: usize) {

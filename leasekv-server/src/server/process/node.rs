@@ -86,7 +86,7 @@ pub struct Node {
     /// When the disk has last completed a write or a part of a snapshot, or had no write of Raft to do.
     disk_current_at: Time,
     /// Set by the disk's thread after each sync.
-    has_synced: Arc<AtomicBool>,
+    pub(crate) has_synced: Arc<AtomicBool>,
     /// Since when the others have done without this member, which has lost files.
     dispensable_since: Option<Time>,
     /// Until this time, stale keys are put down to the member's own long turns.

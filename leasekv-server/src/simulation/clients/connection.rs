@@ -428,7 +428,10 @@ impl Cluster {
             if is_standalone && !connection.is_early && is_refusal(&reply) {
                 wrong = Some(reply.clone());
             }
-            connection.due_since = (self.now.max(connection.due_since.0), self.disturbance.work);
+            // The member may have begun its next script while this reply was on its way.
+            let busy_until =
+                self.machines[connection.member].process.as_ref().map_or(self.now, |process| process.busy_until);
+            connection.due_since = (self.now.max(connection.due_since.0).max(busy_until), self.disturbance.work);
             connection.replies.push_back(reply);
         }
         connection.input.drain(..at);
