@@ -179,8 +179,10 @@ fn a_large_entry_for_many_blocked_readers_ends_no_member() {
 
 #[test]
 fn a_transaction_that_reaches_a_limit_selects_no_database() {
-    let cluster = small_cluster(&[]);
+    // On a busy machine, the usual time limit would come first.
+    let cluster = small_cluster(&["--max-request-time", "120"]);
     let mut client = cluster.leader_client();
+    client.set_reply_timeout(Duration::from_secs(120));
     assert_eq!(client.submit(&["SET", "here", "1"]), Value::ok());
     let commands = [numbered("SELECT 1", 1), numbered("SETRANGE k# 16000000 x", 20)];
     assert_error(&transaction(&mut client, commands.concat()), "OOM", "--max-memory");

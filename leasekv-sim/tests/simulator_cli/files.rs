@@ -33,7 +33,7 @@ fn run(bench: &Bench, line: &str) -> Output {
 /// The simulator's standard output, without the parts that vary between runs, such as durations.
 fn stable_stdout(output: &Output) -> String {
     let text = stdout(output);
-    let lines = text.lines().filter(|line| !line.contains(" runs in "));
+    let lines = text.lines().filter(|line| !line.contains(" runs in ") && !line.starts_with("1 run in "));
     let lines = lines.map(|line| line.split(" (0.").next().unwrap_or_default());
     lines.collect::<Vec<_>>().join("\n")
 }
