@@ -1,6 +1,7 @@
 //! Tests of pipelines: a client sends many requests before it reads the first reply.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, Transport, with_and_without_tls};
@@ -80,12 +81,20 @@ fn long_values_that_are_read_behind_a_write_are_not_all_fetched_at_once(transpor
     let mut client = cluster.leader_client();
     let value = "x".repeat(5_000_000);
     let pipeline = [request(&["SET", "a", &value]), request(&["GET", "a"]).repeat(COUNT)];
+    let mut read_at = Instant::now();
     client.send(&pipeline.concat()).expect("it is read");
     assert_eq!(client.read().expect("a reply"), Value::ok());
+    let (mut has_paused, mut refused) = (false, 0);
     for _ in 0..COUNT {
-        let read = client.read().expect("a reply");
-        assert_eq!(read.text().len(), value.len());
+        let text = client.read().expect("a reply").text();
+        // A busy machine can stop this client for the second after which the server rightly refuses its requests.
+        has_paused |= std::mem::replace(&mut read_at, Instant::now()).elapsed() > Duration::from_millis(500);
+        match has_paused && text.starts_with("ERR not run: clients must read") {
+            true => refused += 1,
+            false => assert_eq!(text.len(), value.len(), "{text:.200}"),
+        }
     }
+    (0..refused).for_each(|_| assert_eq!(client.submit(&["GET", "a"]).text().len(), value.len()));
 }
 
 /// `SET … NX GET` is a short write with a long reply. While the client reads no replies, the server must run only as
