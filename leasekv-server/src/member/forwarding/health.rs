@@ -31,6 +31,8 @@ const MAX_RECENT_BREAKS: usize = 5;
 const MAX_SILENCES: usize = 3;
 /// About how long a silence has lasted when it is noticed.
 const SILENCE: Duration = Duration::from_secs(1);
+/// After [`MAX_SILENCES`], a member recovers only this long after the last one. Five good seconds may be luck.
+const CALM_AFTER_SILENCES: Duration = Duration::from_secs(12);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// The time between padded probes while they are late, so that their queue drains.
 const SLOW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -235,7 +237,9 @@ impl Health {
         if link.overdue_for >= OVERDUE || is_lossy || is_singled_out || self.sick_until.is_some() && !is_well {
             self.sick_until = Some(now + OVERDUE);
         }
-        if self.sick_until.take_if(|until| *until <= now).is_some() {
+        let is_calm =
+            link.last_silences.len() < MAX_SILENCES || now.since(link.last_silences[0]) >= CALM_AFTER_SILENCES;
+        if self.sick_until.take_if(|until| is_calm && *until <= now).is_some() {
             link.forget_faults();
         }
         self.sick_until.take_if(|_| now.since(self.witnessed_at) >= SICK_WITHOUT_WITNESSES);
@@ -472,6 +476,12 @@ mod tests {
     fn a_member_that_has_recovered_does_not_close_again_under_load() {
         let loaded = Second { received: 200_000, ..LATE };
         assert_eq!(changes(&[(14, Second { breaks: true, ..loaded }), (6, WELL), (60, loaded)]).len(), 2);
+    }
+
+    #[test]
+    fn a_lucky_spell_does_not_open_the_port_of_a_lossy_link() {
+        let lossy = [(3, Second { has_leader: false, breaks: true, ..LATE }), (1, LATE)].repeat(5);
+        assert_eq!(changes(&[&lossy[..], &[(7, WELL)], &lossy, &[(10, WELL)]].concat()).len(), 2);
     }
 
     #[test]
