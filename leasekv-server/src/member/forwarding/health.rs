@@ -1,7 +1,8 @@
 //! The facts on a follower's link to its leader. The standalone port, `/ready` and `READONLY` draw their own conclusions.
 //!
 //! A follower sends probes, and the leader *echoes* them. Both queue behind requests and entries, but wait for no disk
-//! and no quorum. A voter that serves its clients tells the others so, and is then their *witness*.
+//! and no quorum. A voter that serves its clients over a link without a queue tells the others so, and is then their
+//! *witness*.
 //!
 //! A voter is *sick* if its echoes stay overdue, the load does not explain that, and its witnesses and the leader are a
 //! majority. So what delays all members, such as a long script, makes none of them sick.
@@ -17,6 +18,9 @@ use leasekv::id::Id;
 
 /// A member is *prompt* while its last echoed probe is younger than this. A stalled link takes longer to be replaced.
 const PROMPT: Duration = Duration::from_millis(1_500);
+/// A witness's echoes take at most this much longer than its quickest one, on average. A longer queue may mean that the
+/// leader's link is full, and TCP can share that very unevenly.
+const MAX_QUEUE_TIME: Duration = Duration::from_millis(50);
 /// An echo or a request is overdue after this long. It takes as long again to become sick, and to recover.
 pub(super) const OVERDUE: Duration = Duration::from_secs(5);
 /// A link that is at least this fast (83 kB/s) is only loaded, however long its queue is.
@@ -86,7 +90,10 @@ struct Link {
     probes: VecDeque<(Time, Duration)>,
     /// When the last echoed probe has left.
     echoed: Option<Time>,
-    /// The connections that have broken since that echo.
+    shortest_round_trip: Duration,
+    /// A moving average of what the round trips take beyond the shortest.
+    queue_time: Duration,
+    /// The connections that have broken since the last echo.
     breaks: u8,
     /// The times of the last breaks and silences since `unwell_for` was zero, the newest first.
     last_breaks: VecDeque<Time>,
@@ -138,6 +145,8 @@ impl Health {
                 probed_at: None,
                 probes: VecDeque::new(),
                 echoed: None,
+                shortest_round_trip: PROMPT,
+                queue_time: Duration::ZERO,
                 breaks: 0,
                 last_breaks: VecDeque::new(),
                 last_silences: VecDeque::new(),
@@ -178,13 +187,16 @@ impl Health {
         }
     }
 
-    pub(super) fn note_echo(&mut self, from: Id, number: u64) {
+    pub(super) fn note_echo(&mut self, from: Id, number: u64, now: Time) {
         let sent = Duration::from_millis(number.wrapping_sub(self.seed));
         if let Some(link) = self.link_to(from)
             && link.probed_at.is_some_and(|at| sent <= at.since_epoch())
         {
             (link.echoed, link.breaks) = (link.echoed.max(Some(Time::from_epoch(sent))), 0);
             link.probes.retain(|(at, _)| at.since_epoch().as_millis() > sent.as_millis());
+            let round_trip = now.since(Time::from_epoch(sent)).min(PROMPT);
+            link.shortest_round_trip = link.shortest_round_trip.min(round_trip);
+            link.queue_time = (7 * link.queue_time + round_trip - link.shortest_round_trip) / 8;
         }
     }
 
@@ -212,6 +224,10 @@ impl Health {
         let has_witnesses = is_voter && members.is_quorum(|id| id == link.leader || self.testimonies.contains_key(&id));
         if has_witnesses {
             self.witnessed_at = now;
+        }
+        // The others replace their connections to a process that was paused.
+        if step > LONGEST_STEP {
+            link.forget_faults();
         }
         if step > LONGEST_STEP || !link.is_overdue(now) {
             (link.overdue_for, link.received) = (Duration::ZERO, 0);
@@ -258,7 +274,7 @@ impl Health {
             // Every release answers a probe of an unknown run with `Resend`.
             outbox.push((link.leader, Message::Probe { run: number, sent: 1 }));
         }
-        if is_voter && is_well && turn.is_serving && self.testify_at <= now {
+        if is_voter && is_well && turn.is_serving && link.queue_time <= MAX_QUEUE_TIME && self.testify_at <= now {
             self.testify_at = now + TESTIMONY_INTERVAL;
             let others = members.peers().iter().filter(|id| **id != link.leader && members.is_voter(**id));
             outbox.extend(others.map(|id| (*id, Signal::Testimony.message(link.term, 0))));
@@ -379,7 +395,7 @@ mod tests {
             );
             for (_, message) in outbox {
                 match message {
-                    Message::Probe { run, .. } if second.has_echoes => health.note_echo(LEADER, run),
+                    Message::Probe { run, .. } if second.has_echoes => health.note_echo(LEADER, run, now),
                     Message::Parcel(_) if !second.passes_padding => break,
                     _ => {}
                 }
@@ -506,5 +522,46 @@ mod tests {
     #[test]
     fn a_long_turn_of_its_own_does_not_make_a_member_sick() {
         assert!(changes(&[(8, LATE), (20, Second { runs: false, ..LATE }), (3, LATE), (10, WELL)]).is_empty());
+    }
+
+    #[test]
+    fn repeated_pauses_of_its_process_do_not_make_a_member_sick() {
+        let pause = [(2, Second { runs: false, ..LATE }), (2, Second { breaks: true, is_fresh: false, ..WELL })];
+        assert!(changes(&pause.repeat(20)).is_empty());
+    }
+
+    #[test]
+    fn a_voter_testifies_despite_distance_but_not_behind_a_queue() {
+        // Each echo takes the next of these times. Returns whether the voter testifies after the first two seconds.
+        let testifies = |round_trips_ms: &[u64]| {
+            let (members, mut health) = (Members::new(Id(1), &[LEADER, WITNESS]), Health::new(0));
+            let (mut round_trips, mut echoes, mut last) = (round_trips_ms.iter().cycle(), Vec::new(), 0);
+            for ms in (0..20_000).step_by(10) {
+                let (now, mut outbox) = (Time::from_epoch(Duration::from_millis(ms)), Vec::new());
+                health.follow(LEADER, Term(1), now);
+                echoes.extract_if(.., |(at, _)| *at <= ms).for_each(|(_, run)| health.note_echo(LEADER, run, now));
+                let (has_leader, is_fresh, is_serving) = (true, true, true);
+                let turn = Turn {
+                    now,
+                    members: &members,
+                    has_leader,
+                    is_fresh,
+                    is_closed: false,
+                    is_serving,
+                    request_bytes: 0,
+                };
+                health.update(turn, &mut outbox);
+                for (_, message) in outbox {
+                    match message {
+                        Message::Probe { run, .. } => echoes.push((ms + round_trips.next().expect("a cycle"), run)),
+                        _ => last = ms,
+                    }
+                }
+            }
+            last > 2_000
+        };
+        assert!(testifies(&[300, 340]));
+        assert!(testifies(&[10, 10, 10, 10, 10, 10, 10, 200]));
+        assert!(!testifies(&[10, 200, 300, 150]));
     }
 }

@@ -161,7 +161,7 @@ impl Forwarding {
                 Some(Signal::PaddedProbe) => {
                     self.outbox.push((from, Signal::PaddedEcho.message(parcel.term, parcel.run)))
                 }
-                Some(Signal::PaddedEcho) => health.note_echo(from, parcel.run),
+                Some(Signal::PaddedEcho) => health.note_echo(from, parcel.run, core.now()),
             },
             Message::Probe { run, sent } => {
                 let expected = inbox.expected(run);
@@ -170,7 +170,7 @@ impl Forwarding {
                 }
             }
             Message::Resend { run, from: number } => {
-                health.note_echo(from, run);
+                health.note_echo(from, run, core.now());
                 origin.resend(run, number);
             }
             Message::Question { serial } => inbox.questions.add(from, serial, core.now()),

@@ -148,9 +148,14 @@ impl Strain {
         world.cluster.log(|| format!("{self:?} begins; leader {leader}, follower {follower}, at {either} or {some:?}"));
         match self {
             Strain::Overload => {
-                members.clone().for_each(|index| narrow(routes_from(index), SLOW * (members.len() - 1)));
                 // The requests that wait take the leader's link up to eight seconds.
-                let count = world.cluster.rng.random_range(40..160) / members.len();
+                let mut count = world.cluster.rng.random_range(40..160) / members.len();
+                // TCP may leave one follower a small share of that link, while the others' queues stay short.
+                if world.cluster.rng.random() {
+                    narrow([(leader, follower)].into(), SLOW / 3);
+                    count /= 4;
+                }
+                members.clone().for_each(|index| narrow(routes_from(index), SLOW * (members.len() - 1)));
                 members.map(|index| Loader::new(world, index, writes(count, 10_000), usize::MAX)).collect()
             }
             Strain::BulkLoad | Strain::TwoOfThree => {
