@@ -1,8 +1,7 @@
 //! The facts on a follower's link to its leader. The standalone port, `/ready` and `READONLY` draw their own conclusions.
 //!
 //! A follower sends probes, and the leader *echoes* them. Both queue behind requests and entries, but wait for no disk
-//! and no quorum. A voter that serves its clients over a link without a queue tells the others so, and is then their
-//! *witness*.
+//! and no quorum. A voter that serves its clients tells the others so, and is then their *witness*.
 //!
 //! A voter is *sick* if its echoes stay overdue, the load does not explain that, and its witnesses and the leader are a
 //! majority. So what delays all members, such as a long script, makes none of them sick.
@@ -18,8 +17,7 @@ use leasekv::id::Id;
 
 /// A member is *prompt* while its last echoed probe is younger than this. A stalled link takes longer to be replaced.
 const PROMPT: Duration = Duration::from_millis(1_500);
-/// A witness's echoes take at most this much longer than its quickest one, on average. A longer queue may mean that the
-/// leader's link is full, and TCP can share that very unevenly.
+/// A link *has a queue* if its echoes take this much longer than the quickest one, on average.
 const MAX_QUEUE_TIME: Duration = Duration::from_millis(50);
 /// An echo or a request is overdue after this long. It takes as long again to become sick, and to recover.
 pub(super) const OVERDUE: Duration = Duration::from_secs(5);
@@ -69,7 +67,7 @@ pub(crate) struct Health {
     seed: u64,
     /// The link to the last known leader; `None` if that is this member.
     link: Option<Link>,
-    testimonies: BTreeMap<Id, Time>,
+    testimonies: BTreeMap<Id, Testimony>,
     testify_at: Time,
     witnessed_at: Time,
     last_turn: Time,
@@ -77,6 +75,12 @@ pub(crate) struct Health {
     had_leader: bool,
     /// While this member is sick: when it recovers, if it stays prompt and fresh.
     sick_until: Option<Time>,
+}
+
+#[derive(Debug)]
+struct Testimony {
+    at: Time,
+    has_queue: bool,
 }
 
 #[derive(Debug)]
@@ -200,9 +204,9 @@ impl Health {
         }
     }
 
-    pub(super) fn note_testimony(&mut self, from: Id, term: Term, now: Time) {
+    pub(super) fn note_testimony(&mut self, from: Id, term: Term, has_queue: bool, now: Time) {
         if self.link.as_ref().is_some_and(|link| link.term == term) {
-            self.testimonies.insert(from, now);
+            self.testimonies.insert(from, Testimony { at: now, has_queue });
         }
     }
 
@@ -220,8 +224,17 @@ impl Health {
             return;
         };
         let is_voter = members.is_voter(members.own_id());
-        self.testimonies.retain(|_, at| now.since(*at) < TESTIMONY_LIFETIME);
-        let has_witnesses = is_voter && members.is_quorum(|id| id == link.leader || self.testimonies.contains_key(&id));
+        self.testimonies.retain(|_, testimony| now.since(testimony.at) < TESTIMONY_LIFETIME);
+        let is_majority = |counts: fn(&Testimony) -> bool| {
+            is_voter && members.is_quorum(|id| id == link.leader || self.testimonies.get(&id).is_some_and(counts))
+        };
+        let is_dispensable = is_majority(|_| true);
+        // A witness's queue may mean that the leader's link is full. TCP can share that very unevenly, which explains late
+        // echoes, but not that every connection breaks.
+        let has_witnesses = match self.sick_until.is_some() || link.breaks >= MAX_BREAKS {
+            true => is_dispensable,
+            false => is_majority(|testimony| !testimony.has_queue),
+        };
         if has_witnesses {
             self.witnessed_at = now;
         }
@@ -262,7 +275,7 @@ impl Health {
 
         // Small probes pass on each new connection, and on a narrow link once its clients have left. Padding may stall
         // the link, so it is used only while the cluster can do without this member.
-        let is_padded = has_witnesses && (self.sick_until.is_some() || !is_prompt && link.breaks > 0);
+        let is_padded = is_dispensable && (self.sick_until.is_some() || !is_prompt && link.breaks > 0);
         let interval = if is_padded && !is_prompt { SLOW_PROBE_INTERVAL } else { PROBE_INTERVAL };
         if link.probed_at.is_none_or(|at| now.since(at) >= interval) {
             link.probed_at = Some(now);
@@ -274,10 +287,11 @@ impl Health {
             // Every release answers a probe of an unknown run with `Resend`.
             outbox.push((link.leader, Message::Probe { run: number, sent: 1 }));
         }
-        if is_voter && is_well && turn.is_serving && link.queue_time <= MAX_QUEUE_TIME && self.testify_at <= now {
+        if is_voter && is_well && turn.is_serving && self.testify_at <= now {
             self.testify_at = now + TESTIMONY_INTERVAL;
             let others = members.peers().iter().filter(|id| **id != link.leader && members.is_voter(**id));
-            outbox.extend(others.map(|id| (*id, Signal::Testimony.message(link.term, 0))));
+            let has_queue = link.queue_time > MAX_QUEUE_TIME;
+            outbox.extend(others.map(|id| (*id, Signal::Testimony.message(link.term, has_queue.into()))));
         }
     }
 }
@@ -341,6 +355,7 @@ mod tests {
         has_echoes: bool,
         passes_padding: bool,
         has_witness: bool,
+        witness_has_queue: bool,
         breaks: bool,
         received: usize,
         request_bytes: usize,
@@ -354,6 +369,7 @@ mod tests {
         has_echoes: true,
         passes_padding: true,
         has_witness: true,
+        witness_has_queue: false,
         breaks: false,
         received: 0,
         request_bytes: 0,
@@ -375,7 +391,7 @@ mod tests {
             health.note_links(|_| !second.is_closed);
             health.note_bytes(LEADER, second.received / 10, 0);
             if second.has_witness {
-                health.note_testimony(WITNESS, Term(1), now);
+                health.note_testimony(WITNESS, Term(1), second.witness_has_queue, now);
             }
             if second.breaks && tenth % 20 == 0 {
                 health.note_break(LEADER);
@@ -531,11 +547,21 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_testifies_despite_distance_but_not_behind_a_queue() {
-        // Each echo takes the next of these times. Returns whether the voter testifies after the first two seconds.
-        let testifies = |round_trips_ms: &[u64]| {
+    fn a_witness_with_a_queue_counts_only_against_a_broken_link_or_a_sick_member() {
+        let queued = |second| Second { witness_has_queue: true, ..second };
+        let wrong_mtu = queued(Second { passes_padding: false, ..WELL });
+        assert!(changes(&[(60, queued(Second { received: 50_000, ..LATE }))]).is_empty());
+        assert_eq!(changes(&[(6, queued(Second { breaks: true, ..LATE })), (60, wrong_mtu)]), [10]);
+        assert_eq!(changes(&[(12, LATE), (60, wrong_mtu), (10, queued(WELL))]).len(), 2);
+        assert_eq!(changes(&[(12, LATE), (60, wrong_mtu)]), [10]);
+    }
+
+    #[test]
+    fn a_witness_tells_a_queue_from_distance() {
+        // The echoes take these times in turn. Returns what the last testimony says.
+        let has_queue = |round_trips_ms: &[u64]| {
             let (members, mut health) = (Members::new(Id(1), &[LEADER, WITNESS]), Health::new(0));
-            let (mut round_trips, mut echoes, mut last) = (round_trips_ms.iter().cycle(), Vec::new(), 0);
+            let (mut round_trips, mut echoes, mut last) = (round_trips_ms.iter().cycle(), Vec::new(), None);
             for ms in (0..20_000).step_by(10) {
                 let (now, mut outbox) = (Time::from_epoch(Duration::from_millis(ms)), Vec::new());
                 health.follow(LEADER, Term(1), now);
@@ -554,14 +580,15 @@ mod tests {
                 for (_, message) in outbox {
                     match message {
                         Message::Probe { run, .. } => echoes.push((ms + round_trips.next().expect("a cycle"), run)),
-                        _ => last = ms,
+                        Message::Parcel(testimony) => last = Some(testimony.run != 0),
+                        _ => {}
                     }
                 }
             }
-            last > 2_000
+            last.expect("a testimony")
         };
-        assert!(testifies(&[300, 340]));
-        assert!(testifies(&[10, 10, 10, 10, 10, 10, 10, 200]));
-        assert!(!testifies(&[10, 200, 300, 150]));
+        assert!(!has_queue(&[300, 340]));
+        assert!(!has_queue(&[10, 10, 10, 10, 10, 10, 10, 200]));
+        assert!(has_queue(&[10, 200, 300, 150]));
     }
 }

@@ -87,7 +87,7 @@ impl Parcel {
 /// A message about [health](super::health). It travels as a parcel without requests, which releases up to 0.6.0 ignore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Signal {
-    /// To the other followers: the sender serves its clients.
+    /// To the other followers: the sender serves its clients. Its number is 1 if the sender's link has a queue.
     Testimony = 1,
     PaddedProbe = 2,
     PaddedEcho = 3,

@@ -157,7 +157,7 @@ impl Forwarding {
             Message::Parcel(Parcel { appendix: Some(Appendix::Accesses(all)), .. }) => origin.note_accesses(all),
             Message::Parcel(parcel) => match Signal::of(&parcel) {
                 None => inbox.accept(from, parcel),
-                Some(Signal::Testimony) => health.note_testimony(from, parcel.term, core.now()),
+                Some(Signal::Testimony) => health.note_testimony(from, parcel.term, parcel.run != 0, core.now()),
                 Some(Signal::PaddedProbe) => {
                     self.outbox.push((from, Signal::PaddedEcho.message(parcel.term, parcel.run)))
                 }

@@ -150,10 +150,11 @@ impl Strain {
             Strain::Overload => {
                 // The requests that wait take the leader's link up to eight seconds.
                 let mut count = world.cluster.rng.random_range(40..160) / members.len();
-                // TCP may leave one follower a small share of that link, while the others' queues stay short.
+                // TCP may leave one follower a small share of that link, while the others stay prompt. With fewer
+                // requests than these, the link would not stay full.
                 if world.cluster.rng.random() {
                     narrow([(leader, follower)].into(), SLOW / 3);
-                    count /= 4;
+                    count /= 2;
                 }
                 members.clone().for_each(|index| narrow(routes_from(index), SLOW * (members.len() - 1)));
                 members.map(|index| Loader::new(world, index, writes(count, 10_000), usize::MAX)).collect()
