@@ -231,7 +231,7 @@ impl Health {
         let is_dispensable = is_majority(|_| true);
         // A witness's queue may mean that the leader's link is full. TCP can share that very unevenly, which explains late
         // echoes, but not that every connection breaks.
-        let has_witnesses = match self.sick_until.is_some() || link.breaks >= MAX_BREAKS {
+        let has_witnesses = match self.sick_until.is_some() || usize::from(link.breaks) >= MAX_RECENT_BREAKS {
             true => is_dispensable,
             false => is_majority(|testimony| !testimony.has_queue),
         };
@@ -551,7 +551,9 @@ mod tests {
         let queued = |second| Second { witness_has_queue: true, ..second };
         let wrong_mtu = queued(Second { passes_padding: false, ..WELL });
         assert!(changes(&[(60, queued(Second { received: 50_000, ..LATE }))]).is_empty());
-        assert_eq!(changes(&[(6, queued(Second { breaks: true, ..LATE })), (60, wrong_mtu)]), [10]);
+        let breaking = queued(Second { breaks: true, ..LATE });
+        assert!(changes(&[(8, breaking), (60, queued(LATE))]).is_empty(), "two resets");
+        assert_eq!(changes(&[(10, breaking), (60, wrong_mtu)]), [13]);
         assert_eq!(changes(&[(12, LATE), (60, wrong_mtu), (10, queued(WELL))]).len(), 2);
         assert_eq!(changes(&[(12, LATE), (60, wrong_mtu)]), [10]);
     }
