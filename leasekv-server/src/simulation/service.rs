@@ -59,7 +59,7 @@ pub(crate) enum Cause {
     LeaderChange,
     /// The client has a cache, and a fault may have cut the member off.
     CutOff,
-    /// The clients' requests exceed `--max-buffers`, and this client has sent many of them.
+    /// The clients' buffers exceed `--max-buffers`, and this client has sent much, or subscribes without reading.
     Buffers,
     /// At the standalone port, as are the following: the connection began before the switch to log version 5.
     OldVersion,
@@ -313,7 +313,7 @@ impl Cluster {
             (Cause::End, self.is_removed(id(connection.member))),
             (Cause::Snapshot, is_standalone && has_seen(machine.duty.snapshot_at) && connection.needs_each_entry()),
             (Cause::Outage, is_standalone && has_seen(machine.duty.outage_at)),
-            (Cause::Buffers, self.limits.buffer_bytes.is_some_and(|limit| connection.may_exceed(limit))),
+            (Cause::Buffers, self.limits.buffer_bytes.is_some_and(|limit| connection.may_exceed(limit, self.now))),
             (Cause::Stop, process.is_stopping()),
             (Cause::OldVersion, is_standalone && connection.is_early),
             (Cause::LeaderChange, !is_standalone && may_lose_leader),

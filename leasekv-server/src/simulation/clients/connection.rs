@@ -178,8 +178,9 @@ impl Connection {
     }
 
     /// Whether it may be the largest user of buffers that exceed `limit`. Fewer than 16 connections share them.
-    pub(crate) fn may_exceed(&self, limit: usize) -> bool {
-        self.is_waiting() && self.pipeline_bytes > limit / 16
+    /// A subscriber that does not read may exceed its share with replies to short requests.
+    pub(crate) fn may_exceed(&self, limit: usize, now: Duration) -> bool {
+        self.is_waiting() && (self.pipeline_bytes > limit / 16 || self.has_subscribed && now < self.reads_at)
     }
 
     fn flush(&mut self, now: Duration) {
