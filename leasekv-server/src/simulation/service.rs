@@ -261,7 +261,10 @@ impl Cluster {
         let (now, Machine { process, duty, .. }) = (self.now, &mut self.machines[index]);
         let node = process.as_ref().and_then(|it| it.node()).expect("it has taken a turn");
         let (member, consensus) = (&node.member, node.member.consensus());
-        let is_linked = consensus.leader().is_some_and(|it| it == member.id() || node.peers.is_linked(it));
+        let is_linked = consensus.leader().is_some_and(|leader| match leader == member.id() {
+            true => consensus.members().is_quorum(|id| id == leader || node.peers.is_linked(id)),
+            false => node.peers.is_linked(leader),
+        });
         if is_linked
             && node.peers.reaches_majority()
             && member.is_fresh(consensus.now())
