@@ -49,7 +49,14 @@ pub(super) fn play(world: &mut World) -> Result<(), String> {
     world.finish_changes()?;
     world.wait_for("working links between all members", REPAIR_TIME, |it| {
         let is_handing_over = it.cluster.machines.iter().filter_map(Machine::member).any(Member::is_handing_over);
-        is_whole(&it.cluster) && !is_handing_over && !with_network(|network| network.has_handshakes())
+        // A follower can acknowledge a write after the leader has frozen.
+        let mut frozen = it.cluster.machines.iter().filter(|machine| machine.frozen_until > it.cluster.now);
+        let is_leader_frozen =
+            frozen.any(|machine| machine.member().is_some_and(|member| member.consensus().is_leader()));
+        is_whole(&it.cluster)
+            && !is_leader_frozen
+            && !is_handing_over
+            && !with_network(|network| network.has_handshakes())
     })?;
     if with_network(|network| network.has_overtaken_handshake) {
         world.cluster.coverage.count(Case::OvertakenHandshake);
