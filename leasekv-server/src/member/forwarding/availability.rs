@@ -7,7 +7,7 @@ use leasekv::consensus::Time;
 
 /// How long a member keeps its clients without a leader. An election takes far less.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a follower's clients wait for the switch to log version 5, which a new cluster makes at once.
+/// How long a follower's first clients wait for the switch to log version 5, which a new cluster makes at once.
 const OLD_VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a member does with connections to its standalone port.
@@ -49,19 +49,22 @@ pub(crate) struct Patience {
     pub(super) availability: Availability,
     last_turn: Time,
     unable_for: Duration,
-    held_back_for: Duration,
+    /// `None` once the port has been open or closed. The switch may then be far off, so clients do not wait for it.
+    held_back_for: Option<Duration>,
 }
 
 impl Patience {
     pub(crate) fn new(availability: Availability, now: Time) -> Patience {
-        Patience { availability, last_turn: now, unable_for: Duration::ZERO, held_back_for: Duration::ZERO }
+        Patience { availability, last_turn: now, unable_for: Duration::ZERO, held_back_for: Some(Duration::ZERO) }
     }
 
     /// Takes note of a turn.
     pub(super) fn update(&mut self, now: Time, seen: Situation) -> Option<Closing> {
         let step = now.since(std::mem::replace(&mut self.last_turn, now)).min(LONGEST_STEP);
-        self.held_back_for = if seen.is_held_back { self.held_back_for + step } else { Duration::ZERO };
-        let must_close = seen.is_sick || self.held_back_for >= OLD_VERSION_TIMEOUT;
+        let waited = self.held_back_for.filter(|_| self.availability == Availability::Starting);
+        self.held_back_for = waited.map(|time| if seen.is_held_back { time + step } else { Duration::ZERO });
+        let expects_switch = self.held_back_for.is_some_and(|time| time < OLD_VERSION_TIMEOUT);
+        let must_close = seen.is_sick || seen.is_held_back && !expects_switch;
         if self.availability == Availability::Closed && (must_close || !seen.has_leader || !seen.is_fresh) {
             return None;
         }
@@ -88,6 +91,8 @@ mod tests {
         is_sick: false,
     };
     const LEADERLESS: Situation = Situation { has_leader: false, ..WORKING };
+    const HELD_BACK: Situation = Situation { is_able: false, is_held_back: true, ..WORKING };
+    const OLD_ELECTION: Situation = Situation { is_able: false, ..LEADERLESS };
 
     /// Plays turns at these seconds. Returns the closings with their seconds, and the last availability.
     fn play(turns: impl IntoIterator<Item = (u64, Situation)>) -> (Vec<(u64, Closing)>, Availability) {
@@ -116,8 +121,15 @@ mod tests {
 
     #[test]
     fn a_follower_with_an_old_log_version_waits_briefly_and_then_stays_closed() {
-        let old = (1..=20).map(|second| (second, Situation { is_able: false, is_held_back: true, ..WORKING }));
+        let old = (1..=20).map(|second| (second, if second == 10 { OLD_ELECTION } else { HELD_BACK }));
         assert_eq!(play(old), (vec![(2, Closing::All)], Availability::Closed));
+    }
+
+    #[test]
+    fn a_deposed_leader_with_an_old_log_version_closes_at_once_and_opens_after_the_switch() {
+        let deposed = [(1, WORKING), (2, OLD_ELECTION), (3, HELD_BACK)];
+        assert_eq!(play(deposed), (vec![(3, Closing::All)], Availability::Closed));
+        assert_eq!(play(deposed.into_iter().chain([(4, WORKING)])).1, Availability::Open);
     }
 
     #[test]
