@@ -169,8 +169,8 @@ fn connections_take_turns_with_their_costly_reads() {
     let rounds = (16..40).map(|power| (1_u64 << power).to_string()).find(is_slow).expect("a slow script");
     busy.send(&request(&["EVAL_RO", SLOW, "0", &rounds]).repeat(32)).expect("it is read");
     busy.read().expect("a reply");
-    // The write waits for the read.
-    other.send(&[request(&["SINTER", "a"]), request(&["SET", "served", "1"])].concat()).expect("it is read");
+    // The write waits for the reads, which are quick enough to share a turn.
+    other.send(&[request(&["SINTER", "a"]).repeat(32), request(&["SET", "served", "1"])].concat()).expect("it is read");
     let replies: Vec<_> = (1..32).map(|_| busy.read().expect("a reply")).collect();
     assert!(replies.contains(&Value::Integer(1)));
 }

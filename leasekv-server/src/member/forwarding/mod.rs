@@ -43,7 +43,7 @@ use std::time::Duration;
 
 use ::log::{info, warn};
 
-use super::clients::{Clients, Requests};
+use super::clients::{Clients, ConnectionId, Requests};
 use super::log::{Core, Format, Freshness, Leadership, Reads, is_confirmed};
 use super::peers::Peers;
 use super::peers::handshake::DiskState;
@@ -88,8 +88,9 @@ pub(super) struct Forwarding {
     is_linked: bool,
     /// Whether a snapshot has been installed since the driver last asked.
     has_skipped: bool,
-    /// Whether queued costly reads have used up the last turn. No request is admitted after such a turn, so they skip one.
-    has_filled_turn: bool,
+    /// The connection whose queued costly read has used up the last turn. No request is admitted after such a turn, so
+    /// costly reads skip one.
+    turn_filled_by: Option<ConnectionId>,
     pub copies: Copies,
 }
 
@@ -108,7 +109,7 @@ impl Forwarding {
             probe_at: now,
             is_linked: false,
             has_skipped: false,
-            has_filled_turn: false,
+            turn_filled_by: None,
             copies: Copies::default(),
         }
     }
@@ -254,13 +255,13 @@ impl Forwarding {
         self.answer_questions(core, clients, reads);
         let keyspace = core.keyspace();
         self.origin.run_reads(core.applied(), keyspace, clients);
-        let must_yield = std::mem::take(&mut self.has_filled_turn);
-        if must_yield {
-            self.origin.interleave_costly_reads();
-        }
-        while !must_yield && self.origin.has_costly_read() && reads.has_time() {
-            reads.timed(true, keyspace, || self.origin.run_costly_read(keyspace, clients));
-            self.has_filled_turn = !reads.has_time();
+        if let Some(connection) = self.turn_filled_by.take() {
+            self.origin.postpone_costly_reads(connection);
+        } else {
+            while let Some(connection) = self.origin.next_costly_reader().filter(|_| reads.has_time()) {
+                reads.timed(true, keyspace, || self.origin.run_costly_read(keyspace, clients));
+                self.turn_filled_by = (!reads.has_time()).then_some(connection);
+            }
         }
         // A read may have added a barrier.
         self.send_requests(core, clients);
@@ -413,7 +414,7 @@ impl Forwarding {
     /// When forwarding needs the next turn at the latest.
     pub(super) fn deadline(&self, core: &Core, clients: &Clients) -> Option<Time> {
         let Forwarding { origin, probe_at, .. } = self;
-        if origin.has_costly_read() {
+        if origin.next_costly_reader().is_some() {
             return Some(core.now());
         }
         (self.is_in_use(clients) && core.version().has_forwarding()).then_some(*probe_at)

@@ -364,8 +364,9 @@ impl Origin {
         }
     }
 
-    pub(super) fn has_costly_read(&self) -> bool {
-        !self.costly.is_empty()
+    /// The connection whose costly read runs next.
+    pub(super) fn next_costly_reader(&self) -> Option<ConnectionId> {
+        self.costly.front().map(|read| read.request.connection)
     }
 
     /// Runs the next costly read, if there is one.
@@ -375,14 +376,9 @@ impl Origin {
         }
     }
 
-    /// Reorders the costly reads so that their connections take turns.
-    pub(super) fn interleave_costly_reads(&mut self) {
-        let mut counts = BTreeMap::new();
-        let mut rank =
-            |read: &Pending| *counts.entry(read.request.connection).and_modify(|count| *count += 1).or_insert(0_usize);
-        let mut ranked: Vec<_> = self.costly.drain(..).map(|read| (rank(&read), read)).collect();
-        ranked.sort_by_key(|(rank, _)| *rank);
-        self.costly.extend(ranked.into_iter().map(|(_, read)| read));
+    /// Moves a connection's costly reads behind those of the others.
+    pub(super) fn postpone_costly_reads(&mut self, connection: ConnectionId) {
+        self.costly.make_contiguous().sort_by_key(|read| read.request.connection == connection);
     }
 
     fn read_or_defer(&mut self, read: Pending, keyspace: &Keyspace, clients: &mut Clients) {
