@@ -658,15 +658,15 @@ impl<'a> Source<'a> {
     }
 
     /// Shortens the next part of a collection that may exceed the source's room, and returns whether it has. Warns of
-    /// the first one that is known to be so large.
+    /// the first one that is known to be so large, or was too long to measure.
     fn limit_part(&self, database: usize, key: &Key, reading: &mut Reading) -> bool {
         let bytes = reading.max_collection_bytes().unwrap_or(self.eviction.used_bytes);
         let Some(room) = self.endangered_room(bytes) else { return false };
-        if key.bytes.is_some_and(|bytes| self.endangered_room(bytes).is_some()) {
+        if key.bytes.is_some() {
             self.report.say_once("large", || {
                 format!(
-                    "warning: {} may be too large for the {} MiB below the source's maxmemory. If such a key has very large \
-                     elements, the source may {} while it is read. To rule that out, raise its maxmemory",
+                    "warning: {} may be too large for the {} MiB below the source's maxmemory, so it is read slowly. If \
+                     such a key has very large elements, the source may {} while it is read. To avoid both, raise its maxmemory",
                     named(database, &key.name),
                     room >> 20,
                     self.eviction.harm()
