@@ -22,6 +22,7 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_literal_datagram_without_a_field_is_shown,
             the_branch_that_forgets_a_request_is_shown,
             elections_do_not_explain_ignored_requests,
+            a_guard_that_drops_requests_leads_to_what_it_waits_for,
             a_value_that_is_no_string_leads_to_its_lookup,
             a_wait_is_shown_only_if_its_timeout_matters,
         ]
@@ -197,6 +198,16 @@ fn elections_do_not_explain_ignored_requests() {
     );
     let keeps = ("self.on_request(message)", "self.later = [*getattr(self, 'later', []), lambda: message]");
     assert_says(why(&Student::new(CLASS, &[keeps]).play(&json!({}))), &["never answered"], &["neither kept"]);
+}
+
+fn a_guard_that_drops_requests_leads_to_what_it_waits_for() {
+    let guard = "if self.role == 'leader' and self.commit_index == 0:
+            return
+        if self.leader == BROADCAST:";
+    let edits =
+        [("if self.leader == BROADCAST:", guard), ("if index > self.commit_index", "if index < self.commit_index")];
+    let output = Student::new(CLASS, &edits).play(&json!({}));
+    assert_says(why(&output), &["and ignored it", "self.commit_index == 0", "if index < self.commit_index"], &[]);
 }
 
 fn a_value_that_is_no_string_leads_to_its_lookup() {

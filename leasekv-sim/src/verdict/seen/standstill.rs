@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::puts::{Holdings, whereabouts};
 use super::roles::number;
-use super::stalls::Stall;
-use super::steps::{add_handling, add_reaction, changed, kind, reading, step, tested};
+use super::stalls::{Stall, is_role_or_type};
+use super::steps::{add_handling, add_reaction, changed, kind, last_test, reading, step, tested};
 use super::view::{Header, Point, STEP, View, list};
 use super::{Notes, Watched, checks, excerpts, places, silence};
 use crate::record::exchange::Request;
@@ -38,40 +38,8 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
         return;
     };
     // Neither elections nor replication explain a request that is dropped.
-    if let Some((id, request, read)) = ignored(view, watched, since) {
-        let (time, op) = (seconds(read.time), request.op.name());
-        // A change may keep the request in a form that cannot be seen, such as a closure.
-        let what = match changed(view, view.after_read(id, read), step(view, id, read).1, &[]) {
-            Some(_) => "never answered that message",
-            None => "ignored it: it neither kept nor answered that message",
-        };
-        let text = format!("at {time}, {id} read {op} #{}, and {what}", request.number);
-        match step(view, id, read) {
-            ([], _) => add_reaction(view, id, read, (&text, true), notes),
-            // What it sent next lacks the request, so show the branch that took it.
-            (_, end) => {
-                let branch = view.probes_before(end).take_while(|probe| probe.order > read.order).find(|probe| {
-                    let test = view.place_of(probe).and_then(|place| view.code.statement(place));
-                    test.zip(probe.expressions.first())
-                        .is_some_and(|(test, part)| part.outcome == Some(true) && test.part(Role::Word, op).is_some())
-                });
-                notes.add_shown(
-                    view.after_read(id, read),
-                    text,
-                    branch.and_then(|probe| excerpts::probed(view, id, probe)),
-                );
-            }
-        }
-        notes.values(view, view.after_read(id, read), &roles.variables(view, id));
-        notes.settled.extend([Claim::NeedlessElections, Claim::ImpatientCandidates]);
-        notes.settled.extend(roles.reign_at(view.after_read(id, read)).map(|_| Claim::FollowerIgnoresClients));
-        let stall = Stall { id: Some(id), since: Duration::ZERO };
-        let blockers = stall.blockers(view, &goal(view, stall, None, &["ok"]));
-        let drops = |test: &Statement| test.kind == Kind::Function || view.code.dispatches(test, test.span());
-        let skipped: Vec<_> =
-            blockers.iter().filter(|blocker| drops(blocker.test)).map(|blocker| blocker.skipped).collect();
-        stalled(view, &skipped, stall, notes);
-        return;
+    if let Some(attempt) = ignored(view, watched, since) {
+        return explain_ignored(view, watched, attempt, notes);
     }
     let request =
         cause.evidence.iter().filter(|it| !it.is_guess).find_map(|it| view.requests().get(it.request? as usize));
@@ -127,6 +95,54 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
     if !is_restless && reign.is_none() && rises.len() >= MANY_ELECTIONS {
         elections(view, watched, &rises, notes);
     }
+}
+
+/// Tells where a request was dropped, and why.
+fn explain_ignored(
+    view: &View<'_>,
+    watched: &Watched<'_>,
+    (id, request, read): (Id, &Request, &Read),
+    notes: &mut Notes,
+) {
+    let (time, op) = (seconds(read.time), request.op.name());
+    // A change may keep the request in a form that cannot be seen, such as a closure.
+    let what = match changed(view, view.after_read(id, read), step(view, id, read).1, &[]) {
+        Some(_) => "never answered that message",
+        None => "ignored it: it neither kept nor answered that message",
+    };
+    let text = format!("at {time}, {id} read {op} #{}, and {what}", request.number);
+    match step(view, id, read) {
+        ([], _) => add_reaction(view, id, read, (&text, true), notes),
+        // What it sent next lacks the request, so show the branch that took it.
+        (_, end) => {
+            let branch = view.probes_before(end).take_while(|probe| probe.order > read.order).find(|probe| {
+                let test = view.place_of(probe).and_then(|place| view.code.statement(place));
+                test.zip(probe.expressions.first())
+                    .is_some_and(|(test, part)| part.outcome == Some(true) && test.part(Role::Word, op).is_some())
+            });
+            notes.add_shown(
+                view.after_read(id, read),
+                text,
+                branch.and_then(|probe| excerpts::probed(view, id, probe)),
+            );
+        }
+    }
+    notes.values(view, view.after_read(id, read), &watched.roles.variables(view, id));
+    notes.settled.extend([Claim::NeedlessElections, Claim::ImpatientCandidates]);
+    notes.settled.extend(watched.roles.reign_at(view.after_read(id, read)).map(|_| Claim::FollowerIgnoresClients));
+    let stall = Stall { id: Some(id), since: Duration::ZERO };
+    let blockers = stall.blockers(view, &goal(view, stall, None, &["ok"]));
+    let drops = |test: &Statement| test.kind == Kind::Function || view.code.dispatches(test, test.span());
+    // The test that drops the request may wait for a variable that never changes, such as the commit index.
+    let guard = last_test(view, view.after_read(id, read), step(view, id, read).1);
+    let guard = guard.and_then(|(_, place)| view.code.statement(place)).filter(|test| !drops(test));
+    let tested = guard.iter().flat_map(|test| test.names(Role::Read)).filter(|name| !is_role_or_type(name));
+    let awaited: Vec<_> = tested.flat_map(|name| view.code.writers(name)).collect();
+    let skipped: Vec<_> = (blockers.iter())
+        .filter(|blocker| drops(blocker.test) || awaited.iter().any(|writer| writer.is(blocker.skipped)))
+        .map(|blocker| blocker.skipped)
+        .collect();
+    stalled(view, &skipped, stall, notes);
 }
 
 /// The statement that last reached a goal and no longer runs, or else those that name it by one of `words`.

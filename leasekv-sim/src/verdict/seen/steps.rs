@@ -88,7 +88,7 @@ pub(super) fn tested(view: &View<'_>, place: &Place, probe: Option<&Probe>) -> S
 }
 
 /// The last condition that was tested from `start` to `end`. A main loop's own conditions say nothing about a message.
-fn last_test<'a>(view: &View<'a>, start: Point, end: Point) -> Option<(&'a Probe, &'a Place)> {
+pub(super) fn last_test<'a>(view: &View<'a>, start: Point, end: Point) -> Option<(&'a Probe, &'a Place)> {
     let probes = view.probes_before(end).take_while(|it| it.order >= start.order);
     let tests =
         probes.filter(|it| !it.is_raised && it.time >= start.time).filter_map(|it| Some((it, view.place_of(it)?)));
