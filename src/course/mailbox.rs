@@ -70,9 +70,12 @@ impl Mailbox {
         self.gone
     }
 
-    /// Whether the datagram that was just sent has found the port closed.
-    pub(super) fn was_refused(&self) -> bool {
-        matches!(self.socket.take_error(), Ok(Some(error)) if error.kind() == ErrorKind::ConnectionRefused)
+    /// Whether a datagram has found the port closed since the last one was received.
+    pub(super) fn was_refused(&mut self) -> bool {
+        if matches!(self.socket.take_error(), Ok(Some(error)) if error.kind() == ErrorKind::ConnectionRefused) {
+            self.note_refusal();
+        }
+        self.refused.is_some()
     }
 
     /// Marks the socket as possibly readable if the poll has returned any event.
