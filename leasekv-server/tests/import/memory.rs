@@ -142,10 +142,11 @@ pub(crate) fn a_collection_with_many_elements_is_only_sampled() {
     let (source, target) = (source_with(&[STRINGS, STRINGS]), Cluster::start(1, &[]));
     let mut client = source.client();
     repeat(&mut client, 210_000, "r('HSET', 'long', i, 1) r('HSET', 'short', i % 5000, 1)");
+    repeat(&mut client, 200, "r('RPUSH', 'large', string.rep('x', 100000))");
     leave_room(&mut client, 36 << 20);
     send(&mut client, "CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 100000");
-    let warning = r#"warning: "long" in database 0 may be too large"#;
-    run(&mut import(&source.url(), target.address(0)), 0, &[warning, "both sides are equal"]);
+    let [long, large] = ["long", "large"].map(|key| format!("warning: {key:?} in database 0 may be too large"));
+    run(&mut import(&source.url(), target.address(0)), 0, &[&long, &large, "both sides are equal"]);
     let log = format!("{:?}", client.submit(&["SLOWLOG", "GET", "-1"]));
     let is_measured = |key| log.contains(&format!("{:?}", ["MEMORY", "USAGE", key, "SAMPLES", "0"].map(Value::bulk)));
     assert_eq!(["short", "long"].map(is_measured), [true, false]);

@@ -658,12 +658,13 @@ impl<'a> Source<'a> {
     }
 
     /// Shortens the next part of a collection that may exceed the source's room, and returns whether it has. Warns of
-    /// the first one that is known to be so large, or was too long to measure.
+    /// the first one that is known to be so large, and of the first that was too long to measure.
     fn limit_part(&self, database: usize, key: &Key, reading: &mut Reading) -> bool {
         let bytes = reading.max_collection_bytes().unwrap_or(self.eviction.used_bytes);
         let Some(room) = self.endangered_room(bytes) else { return false };
-        if key.bytes.is_some() {
-            self.report.say_once("large", || {
+        if let Some(known_bytes) = key.bytes {
+            let topic = if self.endangered_room(known_bytes).is_some() { "large" } else { "long" };
+            self.report.say_once(topic, || {
                 format!(
                     "warning: {} may be too large for the {} MiB below the source's maxmemory, so it is read slowly. If \
                      such a key has very large elements, the source may {} while it is read. To avoid both, raise its maxmemory",
