@@ -658,31 +658,35 @@ impl<'a> Source<'a> {
     }
 
     /// Shortens the next part of a collection that may exceed the source's room, and returns whether it has. Warns of
-    /// the first one that is known to be so large, and of the first that was too long to measure.
+    /// the first one that is known to be so large.
     fn limit_part(&self, database: usize, key: &Key, reading: &mut Reading) -> bool {
         let bytes = reading.max_collection_bytes().unwrap_or(self.eviction.used_bytes);
         let Some(room) = self.endangered_room(bytes) else { return false };
-        if let Some(known_bytes) = key.bytes {
-            let topic = if self.endangered_room(known_bytes).is_some() { "large" } else { "long" };
-            self.report.say_once(topic, || {
-                format!(
-                    "warning: {} may be too large for the {} MiB below the source's maxmemory, so it is read slowly. If \
-                     such a key has very large elements, the source may {} while it is read. To avoid both, raise its maxmemory",
-                    named(database, &key.name),
-                    room >> 20,
-                    self.eviction.harm()
-                )
-            });
+        if key.bytes.is_some_and(|bytes| self.endangered_room(bytes).is_some()) {
+            self.warn_of_size("large", database, key, room);
         }
         reading.limit_count((room / ROOM_PER_ELEMENT_BYTES).max(MIN_ELEMENTS_PER_PART));
         true
     }
 
+    fn warn_of_size(&self, topic: &'static str, database: usize, key: &Key, room: usize) {
+        self.report.say_once(topic, || {
+            format!(
+                "warning: {} may be too large for the {} MiB below the source's maxmemory, so it is read slowly. If \
+                 such a key has very large elements, the source may {} while it is read. To avoid both, raise its \
+                 maxmemory",
+                named(database, &key.name),
+                room >> 20,
+                self.eviction.harm()
+            )
+        });
+    }
+
     /// Measures all elements of the collections whose samples fit into the source's room, if the rest may not.
     fn measure_whole(&mut self, database: usize, keys: &mut [Key]) -> Result<(), Error> {
         let seems_to_fit = |bytes| self.endangered_room(bytes).is_none();
-        let is_tight = self.endangered_room(self.eviction.used_bytes).is_some();
-        let is_doubtful = |key: &&mut Key| is_tight && key.may_be_larger() && key.bytes.is_some_and(seems_to_fit);
+        let Some(room) = self.endangered_room(self.eviction.used_bytes) else { return Ok(()) };
+        let is_doubtful = |key: &&mut Key| key.may_be_larger() && key.bytes.is_some_and(seems_to_fit);
         let mut doubtful = Vec::from_iter(keys.iter_mut().filter(is_doubtful).map(|key| (key, usize::MAX)));
         let mut lengths = Requests::default();
         doubtful.iter().for_each(|(key, _)| key.ask_length(&mut lengths));
@@ -694,7 +698,9 @@ impl<'a> Source<'a> {
             };
             Ok(())
         })?;
-        doubtful.retain(|(_, elements)| *elements <= MAX_MEASURED_ELEMENTS);
+        for (key, _) in doubtful.extract_if(.., |(_, elements)| *elements > MAX_MEASURED_ELEMENTS) {
+            self.warn_of_size("long", database, key, room);
+        }
         while !doubtful.is_empty() {
             let (mut requests, mut asked, mut left) = (Requests::default(), Vec::new(), MAX_MEASURED_ELEMENTS);
             while let Some((key, elements)) = doubtful.pop_if(|(_, elements)| *elements <= left) {
