@@ -508,6 +508,8 @@ impl Clients {
         let (now, it) = (cluster.now, &mut self.all[client]);
         it.served_at = now;
         match &pending {
+            // A reply that is read after its server has restarted does not show that the cluster has recovered.
+            _ if cluster.connections[id].life != cluster.machines[cluster.connections[id].member].life => {}
             PendingRequest::Register(operation) if operation.kind == Kind::Get => {}
             PendingRequest::Register(_) | PendingRequest::Push { .. } | PendingRequest::WriteOnce(_) => {
                 self.written_at = now
