@@ -190,7 +190,11 @@ impl Cluster {
             let is_well = process.as_ref().is_some_and(|it| !it.is_stopping()) && !has_lost_data;
             (is_well && sides[other] == sides[index] && members.is_peer(id(other))).then_some(duty.connected_at)
         };
-        let mut voters: Vec<Duration> = members.voters().iter().filter_map(|it| since(usize::from(it.0))).collect();
+        // A voter behind a slow way may need any time to catch up, so the others cannot count on it.
+        let is_slow = |other: usize| with_network(|network| network.speeds.contains_key(&(index, other)));
+        let voters = members.voters().iter().map(|voter| usize::from(voter.0));
+        let mut voters: Vec<Duration> =
+            voters.filter(|&voter| voter == index || !is_slow(voter)).filter_map(since).collect();
         voters.sort_unstable();
         Some(since(index)?.max(*voters.get(members.voters().len() / 2)?))
     }
@@ -199,7 +203,7 @@ impl Cluster {
     pub(crate) fn watch(&mut self) {
         self.schedule(WATCH_INTERVAL, Event::Watch);
         (0..self.machines.len()).for_each(|index| self.check_due(index, WATCH_INTERVAL));
-        // A slow way to one member costs the others no leader and no commit.
+        // A slow way to one member costs a majority of others no leader and no commit.
         let (is_slow, is_unpredictable) = with_network(|network| {
             let first = network.speeds.keys().next().map(|(_, to)| *to);
             let mut ways = network.speeds.iter();
