@@ -104,10 +104,14 @@ impl Operators {
         }
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        self.all.iter().all(|operator| operator.goal.is_none())
+    }
+
     /// Whether no change is pending, and all removed members that have kept their data have learned of their removal.
     pub(super) fn is_done(&self, cluster: &Cluster) -> bool {
         let mut kept = (0..cluster.machines.len()).filter(|it| !cluster.machines[*it].has_lost_data);
-        self.all.iter().all(|it| it.goal.is_none()) && !kept.any(|it| outlives_removal(cluster, it))
+        self.is_idle() && !kept.any(|it| outlives_removal(cluster, it))
     }
 
     /// Checks, some time after the last fault, that:

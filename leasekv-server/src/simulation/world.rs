@@ -192,10 +192,10 @@ impl World {
         }
     }
 
-    /// Checks that the changes of members are complete. A member that was refused for its lost data learns of its
-    /// removal only with its next attempt to connect.
+    /// Checks that the changes of members are complete. A member that was refused, for its lost data or because its
+    /// removal was not committed yet, learns of that removal only with its next attempt to connect.
     pub(crate) fn finish_changes(&mut self) -> Result<(), String> {
-        if self.operators.is_done(&self.cluster) {
+        if self.operators.is_idle() {
             let limit = REFUSED_BACKOFF + Duration::from_secs(1);
             self.wait_for("the end of a refused, removed member", limit, |it| {
                 !(0..it.cluster.machines.len()).any(|index| outlives_removal(&it.cluster, index))
