@@ -151,7 +151,7 @@ impl Cluster {
         self.disturbance.work += work;
         if work >= LONG_WORK {
             self.machines[index].duty.applied.1 += work;
-            self.disturbance.work += 2 * self.longest_sync();
+            self.disturbance.work += 2 * self.commit_time();
             self.disturbance.clean_stop = None;
         }
     }
@@ -176,6 +176,13 @@ impl Cluster {
 
     fn longest_sync(&self) -> Duration {
         self.machines.iter().map(|it| it.duty.sync).fold(USUAL_SYNC, Duration::max)
+    }
+
+    /// The longest average time of commits in a row. Each takes a sync. Once a second, one of them first waits for the
+    /// sync that saves the peers' write counters; from half a second per sync, all of them may.
+    fn commit_time(&self) -> Duration {
+        let sync = self.longest_sync();
+        sync + sync.mul_f64((2 * sync).div_duration_f64(SECOND).min(1.0))
     }
 
     fn has_slow_ways(&self) -> bool {
