@@ -36,8 +36,12 @@ pub(super) struct SaveSchedule {
     count: u64,
     /// The earliest time at which `count` may be incremented again.
     next_count_at: Time,
-    /// The start time of the disk write in progress; `None` if there is none.
-    in_flight_since: Option<Time>,
+    is_saving: bool,
+    /// The start time of the save in progress, if it includes `count`. Other saves must not delay the next increment:
+    /// beside a quicker peer, they are frequent enough to put it off forever.
+    counting_since: Option<Time>,
+    /// How long the last save of `count` took.
+    counting_time: Duration,
 }
 
 /// What to save now: the member's list of startups, its own write counter, or its peers' write counters (`stamps`).
@@ -57,7 +61,9 @@ impl SaveSchedule {
             save_stamps_at: None,
             count: 0,
             next_count_at: now,
-            in_flight_since: None,
+            is_saving: false,
+            counting_since: None,
+            counting_time: Duration::ZERO,
         }
     }
 
@@ -69,7 +75,7 @@ impl SaveSchedule {
     /// Returns what the caller must now save to disk; `None` if nothing is due, or if the previous save has not
     /// finished.
     pub(super) fn due(&mut self, now: Time) -> Option<Due> {
-        if self.in_flight_since.is_some() {
+        if self.is_saving {
             return None;
         }
         let is_counted = self.has_written && self.next_count_at <= now;
@@ -77,21 +83,24 @@ impl SaveSchedule {
             self.has_written = false;
             self.next_count_at = now + COUNTING_INTERVAL;
             self.count += 1;
+            self.counting_since = Some(now);
         }
         let due = Due {
             history: std::mem::take(&mut self.has_new_history),
             count: is_counted.then_some(self.count),
             stamps: self.save_stamps_at.take_if(|at| *at <= now).is_some(),
         };
-        let is_any = due.history || is_counted || due.stamps;
-        self.in_flight_since = is_any.then_some(now);
-        is_any.then_some(due)
+        self.is_saving = due.history || is_counted || due.stamps;
+        self.is_saving.then_some(due)
     }
 
     /// Records that the save in progress has finished. Returns this member's write counter, which is now durable.
     pub(super) fn note_durable(&mut self, now: Time) -> u64 {
-        if let Some(since) = self.in_flight_since.take() {
-            let pause = COUNTING_SHARE * now.since(since);
+        self.is_saving = false;
+        if let Some(since) = self.counting_since.take() {
+            // The quicker of two saves counts, so that one stall does not stop the counter for ten times as long.
+            let before = std::mem::replace(&mut self.counting_time, now.since(since));
+            let pause = COUNTING_SHARE * self.counting_time.min(before);
             self.next_count_at = self.next_count_at.max(since + pause);
         }
         self.count
@@ -101,6 +110,6 @@ impl SaveSchedule {
     pub(super) fn deadline(&self) -> Option<Time> {
         let count = Some(self.next_count_at).filter(|_| self.has_written);
         let next = [self.save_stamps_at, count].into_iter().flatten().min();
-        next.filter(|_| self.in_flight_since.is_none())
+        next.filter(|_| !self.is_saving)
     }
 }

@@ -333,6 +333,47 @@ fn the_counter_goes_up_while_the_member_writes_and_more_rarely_on_a_slow_disk() 
 }
 
 #[test]
+fn one_stalled_sync_does_not_stop_the_counter() {
+    let mut one = Member::start(1, &Metadata::new(), 1);
+    one.peers.note_write();
+    assert!(!one.peers.take_metadata_to_save(after(1)).is_empty());
+    one.peers.note_durable(after(4));
+    one.peers.note_write();
+    assert!(!one.peers.take_metadata_to_save(after(4)).is_empty());
+}
+
+#[test]
+fn saves_of_a_quicker_peers_counter_do_not_hide_an_old_copy_of_a_slow_disk() {
+    for sync_ms in [10, 150, 300, 1_000] {
+        let [mut quick, mut slow] = [1, 2].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
+        assert!(slow.join(&mut quick) && quick.join(&mut slow));
+        let (mut durable_at_ms, mut copy) = (0, Metadata::new());
+        let copied_at_ms = 30_000;
+        for ms in (0..copied_at_ms + 13 * sync_ms).step_by(10) {
+            let now = after(2) + Duration::from_millis(ms);
+            quick.peers.note_write();
+            quick.save(now);
+            quick.send_status(now, &mut slow);
+            if ms == durable_at_ms {
+                slow.peers.note_durable(now);
+                slow.send_status(now, &mut quick);
+            }
+            slow.peers.note_write();
+            let saved = slow.peers.take_metadata_to_save(now);
+            if !saved.is_empty() {
+                slow.metadata.extend(saved);
+                durable_at_ms = ms + sync_ms;
+            }
+            if ms == copied_at_ms {
+                copy = slow.metadata.clone();
+            }
+        }
+        quick.peers.note_disconnected(slow.id);
+        assert!(!Member::start(2, &copy, 2).with_log().link(&mut quick), "syncs of {sync_ms} ms");
+    }
+}
+
+#[test]
 fn a_refused_handshake_leaves_the_connected_member_as_it_is() {
     let [mut one, mut two, mut three] = [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
     let (mut late, copy) = (two.peers.handshake(), two.metadata.clone());
