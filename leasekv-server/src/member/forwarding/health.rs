@@ -89,6 +89,8 @@ struct Link {
     term: Term,
     since: Time,
     is_open: bool,
+    /// It is down, and has been since before this member became sick. That says nothing about a link to another leader.
+    is_cut: bool,
     probed_at: Option<Time>,
     /// When each unanswered probe has left, and how long the requests ahead of it may take.
     probes: VecDeque<(Time, Duration)>,
@@ -141,11 +143,13 @@ impl Health {
 
     pub(super) fn follow(&mut self, leader: Id, term: Term, now: Time) {
         if self.link.as_ref().is_none_or(|link| link.term != term) {
+            self.sick_until.take_if(|_| self.link.as_ref().is_some_and(|link| link.is_cut && link.leader != leader));
             self.link = Some(Link {
                 leader,
                 term,
                 since: now,
                 is_open: true,
+                is_cut: false,
                 probed_at: None,
                 probes: VecDeque::new(),
                 echoed: None,
@@ -263,6 +267,7 @@ impl Health {
         let is_outlasted = has_witnesses || self.witnessed_at > link.well_at + TESTIMONY_LIFETIME + TESTIMONY_INTERVAL;
         let is_suspect = link.is_unsteady(now) || link.is_late(now) && link.unwell_for >= TESTIMONY_LIFETIME;
         let is_singled_out = has_closed && is_outlasted && is_suspect;
+        link.is_cut = !link.is_open && (link.is_cut || self.sick_until.is_none());
         if link.overdue_for >= OVERDUE || is_lossy || is_singled_out || self.sick_until.is_some() && !is_well {
             self.sick_until = Some(now + OVERDUE);
         }
@@ -349,6 +354,7 @@ mod tests {
     #[derive(Clone, Copy)]
     struct Second {
         runs: bool,
+        leader: (Id, Term),
         has_leader: bool,
         is_fresh: bool,
         is_closed: bool,
@@ -363,6 +369,7 @@ mod tests {
 
     const WELL: Second = Second {
         runs: true,
+        leader: (LEADER, Term(1)),
         has_leader: true,
         is_fresh: true,
         is_closed: false,
@@ -387,7 +394,8 @@ mod tests {
         let tenths = phases.iter().flat_map(|(seconds, second)| std::iter::repeat_n(second, 10 * seconds));
         for (tenth, second) in (0..).zip(tenths).filter(|(_, second)| second.runs) {
             let (now, mut outbox) = (Time::from_epoch(Duration::from_millis(100 * tenth + 500)), Vec::new());
-            health.follow(LEADER, Term(1), now);
+            let (leader, term) = second.leader;
+            health.follow(leader, term, now);
             health.note_links(|_| !second.is_closed);
             health.note_bytes(LEADER, second.received / 10, 0);
             if second.has_witness {
@@ -411,7 +419,7 @@ mod tests {
             );
             for (_, message) in outbox {
                 match message {
-                    Message::Probe { run, .. } if second.has_echoes => health.note_echo(LEADER, run, now),
+                    Message::Probe { run, .. } if second.has_echoes => health.note_echo(leader, run, now),
                     Message::Parcel(_) if !second.passes_padding => break,
                     _ => {}
                 }
@@ -469,6 +477,14 @@ mod tests {
         assert_eq!(outage(LATE), [16, 23]);
         assert!(outage(Second { has_witness: false, ..LATE }).is_empty());
         assert!(outage(Second { received: 100_000, ..LATE }).is_empty());
+    }
+
+    #[test]
+    fn a_new_leader_ends_the_doubt_after_a_cut_but_not_after_a_poor_link() {
+        let cut = (2, Second { is_closed: true, ..LATE });
+        let replaced = (10, Second { leader: (WITNESS, Term(2)), ..WELL });
+        assert_eq!(changes(&[(10, WELL), (6, LATE), cut, replaced]), [16, 18]);
+        assert_eq!(changes(&[(16, Second { received: 50_000, ..LATE }), cut, replaced]), [10, 23]);
     }
 
     #[test]
