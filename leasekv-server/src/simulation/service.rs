@@ -179,9 +179,12 @@ impl Cluster {
     }
 
     /// The longest average time of commits in a row. Each takes a sync. Once a second, one of them first waits for the
-    /// sync that saves the peers' write counters; from half a second per sync, all of them may.
+    /// sync that saves a quicker peer's write counter; from half a second per sync, all of them may.
     fn commit_time(&self) -> Duration {
         let sync = self.longest_sync();
+        if self.machines.iter().all(|it| it.duty.sync.max(USUAL_SYNC) == sync) {
+            return sync;
+        }
         sync + sync.mul_f64((2 * sync).div_duration_f64(SECOND).min(1.0))
     }
 
