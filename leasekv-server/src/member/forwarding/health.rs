@@ -70,6 +70,7 @@ pub(crate) struct Health {
     testimonies: BTreeMap<Id, Testimony>,
     testify_at: Time,
     witnessed_at: Time,
+    unwitnessed_at: Time,
     last_turn: Time,
     was_closed: bool,
     had_leader: bool,
@@ -241,6 +242,8 @@ impl Health {
         };
         if has_witnesses {
             self.witnessed_at = now;
+        } else {
+            self.unwitnessed_at = now;
         }
         // The others replace their connections to a process that was paused.
         if step > LONGEST_STEP {
@@ -265,7 +268,10 @@ impl Health {
         // Nor may they open a port that has closed for lack of a leader. The end of a cut or an outage does that at once:
         // there, the witnesses outlast this member only by their last testimony.
         let is_outlasted = has_witnesses || self.witnessed_at > link.well_at + TESTIMONY_LIFETIME + TESTIMONY_INTERVAL;
-        let is_suspect = link.is_unsteady(now) || link.is_late(now) && link.unwell_for >= TESTIMONY_LIFETIME;
+        // At the end of a cut, a witness may connect a moment before the leader.
+        let is_returning = has_witnesses && !link.is_open && now.since(self.unwitnessed_at) < PROMPT;
+        let is_suspect =
+            link.is_unsteady(now) || link.is_late(now) && link.unwell_for >= TESTIMONY_LIFETIME && !is_returning;
         let is_singled_out = has_closed && is_outlasted && is_suspect;
         link.is_cut = !link.is_open && (link.is_cut || self.sick_until.is_none());
         if link.overdue_for >= OVERDUE || is_lossy || is_singled_out || self.sick_until.is_some() && !is_well {
@@ -509,6 +515,13 @@ mod tests {
         let reconnecting = Second { is_closed: true, breaks: true, ..cut };
         let catching_up = Second { is_closed: true, is_fresh: false, ..WELL };
         assert!(changes(&[(10, WELL), (6, cut), (6, reconnecting), (1, catching_up), (10, WELL)]).is_empty());
+    }
+
+    #[test]
+    fn a_witness_that_returns_before_the_leader_does_not_keep_the_port_closed() {
+        let cut = Second { has_leader: false, has_witness: false, ..LATE };
+        let closing = Second { has_witness: true, is_closed: true, ..cut };
+        assert!(changes(&[(10, WELL), (5, cut), (1, closing), (10, WELL)]).is_empty());
     }
 
     #[test]
