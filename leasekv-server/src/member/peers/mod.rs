@@ -884,6 +884,11 @@ impl Peers {
         self.save_schedule.has_written |= !self.peers.is_empty();
     }
 
+    /// Records how far the log is synced, which paces the write counter.
+    pub(crate) fn note_durable_index(&mut self, index: Index) {
+        self.save_schedule.note_durable_index(index);
+    }
+
     /// Returns the metadata that the caller must now save to disk. The result is empty while the previous save is in
     /// progress; see [`note_durable`](Self::note_durable).
     pub fn take_metadata_to_save(&mut self, now: Time) -> Metadata {

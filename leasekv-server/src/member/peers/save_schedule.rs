@@ -9,13 +9,13 @@
 
 use std::time::Duration;
 
-use leasekv::consensus::Time;
+use leasekv::consensus::{Index, Time};
 
 /// The minimum interval between increments of the counter that grows with a member's disk writes. Peers detect a
 /// restored backup when this counter goes down, so they may miss a backup that lacks less than one interval of writes.
 const COUNTING_INTERVAL: Duration = Duration::from_millis(100);
 /// Saving the member's write counter may use at most one tenth of the disk's time. For example, if a save takes 50 ms,
-/// saves start at least 500 ms apart.
+/// saves start 500 ms apart. Ten syncs of the log end that pause early, because the disk may be quick again.
 const COUNTING_SHARE: u32 = 10;
 
 /// The schedule for saving write counters: this member's own, and those that its peers report.
@@ -40,8 +40,10 @@ pub(super) struct SaveSchedule {
     /// The start time of the save in progress, if it includes `count`. Other saves must not delay the next increment:
     /// beside a quicker peer, they are frequent enough to put it off forever.
     counting_since: Option<Time>,
-    /// How long the last save of `count` took.
-    counting_time: Duration,
+    /// The end of the pause after the last save of `count`, and the syncs of the log since then.
+    paused_until: Time,
+    syncs: u32,
+    durable_index: Index,
 }
 
 /// What to save now: the member's list of startups, its own write counter, or its peers' write counters (`stamps`).
@@ -63,7 +65,9 @@ impl SaveSchedule {
             next_count_at: now,
             is_saving: false,
             counting_since: None,
-            counting_time: Duration::ZERO,
+            paused_until: now,
+            syncs: 0,
+            durable_index: Index::ZERO,
         }
     }
 
@@ -78,7 +82,7 @@ impl SaveSchedule {
         if self.is_saving {
             return None;
         }
-        let is_counted = self.has_written && self.next_count_at <= now;
+        let is_counted = self.has_written && self.count_due_at() <= now;
         if is_counted {
             self.has_written = false;
             self.next_count_at = now + COUNTING_INTERVAL;
@@ -98,17 +102,25 @@ impl SaveSchedule {
     pub(super) fn note_durable(&mut self, now: Time) -> u64 {
         self.is_saving = false;
         if let Some(since) = self.counting_since.take() {
-            // The quicker of two saves counts, so that one stall does not stop the counter for ten times as long.
-            let before = std::mem::replace(&mut self.counting_time, now.since(since));
-            let pause = COUNTING_SHARE * self.counting_time.min(before);
-            self.next_count_at = self.next_count_at.max(since + pause);
+            (self.paused_until, self.syncs) = (since + COUNTING_SHARE * now.since(since), 0);
         }
         self.count
     }
 
+    /// Counts a sync of the log if its durable index has changed.
+    pub(super) fn note_durable_index(&mut self, index: Index) {
+        if std::mem::replace(&mut self.durable_index, index) != index {
+            self.syncs = self.syncs.saturating_add(1);
+        }
+    }
+
+    fn count_due_at(&self) -> Time {
+        if self.syncs < COUNTING_SHARE { self.next_count_at.max(self.paused_until) } else { self.next_count_at }
+    }
+
     /// The time at which the next disk write is due. `None` if nothing is scheduled, or while a write is in progress.
     pub(super) fn deadline(&self) -> Option<Time> {
-        let count = Some(self.next_count_at).filter(|_| self.has_written);
+        let count = Some(self.count_due_at()).filter(|_| self.has_written);
         let next = [self.save_stamps_at, count].into_iter().flatten().min();
         next.filter(|_| !self.is_saving)
     }

@@ -5,8 +5,7 @@ use std::time::Duration;
 use super::handshake::{HandshakeResponse, LogEnd, Refusal, Status};
 use super::{LinkState, Metadata, Peers, Problem};
 use crate::redis::keyspace::clock::FIRST_VERSION;
-use leasekv::consensus::Members;
-use leasekv::consensus::Time;
+use leasekv::consensus::{Index, Members, Time};
 use leasekv::id::Id;
 
 const NOW: Time = Time::ZERO;
@@ -333,13 +332,17 @@ fn the_counter_goes_up_while_the_member_writes_and_more_rarely_on_a_slow_disk() 
 }
 
 #[test]
-fn one_stalled_sync_does_not_stop_the_counter() {
+fn after_a_stall_the_counter_goes_up_within_ten_syncs() {
     let mut one = Member::start(1, &Metadata::new(), 1);
     one.peers.note_write();
     assert!(!one.peers.take_metadata_to_save(after(1)).is_empty());
     one.peers.note_durable(after(4));
-    one.peers.note_write();
-    assert!(!one.peers.take_metadata_to_save(after(4)).is_empty());
+    let counted_after = (1..100).find(|&syncs| {
+        one.peers.note_write();
+        one.peers.note_durable_index(Index(syncs));
+        !one.peers.take_metadata_to_save(after(4) + Duration::from_millis(syncs)).is_empty()
+    });
+    assert_eq!(counted_after, Some(10));
 }
 
 #[test]

@@ -489,6 +489,7 @@ impl Node {
         if std::mem::replace(&mut self.written, written) != written {
             self.peers.note_write();
         }
+        self.peers.note_durable_index(consensus.log().durable_index());
         let metadata = self.peers.take_metadata_to_save(now);
         if !metadata.is_empty() {
             self.storing_peers = Some(self.directory.store_metadata(metadata));
