@@ -25,6 +25,7 @@ const FOURTH_RELEASE: &str = "0.3.0";
 const FIFTH_RELEASE: &str = "0.4.0";
 const SIXTH_RELEASE: &str = "0.5.0";
 const SEVENTH_RELEASE: &str = "0.6.0";
+const EIGHTH_RELEASE: &str = "0.7.0";
 /// The message that a server prints when it upgrades the log format. From then on, earlier releases cannot read the
 /// data.
 const FORMAT_UPGRADED: &str = "the log's contents have version 8";
@@ -90,7 +91,7 @@ fn select_binary(cluster: &mut Cluster, release: Option<&str>) {
 fn old_cluster(release: &str) -> Cluster {
     let has_standalone_port = ![FIRST_RELEASE, SECOND_RELEASE].contains(&release);
     let mut cluster = Cluster::launch(3, if has_standalone_port { &[STANDALONE] } else { &[] }, None);
-    if ![FIFTH_RELEASE, SIXTH_RELEASE, SEVENTH_RELEASE].contains(&release) {
+    if ![FIFTH_RELEASE, SIXTH_RELEASE, SEVENTH_RELEASE, EIGHTH_RELEASE].contains(&release) {
         cluster = cluster.with_peers();
     }
     for position in 0..3 {
@@ -257,7 +258,7 @@ fn update_from(cluster: &mut Cluster, earlier: &str, assert_is_held: fn(&Cluster
     (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
     (0..3).for_each(|position| cluster.assert_has_switched(position));
 
-    if earlier == SEVENTH_RELEASE {
+    if [SEVENTH_RELEASE, EIGHTH_RELEASE].contains(&earlier) {
         // It has today's formats, so a member can still go back.
         return restart_on_binary(cluster, 0, Some(earlier));
     }
@@ -319,10 +320,20 @@ fn an_update_from_the_sixth_release_loses_nothing() {
 #[test]
 #[ignore = "builds the seventh release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn an_update_from_the_seventh_release_loses_nothing() {
-    let cluster = old_cluster(SEVENTH_RELEASE);
+    update_with_the_same_formats(SEVENTH_RELEASE);
+}
+
+#[test]
+#[ignore = "builds the eighth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn an_update_from_the_eighth_release_loses_nothing() {
+    update_with_the_same_formats(EIGHTH_RELEASE);
+}
+
+fn update_with_the_same_formats(release: &str) {
+    let cluster = old_cluster(release);
     (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_8));
     let assert_is_held = |cluster: &Cluster, position| assert_eq!(cluster.disk_format(position), 9);
-    update_under_scripts_and_transactions(cluster, |it| update_from(it, SEVENTH_RELEASE, assert_is_held));
+    update_under_scripts_and_transactions(cluster, |it| update_from(it, release, assert_is_held));
 }
 
 #[test]
@@ -408,6 +419,12 @@ fn members_of_the_sixth_release_stay_equal_under_random_commands() {
 #[ignore = "builds the seventh release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn members_of_the_seventh_release_stay_equal_under_random_commands() {
     assert_equal_under_random_commands(SEVENTH_RELEASE, HAS_VERSION_8);
+}
+
+#[test]
+#[ignore = "builds the eighth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn members_of_the_eighth_release_stay_equal_under_random_commands() {
+    assert_equal_under_random_commands(EIGHTH_RELEASE, HAS_VERSION_8);
 }
 
 /// `has_switched` is the release's message about its log version.
