@@ -2,7 +2,7 @@
 
 use super::cluster::LostLeader;
 use super::forwarding;
-use super::log::Batch;
+use super::log::{Batch, divergence};
 use super::peers::{LinkState, Peers};
 use super::state::Member;
 use leasekv::consensus::snapshot::Snapshot;
@@ -14,6 +14,11 @@ impl Member {
     /// waits out the old leader's lease, counting from the arrival of the last entry; with an earlier time, it would
     /// stop waiting too soon.
     pub fn receive(&mut self, now: Time, from: Id, message: Message<Batch>) {
+        let found = divergence::find(&message, &self.core.consensus, self.highest_commit());
+        self.divergence = self.divergence.or(found.map(|index| (from, index)));
+        if self.divergence.is_some() {
+            return;
+        }
         let echoed =
             if forwarding::has_probes(&self.core) { self.forwarding.health.echoed(message.term) } else { Some(now) };
         self.freshness.note_message(now, &message, echoed, &self.core.consensus);
@@ -102,6 +107,7 @@ impl Member {
         configurator.update_addresses(peers, core);
         freshness.note_links(peers.reaches_majority());
         forwarding.update_links(peers, core, freshness);
+        peers.evidence.divergence = self.divergence;
         self.allow_version(peers.version());
     }
 

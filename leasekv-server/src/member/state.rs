@@ -9,9 +9,9 @@ use super::log::{ApplyObserver, Batch, Core, Format, Freshness, Reads};
 use super::options::Options;
 use super::proposing::{Proposer, Space};
 use crate::redis::{DiskRoom, Keyspace, LogVersion, RequestLimits};
-use leasekv::consensus::{Consensus, Members, Time};
+use leasekv::consensus::{Consensus, Index, Members, Time};
 use leasekv::id::Id;
-use leasekv::stored::opening;
+use leasekv::stored::opening::{self, Recoverable};
 
 /// The state that a restarted member reads from its directory.
 pub type Recovered = opening::Recovered<Batch, Keyspace>;
@@ -47,6 +47,10 @@ pub struct Member {
     pub(super) succession: Succession,
     pub(super) freshness: Freshness,
     pub(super) lost_leader: Option<LostLeader>,
+    /// The commit index that the directory had at the start. Raft's own begins at the snapshot again.
+    pub(super) stored_commit: Index,
+    /// The leader whose log has [diverged](super::log::divergence) from this member's, and where.
+    pub(super) divergence: Option<(Id, Index)>,
     /// The maximum memory for the keyspace in bytes; `None` if there is no limit.
     pub max_memory: Option<usize>,
     /// Is told about each entry that is applied.
@@ -79,6 +83,7 @@ impl Member {
     ) -> Result<Member, String> {
         let members = initial_members(id, &addresses);
         let consensus_options = options.consensus.clone();
+        let stored_commit = recovered.as_ref().and_then(|it| Keyspace::commit_index(&it.attachment).ok()?);
         let (mut consensus, keyspace) = match recovered {
             Some(recovered) => {
                 let restored = recovered.consensus;
@@ -93,6 +98,8 @@ impl Member {
         Ok(Member {
             clients: Clients::new(options.max_reply_bytes),
             format: Format::new(&consensus),
+            stored_commit: stored_commit.unwrap_or_default().min(consensus.log().last_index()),
+            divergence: None,
             core: Core::new(consensus, keyspace, options, seed),
             requests: Requests::default(),
             forwarding: Forwarding::new(id, seed, may_be_behind, now),

@@ -74,6 +74,16 @@ impl Member {
         self.is_sole_voter() && self.members().peers().is_empty()
     }
 
+    /// Whether this is a single server whose log has never named another member.
+    pub(crate) fn was_always_alone(&self) -> bool {
+        self.is_alone() && self.configuration().is_none_or(|it| it.removed.is_empty())
+    }
+
+    /// The highest index that this process, or an earlier one with this directory, has known to be committed.
+    pub(crate) fn highest_commit(&self) -> Index {
+        self.stored_commit.max(self.commit_index())
+    }
+
     pub(crate) fn has_log(&self) -> bool {
         self.consensus().has_log()
     }

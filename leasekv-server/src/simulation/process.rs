@@ -112,7 +112,8 @@ impl Cluster {
             let (clock, directory) = (Clock::start(), Directory::new(metadata.clone()));
             let ports = Ports::bind(&mut settings).expect("the ports are free");
             let node = Node::new(&settings, clock, identity, directory, recovered, options, version);
-            let (mut node, record) = node.expect("it has left that directory itself");
+            let mut node = node.expect("it has left that directory itself");
+            let record = node.record_start();
             node.member.set_quorum_reads(self.plan.has_quorum_reads);
             node.member.make_round_mistake(self.plan.round_mistake);
             Process {

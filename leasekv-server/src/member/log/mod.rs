@@ -8,6 +8,7 @@
 //! | `log_time` | an estimate of the cluster-wide time that decides when keys expire |
 //! | `progress` | measures how long requests have waited for a commit |
 //! | `core` | the state that all components work on: the log, the keys, and who leads |
+//! | `divergence` | detects a leader that would overwrite committed entries |
 //! | `format` | decides when the log switches to a later version |
 //! | `backlog` | the age of messages that have waited unread |
 //! | `transit` | when the leader's messages have left it |
@@ -17,6 +18,7 @@
 mod backlog;
 pub mod batch;
 mod core;
+pub(super) mod divergence;
 mod format;
 mod freshness;
 mod log_time;

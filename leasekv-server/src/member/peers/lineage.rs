@@ -58,7 +58,7 @@ impl Lineage {
     }
 
     /// Whether `theirs` has the origin that this member knows for `peer`; `None` if either is unknown.
-    fn recognizes(&self, peer: Id, theirs: &Lineage) -> Option<bool> {
+    pub(super) fn recognizes(&self, peer: Id, theirs: &Lineage) -> Option<bool> {
         let (_, known) = self.peer_origins.iter().find(|(id, _)| *id == peer)?;
         Some(theirs.origin? == *known)
     }

@@ -36,9 +36,8 @@
 //!
 //! # Strangers
 //!
-//! A member of another cluster is rejected (see [`lineage`]), and its own answers count for nothing. Two kinds of
-//! callers show that a second cluster serves: a member from before a recovery (see `former`), and a founder without which
-//! this cluster was founded (`Peers::rival`).
+//! A member of another cluster is rejected (see [`lineage`]), and its own answers count for nothing. Some callers
+//! show that a second cluster serves: see `former` and `split_brain`.
 //!
 //! # I/O
 //!
@@ -53,6 +52,7 @@
 //! | [`lineage`] | tells the members of this cluster from strangers |
 //! | [`handshake`] | the messages between members |
 //! | `former` | the clusters that this member has left by a recovery |
+//! | `split_brain` | decides when a member stops serving |
 //! | `problem` | tells the operator why a member may not take part |
 //! | this one | [`Peers`] |
 
@@ -63,6 +63,7 @@ pub mod lineage;
 mod metadata;
 mod problem;
 mod save_schedule;
+pub(crate) mod split_brain;
 #[cfg(test)]
 mod tests;
 
@@ -80,6 +81,7 @@ use leasekv::id::Id;
 use lineage::{Lineage, Relation};
 use metadata::{COUNT, HISTORY, LINEAGE, STAMPS, read, write};
 pub use metadata::{INITIAL_MEMBERS, Metadata};
+pub(crate) use problem::OF_ANOTHER_CLUSTER;
 pub use problem::{Problem, REJOIN, refusal_message};
 use save_schedule::SaveSchedule;
 
@@ -89,8 +91,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long this member may put off saving the version stamp that a peer reports for its data directory. The first
 /// stamp after a peer's restart is saved at once.
 const STORING_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a rejected caller counts as running. It calls again every ten seconds.
-const CALLER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// This member's view of its peers: their addresses, versions, connection states and so on.
 #[derive(Debug)]
@@ -138,6 +138,7 @@ pub struct Peers {
     /// The latest term whose leader a peer has asked to hand over.
     failover_received: Option<u64>,
     former_clusters: FormerClusters,
+    pub(crate) evidence: split_brain::Evidence,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -277,6 +278,7 @@ impl Peers {
             failover_to_send: None,
             failover_received: None,
             former_clusters: FormerClusters::read(metadata)?,
+            evidence: split_brain::Evidence::default(),
         })
     }
 
@@ -321,6 +323,11 @@ impl Peers {
 
     fn relation(&self, peer: Id, theirs: &Lineage) -> Relation {
         self.lineage().relation(self.members.own_id(), peer, theirs)
+    }
+
+    /// The cluster's random ID, once it is committed.
+    pub(crate) fn committed_id(&self) -> Option<u64> {
+        self.committed_id
     }
 
     /// Records the cluster's ID according to the applied entries, and according to all entries of the log.
@@ -420,23 +427,6 @@ impl Peers {
     pub(crate) fn unheard_voters(&self) -> impl Iterator<Item = Id> {
         let unheard = self.peers.iter().filter(|(_, peer)| peer.state.is_none());
         unheard.map(|(id, _)| *id).filter(|id| self.members.is_voter(*id))
-    }
-
-    /// Records that a caller with data was rejected as a stranger.
-    pub(crate) fn note_stranger_call(&mut self, now: Time, from: Id) {
-        if let Some(peer) = self.peers.get_mut(&from) {
-            peer.stranger_called_at = Some(now);
-        }
-    }
-
-    /// Returns a founder that has never taken part in this cluster, and keeps calling with the data of another one. That
-    /// is probably the older cluster, whose other members have lost their directories and founded this one.
-    ///
-    /// A cluster with a committed ID has met all its founders, so no stranger is its rival.
-    pub(crate) fn rival(&self, now: Time) -> Option<Id> {
-        let calls = |peer: &Peer| peer.stranger_called_at.is_some_and(|at| now.since(at) < CALLER_TIMEOUT);
-        let mut callers = self.peers.iter().filter(|(_, peer)| calls(peer)).map(|(id, _)| *id);
-        callers.find(|id| self.committed_id.is_none() && self.members.is_voter(*id) && !self.has_met(*id))
     }
 
     /// Sets the status that this member reports to its peers.
@@ -866,12 +856,12 @@ impl Peers {
     /// Whether this member may send and accept Raft messages.
     ///
     /// At startup, it must first wait a limited time for its peers to answer its handshakes. It must also stay out of
-    /// Raft while a peer rejects it for having lost data or having been removed.
+    /// Raft while a peer rejects it for having lost data or having been removed, and once its log has diverged.
     pub fn takes_part(&self, now: Time) -> bool {
         let is_awaited =
             |peer: &Peer| !peer.has_accepted && matches!(peer.link, LinkState::Connecting | LinkState::Unaccepted);
         let awaits_answer = self.is_in_startup_wait(now) && self.peers.values().any(is_awaited);
-        !awaits_answer && self.refused().is_none()
+        !awaits_answer && self.refused().is_none() && self.evidence.divergence.is_none()
     }
 
     fn is_in_startup_wait(&self, now: Time) -> bool {

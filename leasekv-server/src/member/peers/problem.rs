@@ -8,6 +8,9 @@ use leasekv::id::Id;
 /// How to make a server a new member, without putting the only good data at risk.
 pub const REJOIN: &str = "first check with `leasekv-server member list` that the other members work, and that they have your data. Only then move this directory aside, start with --join and without --id, and run `leasekv-server member replace` or `member add`. With --members, a start without the directory is enough";
 
+/// The part of [`Problem::Stranger`] by which `status` recognizes it, also at earlier releases.
+pub(crate) const OF_ANOTHER_CLUSTER: &str = "belongs to another cluster";
+
 /// A reason why a member is not allowed to take part in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
@@ -27,7 +30,8 @@ impl fmt::Display for Problem {
             Problem::Refused(id, Refusal::OldCopy) => write!(
                 f,
                 "this directory is an older copy: member {id} has a record of later writes to it. Stop this member, put its latest directory \
-                 back, and start it again. If that is lost, {REJOIN}"
+                 back, and start it again. If that is lost, {REJOIN}. Afterwards run `leasekv-server member verify`, because \
+                 other members may have accepted this copy"
             ),
             Problem::Refused(id, Refusal::Emptied) => write!(
                 f,
@@ -39,7 +43,7 @@ impl fmt::Display for Problem {
             }
             Problem::Refused(id, Refusal::Stranger) | Problem::Stranger(id) => write!(
                 f,
-                "the server that runs as member {id} belongs to another cluster with the same member IDs. Check the addresses, \
+                "the server that runs as member {id} {OF_ANOTHER_CLUSTER} with the same member IDs. Check the addresses, \
                  and keep the directories of both until you know which one has your data. If this one has it, and most members have \
                  lost theirs, stop all members and run `leasekv-server member recover` here"
             ),

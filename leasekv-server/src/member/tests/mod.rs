@@ -1,5 +1,6 @@
 //! Tests of members without a server around them. [`simulation`](crate::simulation) has those of whole servers.
 
+mod divergence;
 mod gate;
 mod lifetimes;
 mod memory;

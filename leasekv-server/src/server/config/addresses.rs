@@ -102,10 +102,11 @@ pub(super) fn check_ports_differ(settings: &Settings) -> Result<(), String> {
         let has_same_ip = other.ip() == listen.ip() || other.ip().is_unspecified() || listen.ip().is_unspecified();
         has_same_ip && other.is_ipv4() == listen.is_ipv4() && other.port() == listen.port() && other.port() != 0
     };
-    match settings.listen_standalone.filter(overlaps) {
+    let others = [("listen-standalone", settings.listen_standalone), ("http", settings.http)];
+    match others.into_iter().find_map(|(option, address)| Some((option, address.filter(overlaps)?))) {
         None => Ok(()),
-        Some(address) => Err(format!(
-            "--listen-standalone {address}: --listen uses this port, as {listen}; give --listen another one, such as \
+        Some((option, address)) => Err(format!(
+            "--{option} {address}: --listen uses this port, as {listen}; give --listen another one, such as \
              127.0.0.1:7001"
         )),
     }

@@ -1,5 +1,5 @@
-//! The checks that run once a second: they close the connections that are dead, stalled or no longer safe to keep, and
-//! measure the memory.
+//! The checks that run once a second: they close the connections that are dead, stalled or no longer safe to keep,
+//! measure the memory, and warn of unsafe options.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::closing::{cut_off, select};
 use super::output::Output;
 use super::ports::Ports;
 use super::{clients, members};
-use crate::server::process::system;
+use crate::server::process::{bootstrap_risk, system};
 use crate::server::session::{Shared, places};
 use leasekv::consensus::Time;
 
@@ -21,11 +21,13 @@ pub(super) struct Housekeeping {
     pub(super) next_tick: Time,
     /// Whether this member was cut off or far behind at the last tick.
     are_caches_at_risk: bool,
+    /// The warning of the last tick, which need not be logged again.
+    bootstrap_warning: Option<String>,
 }
 
 impl Housekeeping {
     pub(super) fn new(now: Time) -> Housekeeping {
-        Housekeeping { next_tick: now, are_caches_at_risk: false }
+        Housekeeping { next_tick: now, are_caches_at_risk: false, bootstrap_warning: None }
     }
 
     /// Runs the checks if a tick is due, and retries `accept` in case it has failed. `polled_at` is when the event loop
@@ -47,6 +49,11 @@ impl Housekeeping {
             output.flush(shared);
         }
         disconnect_late(now, shared);
+        let warning = bootstrap_risk::warning(&shared.settings, &shared.node);
+        if warning != self.bootstrap_warning {
+            warning.iter().for_each(|warning| log::warn!("{warning}"));
+            self.bootstrap_warning = warning;
+        }
         shared.connections.closings.tick();
         shared.statistics().audit().tick();
         ports.accept_all(shared, &mut output.lingering);

@@ -28,6 +28,7 @@
 //! | `standalone` | opens and closes the port for applications |
 //! | `ports` | `Ports` accepts connections |
 //! | `housekeeping` | `Housekeeping` runs the checks of each second |
+//! | `inquiry` | `Inquiry` asks the others in a single server's `--members` at its start |
 //! | `reloading` | `Reloads` reads files again after SIGHUP |
 //! | `shutdown` | `Shutdown` ends the server gracefully |
 //! | `turn` | `Server` consists of these parts, and calls them in each turn |
@@ -39,6 +40,7 @@ mod closing;
 mod copies;
 mod housekeeping;
 mod input;
+mod inquiry;
 mod lingering;
 mod members;
 mod output;
@@ -207,14 +209,12 @@ fn start(
     }
     let signals = Signals::listen(ports.poll.registry(), SIGNALS).map_err(Fatal::passing)?;
     let disk_waker = Arc::clone(&ports.waker);
-    let node = Node::start_with(&settings, safeguards, move || {
+    let check = |node: &Node| tls.iter().try_for_each(|tls| tls.check_member(&Usage::of(node))).map_err(Fatal::passing);
+    let node = Node::start_with(&settings, safeguards, check, move || {
         if let Err(error) = disk_waker.wake() {
             warn!("cannot wake the event loop: {error}");
         }
     })?;
-    if let Some(tls) = &tls {
-        tls.check_member(&Usage::of(&node)).map_err(Fatal::passing)?;
-    }
     if has_joined && !settings.join.is_empty() && node.awaits_first_entry() {
         asking::announce(&settings, &node).map_err(Fatal::passing)?;
     }

@@ -38,7 +38,9 @@ impl Port {
 
     /// Opens or closes the port as the member's state requires. If it closes, its sessions end.
     pub(super) fn update(&mut self, poll: &Poll, shared: &mut Shared, output: &mut Output) {
-        let is_available = shared.node.member.availability() != Availability::Closed && !shared.is_shutdown_requested;
+        let is_available = shared.node.member.availability() != Availability::Closed
+            && !shared.node.is_stopped()
+            && !shared.is_shutdown_requested;
         match (self.is_open, is_available) {
             (false, true) => self.open(poll),
             (true, false) => {

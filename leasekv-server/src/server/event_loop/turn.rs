@@ -10,6 +10,7 @@ use mio::Token;
 use super::copies::Waiters;
 use super::housekeeping::{self, Housekeeping};
 use super::input::Input;
+use super::inquiry::{self, Inquiry};
 use super::output::Output;
 use super::ports::Ports;
 use super::reloading::Reloads;
@@ -44,6 +45,7 @@ pub(crate) struct Server {
     output: Output,
     waiters: Waiters,
     housekeeping: Housekeeping,
+    inquiry: Option<Inquiry>,
     reloads: Reloads,
     shutdown: Shutdown,
     turn: Turn,
@@ -94,6 +96,8 @@ impl Server {
         // Do not listen any earlier. The start can take seconds, and a client that is refused meanwhile can try
         // another member instead of waiting.
         let mut ports = ports.listen(&settings, tls.clone())?;
+        let inquiry = node.peers.evidence.awaits_listed.then(|| Inquiry::begin(&settings));
+        let inquiry = inquiry.transpose().map_err(Fatal::passing)?;
         let housekeeping = Housekeeping::new(node.now());
         let (metrics, connections) = (Metrics::default(), Connections::starting_at(system::random()));
         let mut shared = Shared { settings, node, metrics, connections, is_shutdown_requested: false };
@@ -114,6 +118,7 @@ impl Server {
             output,
             waiters: Waiters::default(),
             housekeeping,
+            inquiry,
             reloads: Reloads::new(tls, users_path, Arc::clone(&links)),
             links,
             shutdown: Shutdown::default(),
@@ -224,6 +229,7 @@ impl Server {
 
     /// Lets the member process the input, and its timeouts.
     fn step(&mut self) -> Result<(), Failure> {
+        self.inquiry.take_if(|inquiry| inquiry.advance(&mut self.shared.node));
         self.turn.old_leader = self.shared.node.known_leader();
         self.shared.node.step_with(|node| self.keep_alive.prepare(node))
     }
@@ -298,6 +304,7 @@ impl Server {
             lock(&self.links).deadline(),
             self.waiters.deadline,
             self.ports.retry_at,
+            self.inquiry.as_ref().map(|_| now + inquiry::PAUSE),
         ];
         let next = deadlines.into_iter().flatten().fold(self.housekeeping.next_tick, Time::min);
         let pauses = self.reloads.pause().into_iter().chain(self.output.lingering.pause());

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`node`] | the member with its data directory and clocks |
 //! | [`problem`] | the reasons why a member is not ready |
+//! | `bootstrap_risk` | warns of options that can lead to a split brain |
 //! | [`clock`] | the member's clock, which counts suspended time |
 //! | `system` | sockets, clocks, threads and the directory: the real ones, or in unit tests simulated ones |
 //! | [`machine`] | further services of the operating system |
@@ -22,6 +23,7 @@
 //! | `digest` | digests those keys |
 //! | `mistakes` | deliberate bugs for the fault test; not in ordinary builds |
 
+pub(super) mod bootstrap_risk;
 pub mod checkpoints;
 pub(super) mod checksums;
 pub mod clock;

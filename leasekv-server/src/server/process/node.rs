@@ -17,6 +17,7 @@ use super::problem::{DISK_HANGS_AFTER, Problem, Unready};
 use super::system::{self, Directory};
 use crate::member::peers::INITIAL_MEMBERS;
 use crate::member::peers::handshake::{DiskState, Status};
+use crate::member::peers::split_brain::Standing;
 use crate::member::{Batch, Member, Options, Peers, Recovered};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::redis::{RequestLimits, Stopwatch};
@@ -69,8 +70,10 @@ pub struct Node {
     working_leader_at: Option<Time>,
     /// The member's problem at the end of the last step.
     problem: Option<Problem>,
+    /// Whether the member may serve, as of the last step.
+    pub(crate) standing: Standing,
     /// The reason why this member is not ready, as last logged, with the line's level. `None` if it is ready.
-    logged: Option<(Unready, Level)>,
+    logged: Option<(Level, Unready)>,
     /// Whether this member has been ready since it started.
     was_ready: bool,
     /// Until this time, the usual waits of a start are no cause for a warning.
@@ -102,7 +105,7 @@ pub struct Node {
 impl Node {
     #[deprecated = "use `event_loop::run_server` for a whole server, or `Member::start`"]
     pub fn start(settings: &Settings, wake: impl Fn() + Send + 'static) -> Result<Node, String> {
-        Node::start_with(settings, Safeguards::default(), wake)
+        Node::start_with(settings, Safeguards::default(), |_| Ok(()), wake)
             .map_err(|error| identity::with_remedy(error, &settings.data).into())
     }
 
@@ -110,7 +113,8 @@ impl Node {
     ///
     /// Each startup adds a record to the directory, and the peers remember that record. They can thus recognize an
     /// older copy of the directory, which lacks it. This function waits until the record is durable, because no peer
-    /// may be contacted before that.
+    /// may be contacted before that. The caller's `check` comes first: the directory keeps only its latest records, so
+    /// failed starts would push out the one that reveals an older copy.
     ///
     /// The disk thread calls `wake` when data has become durable or the disk has failed.
     ///
@@ -120,6 +124,7 @@ impl Node {
     pub(crate) fn start_with(
         settings: &Settings,
         Safeguards { retention, refuses_flush, has_quorum_reads }: Safeguards,
+        check: impl FnOnce(&Node) -> Result<(), Fatal>,
         wake: impl Fn() + Send + 'static,
     ) -> Result<Node, Fatal> {
         let clock = Clock::start();
@@ -146,7 +151,9 @@ impl Node {
             true => FIRST_VERSION,
             false => LATEST_VERSION,
         };
-        let (mut node, record) = Node::new(settings, clock, identity, directory, recovered, options, version)?;
+        let mut node = Node::new(settings, clock, identity, directory, recovered, options, version)?;
+        check(&node)?;
+        let record = node.record_start();
         node.member.refuse_flushes(refuses_flush);
         node.member.set_quorum_reads(has_quorum_reads);
         node.has_synced = has_synced;
@@ -162,8 +169,7 @@ impl Node {
         }
     }
 
-    /// Starts the member from what was `recovered`. It offers to switch the log to `version`. Returns the node with the
-    /// ticket of its start's record, for [`continue_start`](Self::continue_start).
+    /// Starts the member from what was `recovered`. It offers to switch the log to `version`.
     pub(crate) fn new(
         settings: &Settings,
         clock: Clock,
@@ -172,7 +178,7 @@ impl Node {
         recovered: Option<Recovered>,
         options: Options,
         version: u32,
-    ) -> Result<(Node, Ticket), String> {
+    ) -> Result<Node, String> {
         let (id, path, now) = (identity.id, &settings.data, clock.now());
         let member = Member::start(
             id,
@@ -216,6 +222,7 @@ impl Node {
             has_led,
             working_leader_at: None,
             problem: None,
+            standing: Standing::Serving,
             logged: None,
             was_ready: false,
             starts_until,
@@ -234,10 +241,15 @@ impl Node {
         if !settings.members.is_empty() {
             node.peers.await_all();
         }
-        node.peers.record_start(system::random());
-        node.store();
-        let record = node.storing_peers.expect("every start stores the peers' state");
-        Ok((node, record))
+        node.peers.evidence.awaits_listed = node.member.was_always_alone() && settings.members.len() > 1;
+        Ok(node)
+    }
+
+    /// Records this start in the directory. Returns the ticket for [`continue_start`](Self::continue_start).
+    pub(crate) fn record_start(&mut self) -> Ticket {
+        self.peers.record_start(system::random());
+        self.store();
+        self.storing_peers.expect("every start stores the peers' state")
     }
 
     /// Takes a step after news from the disk. Returns whether the start's `record` is durable, so that peers may be
@@ -342,6 +354,7 @@ impl Node {
         if let Some(leader) = self.member.leader() {
             self.last_leader = leader;
         }
+        self.standing = self.peers.standing(now, self.member.was_always_alone());
         self.note_problem();
         self.warn_of_absent_founders(now);
         if self.has_working_leader() {
@@ -503,15 +516,21 @@ impl Node {
     /// Whether there is a leader that can reach a majority, as far as this member can tell.
     pub fn has_working_leader(&self) -> bool {
         matches!(self.problem, None | Some(Problem::Behind | Problem::Learner | Problem::Unlinked(_)))
+            && !self.is_stopped()
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        matches!(self.standing, Standing::Stopped(_))
     }
 
     /// Whether client requests should fail immediately instead of waiting for a leader.
     ///
-    /// This is normally true only after a long time without a working leader. It is true at once if a peer has rejected
-    /// this member for having lost its data or having been removed, because the member then takes no part in Raft.
+    /// This is normally true only after a long time without a working leader. It is true at once if this member
+    /// has stopped serving or was removed.
     pub fn is_down(&self, now: Time) -> bool {
         !self.has_working_leader()
             && (now.since(self.working_leader_at.unwrap_or(Time::ZERO)) >= FAIL_FAST_AFTER
+                || self.is_stopped()
                 || self.peers.refused().is_some())
     }
 
@@ -555,10 +574,12 @@ impl Node {
 
     /// Causes come before the `problem` that may follow from them.
     fn unready(&self, problem: Option<Problem>) -> Option<Unready> {
-        match self.peers.disk(self.identity.id) {
-            DiskState::Hangs => Some(Unready::DiskHangs),
-            DiskState::LostFiles => Some(Unready::LostFiles),
-            DiskState::Works => {
+        match (self.peers.disk(self.identity.id), &self.standing) {
+            (DiskState::Hangs, _) => Some(Unready::DiskHangs),
+            (DiskState::LostFiles, _) => Some(Unready::LostFiles),
+            (DiskState::Works, Standing::Starting) => Some(Unready::Starting),
+            (DiskState::Works, Standing::Stopped(stop)) => Some(Unready::Stopped(stop.clone())),
+            (DiskState::Works, Standing::Serving) => {
                 let problem = problem.or(self.is_storing_received_snapshot().then_some(Problem::Behind));
                 let sick = self.member.sick_link().filter(|_| self.peers.refused().is_none()).map(Unready::Sick);
                 self.peers.rival(self.now()).map(Unready::SecondCluster).or(sick).or(problem.map(Unready::Problem))
@@ -589,7 +610,9 @@ impl Node {
     fn serving_problem(&self) -> Option<Problem> {
         let (consensus, now) = (self.member.consensus(), self.now());
         let admission = self.peers.problem(now);
-        let is_new = (admission.is_some() || !consensus.has_log()) && !self.member.is_voter();
+        // A new member may be taken for a stranger until it has the cluster's ID.
+        let lacks_data = !consensus.has_log() || admission.is_some() && self.peers.committed_id().is_none();
+        let is_new = lacks_data && !self.member.is_voter();
         if is_new && self.peers.refused().is_none() {
             return Some(Problem::Joining);
         }
@@ -618,16 +641,16 @@ impl Node {
         self.problem = self.present_problem();
         let unready = self.unready(self.problem);
         self.was_ready |= unready.is_none();
-        let unready = unready.map(|reason| (reason, self.level_of(reason)));
-        match unready {
+        let unready = unready.map(|reason| (self.level_of(&reason), reason));
+        match &unready {
             _ if unready == self.logged => {}
-            Some((reason, level)) => log!(level, "not ready: {reason}"),
+            Some((level, reason)) => log!(*level, "not ready: {reason}"),
             None => info!("ready: member {} leads", self.last_leader),
         }
         self.logged = unready;
     }
 
-    fn level_of(&self, reason: Unready) -> Level {
+    fn level_of(&self, reason: &Unready) -> Level {
         let is_starting = !self.was_ready && self.now() < self.starts_until;
         let is_new = matches!(reason, Unready::Problem(Problem::Joining | Problem::Learner));
         if is_new || is_starting && reason.is_usual_at_start() { Level::Info } else { Level::Warn }
@@ -670,9 +693,8 @@ impl Node {
 /// Checks `--peers`, `--join` and `--tls-ca` against the cluster membership stored in the data directory.
 fn check_options(settings: &Settings, member: &Member) -> Result<(), String> {
     let (members, configuration, is_alone) = (member.members(), member.configuration(), member.is_alone());
-    let was_always_alone = is_alone && configuration.is_none_or(|it| it.removed.is_empty());
     let names_strangers = settings.peers.keys().any(|id| !members.contains(*id));
-    if was_always_alone && (names_strangers || !settings.join.is_empty()) {
+    if member.was_always_alone() && (names_strangers || !settings.join.is_empty()) {
         return Err(format!(
             "{} has the data of a single server, which cannot become a member of another cluster. To join one, keep this directory, and name a new one with --data. To let this server grow, start it without --peers and --join, and start the others with --join",
             settings.data.display()

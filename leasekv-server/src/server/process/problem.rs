@@ -4,15 +4,19 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::member::peers;
+use crate::member::peers::split_brain::Stop;
 use leasekv::id::Id;
 
 /// A disk *hangs* once writes have waited for this long, and it has completed no sync.
 pub(crate) const DISK_HANGS_AFTER: Duration = Duration::from_secs(5);
 
 /// The reason why `/ready` says no. New reasons go here, because [`Problem`] is public and exhaustive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Unready {
     Problem(Problem),
+    /// This sole voter waits for the answers that may stop it.
+    Starting,
+    Stopped(Stop),
     /// This member may serve clients, but its copy counts for no majority.
     DiskHangs,
     /// Files were removed from the data directory, and cannot be put back.
@@ -25,16 +29,17 @@ pub(crate) enum Unready {
 
 impl Unready {
     /// Whether a healthy member passes through this state when it starts.
-    pub(crate) fn is_usual_at_start(self) -> bool {
+    pub(crate) fn is_usual_at_start(&self) -> bool {
         matches!(
             self,
-            Unready::Problem(
-                Problem::NotAdmitted(peers::Problem::Empty(_) | peers::Problem::Unknown(_))
-                    | Problem::NoLeader(None)
-                    | Problem::NoMajority(None)
-                    | Problem::Behind
-                    | Problem::Unlinked(_)
-            )
+            Unready::Starting
+                | Unready::Problem(
+                    Problem::NotAdmitted(peers::Problem::Empty(_) | peers::Problem::Unknown(_))
+                        | Problem::NoLeader(None)
+                        | Problem::NoMajority(None)
+                        | Problem::Behind
+                        | Problem::Unlinked(_)
+                )
         )
     }
 }
@@ -43,6 +48,8 @@ impl fmt::Display for Unready {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Unready::Problem(problem) => problem.fmt(f),
+            Unready::Starting => f.write_str("this server has just started, and waits for the other servers' answers"),
+            Unready::Stopped(stop) => stop.fmt(f),
             Unready::SecondCluster(id) => write!(
                 f,
                 "member {id} runs with the data of another cluster, and this one was founded without it, probably after a loss of \

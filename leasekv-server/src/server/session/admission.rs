@@ -13,6 +13,7 @@ use super::places;
 use super::shared::Shared;
 use crate::budget::Budget;
 use crate::member::forwarding::Availability;
+use crate::member::peers::split_brain::Standing;
 use crate::member::{ConnectionId, REPLY_BYTES_PER_TURN, SHORT_REPLY_BYTES};
 use crate::redis::database::with_prefix;
 use crate::redis::rights::Denial;
@@ -62,6 +63,8 @@ pub(super) enum Hold {
     Memory { reply_bytes: usize },
     /// The databases of a new cluster.
     Databases,
+    /// The end of [`Standing::Starting`].
+    Start,
     /// That this leader applies its switch to a later log version.
     Switch,
     /// That this member applies all that is committed by now.
@@ -166,6 +169,10 @@ pub(super) fn decide<'a>(
         Ok(spec) => *spec,
         Err(error) => return Decision::Refuse(Refusal::Invalid(error.clone())),
     };
+    // At the standalone port, even a balancer's `PING` waits.
+    if shared.node.standing == Standing::Starting && (client.is_standalone || spec.kind != Kind::Connection) {
+        return Decision::Hold(Hold::Start);
+    }
     let spec = match versions::check(client, spec, request.args, request.has_caught_up, shared, now) {
         Verdict::Run(spec) => spec,
         Verdict::AwaitSwitch => return Decision::Hold(Hold::Switch),
@@ -273,6 +280,7 @@ fn awaited(client: &Client, load: Load, shared: &Shared, now: Time) -> Option<Aw
         Some(Awaited::Kills)
     } else if client.is_standalone && shared.member().availability() != Availability::Open
         || client.is_readonly && shared.node.is_catching_up(now)
+        || client.awaits_start && shared.node.standing == Standing::Starting
     {
         Some(Awaited::CatchingUp)
     } else if client.awaits_databases_until.is_some_and(|until| now < until) && databases::are_awaited(shared) {

@@ -106,8 +106,7 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
             let peers = &mut shared.node.peers;
             let is_overtaken = handshake.as_ref().is_some_and(|handshake| peers.is_overtaken(from, handshake));
             let answer = peers.receive_handshake(from, handshake.as_ref());
-            let has_log = handshake.as_ref().is_some_and(|it| it.state.has_log);
-            let has_lineage = handshake.is_some_and(|it| it.lineage.is_some());
+            let has_lineage = handshake.as_ref().is_some_and(|it| it.lineage.is_some());
             match &answer {
                 // Earlier releases cannot decode this refusal.
                 Some(answer) if answer.refusal == Some(Refusal::Stranger) && !has_lineage => {
@@ -121,8 +120,8 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
                 }
             }
             let refusal = answer.and_then(|answer| answer.refusal);
-            if refusal == Some(Refusal::Stranger) && has_log {
-                peers.note_stranger_call(now, from);
+            if let (Some(Refusal::Stranger), Some(handshake)) = (refusal, &handshake) {
+                peers.note_stranger_call(now, from, handshake);
             }
             match refusal {
                 None => {

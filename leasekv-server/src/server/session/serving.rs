@@ -155,6 +155,7 @@ fn hold(caller: &mut Caller<'_>, request: &Request<'_>, reason: Hold, shared: &m
     match reason {
         Hold::Memory { reply_bytes } => caller.client.wanted_bytes = reply_bytes,
         Hold::Databases => caller.client.awaits_databases_until = Some(now + DATABASES_TIMEOUT),
+        Hold::Start => caller.client.awaits_start = true,
         Hold::Switch => caller.client.awaits_switch = true,
         // The read for catching up would pass a costly one.
         Hold::CatchUp if caller.client.awaits_costly_read() => caller.client.must_drain = true,

@@ -181,7 +181,7 @@ impl Directory {
             if write.snapshot.is_some() {
                 (self.stored_bytes, self.logged_bytes) = (keys, 0);
             }
-            let commit = codec::write_index(member.consensus().log().commit_index());
+            let commit = codec::write_index(member.highest_commit());
             let mut jobs = jobs::jobs(&write, &commit);
             if member.disk_format() > self.format {
                 self.format = member.disk_format();

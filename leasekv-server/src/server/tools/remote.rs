@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs};
-use std::time::Duration;
+use std::sync::mpsc::{Receiver, channel};
+use std::time::{Duration, Instant};
 
 use crate::server::config::settings::{Password, Settings};
 use crate::server::process::tls;
@@ -14,6 +15,9 @@ const MAX_BYTES: u64 = 16 << 10;
 
 /// The error of a connection on which a read or a write has timed out.
 pub(super) const NO_REPLY: &str = "it does not reply";
+
+/// The longest wait for servers that are asked only as a precaution, and may well be down.
+pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The most reasons that [`Reported`] remembers.
 const MAX_REPORTED: usize = 256;
@@ -143,6 +147,31 @@ pub(super) fn open_socket(address: SocketAddr, timeout: Duration) -> io::Result<
     Ok(socket)
 }
 
+/// Runs `ask` for all addresses at once, each on a thread of its own. The channel ends with the last thread.
+pub(crate) fn ask_each<'a, T: Send + 'static>(
+    addresses: impl IntoIterator<Item = &'a String>,
+    settings: &Settings,
+    ask: fn(&str, &Settings) -> Option<T>,
+) -> io::Result<Receiver<T>> {
+    let (sender, answers) = channel();
+    for address in addresses {
+        let (address, settings, sender) = (address.clone(), settings.clone(), sender.clone());
+        std::thread::Builder::new().spawn(move || ask(&address, &settings).map(|answer| sender.send(answer)))?;
+    }
+    Ok(answers)
+}
+
+/// Returns the answers of [`ask_each`] that arrive within [`SURVEY_TIMEOUT`]; none if a thread cannot be started.
+pub(super) fn survey<'a, T: Send + 'static>(
+    addresses: impl IntoIterator<Item = &'a String>,
+    settings: &Settings,
+    ask: fn(&str, &Settings) -> Option<T>,
+) -> Vec<T> {
+    let (began, answers) = (Instant::now(), ask_each(addresses, settings, ask));
+    std::iter::from_fn(|| answers.as_ref().ok()?.recv_timeout(SURVEY_TIMEOUT.saturating_sub(began.elapsed())).ok())
+        .collect()
+}
+
 pub(super) trait Wire: Read + Write {}
 
 impl<T: Read + Write> Wire for T {}
@@ -250,6 +279,11 @@ impl Server {
             }
             None => Ok(line),
         }
+    }
+
+    pub(super) fn info(&mut self, sections: &[&str]) -> Result<String, RequestError> {
+        // `request` shows a carriage return as a question mark.
+        Ok(self.request(&[&["INFO"], sections].concat())?.replace("?\n", "\n"))
     }
 
     pub(super) fn send(&mut self, words: &[&str]) -> io::Result<()> {

@@ -72,7 +72,7 @@ impl Directory {
 
     pub(crate) fn store(&mut self, member: &mut Member, now: Time) {
         if let Some(write) = member.take_write() {
-            let (number, commit) = (write.number, codec::write_index(member.consensus().log().commit_index()));
+            let (number, commit) = (write.number, codec::write_index(member.highest_commit()));
             self.queued.push(DiskOp::RaiseFormat(member.disk_format()));
             let ticket = self.submit(DiskOp::Write(write, commit));
             self.submissions.add(RaftWrite { ticket, number, at: now, bytes: 0 });

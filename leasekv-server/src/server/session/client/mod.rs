@@ -69,6 +69,8 @@ pub struct Client {
     pub is_catching_up: bool,
     /// Whether its requests wait while this leader switches to a later log version.
     pub(super) awaits_switch: bool,
+    /// Whether its requests wait while this server finds out if it may serve.
+    pub(super) awaits_start: bool,
     /// Whether the client has sent `READONLY`, which allows a follower to answer its reads.
     pub is_readonly: bool,
     /// Whether the client has sent a request that only the leader answers.
@@ -270,6 +272,7 @@ impl Client {
             must_drain: false,
             is_catching_up: false,
             awaits_switch: false,
+            awaits_start: false,
             is_readonly: false,
             needs_leader: false,
             redirected_since: None,

@@ -4,6 +4,7 @@ use std::fmt::{self, Display, Write};
 
 use super::{cluster, standalone, versions};
 use crate::redis::keyspace::clock::LATEST_VERSION;
+use crate::server::process::bootstrap_risk;
 use crate::server::process::machine;
 use crate::server::session::client::Client;
 use crate::server::session::metrics;
@@ -266,6 +267,9 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
     }
     let (voters, learners) = metrics::voters_and_learners(node);
     to.add("member", node.identity.id);
+    if let Some(random) = node.peers.committed_id() {
+        to.add("cluster_id", format_args!("{:032x}-{random:016x}", node.identity.cluster));
+    }
     to.add("leader", known);
     to.add("raft_role", raft_role);
     to.add("term", consensus.term());
@@ -291,6 +295,9 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
         let unlinked = peers.iter().filter(|id| !node.peers.is_linked(**id)).map(ToString::to_string);
         let unlinked = unlinked.collect::<Vec<_>>().join(",");
         to.add("unlinked_members", if unlinked.is_empty() { "-" } else { &unlinked });
+        if let Some(warning) = bootstrap_risk::warning(&shared.settings, node) {
+            to.add(bootstrap_risk::FIELD, warning);
+        }
     }
     if !lags.is_empty() {
         let list = |value: fn(&metrics::Lag) -> u128| {

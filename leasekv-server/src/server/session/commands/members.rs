@@ -24,6 +24,7 @@ use std::net::SocketAddr;
 use super::caller::Caller;
 use crate::member::goal::{Goal, GoalError, Health};
 use crate::member::peers::handshake::DiskState;
+use crate::member::peers::split_brain::Standing;
 use crate::redis::Error;
 use crate::server::config::settings::{Settings, is_local, read_address, read_addresses, read_id};
 use crate::server::process::checkpoints::Question;
@@ -113,6 +114,11 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
         None => id(text),
     };
     let own = format!("{:032x}", shared.node.identity.cluster);
+    // A sole voter may remove the learner that rejects it.
+    if shared.node.standing != Standing::Serving && !matches!(words, ["STATE" | "LIST" | "REMOVE", ..]) {
+        let (address, reason) = (shared.node.peers.own_address(), shared.node.problem().unwrap_or_default());
+        return Err(GoalError::Waiting(format!("the server at {address} says: {reason}")));
+    }
     let goal = match *words {
         ["MOVE" | "CLAIM", _, _, cluster] if cluster != own => {
             return Err(GoalError::Refused(format!("these members belong to another cluster, {own}")));

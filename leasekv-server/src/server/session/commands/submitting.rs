@@ -20,6 +20,9 @@ const LOST_FILES: Error = Error::constant(
     "MISCONF files of this server's data directory were removed, so it stores nothing more; see its log",
 );
 
+const STOPPED: Error =
+    Error::constant("CLUSTERDOWN this server has stopped serving, to prevent a split brain; see its log");
+
 /// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now.
 pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
     let needs_leader = client.needs_leader_for(spec);
@@ -38,6 +41,8 @@ fn obstacle(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: 
     let needs_commit = || spec.kind == Kind::Write || !client.is_readonly && !member.is_sole_voter();
     let refusal = if shared.node.may_hold_last_copy() && needs_commit() {
         Some(LOST_FILES)
+    } else if shared.node.is_stopped() {
+        return Some(STOPPED);
     } else if client.needs_leader_for(spec) && shared.node.is_down(now) {
         return Some(Error::CLUSTER_DOWN);
     } else if databases::is_forbidden_flush(spec, args, shared) {

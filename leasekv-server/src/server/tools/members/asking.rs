@@ -1,7 +1,8 @@
 //! The client side of membership changes, such as adding or removing a member. Each request is retried until the leader
 //! has carried it out.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use log::{info, warn};
@@ -9,9 +10,10 @@ use log::{info, warn};
 use crate::member::goal::HANDING_OVER;
 use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::{Settings, read_address, read_id};
+use crate::server::process::bootstrap_risk;
 use crate::server::process::node::Node;
 use crate::server::session::commands::members::COMMAND;
-use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server};
+use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server, survey};
 use leasekv::disk::header::SEEDED_FORMAT;
 use leasekv::disk::real::RealFiles;
 use leasekv::disk::{self, Directory, DirectoryOwner};
@@ -59,7 +61,20 @@ pub fn submit(
         let successor = cluster.submit_with_retries(&["SUCCESSOR"], &report)?;
         return cluster.submit_with_retries(&["TRANSFER", &successor], &report);
     }
-    cluster.submit_with_retries(request, &report)
+    let reply = cluster.submit_with_retries(request, &report)?;
+    if matches!(request, ["ADD" | "REPLACE", ..]) {
+        for warning in BTreeSet::from_iter(survey(BTreeSet::from_iter(&cluster.addresses), settings, bootstrap_warning))
+        {
+            let _ = writeln!(std::io::stderr(), "leasekv-server: warning: {warning}");
+        }
+    }
+    Ok(reply)
+}
+
+/// Asks a member for its [`bootstrap_risk::warning`]. Only that member knows its options.
+fn bootstrap_warning(address: &str, settings: &Settings) -> Option<String> {
+    let info = Server::resolve_and_connect(address, settings, TIMEOUT).ok()?.info(&["replication"]).ok()?;
+    info.lines().find_map(|line| Some(line.strip_prefix(bootstrap_risk::FIELD)?.strip_prefix(':')?.to_owned()))
 }
 
 /// Tells the cluster in `--join` the address of a learner that has received nothing yet. The address with which it has

@@ -88,7 +88,7 @@ fn ask_others(settings: &Settings) -> Vec<Answer<'_>> {
     })
 }
 
-fn ask(address: &str, settings: &Settings) -> Result<State, String> {
+pub(crate) fn ask(address: &str, settings: &Settings) -> Result<State, String> {
     let server = Server::resolve_and_connect(address, settings, TIMEOUT);
     match server.and_then(|mut server| server.request(&[COMMAND, "STATE"])) {
         Ok(text) => State::parse(&text).ok_or_else(|| format!("the server at {address} is not a leasekv-server")),

@@ -1,0 +1,29 @@
+//! Detects that a leader's log contradicts entries that this member knows to be committed.
+//!
+//! Raft rules that out, unless a voter has lost acknowledged entries, as when an older copy of its directory goes
+//! unnoticed. This member may then have the last copy of those entries, so it must not overwrite them.
+
+use super::batch::Batch;
+use leasekv::consensus::{Body, Consensus, Index, LogId, Message};
+
+/// Returns an index up to `committed` at which the sender's log has another term than this member's. A forgotten term
+/// proves nothing. Nor does a deposed leader's log, which may have entries that were never committed.
+pub(crate) fn find(message: &Message<Batch>, consensus: &Consensus<Batch>, committed: Index) -> Option<Index> {
+    let differs = |theirs: &LogId| consensus.log().id_at(theirs.index).is_some_and(|ours| ours != *theirs);
+    let found = match &message.body {
+        _ if message.term < consensus.term() => None,
+        Body::Append(append) => {
+            let terms = [append.previous.term].into_iter().chain(append.entries.iter().map(|entry| entry.term));
+            let ids = terms.zip(append.previous.index.0..=committed.0);
+            ids.map(|(term, index)| LogId { term, index: Index(index) }).find(differs)
+        }
+        // Logs that agree at one index agree before it, so one comparison is enough.
+        Body::Snapshot(part) => {
+            let index = committed.min(part.last.index);
+            let known = part.whole.iter().flatten().chain([&part.last]).rfind(|id| id.index <= index);
+            known.map(|id| LogId { term: id.term, index }).filter(differs)
+        }
+        _ => None,
+    };
+    found.map(|id| id.index)
+}
