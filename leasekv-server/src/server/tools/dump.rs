@@ -15,6 +15,7 @@ use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
 use super::history::{self, Rewound};
+use super::leaders;
 use crate::redis::Keyspace;
 use crate::server::backup::label::{self, Origin};
 use crate::server::backup::requests::Export;
@@ -100,9 +101,9 @@ fn write_keys(keys: &Keyspace, label: String, settings: &Settings, to: impl Writ
 ///
 /// # Errors
 ///
-/// An error message: no leader is found within `timeout`, it refuses, or the copy breaks off.
+/// An error message: there are two clusters, no leader is found within `timeout`, it refuses, or the copy breaks off.
 pub fn from_cluster(at: Vec<String>, settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
-    asking::through_members(at, settings, timeout)?.copy(to)
+    asking::through_members(leaders::of_one_cluster(at, settings)?, settings, timeout)?.copy(to)
 }
 
 /// Writes a backup, whose requests come from `write`. It gets its checksum only if that succeeds.

@@ -3,6 +3,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`remote`] | a blocking connection to a server |
+//! | `leaders` | checks that several addresses lead to one cluster |
 //! | [`history`] | `--list-writes`, and the keys of a past moment: reads a member's history |
 //! | [`dump`] | `--dump`: prints all keys as a backup |
 //! | [`members`] | `member`, `--join` and `--members`: lists, changes and compares the members |
@@ -12,6 +13,7 @@
 pub mod dump;
 pub mod history;
 pub mod import;
+mod leaders;
 pub mod members;
 pub mod remote;
 pub mod status;

@@ -13,6 +13,7 @@ use super::asking::{Cluster, explained};
 use crate::server::config::settings::Settings;
 use crate::server::process::digest::MAX_LISTED;
 use crate::server::session::commands::members::{COMMAND, MAX_NAMED};
+use crate::server::tools::leaders;
 use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server};
 
 /// The pause before a member is asked again.
@@ -47,13 +48,14 @@ type Answer = Result<String, Unanswered>;
 ///
 /// # Errors
 ///
-/// An error message: no checkpoint could be logged within `timeout`.
+/// An error message: there are two clusters, or no checkpoint could be logged within `timeout`.
 pub fn verify(
     at: Vec<String>,
     settings: &Settings,
     timeout: Duration,
     report: impl Fn(&str),
 ) -> Result<Verdict, String> {
+    let at = leaders::of_one_cluster(at, settings)?;
     let until = Instant::now() + timeout;
     let mut cluster = Cluster::patient(at, settings, until);
     loop {

@@ -7,7 +7,7 @@ use leasekv::consensus::members::MAX_MEMBERS;
 /// The latest result from each address.
 pub(super) type Answers = BTreeMap<String, Result<Answer, Failure>>;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Failure {
     /// The connection has not failed, but there is no recent reply.
     Silent,
@@ -16,7 +16,7 @@ pub(super) enum Failure {
     Refused(String),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Answer {
     pub(super) info: String,
     /// The table of `member list`, or the leader's address if the server has redirected that request.
@@ -48,6 +48,19 @@ impl Answer {
 
     pub(super) fn leads(&self) -> bool {
         self.field("raft_role") == Some("leader") && self.list.is_ok()
+    }
+
+    /// Whether this server leads, and a majority of the voters works.
+    pub(super) fn has_majority(&self) -> bool {
+        let mut voters = self.members();
+        voters.retain(|member| member.role != Some("learner"));
+        let working = voters.iter().filter(|member| matches!(member.state, Some("up to date" | "catching up"))).count();
+        self.leads() && working > voters.len() / 2
+    }
+
+    /// Highest for the best informed server of a cluster: the latest leader, or else one of its followers.
+    pub(super) fn rank(&self) -> impl Ord + use<> {
+        (self.number("term"), self.leads(), self.heard_leader().is_some(), self.members().len())
     }
 
     /// The ID of the leader from which this follower has just heard. A busy leader still sends heartbeats.

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::answer::{Answer, Answers, Failure, Listed};
-use super::{Report, Row, Verdict};
+use super::{Report, Row, Verdict, sides};
+use crate::server::process::bootstrap_risk;
 
 /// A follower with this lag has a problem.
 const LONG_LAG_MS: u64 = 5_000;
@@ -13,10 +14,22 @@ pub(super) const SLOW_COMMIT_MS: u64 = 1_000;
 const STUCK_COMMIT_MS: u64 = 10_000;
 
 pub(super) fn judge(answers: &Answers) -> Report {
-    // The best informed server: the latest leader, or else one of its followers.
-    let view = answers.values().flatten().max_by_key(|answer| {
-        (answer.number("term"), answer.leads(), answer.heard_leader().is_some(), answer.members().len())
-    });
+    let sides = sides::split(answers);
+    if sides.len() < 2 {
+        return judge_cluster(answers);
+    }
+    let rows = sides.iter().flat_map(|side| judge_cluster(side).rows).collect();
+    let described: Vec<String> = sides.iter().map(sides::describe).collect();
+    let reason = format!(
+        "split brain: {} separate clusters answer: {}. Keep all directories until you know which side has your data",
+        sides.len(),
+        described.join("; ")
+    );
+    Report { rows, notes: Vec::new(), verdict: Verdict::Problem, reason }
+}
+
+fn judge_cluster(answers: &Answers) -> Report {
+    let view = answers.values().flatten().max_by_key(|answer| answer.rank());
     let (mut rows, mut shown) = (Vec::new(), BTreeSet::new());
     if let Some(view) = view {
         for member in view.members() {
@@ -41,7 +54,8 @@ pub(super) fn judge(answers: &Answers) -> Report {
         Some(view) => verdict(view, &rows),
         None => (Verdict::NotServing, "no member answers. If there are others, name them in --at".to_owned()),
     };
-    Report { rows, verdict, reason }
+    let notes: BTreeSet<&str> = answers.values().flatten().filter_map(|it| it.field(bootstrap_risk::FIELD)).collect();
+    Report { rows, notes: notes.into_iter().map(str::to_owned).collect(), verdict, reason }
 }
 
 /// A member may answer at another address than the listed one, as behind a forwarded port.
@@ -131,11 +145,8 @@ fn verdict(view: &Answer, rows: &[Row]) -> (Verdict, String) {
         };
     }
     let leader = view.field("member").unwrap_or("-");
-    let mut voters = view.members();
-    voters.retain(|member| member.role != Some("learner"));
-    let working = voters.iter().filter(|member| matches!(member.state, Some("up to date" | "catching up"))).count();
     let sick: Vec<&str> = rows.iter().filter(|row| row.problem.is_some()).filter_map(|row| row.id.as_deref()).collect();
-    if working <= voters.len() / 2 {
+    if !view.has_majority() {
         (Verdict::NotServing, format!("member {leader} leads, but has no working majority"))
     } else if view.number("commit_wait_ms") >= Some(STUCK_COMMIT_MS) {
         (Verdict::NotServing, format!("member {leader} leads, but completes no write in time"))

@@ -5,11 +5,13 @@
 //! | this one | the report, as a table and as JSON |
 //! | `polling` | finds the members, and asks them until the cluster is healthy or the time is over |
 //! | `answer` | what one server says |
+//! | `sides` | sorts the answers by cluster, in case there is a split brain |
 //! | `judging` | makes the report from the answers, without I/O |
 
 mod answer;
 mod judging;
 mod polling;
+mod sides;
 
 use leasekv::text::printable;
 
@@ -19,6 +21,8 @@ pub use polling::ask;
 #[derive(Debug)]
 pub struct Report {
     rows: Vec<Row>,
+    /// Risks that do not change the verdict.
+    notes: Vec<String>,
     verdict: Verdict,
     reason: String,
 }
@@ -66,6 +70,7 @@ impl Report {
             text += &printable(&format!("{id:4}  {:width$}  {role:8}  {version:7}  {lag:7}  {problem}", row.address));
             text.push('\n');
         }
+        text.extend(self.notes.iter().map(|note| format!("note: {}\n", printable(note))));
         format!("{text}{}: {}\n", self.verdict_name(), printable(&self.reason))
     }
 
@@ -86,6 +91,8 @@ impl Report {
         });
         let (verdict, reason) = (self.verdict_name(), quoted(&self.reason));
         let members = members.collect::<Vec<_>>().join(",");
-        format!("{{\"verdict\":\"{verdict}\",\"reason\":{reason},\"members\":[{members}]}}\n")
+        let notes = self.notes.iter().map(|note| quoted(note)).collect::<Vec<_>>().join(",");
+        let notes = if notes.is_empty() { notes } else { format!(",\"notes\":[{notes}]") };
+        format!("{{\"verdict\":\"{verdict}\",\"reason\":{reason},\"members\":[{members}]{notes}}}\n")
     }
 }

@@ -100,8 +100,7 @@ fn poll(address: &str, settings: &Settings, results: &SyncSender<(String, Result
 
 fn request(connection: &mut Option<Server>, address: &str, settings: &Settings) -> Result<Answer, RequestError> {
     let mut server = connection.take().map_or_else(|| Server::resolve_and_connect(address, settings, TIMEOUT), Ok)?;
-    // `request` shows a carriage return as a question mark.
-    let info = server.request(&["INFO", "server", "memory", "persistence", "replication"])?.replace("?\n", "\n");
+    let info = server.info(&["server", "memory", "persistence", "replication", "keyspace"])?;
     let list = match server.request(&[COMMAND, "LIST"]) {
         Ok(table) => Ok(table),
         Err(error) => match ErrorReply::parse(&error.to_string()) {
@@ -138,7 +137,7 @@ mod tests {
         let mut commits = SlowCommits::default();
         (0..).zip(waits_ms).find_map(|(second, wait_ms)| {
             let verdict = if wait_ms < judging::SLOW_COMMIT_MS { Verdict::Healthy } else { Verdict::Problem };
-            let report = Report { rows: Vec::new(), verdict, reason: String::new() };
+            let report = Report { rows: Vec::new(), notes: Vec::new(), verdict, reason: String::new() };
             let report = commits.conclude(report, Some(wait_ms), Duration::from_secs(second), second == 5)?;
             Some((second, report.verdict))
         })

@@ -1,0 +1,65 @@
+//! Checks that a tool's addresses lead to one cluster. It sends only requests that the manual's backup user may send.
+
+use super::remote::{ErrorReply, SURVEY_TIMEOUT, Server, survey};
+use crate::server::config::settings::Settings;
+
+/// A leader that has just answered a linearizable read.
+struct Leader {
+    /// The tool's address that has led to it.
+    through: String,
+    /// The node ID and the address of each voter, its own first. Single servers all have the same ID.
+    voters: Vec<String>,
+}
+
+/// Returns the addresses `at`, first those that lead to a working leader.
+///
+/// # Errors
+///
+/// If two of them lead to working leaders that do not list each other.
+pub(super) fn of_one_cluster(mut at: Vec<String>, settings: &Settings) -> Result<Vec<String>, String> {
+    if at.len() < 2 {
+        return Ok(at);
+    }
+    let find = || survey(&at, settings, find_leader);
+    let mut leaders = find();
+    if sides(&leaders).len() > 1 {
+        // A leader may have been replaced between two answers.
+        leaders = find();
+    }
+    if let sides @ [_, _, ..] = &sides(&leaders)[..] {
+        let dumps: Vec<String> =
+            sides.iter().map(|it| format!("`leasekv-server --dump --at {}`", it.through)).collect();
+        return Err(format!(
+            "split brain: these addresses lead to {} separate clusters, whose leaders do not list each other. \
+             `leasekv-server status` shows them. Save each side to a file of its own, with {}",
+            sides.len(),
+            dumps.join(" and ")
+        ));
+    }
+    at.sort_by_key(|address| leaders.iter().all(|leader| leader.through != *address));
+    Ok(at)
+}
+
+/// One leader of each cluster.
+fn sides(leaders: &[Leader]) -> Vec<&Leader> {
+    let mut sides: Vec<&Leader> = Vec::new();
+    for leader in leaders {
+        if !sides.iter().any(|it| it.voters.contains(&leader.voters[0]) && leader.voters.contains(&it.voters[0])) {
+            sides.push(leader);
+        }
+    }
+    sides
+}
+
+fn find_leader(address: &str, settings: &Settings) -> Option<Leader> {
+    let read_at = |address: &str| {
+        let mut server = Server::resolve_and_connect(address, settings, SURVEY_TIMEOUT)?;
+        server.request(&["DBSIZE"]).and_then(|_| server.request(&["CLUSTER", "NODES"]))
+    };
+    let nodes = read_at(address).or_else(|error| match ErrorReply::parse(&error.to_string()) {
+        ErrorReply::Moved(leader) => read_at(leader),
+        _ => Err(error),
+    });
+    let voters: Vec<String> = nodes.ok()?.lines().filter_map(|line| Some(line.split_once('@')?.0.to_owned())).collect();
+    (!voters.is_empty()).then(|| Leader { through: address.to_owned(), voters })
+}
