@@ -23,6 +23,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         prometheus::need(),
         [
             a_cluster_has_no_alert_until_it_has_elections_and_loses_members,
+            two_leaders_have_an_alert,
             slow_syncs_and_hanging_ones_have_alerts,
             a_changed_bit_and_a_narrow_link_have_alerts,
             limits_and_forgotten_options_have_alerts,
@@ -113,6 +114,13 @@ fn a_cluster_has_no_alert_until_it_has_elections_and_loses_members() {
     watched.cluster.kill((leader + 2) % 3);
     let alone = watched.scrape_when("it is cut off", |all| all[leader].value("leasekv_leader_known") < 1.0);
     assert_alerts(rules(), &healthy, &alone, &["LeasekvCutOff", "LeasekvNotReady"]);
+}
+
+fn two_leaders_have_an_alert() {
+    let mut watched = Watched::start(Cluster::launch(0, &[], None), 1);
+    watched.add(free_addresses(1)[0], &[]);
+    let split = watched.scrape_when("both lead", |all| all.iter().all(|it| it.value("leasekv_leader") > 0.0));
+    assert_alerts(rules(), &split, &split, &["LeasekvSplitBrain"]);
 }
 
 fn slow_syncs_and_hanging_ones_have_alerts() {

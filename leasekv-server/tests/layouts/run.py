@@ -134,6 +134,11 @@ def test_standby(stack: ExitStack, program: str, directory: Path) -> None:
         return member
 
     voter, standby = start("--members"), start("--learner")
+    voter.kill()
+    voter.command[2] += f",{standby.ip}:{PORT}"
+    voter.start()
+    voter.wait_until_it_serves()
+    expect("bootstrap_warning" not in ask(voter.ip, "INFO", port=PORT), "the voter's longer list is safe")
     standby.kill()
     expect(ask(voter.ip, "SET", "unseen", 1), "the voter works without the standby")
     standby.start()

@@ -70,6 +70,7 @@ mod serving;
 mod sizes;
 mod skipping;
 mod slow_disks;
+mod split_brain;
 mod standalone;
 mod starting;
 mod status;

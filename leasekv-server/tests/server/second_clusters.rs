@@ -9,7 +9,7 @@ use crate::client::Value;
 use crate::cluster::{Cluster, wait_until};
 use crate::operator::{member_command, run_with_status};
 
-const LOCK: [&str; 6] = ["SET", "lock", "held", "NX", "EX", "600"];
+pub(crate) const LOCK: [&str; 6] = ["SET", "lock", "held", "NX", "EX", "600"];
 
 impl Cluster {
     /// Prepares three servers with `--members`, and starts none.
@@ -43,7 +43,7 @@ impl Cluster {
         (0..2).for_each(|position| self.wipe(position));
     }
 
-    fn wipe(&self, position: usize) {
+    pub(crate) fn wipe(&self, position: usize) {
         fs::remove_dir_all(self.data_dir(position)).expect("a directory");
     }
 
@@ -61,7 +61,7 @@ impl Cluster {
     }
 }
 
-fn await_readiness(probes: &[SocketAddr], status: u16, reason: &str) {
+pub(crate) fn await_readiness(probes: &[SocketAddr], status: u16, reason: &str) {
     for http in probes {
         wait_until(&format!("/ready says {status} {reason:?}"), || {
             let (mut stream, mut response) = (TcpStream::connect(http).ok()?, String::new());
