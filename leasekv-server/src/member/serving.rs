@@ -18,7 +18,6 @@ use leasekv::consensus::Time;
 use leasekv::id::Id;
 
 /// The reply to a read on a `READONLY` connection if this member's data is too stale.
-const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in memory");
 
 /// What happens to a request next.
 enum Way {
@@ -90,7 +89,7 @@ impl Member {
             Way::Drop => {}
             Way::Pause => clients.paused.push(request, args),
             Way::Read | Way::ReadStale => self.read(&request, args),
-            Way::RefuseStale => clients.refuse(&request, &LOADING),
+            Way::RefuseStale => clients.refuse(&request, &Error::LOADING),
             Way::Forward => self.forwarding.origin.add(request, args, core.keyspace(), clients),
             Way::AwaitRound => requests.await_round(request, args, clients),
             Way::JoinEntry { needs_later_time } => {

@@ -3,7 +3,8 @@
 use crate::addresses::free_addresses;
 use crate::cluster::{Cluster, STANDALONE};
 
-/// Waits until all servers are ready, and checks their logs. `--members` avoids the warning about founders.
+/// Waits until all servers are ready, and checks their logs. `--members` avoids the warnings about founders and
+/// unsafe options.
 fn assert_quiet(cluster: &Cluster) {
     for position in cluster.running() {
         cluster.await_log(position, "] ready: ");
@@ -11,7 +12,8 @@ fn assert_quiet(cluster: &Cluster) {
     }
     for position in cluster.running() {
         let log = cluster.log(position);
-        let mut lines = log.lines().filter(|line| !line.contains("was founded without"));
+        let mut lines =
+            log.lines().filter(|line| !line.contains("was founded without") && !line.contains("could bootstrap"));
         // The tests may run in a container with a memory limit.
         assert_eq!(
             lines.find(|line| line.contains("WARN") && !line.contains("set --max-memory") || line.contains("release")),
@@ -52,6 +54,7 @@ fn listed_members_start_quietly_one_after_the_other() {
     }
     assert_quiet(&cluster);
     assert!(cluster.running().all(|position| !cluster.log(position).contains("was founded without")));
+    assert!(cluster.running().all(|position| !cluster.log(position).contains("could bootstrap")));
     cluster.kill(2);
     cluster.await_log(0, "WARN ] no link to member 0003");
 }

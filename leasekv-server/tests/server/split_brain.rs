@@ -159,14 +159,14 @@ impl Cluster {
     }
 
     fn await_stop(&self, position: usize) {
-        let is_refused = |words: &[&str]| {
-            let mut client = self.client(position);
-            let reply = client.try_submit(&["READONLY"]).and_then(|_| client.try_submit(words));
-            matches!(reply, Ok(Value::Error(text)) if text.starts_with("CLUSTERDOWN this server has stopped serving"))
-        };
-        wait_until("it stops serving", || (is_refused(&["GET", "lock"]) && is_refused(&LOCK)).then_some(()));
+        wait_until("it stops serving", || match self.client(position).try_submit(&LOCK) {
+            Ok(Value::Error(text)) if text.starts_with("CLUSTERDOWN this server has stopped serving") => Some(()),
+            _ => None,
+        });
         assert!(TcpStream::connect(self.standalone_address(position)).is_err());
         let mut client = self.client(position);
+        client.submit(&["READONLY"]);
+        assert!(matches!(client.submit(&["GET", "lock"]), Value::Error(_)));
         assert!(client.submit(&["INFO"]).text().contains("\nready:0"));
         assert_eq!(client.submit(&["LEASEKV.MEMBER", "STATE"]), Value::bulk("member"));
         assert!(matches!(client.submit(&["LEASEKV.MEMBER", "JOIN", "127.0.0.1:1", "7", "", ""]), Value::Error(_)));

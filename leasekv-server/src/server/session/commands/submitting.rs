@@ -42,7 +42,7 @@ fn obstacle(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: 
     let refusal = if shared.node.may_hold_last_copy() && needs_commit() {
         Some(LOST_FILES)
     } else if shared.node.is_stopped() {
-        return Some(STOPPED);
+        return Some(if client.needs_leader_for(spec) || member.is_leader() { STOPPED } else { Error::LOADING });
     } else if client.needs_leader_for(spec) && shared.node.is_down(now) {
         return Some(Error::CLUSTER_DOWN);
     } else if databases::is_forbidden_flush(spec, args, shared) {
