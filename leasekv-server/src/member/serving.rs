@@ -17,8 +17,6 @@ use crate::redis::{Command, Error, unpack};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
-/// The reply to a read on a `READONLY` connection if this member's data is too stale.
-
 /// What happens to a request next.
 enum Way {
     /// It never runs, because its connection has been closed.

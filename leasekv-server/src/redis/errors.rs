@@ -22,6 +22,7 @@ impl Error {
     pub const NO_AUTH: Error = Error::constant("NOAUTH Authentication required.");
     /// The error for a request that cannot be served or redirected, usually because no leader was found in time.
     pub const CLUSTER_DOWN: Error = Error::constant("CLUSTERDOWN The cluster is down");
+    /// The reply to a read on a `READONLY` connection if this member's data is too stale.
     pub(crate) const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in memory");
 
     /// The error for a write that is refused because the keys take too much memory.

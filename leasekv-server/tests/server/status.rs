@@ -150,5 +150,6 @@ fn a_refused_login_is_no_verdict() {
 #[test]
 fn servers_of_two_clusters_are_not_healthy() {
     let clusters = [(); 2].map(|()| Cluster::start(1, &[]));
-    await_report(&clusters.each_ref().map(Cluster::running_addresses).join(","), PROBLEM, &["-", "no member: "]);
+    let report = await_report(&clusters.each_ref().map(Cluster::running_addresses).join(","), PROBLEM, &["-", "-"]);
+    assert!(report["reason"].as_str().is_some_and(|it| it.starts_with("split brain: 2 ")));
 }

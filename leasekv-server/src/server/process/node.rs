@@ -222,7 +222,7 @@ impl Node {
             has_led,
             working_leader_at: None,
             problem: None,
-            standing: Standing::Serving,
+            standing: Standing::Starting,
             logged: None,
             was_ready: false,
             starts_until,
@@ -354,7 +354,11 @@ impl Node {
         if let Some(leader) = self.member.leader() {
             self.last_leader = leader;
         }
-        self.standing = self.peers.standing(now, self.member.was_always_alone());
+        self.standing = match self.peers.standing(now, self.member.was_always_alone()) {
+            // A peer that joins right after the start is no reason to wait again.
+            Standing::Starting if self.standing == Standing::Serving => Standing::Serving,
+            standing => standing,
+        };
         self.note_problem();
         self.warn_of_absent_founders(now);
         if self.has_working_leader() {
