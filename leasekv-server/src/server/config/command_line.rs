@@ -58,6 +58,7 @@ Exit status:
   0 stopped on request, or removed from the cluster
   1 failed
   2 an option, a file or an address cannot be used
+  75 under systemd, in place of 2 if a retry may help, as with a full disk
   With --check-backup: 0 whole, 1 not whole, 2 unreadable,
   3 made by an earlier release, without a checksum";
 
@@ -92,7 +93,7 @@ Sources:
   redis://[[USER]:PASSWORD@]HOST[:PORT]  a running Redis or Valkey
   rediss://...                           the same with TLS
   FILE                                   a backup from --dump; - is the standard input
-  The manual's migrating.md leads through a move, also from a dump.rdb.
+  The manual's migrating.md has the steps of a migration, also from a dump.rdb.
 
 Examples:
   leasekv-server import redis://10.0.0.9:6379 --at 10.0.0.1:7001
@@ -168,7 +169,7 @@ const MEMBER_COMMANDS: [(&str, &[&str], &str); 7] = [
     ("replace", &["OLD", "NEW"], "Add NEW and remove OLD, in the order that is safe"),
     ("transfer", &["[ID]"], "Make the member ID the leader; without ID, any other member"),
     ("verify", &[], "Compare the keys of all members, and name the members that differ"),
-    ("recover", &[], "After the loss of a majority: make the stopped member in --data the only member of a new cluster. Acknowledged writes may be lost"),
+    ("recover", &[], "Disaster recovery after quorum loss: make the stopped member in --data the only member of a new cluster. Acknowledged writes may be lost"),
 ];
 
 /// The options of `member`, in addition to those of a server.
@@ -455,7 +456,7 @@ fn import(scope: Scope) -> Command {
     let is_listed = |name: &str| SHARED_WITH_CLIENTS.contains(&name) || IMPORT_OPTIONS.iter().any(|it| it.name == name);
     let source = Arg::new(SOURCE).value_hint(ValueHint::FilePath).help("The source of the keys");
     command("import")
-        .about("Copy the keys of a running Redis, or of a backup, into an empty cluster; repeat it to continue after a failure")
+        .about("Migrate the keys of a running Redis into empty databases, or restore a backup (with --existing, also into databases in use); repeat it to continue after a failure")
         .override_usage(format!("{PROGRAM} import {SOURCE} [OPTIONS]"))
         .after_help(IMPORT_NOTES)
         .arg(if scope == Scope::Accepted { source.action(ArgAction::Append) } else { source.required(true) })
