@@ -146,8 +146,8 @@ impl Options {
         }
         if !text.contains("answerer_doubt") {
             let timing = &mut self.kv.timing;
-            let doubt = timing.answerer_doubt.max(timing.answerer_patience);
-            timing.answerer_doubt = doubt.min(timing.answerer_return);
+            timing.answerer_doubt = timing.answerer_doubt.max(timing.answerer_patience);
+            timing.answerer_doubt = timing.answerer_doubt.min(timing.effective_answerer_return());
         }
         if self.check().is_err() && !text.contains("heartbeat_interval") {
             let interval = &mut self.consensus.timing.heartbeat_interval;
@@ -413,6 +413,21 @@ mod tests {
             assert!(Options::from_text(&format!("{text},answerer_doubt=4s")).is_err());
         }
         assert!(Options::from_text("answerer_return=2s,answerer_patience=5s").is_err());
+    }
+
+    #[test]
+    fn the_default_of_answerer_return_yields_to_longer_waits() {
+        for (text, seconds) in [("", 4), ("answerer_doubt=9s", 9), ("answerer_patience=5s", 5)] {
+            let options = Options::from_text(text).expect(text);
+            assert_eq!(options.kv.timing.effective_answerer_return(), Duration::from_secs(seconds));
+            assert_eq!(Options::from_text(&options.changes()), Ok(options));
+        }
+        let mut options = Options::default();
+        options.kv.timing.answerer_patience = Duration::from_secs(5);
+        options.kv.timing.answerer_doubt = Duration::from_secs(10);
+        assert_eq!(options.check(), Ok(()));
+        assert_eq!(options.set_from_text("lease=200ms"), Ok(()));
+        assert_eq!(options.changes(), "lease=200ms,answerer_patience=5s,answerer_doubt=10s");
     }
 
     #[test]

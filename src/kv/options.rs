@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use super::mistakes::Mistake;
 
+/// The default of [`Timing::answerer_return`]. An answerer that missed the election is first asked for a response one
+/// heartbeat interval later. Together, the two must outlast the course's partitions of 5 s.
+const DEFAULT_ANSWERER_RETURN: Duration = Duration::from_secs(4);
+
 /// The settings of the key-value service that runs on top of Raft.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Options {
@@ -37,6 +41,8 @@ pub struct Timing {
     /// How long the leader waits for a silent answerer before it answers that replica's puts from earlier terms. The
     /// wait is long because the replica has probably answered these older puts already, and clients would get two
     /// answers.
+    ///
+    /// If this is left at its default and `answerer_doubt` is longer, the leader waits for `answerer_doubt`.
     pub answerer_return: Duration,
 }
 
@@ -74,7 +80,17 @@ impl Default for Timing {
             suspicion_window: Duration::from_secs(2),
             answerer_patience: Duration::from_millis(100),
             answerer_doubt: Duration::from_millis(100),
-            answerer_return: Duration::from_secs(10),
+            answerer_return: DEFAULT_ANSWERER_RETURN,
+        }
+    }
+}
+
+impl Timing {
+    /// `answerer_return`, whose default is raised to `answerer_doubt` if that is longer.
+    pub(crate) fn effective_answerer_return(&self) -> Duration {
+        match self.answerer_return == DEFAULT_ANSWERER_RETURN {
+            true => self.answerer_return.max(self.answerer_doubt),
+            false => self.answerer_return,
         }
     }
 }
@@ -113,7 +129,8 @@ impl Options {
                 "client_hold must be above 0 and at most client_hold_max",
             ),
             (
-                timing.answerer_patience <= timing.answerer_doubt && timing.answerer_doubt <= timing.answerer_return,
+                timing.answerer_patience <= timing.answerer_doubt
+                    && timing.answerer_doubt <= timing.effective_answerer_return(),
                 "answerer_doubt must be at least answerer_patience, and answerer_return at least answerer_doubt",
             ),
             (limits.max_unsettled >= 2, "max_unsettled must be at least 2"),

@@ -18,7 +18,7 @@ impl Replica {
         let Replica { consensus, routes, service } = self;
         // `answerer_return` is the service's longest timeout. For any older timestamp, all of its timeouts have
         // expired, so the exact age does not matter and need not be hashed.
-        let horizon = service.options().timing.answerer_return;
+        let horizon = service.options().timing.effective_answerer_return();
         let scale = TimeScale::new(now, step, horizon);
         consensus.fingerprint(scale, hasher);
         routes.fingerprint(consensus, scale, hasher);

@@ -412,7 +412,8 @@ impl Replies {
                 continue;
             };
             let is_gone = silence.is_surely_dead && time >= take_over_timeout(silence, timing);
-            let is_too_long = time >= timing.answerer_return || self.ledger.len() > options.limits.max_unsettled;
+            let is_too_long =
+                time >= timing.effective_answerer_return() || self.ledger.len() > options.limits.max_unsettled;
             let after = match (is_too_long, is_gone) {
                 (true, _) => answered,
                 // Replica `from` seems dead. Take over only the current term's puts. `from` has probably answered those
@@ -442,7 +443,7 @@ impl Replies {
             let since = silence.since?;
             let dead_at = routes.surely_dead_at(consensus, answerer);
             let soon = dead_at.map(|at| at.max(since + take_over_timeout(silence, timing)));
-            Some([soon, Some(since + timing.answerer_return)])
+            Some([soon, Some(since + timing.effective_answerer_return())])
         });
         let deadlines = deadlines.flatten().flatten();
         deadlines.filter(|&at| at > consensus.now()).min()
