@@ -1,6 +1,7 @@
 //! Chooses which followers get an append. To save messages, the leader does not send every append to all of them.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use super::delivery::DeliveryRate;
 use crate::consensus::{Index, Progress, Time};
@@ -16,6 +17,12 @@ pub(super) fn seems_dead(progress: &Progress, delivery: DeliveryRate) -> bool {
     progress.contact.missing || delivery.is_probably_dead(progress.contact.unanswered)
 }
 
+/// Whether a follower seems dead, or has been silent for `retry_max`. The time limit matters on a very lossy network,
+/// and early in a term, when a few appends to dead followers make any network look lossy.
+pub(super) fn seems_away(progress: &Progress, now: Time, delivery: DeliveryRate, retry_max: Duration) -> bool {
+    seems_dead(progress, delivery) || progress.contact.is_silent(now, retry_max)
+}
+
 /// Chooses a route for an append: a chain of `count` followers, each of which forwards it to the next. If `end` is
 /// given, that follower comes last.
 ///
@@ -27,10 +34,11 @@ pub(super) fn route<'a>(
     end: Option<Id>,
     now: Time,
     delivery: DeliveryRate,
+    retry_max: Duration,
 ) -> Vec<Id> {
     let mut order: Vec<_> = followers
         .filter(|&(id, _)| Some(id) != end)
-        .map(|(id, progress)| (rank(progress, now, delivery), id))
+        .map(|(id, progress)| (rank(progress, now, delivery, retry_max), id))
         .collect();
     order.sort_unstable();
     let others = count.saturating_sub(usize::from(end.is_some()));
@@ -38,9 +46,9 @@ pub(super) fn route<'a>(
     route.chain(end).collect()
 }
 
-fn rank(progress: &Progress, now: Time, delivery: DeliveryRate) -> Rank {
+fn rank(progress: &Progress, now: Time, delivery: DeliveryRate, retry_max: Duration) -> Rank {
     // A follower that is receiving a snapshot cannot store new entries yet, so it ranks like a failed follower.
-    let gone = seems_dead(progress, delivery) || progress.transfer().is_some();
+    let gone = seems_away(progress, now, delivery, retry_max) || progress.transfer().is_some();
     let trusted = has_acknowledged(progress) && !gone;
     // The time of the last response should rank only the doubtful followers. So all healthy ones get the same time,
     // `now`, and take turns by when they were last sent a message.

@@ -208,12 +208,11 @@ impl Routes {
         self.next_end.unwrap_or(own)
     }
 
-    /// Whether `id` is a follower that seems dead, or has been silent for `retry_max`. On a very lossy network, it takes
-    /// seconds until a follower seems dead.
+    /// Whether `id` is a follower that seems dead, or has been silent for `retry_max`.
     pub(crate) fn seems_away<C: Command>(&self, consensus: &Consensus<C>, id: Id) -> bool {
         let progress = consensus.replicator().and_then(|it| it.find(id));
         let (now, longest) = (consensus.now(), consensus.options().timing.retry_max);
-        progress.is_some_and(|it| choice::seems_dead(it, self.delivery) || it.contact.is_silent(now, longest))
+        progress.is_some_and(|it| choice::seems_away(it, now, self.delivery, longest))
     }
 
     /// Creates the replica's outgoing messages, such as new appends, retries and heartbeats.
@@ -310,7 +309,7 @@ impl Routes {
         };
         let count = consensus.members().quorum() - 1;
         let followers = replicator.followers();
-        choice::route(followers, count, end, consensus.now(), self.delivery)
+        choice::route(followers, count, end, consensus.now(), self.delivery, consensus.options().timing.retry_max)
     }
 
     pub(crate) fn send<C: Command>(&self, consensus: &mut Consensus<C>, route: &[Id], response_wanted: bool) {
