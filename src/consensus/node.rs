@@ -121,7 +121,7 @@ impl<C: Command> Consensus<C> {
             restored.check_fixed(&initial_members)?;
         }
         let mut core = Core::restored(initial_members, options, restored, seed, now);
-        info!("restarting in term {} with a log through {}", core.term, core.log.last());
+        info!("restarting in term {} with a log through index {}", core.term, core.log.last_index());
         let led = core.voted_for == Some(core.own_id()) && core.log.last().term == core.term;
         let role = match led && core.options.makes(Mistake::LeaseSurvivesRestart) {
             true => Role::Leader(Box::new(Leader::resume(&mut core))),

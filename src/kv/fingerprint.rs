@@ -54,6 +54,8 @@ impl Service {
             redirects,
             leadership,
             answers,
+            // Not hashed: this only affects the log.
+            long_waits: _,
         } = self;
         (applied, has_apply_backlog, checked_commit, leadership, inbox, answers).hash(hasher);
         store.fingerprint(hasher);

@@ -13,6 +13,7 @@
 //! | [`service`] | applying the log, and serving, holding or redirecting requests |
 //! | `reads` | when the leader may answer a get |
 //! | `waiting`, `queue` | requests that wait outside of the log |
+//! | `long_waits` | logging why the leader holds back an answer |
 //! | `redirects` | detecting clients that could not reach the leader |
 //! | [`replies`] | which replica answers a put, and when |
 //! | [`options`] | all constants, with their units, reasons and constraints |
@@ -25,6 +26,7 @@ pub mod command;
 mod fingerprint;
 mod frozen;
 mod hash;
+mod long_waits;
 pub mod mistakes;
 pub mod options;
 mod queue;

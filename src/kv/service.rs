@@ -9,6 +9,7 @@ use ::log::{debug, info};
 
 use super::client::{Answer, Operation, Outcome, Request};
 use super::command::{Command, Put, text_size_bound};
+use super::long_waits::LongWaits;
 use super::mistakes::Mistake;
 use super::options::Options;
 use super::reads::ReadPoint;
@@ -49,6 +50,7 @@ pub struct Service {
     pub(super) redirects: Redirects,
     pub(super) leadership: Leadership,
     pub(super) answers: Vec<Answer>,
+    pub(super) long_waits: LongWaits,
 }
 
 /// This replica's relation to the leader: it leads, follows, or knows no leader.
@@ -82,6 +84,7 @@ impl Service {
             redirects: Redirects::default(),
             leadership: Leadership::Leaderless,
             answers: Vec::new(),
+            long_waits: LongWaits::new(now),
             options,
         }
     }
@@ -165,6 +168,7 @@ impl Service {
             let awaited = self.replies.awaited_answerer(consensus, routes);
             routes.set_awaited(consensus, awaited, self.waiting.reads.len());
             routes.set_owing(self.replies.owing(consensus));
+            self.long_waits.log(consensus, &self.replies, self.waiting.len() > 0, &self.options.timing);
         }
         self.assert_invariants(consensus);
     }
@@ -212,12 +216,13 @@ impl Service {
             Leadership::Leading(_) => {
                 let term_start = consensus.log().last_index();
                 self.replies.begin_leading(term_start);
+                self.long_waits = LongWaits::new(consensus.now());
                 if !self.waiting.held.is_empty() {
-                    info!("serving held requests: {}", self.waiting.held.len());
+                    debug!("serving {} that waited for a leader", requests(self.waiting.held.len()));
                 }
             }
             Leadership::Following(leader) if !self.waiting.held.is_empty() => {
-                info!("redirecting held requests to {leader}: {}", self.waiting.held.len());
+                debug!("redirecting {} to leader {leader}", requests(self.waiting.held.len()));
             }
             // The clients of a deposed leader's puts wait until it hears from its successor, which answers a campaign.
             Leadership::Leaderless if self.replies.pending_proposals() > 0 => consensus.hurry_election(),
@@ -549,4 +554,9 @@ impl Service {
     pub fn options(&self) -> &Options {
         &self.options
     }
+}
+
+/// "1 request", "2 requests" and so on.
+fn requests(count: usize) -> String {
+    format!("{count} request{}", if count == 1 { "" } else { "s" })
 }

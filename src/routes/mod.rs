@@ -238,9 +238,10 @@ impl Routes {
         let in_doubt = self.doubts_quorum(consensus);
         match (std::mem::replace(&mut self.has_logged_doubt, in_doubt), in_doubt) {
             (false, true) => {
-                info!("doubting the quorum: entry {} has not reached one", consensus.held_by_quorum().next())
+                let index = consensus.held_by_quorum().next();
+                info!("doubting the quorum: no majority has acknowledged index {index}; redirecting new puts")
             }
-            (true, false) => info!("no longer doubting the quorum"),
+            (true, false) => info!("no longer doubting the quorum: a majority has responded"),
             _ => {}
         }
     }
@@ -489,7 +490,8 @@ impl Routes {
                     (_, RetryMethod::Route) => "the append or its response seems lost",
                     (_, RetryMethod::Direct) => "asking each follower directly, since this leader may be cut off",
                 };
-                debug!("retry after {ms} ms and {count} without a response: {what}");
+                let appends = if count == 1 { "append" } else { "appends" };
+                debug!("retry after {ms} ms and {count} {appends} without a response: {what}");
             }
             attempt = after;
             self.attempt = Some(attempt);

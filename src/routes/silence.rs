@@ -1,6 +1,6 @@
 //! Polls silent answerers, and decides when they count as dead.
 
-use ::log::{Level, log};
+use ::log::debug;
 
 use super::options::{MAX_POLL_INTERVAL, MAX_POSTPONEMENT};
 use super::{Routes, choice};
@@ -83,8 +83,7 @@ impl Routes {
             self.note_silence(consensus);
             if let Some(silent) = self.silent.iter_mut().find(|silent| silent.id == id) {
                 (silent.polls, silent.polled_at) = (silent.polls + 1, now);
-                let level = if silent.polls == 2 { Level::Info } else { Level::Debug };
-                log!(level, "puts may be waiting for {id}: asking whether it has answered them");
+                debug!("asking follower {id} whether it has answered the puts delegated to it");
                 // This poll proves nothing until it has timed out.
                 let is_last = self.delivery.is_surely_dead(silent.polls, consensus.members().quorum() as u32);
                 silent.surely_dead_at = is_last.then(|| now + consensus.response_timeout());

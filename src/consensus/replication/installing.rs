@@ -66,7 +66,7 @@ pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn SnapshotSta
     };
     let is_needed = is_needed(core, last) && !core.is_leader();
     if is_needed {
-        info!("installing a snapshot through {last}");
+        info!("installing a snapshot through index {} of term {}", last.index, last.term);
         let snapshot =
             Snapshot { last, term_starts: term_starts.clone(), configuration: incoming.configuration.clone(), state };
         match core.options.makes(Mistake::InstallOverNewer) {

@@ -451,7 +451,7 @@ impl Replicator {
                     progress.note_matched(index, last);
                 }
                 AppendOutcome::Matched(index) => {
-                    error!("ignoring {follower}, which claims to hold {index}, beyond the last entry {last}")
+                    error!("ignoring {follower}, which claims to hold index {index}, beyond the last index {last}")
                 }
                 AppendOutcome::Refused { .. }
                     if core.has_reliable_links && response.sent_at < progress.backed_off_at =>
@@ -482,8 +482,8 @@ impl Replicator {
             return;
         };
         info!(
-            "{id} lacks entries from {} on, which were compacted: sending a snapshot through {}",
-            progress.next, snapshot.last
+            "{id} lacks entries from index {} on, which were compacted: sending a snapshot through index {}",
+            progress.next, snapshot.last.index
         );
         progress.state = State::Snapshot(SnapshotTransfer::new(snapshot));
     }
@@ -548,7 +548,7 @@ impl Replicator {
         }
         if reported > possible {
             error!(
-                "ignoring {from}, which reports {reported} as committed; a quorum was only sent entries through {possible}"
+                "ignoring {from}, which reports index {reported} as committed; a quorum was only sent entries through index {possible}"
             );
             return Index::ZERO;
         }

@@ -39,13 +39,12 @@ impl Leader {
             false => lease::earliest_commit_time(core),
         };
         let replicator = Replicator::new(core, last_log_ids, earliest_commit_time);
-        info!(
-            "leading term {} from {} on, commit {}, commits after {} ms",
-            core.term,
-            core.log.last(),
-            core.log.commit_index(),
-            earliest_commit_time.since(core.now).as_millis()
-        );
+        let (last, commit) = (core.log.last_index(), core.log.commit_index());
+        let wait = match earliest_commit_time.since(core.now).as_millis() {
+            0 => String::new(),
+            ms => format!("; commits wait {ms} ms, until the old leader's read lease has expired"),
+        };
+        info!("leading term {}: last log index {last}, commit index {commit}{wait}", core.term);
         if earliest_commit_time > core.now {
             core.timers.start(Timer::Commit, earliest_commit_time);
         }
@@ -90,7 +89,7 @@ impl Leader {
             false => core.log.held_since(held).expect("an entry that a quorum holds is in the leader's log"),
         };
         if !self.lease.was_held() {
-            info!("first commit of term {}: through {held}", core.term);
+            info!("first commit of term {}: through index {held}", core.term);
         }
         self.lease.renew(created_at);
         core.log.commit_through(held);

@@ -244,7 +244,7 @@ impl Replies {
     pub(in crate::kv) fn receive_report(&mut self, from: Id, report: AnswerReport) {
         if report.settled > report.applied {
             return error!(
-                "ignoring {from}, which reports {} as settled but only {} as applied",
+                "ignoring {from}, which reports index {} as settled but only index {} as applied",
                 report.settled, report.applied
             );
         }
@@ -381,6 +381,12 @@ impl Replies {
         self.ledger.answerers().filter(|&id| self.owes_answers(consensus, id, self.applied_by(id), commit)).collect()
     }
 
+    /// For each put that may be unanswered: the index of the entry at which it is to be answered, and its answerer.
+    pub(in crate::kv) fn unanswered(&self, log: &Log<Command>) -> impl Iterator<Item = (Index, Id)> {
+        let open = self.ledger.unsettled_through(log.last_index()).map(|(_, item)| item.assignment());
+        open.filter(|&it| !self.has_answered(it)).map(|it| (it.since, it.answerer))
+    }
+
     /// Checks for a follower that should answer some puts, but has restarted or seems dead. If there is one, returns a
     /// [`TakeOver`] command, which the leader must append in order to answer those puts itself.
     pub(in crate::kv) fn due_take_over(
@@ -402,7 +408,7 @@ impl Replies {
             if let Some(&through) = self.forgotten.get(&from)
                 && self.owes_answers(consensus, from, answered, through.max(consensus.log().commit_index()))
             {
-                info!("{from} has restarted: taking over its answers after {answered}");
+                info!("follower {from} has restarted: answering the puts delegated to it after index {answered}");
                 return Some(self.take_over_from(from, answered));
             }
             let Some(silence) = routes.silence(consensus, from) else {
@@ -422,7 +428,10 @@ impl Replies {
                 (false, false) => continue,
             };
             if self.owes_answers(consensus, from, after, consensus.log().last_index()) {
-                info!("{from} is gone: taking over its answers after {after}");
+                info!(
+                    "follower {from} has been silent for {} ms: answering the puts delegated to it after index {after}",
+                    time.as_millis()
+                );
                 return Some(self.take_over_from(from, after));
             }
         }
