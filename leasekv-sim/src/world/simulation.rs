@@ -6,8 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use log::info;
 use rand::seq::SliceRandom;
 
+use super::LOG_TARGET;
 use super::client::{Clients, Dispatch, Reaction, Workload};
 use super::interface::{Action, Input};
 use super::message_faults::MessageFaults;
@@ -567,7 +569,14 @@ impl<P: Clone> Simulation<P> {
                 }
                 output.note_incorrect(format!("answer of {src}: {why}"));
             }
-            Reaction::Duplicate => output.observer.note_duplicate(from, &answer.mid, now),
+            Reaction::Duplicate => {
+                let (time, client, mid) = (now.as_secs_f64(), ends.1, answer.mid.escape_debug());
+                info!(
+                    target: LOG_TARGET,
+                    "[{time:.4}  Simulator]: duplicate answer from replica {src}: client {client} already has an ok for MID {mid}"
+                );
+                output.observer.note_duplicate(from, &answer.mid, now);
+            }
             Reaction::Retry(dispatch) => {
                 let to = (answer.kind == AnswerKind::Redirect).then_some(leader);
                 output.observer.note_refusal(from, &answer.mid, to, now);
