@@ -11,6 +11,7 @@ use leasekv::consensus::{Consensus, Index, RoleName, Term, Time};
 use leasekv::id::Id;
 
 use crate::cluster::{Clock, Cluster, Event, Step};
+use crate::info_log;
 use crate::machine::Machine;
 
 /// The delay of a message, unless the script sets another one.
@@ -94,6 +95,7 @@ impl RaftState {
 
 impl<M: Machine> Harness<M> {
     pub(crate) fn new(size: u16, options: &M::Options) -> Harness<M> {
+        info_log::capture(false);
         // Start the clocks far apart, to expose any code that compares times from different replicas.
         let clock = |number: u16| Clock { start: Duration::from_secs((u64::from(number) + 1) * 1000), drift_ppm: 0 };
         let clocks: Vec<Clock> = (0..size).map(clock).collect();
@@ -287,6 +289,9 @@ impl<M: Machine> Harness<M> {
         }
         if before.commit != seen.commit {
             self.record(&format!("{id} commit={}", seen.commit));
+        }
+        for line in info_log::take() {
+            self.record(&format!("{id} logs: {line}"));
         }
         for answer in &step.outputs.answers {
             let answer = format_answer(answer);

@@ -13,6 +13,7 @@ mod consensus_script;
 mod disk;
 mod forge;
 mod harness;
+mod info_log;
 mod kv_script;
 mod machine;
 mod model;
@@ -112,11 +113,13 @@ scripts! { kv, crate::kv_script::KvScript:
     bad_content,
     bad_notes,
     compaction,
+    dead_followers_leave_routes,
     delivered_twice,
     deposed_reads,
     deposed_seeks_leader,
     disk_answers,
     disk_snapshots,
+    double_crash,
     doubt_lasts,
     held_bytes,
     late_snapshot,
@@ -125,6 +128,7 @@ scripts! { kv, crate::kv_script::KvScript:
     left_to_the_absent,
     limbo,
     limits,
+    long_waits,
     lost_take_over,
     overwritten,
     passed_on_in_order,

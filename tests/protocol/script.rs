@@ -2,7 +2,7 @@
 //!
 //! | command | effect |
 //! | --- | --- |
-//! | `cluster N [OPTION=VALUE...]` | creates replicas `0` to `N-1`. The default options are in `pinned.rs` |
+//! | `cluster N [OPTION=VALUE...]` | creates replicas `0` to `N-1`. The default options are in `pinned.rs`; the value `default` stands for the product's default |
 //! | `elected ID` | elects that replica, then runs for 400 ms so that the others learn who leads |
 //! | `log ID TERM...` | gives the replica a log with entries of these terms |
 //! | `run 50ms` | lets time pass; a message takes 0.1 ms |
@@ -14,6 +14,7 @@
 //! | `pause ID` | suspends the replica, and queues the messages to it |
 //! | `resume ID` | resumes a paused replica, and delivers the queued messages together |
 //! | `messages on\|off` | shows every delivered message, or only lost ones and the effects of the others |
+//! | `info on\|off` | shows what `RUST_LOG=info` prints |
 //! | `count` | shows the number of messages sent since the last count |
 //! | `status` | shows the state of every replica |
 //!
@@ -117,6 +118,9 @@ impl<M: Subject> CommonRunner<M> {
             let mut changes = Vec::new();
             for argument in &command.args {
                 if let Argument::KeyValue(name, value) = argument {
+                    let mut defaults = leasekv::replica::Options::default().settings().into_iter();
+                    let default = defaults.find(|(_, known, _)| known == name && value == "default");
+                    let value = default.map_or_else(|| value.clone(), |(.., default)| default);
                     changes.push(format!("{name}={value}"));
                 }
             }
@@ -175,6 +179,7 @@ impl<M: Subject> CommonRunner<M> {
                 harness.run(Duration::ZERO, format_answer);
             }
             "messages" => harness.shows_messages = positional(command, 0)? == "on",
+            "info" => crate::info_log::capture(positional(command, 0)? == "on"),
             "count" => harness.count(),
             "status" => harness.status(M::state),
             "log" => {
