@@ -140,12 +140,13 @@ impl Rules {
         let age = self.ages.as_ref()?.get(&oldest.end)?;
         let is_old = now - age.first_seen_at > self.retention.time
             || age.looks_old_since.is_some_and(|since| now - since >= CONFIRMATION);
-        let max_bytes = self.retention.max_bytes.unwrap_or_else(|| default_max_bytes(snapshots, oldest.end));
+        let max_bytes = self.retention.max_bytes.unwrap_or_else(|| default_max_bytes(snapshots));
+        let counted_bytes = oldest.later_bytes.saturating_sub(shrinking_bytes(snapshots, oldest.end));
         let rules = [
             (!oldest.is_usable, Reason::Unusable),
             (is_old, Reason::Age),
             // Its own size does not count: a flush retires all data as one generation.
-            (oldest.later_bytes >= max_bytes, Reason::Size),
+            (counted_bytes >= max_bytes, Reason::Size),
             (oldest.lacks_space && oldest.reclaimable_bytes > 0, Reason::Space),
             (oldest.crowds_others(snapshots), Reason::Space),
         ];
@@ -165,13 +166,16 @@ impl Rules {
     }
 }
 
-/// The default limit for the generations from the snapshot `first` on.
+fn default_max_bytes(snapshots: &[Snapshot]) -> u64 {
+    snapshots.iter().map(|it| DEFAULT_SNAPSHOTS * it.bytes).fold(DEFAULT_BYTES, u64::max)
+}
+
+/// The size of the snapshots from `first` on that do not count towards `--max-history`.
 ///
 /// A loop that deletes small keys causes many snapshots, which alone could fill the limit. So snapshots do not count for
 /// as long as each is followed by one that is a tenth smaller. Together, they are at most ten times the first.
-fn default_max_bytes(snapshots: &[Snapshot], first: u64) -> u64 {
-    let largest = snapshots.iter().map(|it| it.bytes).max().unwrap_or(0);
+fn shrinking_bytes(snapshots: &[Snapshot], first: u64) -> u64 {
     let later = snapshots.windows(2).skip_while(|pair| pair[0].index < first);
     let shrinking = later.take_while(|pair| shrinks(pair[0].bytes, pair[1].bytes));
-    DEFAULT_BYTES.max(DEFAULT_SNAPSHOTS * largest) + shrinking.map(|pair| pair[0].bytes).sum::<u64>()
+    shrinking.map(|pair| pair[0].bytes).sum()
 }

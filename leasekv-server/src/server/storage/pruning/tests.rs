@@ -170,7 +170,8 @@ impl Life {
     fn delete(&mut self, steps: u64, log_bytes: u64) -> Verdict {
         // A slow deletion of a part is like any other load: it can fill `--max-history`.
         let kept = if steps == 1 { self.key_bytes / 4 * self.random.random_range(0..4) } else { 0 };
-        let is_protected = self.retention.max_bytes.is_none_or(|limit| limit > 0 && steps == 1);
+        // The log of a deletion counts, and its snapshots do not.
+        let is_protected = self.retention.max_bytes.is_none_or(|limit| limit > (steps - 1) * log_bytes);
         self.way_back = is_protected.then(|| self.live().index + 1);
         let (before, end) = (self.key_bytes, self.live().index + 1);
         for left in (1..=steps).rev() {
@@ -294,7 +295,7 @@ impl Life {
         let Some(oldest) = self.retired.front() else { return Ok(()) };
         let shrinking = self.snapshots[1..].windows(2).take_while(|pair| pair[1].bytes < pair[0].bytes);
         let exempt = shrinking.map(|pair| pair[0].bytes).sum::<u64>().min(10 * oldest.end.bytes);
-        if self.history_bytes() - oldest.bytes >= self.retention.max_bytes.unwrap_or(self.limit() + exempt) {
+        if (self.history_bytes() - oldest.bytes).saturating_sub(exempt) >= self.limit() {
             return Err("the history is too large");
         }
         let due_at = match oldest.is_misdated {
