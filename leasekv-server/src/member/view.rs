@@ -164,6 +164,14 @@ impl Member {
         succession.is_resigning() && has_answered && is_relieved
     }
 
+    /// Whether a request is unanswered. The leader's own entries, such as those for a lease, do not count.
+    pub(crate) fn has_requests(&self) -> bool {
+        let Member { clients, requests, forwarding, .. } = self;
+        requests.waiting_for_log() + forwarding.origin.len() > 0
+            || !clients.replies.is_empty()
+            || has_queued(requests, &forwarding.inbox)
+    }
+
     /// Whether this member is handing over the leadership, for whatever reason.
     pub fn is_handing_over(&self) -> bool {
         self.is_leader() && self.succession.is_resigning()

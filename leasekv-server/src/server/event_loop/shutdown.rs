@@ -8,6 +8,7 @@ use super::closing::select;
 use super::housekeeping::Housekeeping;
 use super::lingering::Lingering;
 use crate::member::peers::REJOIN;
+use crate::server::process::node::Node;
 use crate::server::process::system;
 use crate::server::session::Shared;
 use leasekv::consensus::Time;
@@ -41,7 +42,7 @@ impl Shutdown {
             }
             return false;
         };
-        let is_done = node.member.has_resigned()
+        let is_done = (node.member.has_resigned() || has_lost_other_voters(node) && !node.member.has_requests())
             && shared.connections.iter().all(|it| it.is_done() || it.is_blocking() && it.output.is_empty());
         let ends = is_done || now >= deadline;
         if ends {
@@ -60,6 +61,14 @@ impl Shutdown {
         }
         Ending { lingering, deadline }
     }
+}
+
+/// Whether there are other voters, but none is connected and could take over, as when all members are stopped at once.
+fn has_lost_other_voters(node: &Node) -> bool {
+    let members = node.member.consensus().members();
+    !members.is_sole_voter()
+        && node.peers.half_linked_voter().is_none()
+        && !node.peers.ids().any(|id| members.is_voter(id) && node.peers.is_linked(id))
 }
 
 /// What is left of a server that has ended: the connections whose replies are still on their way.
