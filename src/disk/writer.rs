@@ -140,15 +140,27 @@ impl Writer {
         F: Files + Send + 'static,
         F::File: Send,
     {
+        Writer::try_start(directory, wake).expect("a thread can be started")
+    }
+
+    /// Like [`start`](Self::start).
+    ///
+    /// # Errors
+    ///
+    /// If the system cannot start another thread.
+    pub fn try_start<F>(directory: Directory<F>, wake: impl Fn() + Send + 'static) -> std::io::Result<Writer>
+    where
+        F: Files + Send + 'static,
+        F::File: Send,
+    {
         let shared = Arc::new(Shared::default());
         let thread_shared = Arc::clone(&shared);
         let run = move || {
             let worker = Worker { shared: thread_shared, wake };
             worker.work(directory);
         };
-        let thread = thread::Builder::new().name("disk".to_owned()).spawn(run);
-        let thread = Some(thread.expect("a thread can be started"));
-        Writer { shared, thread, reported: 0 }
+        let thread = thread::Builder::new().name("disk".to_owned()).spawn(run)?;
+        Ok(Writer { shared, thread: Some(thread), reported: 0 })
     }
 
     /// Queues jobs for the writing thread. `number` is their sequence number: `Progress::durable` reaches it once they

@@ -120,7 +120,8 @@ pub fn open_with<C: Storable, S: Recoverable<C>>(
     if let Some(torn) = &contents.torn {
         log::info!("discarding an incomplete write after a crash: {torn}");
     }
-    Ok((Writer::start(directory, wake), contents))
+    let writer = Writer::try_start(directory, wake).map_err(|error| format!("cannot start a thread: {error}"))?;
+    Ok((writer, contents))
 }
 
 /// Like [`open`], but with any implementation of [`Files`], and without starting a thread.

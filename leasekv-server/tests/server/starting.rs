@@ -48,3 +48,15 @@ fn a_config_file_has_the_same_words() {
     assert!(said.contains(&format!("{file}:3: listen here: expected IP:PORT")), "{said}");
     assert_eq!(status, Some(2));
 }
+
+#[test]
+fn a_refused_thread_is_an_error_with_its_cause() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut program = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+    // No system has room for such a stack.
+    program.env("RUST_MIN_STACK", (1_u64 << 60).to_string());
+    let output = program.args(["--listen", "127.0.0.1:0", "--data"]).arg(directory.path()).output().expect("it runs");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(said.contains("cannot start a thread: ") && !said.contains("panic"), "{said}");
+    assert_eq!(output.status.code(), Some(2), "{said}");
+}

@@ -33,6 +33,12 @@ impl Fatal {
         Fatal { cause: Cause::Passing, text: text.to_string() }
     }
 
+    pub(crate) fn no_thread(error: io::Error) -> Fatal {
+        Fatal::passing(format!(
+            "cannot start a thread: {error}. Check the limits for tasks (ulimit -u, TasksMax) and memory"
+        ))
+    }
+
     /// The system's `error` for what an option names. A taken port lasts: a server that waited for it would get it
     /// when its owner restarts.
     pub fn of_option(option: impl Display, error: &io::Error) -> Fatal {

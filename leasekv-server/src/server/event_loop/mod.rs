@@ -216,8 +216,8 @@ fn start(
         }
     })?;
     if has_joined && !settings.join.is_empty() && node.awaits_first_entry() {
-        asking::announce(&settings, &node).map_err(Fatal::passing)?;
+        asking::announce(&settings, &node).map_err(Fatal::no_thread)?;
     }
-    enrolling::claim_vote(&settings, &node).map_err(Fatal::passing)?;
+    enrolling::claim_vote(&settings, &node).map_err(Fatal::no_thread)?;
     Server::new(settings, ports, signals, tls, users, node).map(Some)
 }

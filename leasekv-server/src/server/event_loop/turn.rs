@@ -92,7 +92,7 @@ impl Server {
         links.update_members(&node);
         let links = Arc::new(Mutex::new(links));
         let hang_timeout = keep_alive::hang_timeout(settings.max_request_time);
-        let keep_alive = KeepAlive::start(Arc::clone(&links), hang_timeout).map_err(Fatal::passing)?;
+        let keep_alive = KeepAlive::start(Arc::clone(&links), hang_timeout).map_err(Fatal::no_thread)?;
         // Do not listen any earlier. The start can take seconds, and a client that is refused meanwhile can try
         // another member instead of waiting.
         let mut ports = ports.listen(&settings, tls.clone())?;

@@ -72,7 +72,7 @@ pub(super) fn read_tls(settings: &Settings, signals: &EarlySignals) -> Result<Op
         return Ok(None);
     };
     let reader = std::thread::Builder::new().name("tls".to_owned()).spawn(move || Tls::read(&files));
-    let reader = reader.map_err(Fatal::passing)?;
+    let reader = reader.map_err(Fatal::no_thread)?;
     while !reader.is_finished() {
         if signals.wants_stop() {
             return Ok(None);
@@ -204,7 +204,7 @@ impl WaitingRoom<'_> {
         service::report_ready();
         let ((sender, reasons), own) = (mpsc::sync_channel(1), self.settings.clone());
         let asker = std::thread::Builder::new().name("members".to_owned()).spawn(move || ask(&own, &sender));
-        let asker = asker.map_err(Fatal::passing)?;
+        let asker = asker.map_err(Fatal::no_thread)?;
         let (mut reloader, mut settings, mut has_reloaded) = (Reloader::new(Group::Tls), self.settings.clone(), false);
         let (started, mut level, mut seconds) = (Instant::now(), Level::Info, 0);
         while !asker.is_finished() {

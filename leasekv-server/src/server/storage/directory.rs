@@ -102,7 +102,7 @@ impl Directory {
         // Any earlier entry may have been a flush.
         guard.shrunk_at.store(last.unwrap_or_default().0, Ordering::Release);
         let directory = Directory {
-            writer: Writer::start(opened, wake),
+            writer: Writer::try_start(opened, wake).map_err(Fatal::no_thread)?,
             submissions: Submissions::default(),
             format: 0,
             metadata,

@@ -25,6 +25,7 @@ use super::history::{self, Extent};
 use super::pruning::Space;
 use super::read_only::ReadOnly;
 use crate::redis::DiskRoom;
+use crate::server::config::fatal::Fatal;
 use leasekv::disk::Failure;
 use leasekv::disk::log::index_before;
 
@@ -143,7 +144,7 @@ impl DiskSpace {
         let (watched, shared) = (directory.to_owned(), Arc::downgrade(&measured));
         let watch = move || watch(&watched, &shared);
         let thread = std::thread::Builder::new().name("room".to_owned());
-        let thread = thread.spawn(watch).map_err(|error| error.to_string())?;
+        let thread = thread.spawn(watch).map_err(Fatal::no_thread)?;
         Ok(DiskSpace::new(reserve, directory.to_owned(), measured, thread.thread().clone()))
     }
 

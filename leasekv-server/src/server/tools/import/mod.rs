@@ -149,7 +149,9 @@ fn copy(origin: &Origin, destination: &Destination) -> Result<String, Error> {
     };
     let (tracking, dialer) = (Tracking::default(), source.link.dialer.clone());
     std::thread::scope(|threads| {
-        threads.spawn(|| tracking.collect(dialer, destination.timeout));
+        let collector =
+            std::thread::Builder::new().spawn_scoped(threads, || tracking.collect(dialer, destination.timeout));
+        collector.map_err(|error| format!("cannot start a thread: {error}"))?;
         let _stop = tracking.stopper();
         let activity = following::prepare(&mut source, &tracking)?;
         transfer(origin, destination, &mut source, &report, |source, writer, libraries| {
