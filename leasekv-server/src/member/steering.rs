@@ -68,6 +68,10 @@ impl Member {
         Err(GoalError::Waiting(format!("the leader hands over to member {to}")))
     }
 
+    pub(crate) fn slow_commits(&self) -> u64 {
+        self.configurator.slow_commits()
+    }
+
     /// See [`commit_wait`].
     pub(crate) fn commit_wait(&self, now: Time) -> Duration {
         commit_wait(&self.core, now)

@@ -21,11 +21,15 @@ const ENTRIES_PER_COMMIT: u32 = 16;
 const MIN_ENTRY_INTERVAL: Duration = Duration::from_micros(500);
 /// Quicker commits mostly wait for the processor, so that more entries would slow them down.
 const QUICK_COMMIT: Duration = Duration::from_millis(2);
+/// A commit that takes this long is counted for the metrics.
+const SLOW_COMMIT: Duration = Duration::from_secs(1);
 
 /// The average time from the creation of an entry until it is committed.
 #[derive(Debug, Default)]
 pub(super) struct CommitLatency {
     pub commit_time: Duration,
+    /// The number of slow samples. One stall causes at most two, however many entries wait.
+    pub slow_commits: u64,
     /// The entry whose commit is being timed, and the time of its creation.
     timed: Option<(Index, Time)>,
 }
@@ -44,6 +48,7 @@ impl CommitLatency {
         let busy_at = consensus.busy_at().max(consensus.follower_busy_at());
         self.timed.take_if(|(_, since)| *since < busy_at);
         if let Some((_, since)) = self.timed.take_if(|(index, _)| *index <= log.commit_index()) {
+            self.slow_commits += u64::from(now.since(since) >= SLOW_COMMIT);
             // Cap the sample, so that a single stall does not inflate the average for long.
             let time = now.since(since).min(OUTLIER_MARGIN + 4 * self.commit_time);
             self.commit_time = (self.commit_time * (SMOOTHING - 1) + time) / SMOOTHING;
@@ -102,7 +107,7 @@ mod tests {
         let longest = Duration::from_millis(350);
         let mut lease = longest;
         let leases = [1, 19, 21, 19, 1_000, 30, 19, 9].map(|ms| {
-            let pace = CommitLatency { commit_time: Duration::from_millis(ms), timed: None };
+            let pace = CommitLatency { commit_time: Duration::from_millis(ms), ..CommitLatency::default() };
             lease = pace.choose_lease(lease, Duration::from_millis(80), longest);
             lease.as_millis()
         });

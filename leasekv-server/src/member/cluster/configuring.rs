@@ -155,6 +155,10 @@ impl Configurator {
         self.commit_latency.measure(&core.consensus);
     }
 
+    pub(crate) fn slow_commits(&self) -> u64 {
+        self.commit_latency.slow_commits
+    }
+
     /// See [`CommitLatency::next_entry_at`].
     pub(crate) fn next_entry_at(&self, core: &Core) -> Option<Time> {
         self.commit_latency.next_entry_at(&core.consensus)

@@ -104,6 +104,7 @@ impl Server {
         let users_path = users.as_ref().map(|file| file.path.clone());
         shared.connections.users = users.map(|file| file.users);
         shared.metrics.max_clients = shared.settings.max_clients;
+        shared.metrics.tls.clone_from(&tls);
         // What has happened while the log was replayed does not count.
         shared.metrics.reset_all(&shared.node, &shared.connections);
         shared.node.member.take_skipped();

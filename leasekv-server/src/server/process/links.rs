@@ -466,11 +466,6 @@ impl Links {
         self.links.iter().map(Link::deadline).min()
     }
 
-    /// See [`Tls::expires_at`]. `None` without TLS.
-    pub(crate) fn certificate_expires_at(&self) -> Option<i64> {
-        self.tls.as_ref()?.expires_at()
-    }
-
     /// Returns the number of open links, and the number of unsent bytes on all links.
     pub fn stats(&self) -> (usize, usize) {
         let open = self.links.iter();

@@ -17,6 +17,7 @@ use crate::redis::rights::Users;
 use crate::server::process::links::Links;
 use crate::server::process::node::Node;
 use crate::server::process::system;
+use crate::server::process::tls::Tls;
 use crate::server::process::{logging, machine};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
@@ -87,6 +88,7 @@ pub struct Metrics {
     pub(crate) damaged_frames: u64,
     /// The value of `--max-clients`, as far as the system allows it.
     pub(crate) max_clients: usize,
+    pub(crate) tls: Option<Tls>,
     /// Whether the last reload of any file has failed, or hangs.
     pub(crate) has_reload_failed: bool,
     /// The bytes of the clients' requests, and of the replies and messages to them.
@@ -120,6 +122,7 @@ impl Default for Metrics {
             rejected_connections: 0,
             damaged_frames: 0,
             max_clients: 0,
+            tls: None,
             has_reload_failed: false,
             input_bytes: 0,
             output_bytes: 0,
@@ -197,6 +200,11 @@ impl Metrics {
         self.note_delay(Event::Sync, latency);
     }
 
+    /// The time until [`Tls::expires_at`], which is negative afterwards. `None` without TLS.
+    pub(super) fn certificate_expiry_seconds(&self) -> Option<i64> {
+        Some(self.tls.as_ref()?.expires_at()?.saturating_sub_unsigned(machine::unix_time().as_secs()))
+    }
+
     /// Returns all metrics in the text format of Prometheus.
     pub fn text(&self, node: &Node, connections: &Connections, links: &Links) -> String {
         let mut registry = Registry::with_prefix("leasekv");
@@ -244,6 +252,7 @@ impl Metrics {
                 "Commands that their user had no right to",
                 audit.denied_commands + audit.denied_keys + audit.denied_channels,
             ),
+            ("commits_slow", "Commits that took a second or more, timed one at a time", node.member.slow_commits()),
             ("frames_damaged", "Frames from members with a wrong checksum", self.damaged_frames + links.damaged_frames),
             ("log_lines_dropped", "Lines of the log that stderr has not taken", logging::dropped_lines()),
         ];
@@ -270,7 +279,7 @@ impl Metrics {
         let buffers: usize = connections.iter().map(|it| it.measured_usage.bytes()).sum();
         let ((voters, learners), space) = (voters_and_learners(node), &node.directory.space);
         let resident = machine::resident_bytes().map_or(f64::NAN, |bytes| bytes as f64);
-        let expires_at = links.certificate_expires_at().map_or(f64::INFINITY, |seconds| seconds as f64);
+        let expiry = self.certificate_expiry_seconds().map_or(f64::INFINITY, |seconds| seconds as f64);
         vec![
             ("leader", "1 if this member leads", f64::from(u8::from(node.leads()))),
             ("leader_known", "1 if a leader is known", f64::from(u8::from(node.claimed_leader().is_some()))),
@@ -301,7 +310,7 @@ impl Metrics {
             ("disk_short", "1 if the disk is low on space", f64::from(u8::from(node.directory.is_low_on_space))),
             ("history_seconds", "How far back --dump --until reaches with this member's history", space.history().reach(machine::unix_time()).as_secs() as f64),
             ("history_bytes", "Disk space for the history's replaced snapshots and log", space.history().bytes as f64),
-            ("certificate_expiry_seconds", "The time until the certificate in use or one of its issuers expires; infinite without TLS", expires_at - machine::unix_time().as_secs() as f64),
+            ("certificate_expiry_seconds", "The time until the certificate in use or one of its issuers expires; infinite without TLS", expiry),
             ("reload_failed", "1 if the last SIGHUP could not read or use a file", f64::from(u8::from(self.has_reload_failed))),
             ("users_digest", "A digest of the users' names and rights; 0 without --users-file", connections.users.as_ref().map_or(0, Users::digest).into()),
             ("ready", "1 if /ready returns 200", f64::from(u8::from(node.problem().is_none()))),

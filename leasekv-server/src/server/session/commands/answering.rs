@@ -103,7 +103,7 @@ pub(super) fn answer(
         _ => {}
     }
     let mode = sentinel::mode(caller.client, shared);
-    let is_standalone = caller.client.is_standalone;
+    let (is_standalone, is_counted) = (caller.client.is_standalone, caller.client.is_counted);
     let is_subscribed = caller.client.subscriptions.count() > 0;
     caller.reply(|reply| match spec.command {
         // In RESP2, subscribed clients expect only arrays.
@@ -125,7 +125,7 @@ pub(super) fn answer(
         _ if matches!(spec.tag, Tag::ClientReply | Tag::Monitor) => reply.ok(),
         // As in Redis, the connection is closed without a reply.
         Command::Shutdown => {}
-        Command::Info => reply.verbatim(&info::text(args, mode, is_standalone, shared)),
+        Command::Info => reply.verbatim(&info::text(args, mode, is_standalone, is_counted, shared)),
         Command::Latency => latency::answer(spec, args, shared, reply),
         Command::ConfigGet => config::get(&args[2..], is_standalone, shared, reply),
         Command::ClusterSlots => cluster::slots(shared, reply),

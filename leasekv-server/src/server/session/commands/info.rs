@@ -7,6 +7,7 @@ use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::bootstrap_risk;
 use crate::server::process::machine;
 use crate::server::session::client::Client;
+use crate::server::session::connections::Place;
 use crate::server::session::metrics;
 use crate::server::session::shared::Shared;
 use leasekv::consensus::RoleName;
@@ -40,11 +41,11 @@ impl Lines {
     }
 }
 
-/// Builds the reply to `INFO [section ...]`.
-pub(super) fn text(args: &[&[u8]], mode: &str, is_standalone: bool, shared: &Shared) -> String {
+/// Builds the reply to `INFO [section ...]`. `is_counted` says that the caller counts towards `--max-clients`.
+pub(super) fn text(args: &[&[u8]], mode: &str, is_standalone: bool, is_counted: bool, shared: &Shared) -> String {
     let sections: [Section<'_>; 13] = [
         ("Server", &|to| server(mode, is_standalone, shared, to)),
-        ("Clients", &|to| clients(shared, to)),
+        ("Clients", &|to| clients(is_counted, shared, to)),
         ("Memory", &|to| memory(shared, to)),
         ("Persistence", &|to| persistence(shared, to)),
         ("Stats", &|to| stats(shared, to)),
@@ -83,15 +84,19 @@ fn server(mode: &str, is_standalone: bool, shared: &Shared, to: &mut Lines) {
     to.add("server_time_usec", machine::unix_time().as_micros());
     to.add("uptime_in_seconds", uptime);
     to.add("uptime_in_days", uptime / 86_400);
+    if let Some(seconds) = shared.metrics.certificate_expiry_seconds() {
+        to.add("certificate_expiry_seconds", seconds);
+    }
 }
 
-fn clients(shared: &Shared, to: &mut Lines) {
+fn clients(is_counted: bool, shared: &Shared, to: &mut Lines) {
     let numbers = shared.member().stats();
     let count = |is_meant: fn(&Client) -> bool| {
         shared.connections.iter().filter(|it| it.client().is_some_and(is_meant)).count()
     };
     to.add("connected_clients", shared.connections.clients);
     to.add("maxclients", shared.settings.max_clients);
+    to.add("maxclients_reached", u8::from(!is_counted && !Place::Client.is_free(shared)));
     to.add("blocked_clients", numbers.blocked + count(|client| client.wait.is_some()));
     to.add("pubsub_clients", count(|client| client.subscriptions.count() > 0));
     to.add("watching_clients", count(|client| !client.watches.is_empty()));
