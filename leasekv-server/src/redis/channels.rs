@@ -21,7 +21,7 @@ const MAX_NOTIFIED_BYTES: usize = 128 << 20;
 const MESSAGE_BYTES: usize = 64;
 
 /// The most topics in [`Channels::changed`]. If it has that many, others may have changed too.
-pub const MAX_CHANGED: usize = 1_024;
+pub const MAX_CHANGED: usize = 70_000;
 
 /// Maps each channel name or pattern to the IDs of the subscribed connections.
 pub type Subscribers = BTreeMap<Arc<[u8]>, BTreeSet<u64>>;
@@ -100,11 +100,11 @@ impl Channels {
         }
     }
 
-    /// The topics that have subscribers at this member.
+    /// The topics that have subscribers at this member. Patterns come first, because each concerns many channels.
     pub fn topics(&self) -> impl Iterator<Item = Topic> {
         let channels = self.by_name.keys().map(|name| Topic::Channel(name.to_vec()));
         let patterns = self.by_pattern.keys().map(|pattern| Topic::Pattern(pattern.to_vec()));
-        channels.chain(patterns).chain(self.by_shard_name.keys().map(|name| Topic::Shard(name.to_vec())))
+        patterns.chain(channels).chain(self.by_shard_name.keys().map(|name| Topic::Shard(name.to_vec())))
     }
 
     /// The subscribers at this member that have named a channel of this kind.

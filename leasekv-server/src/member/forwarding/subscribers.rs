@@ -1,9 +1,11 @@
 //! Tells the other members how many clients are subscribed here, so that their standalone ports can count them.
 //!
-//! The numbers are not in the log. Changes are sent at once. The whole list is sent on each new link and now and then,
-//! which repairs any loss. Both are limited in size, so that subscribers cannot fill the links or the others' memory.
+//! The numbers are not in the log. Changes are sent at once, and unchanged subscriptions cause no traffic. The whole list
+//! is sent on a new link, after a dropped message, and in place of too many changes. Lists and changes are limited in
+//! size, so that subscribers cannot fill the links or the others' memory.
 
 use std::collections::BTreeSet;
+use std::mem::take;
 use std::time::Duration;
 
 use super::message::Message;
@@ -11,20 +13,28 @@ use crate::redis::channels::{Channels, MAX_CHANGED, Topic};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
-/// The most bytes of a list, and of all changes until the next list.
+/// The most bytes of a list. Changes that are larger than a list are replaced by one.
 const MAX_BYTES: usize = 4 << 20;
 /// The memory of a topic besides its name.
 const OVERHEAD_BYTES: usize = 64;
-/// The time between two lists, and the same if there were too many changes to send.
-const INTERVALS: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(1)];
+// An incomplete set of changes must count as too large.
+const _: () = assert!(MAX_CHANGED * OVERHEAD_BYTES > MAX_BYTES);
+/// How often a member checks who needs a new list.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the other members have been told.
 #[derive(Debug, Default)]
 pub(super) struct Informed {
-    /// The members that have been sent the last list on their present link.
+    /// The members that have been sent a list on their present link.
     members: BTreeSet<Id>,
-    listed_at: Time,
-    /// The size of the changes since then.
+    /// Those of them that have missed a message since.
+    outdated: BTreeSet<Id>,
+    /// Whether a list has had no room for all topics.
+    is_truncated: bool,
+    /// The topics that the members may hold besides those of their list.
+    added: BTreeSet<Topic>,
+    review_at: Time,
+    /// The size of the changes since the last review.
     changed_bytes: usize,
 }
 
@@ -32,73 +42,164 @@ fn bytes(topic: &Topic) -> usize {
     topic.name().len() + OVERHEAD_BYTES
 }
 
+/// Returns the topics that fit into a list, and whether those are all.
+fn list(channels: &Channels) -> (Vec<Topic>, bool) {
+    let mut total = 0;
+    let first = Vec::from_iter(channels.topics().take_while(|topic| {
+        total += bytes(topic);
+        total <= MAX_BYTES
+    }));
+    (first, total <= MAX_BYTES)
+}
+
 impl Informed {
     pub(super) fn note_link_opened(&mut self, peer: Id) {
         self.members.remove(&peer);
+        self.outdated.remove(&peer);
+    }
+
+    pub(super) fn note_dropped(&mut self, peer: Id) {
+        self.outdated.insert(peer);
     }
 
     /// Adds the messages that bring `peers` up to date.
     pub(super) fn inform(&mut self, now: Time, peers: &[Id], channels: &mut Channels, outbox: &mut Vec<(Id, Message)>) {
-        let Some(changed) = channels.changed.as_mut().map(std::mem::take) else {
+        let Some(changed) = channels.changed.as_mut().map(take) else {
             return;
         };
-        let more = if changed.len() < MAX_CHANGED { changed.iter().map(bytes).sum() } else { MAX_BYTES + 1 };
-        self.changed_bytes = self.changed_bytes.saturating_add(more);
-        let is_outdated = self.changed_bytes > MAX_BYTES;
-        if now.since(self.listed_at) >= INTERVALS[usize::from(is_outdated)] {
-            *self = Informed { listed_at: now, ..Informed::default() };
-        }
         let counted = |topic: Topic| (channels.own_count(&topic), topic);
+        self.changed_bytes = self.changed_bytes.saturating_add(changed.iter().map(bytes).sum());
+        let changes = Vec::from_iter(changed.into_iter().filter(|_| self.changed_bytes <= MAX_BYTES).map(counted));
+        for (count, topic) in &changes {
+            match count {
+                0 => self.added.remove(topic),
+                _ => self.added.insert(topic.clone()),
+            };
+        }
+        if self.review_at <= now {
+            self.review(channels);
+            self.review_at = now + REVIEW_INTERVAL;
+        }
+        self.members.retain(|member| peers.contains(member));
         for peer in peers {
             if self.members.insert(*peer) {
-                let mut total = 0;
-                let first = channels.topics().take_while(|topic| {
-                    total += bytes(topic);
-                    total <= MAX_BYTES
-                });
-                outbox.push((*peer, Message::Subscribers { is_whole: true, counts: first.map(counted).collect() }));
-            } else if !changed.is_empty() && !is_outdated {
-                let counts = changed.iter().cloned().map(counted).collect();
-                outbox.push((*peer, Message::Subscribers { is_whole: false, counts }));
+                let (topics, is_complete) = list(channels);
+                self.is_truncated |= !is_complete;
+                let counts = topics.into_iter().map(counted).collect();
+                outbox.push((*peer, Message::Subscribers { is_whole: true, counts }));
+            } else if !changes.is_empty() {
+                outbox.push((*peer, Message::Subscribers { is_whole: false, counts: changes.clone() }));
             }
+        }
+    }
+
+    /// Forgets the members that need a new list.
+    fn review(&mut self, channels: &Channels) {
+        let all_need_one = match take(&mut self.changed_bytes) {
+            0 => false,
+            1..=MAX_BYTES => {
+                self.added.iter().map(bytes).sum::<usize>() > MAX_BYTES || self.is_truncated && list(channels).1
+            }
+            _ => true,
+        };
+        match all_need_one {
+            true => *self = Informed::default(),
+            false => self.members = &self.members - &take(&mut self.outdated),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use super::*;
 
-    /// Whether each message of a turn at this second is a whole list, and how many topics it has.
-    fn turn(informed: &mut Informed, second: u64, channels: &mut Channels) -> Vec<(bool, usize)> {
-        let mut outbox = Vec::new();
-        informed.inform(Time::ZERO + Duration::from_secs(second), &[Id(2)], channels, &mut outbox);
-        let sizes = outbox.into_iter().filter_map(|(_, message)| match message {
-            Message::Subscribers { is_whole, counts } => Some((is_whole, counts.len())),
-            _ => None,
-        });
-        sizes.collect()
+    const PEER: Id = Id(2);
+
+    /// A member whose channels have such long names that 1,024 fill a list.
+    #[derive(Default)]
+    struct Sender {
+        informed: Informed,
+        channels: Channels,
     }
 
-    fn subscribe(channels: &mut Channels, numbers: std::ops::Range<usize>) {
-        for name in numbers.map(|number| format!("{number:4032}").into_bytes()) {
-            channels.by_name.entry(name[..].into()).or_default().insert(1);
-            channels.note_change(|| Topic::Channel(name));
+    impl Sender {
+        fn with(numbers: Range<usize>) -> Sender {
+            let mut sender = Sender::default();
+            sender.channels.changed = Some(BTreeSet::new());
+            sender.set(numbers.clone(), true);
+            assert_eq!(sender.turn(0), [(true, numbers.len().min(1_024))]);
+            sender
+        }
+
+        /// Whether each message of a turn at this second is a whole list, and how many topics it has.
+        fn turn(&mut self, second: u64) -> Vec<(bool, usize)> {
+            let mut outbox = Vec::new();
+            self.informed.inform(Time::ZERO + Duration::from_secs(second), &[PEER], &mut self.channels, &mut outbox);
+            let sizes = outbox.into_iter().filter_map(|(_, message)| match message {
+                Message::Subscribers { is_whole, counts } => Some((is_whole, counts.len())),
+                _ => None,
+            });
+            sizes.collect()
+        }
+
+        fn set(&mut self, numbers: Range<usize>, is_subscribed: bool) {
+            for name in numbers.map(|number| format!("{number:4032}").into_bytes()) {
+                match is_subscribed {
+                    true => self.channels.by_name.insert(name[..].into(), [1].into()),
+                    false => self.channels.by_name.remove(&name[..]),
+                };
+                self.channels.note_change(|| Topic::Channel(name));
+            }
         }
     }
 
     #[test]
     fn few_changes_are_sent_at_once_and_many_as_a_bounded_list() {
-        let (informed, channels) = (&mut Informed::default(), &mut Channels::default());
-        channels.changed = Some(BTreeSet::new());
-        assert_eq!(turn(informed, 0, channels), [(true, 0)]);
-        subscribe(channels, 0..3);
-        assert_eq!(turn(informed, 0, channels), [(false, 3)]);
-        subscribe(channels, 3..5_000);
-        assert_eq!(turn(informed, 0, channels), []);
-        assert_eq!(turn(informed, 1, channels), [(true, 1_024)]);
-        channels.by_name.clear();
-        assert_eq!(turn(informed, 2, channels), []);
-        assert_eq!(turn(informed, 11, channels), [(true, 0)]);
+        let mut sender = Sender::with(0..0);
+        sender.set(0..3, true);
+        assert_eq!(sender.turn(0), [(false, 3)]);
+        sender.set(3..5_000, true);
+        assert_eq!(sender.turn(0), []);
+        assert_eq!(sender.turn(1), [(true, 1_024)]);
+        assert!((2..100).all(|second| sender.turn(second).is_empty()));
+    }
+
+    #[test]
+    fn subscribers_that_come_and_go_cause_no_list() {
+        let mut sender = Sender::with(0..1_500);
+        for round in 20..40 {
+            for (second, is_subscribed) in [(2 * round, true), (2 * round + 1, false)] {
+                sender.set(100 * round..100 * round + 100, is_subscribed);
+                assert_eq!(sender.turn(second as u64), [(false, 100)]);
+            }
+        }
+    }
+
+    #[test]
+    fn slow_growth_does_not_fill_the_memory_of_the_others() {
+        let mut sender = Sender::with(0..0);
+        sender.set(0..600, true);
+        assert_eq!(sender.turn(1), [(false, 600)]);
+        sender.set(600..1_200, true);
+        assert_eq!(sender.turn(2), [(true, 1_024)]);
+    }
+
+    #[test]
+    fn omitted_channels_are_sent_once_all_fit() {
+        let mut sender = Sender::with(0..1_100);
+        sender.set(0..100, false);
+        assert_eq!(sender.turn(0), [(false, 100)]);
+        assert_eq!(sender.turn(1), [(true, 1_000)]);
+    }
+
+    #[test]
+    fn a_new_link_gets_a_list_at_once_and_a_full_one_after_a_pause() {
+        let mut sender = Sender::with(0..5);
+        sender.informed.note_link_opened(PEER);
+        assert_eq!(sender.turn(0), [(true, 5)]);
+        sender.informed.note_dropped(PEER);
+        assert_eq!([0, 1, 2].map(|second| sender.turn(second)), [vec![], vec![(true, 5)], vec![]]);
     }
 }
