@@ -77,6 +77,11 @@ impl Member {
         }
     }
 
+    /// Records that `message` was not sent to `peer`, although the link stays open.
+    pub(crate) fn note_dropped(&mut self, peer: Id, message: &forwarding::Message) {
+        self.forwarding.note_dropped(peer, message);
+    }
+
     /// Records that a new link to `peer` has opened. Messages on the previous one may have been lost.
     pub fn note_link_opened(&mut self, peer: Id) {
         self.core.consensus.note_link_opened(peer);

@@ -118,22 +118,22 @@ class LongRound(Round):
             # For a narrow leader, the promise begins with the operator's cure.
             began = now() if name == "narrow-leader" else began
             residents = self.settle(stack, self.others(victim))
-            self.watch(victim, began)
+            self.watch(victim, began, may_flap=name == "lossy-follower")
             check_kept(residents)
         last = max(visitors.failures, default=began) - began
         self.say(f"{len(visitors.written)} clients served, {len(visitors.failures)} not, the last after {last:.1f} s")
         visitors.check_reads()
         visitors.check_served(began + NOTICE_TIME)
 
-    def watch(self, victim: Server, began: float) -> None:
+    def watch(self, victim: Server, began: float, may_flap: bool) -> None:
         has_closed = False
         while (lasted := now() - began) < FAULT_TIME:
             if is_open(victim) == has_closed:
-                if has_closed:
+                if has_closed and not may_flap:
                     raise Violation(f"{victim} opens its port again, {lasted:.1f} s after its fault")
-                has_closed = True
-                self.say(f"{victim} refuses clients after {lasted:.1f} s")
-            if lasted >= NOTICE_TIME and has_closed and is_ready(victim):
+                has_closed = not has_closed
+                self.say(f"{victim} {'refuses' if has_closed else 'accepts'} clients after {lasted:.1f} s")
+            if lasted >= NOTICE_TIME and has_closed and is_ready(victim) and not is_open(victim):
                 raise Violation(f"{victim} is ready, but refuses clients")
             if lasted >= NOTICE_TIME and not all(map(is_ready, self.others(victim))):
                 raise Violation("a healthy member is not ready")

@@ -14,7 +14,7 @@ use crate::redis::rights::{MAX_LINE_BYTES, Requester, Rights};
 use leasekv::consensus::{Index, LogId, Term, bytes};
 use leasekv::id::Id;
 
-/// More than a jumbo frame. With each probe, it makes about 80 kB/s.
+/// More than a jumbo frame.
 const PADDING_BYTES: usize = 16 << 10;
 
 /// A message about forwarded requests. Any of them may be lost, but a link does not reorder them.
@@ -50,8 +50,8 @@ impl Message {
     /// Whether it is an origin's message, which only a leader takes.
     pub(crate) fn is_for_leader(&self) -> bool {
         match self {
-            Message::Parcel(parcel) => match Signal::of(parcel) {
-                Some(signal) => signal == Signal::PaddedProbe,
+            Message::Parcel(parcel) => match Signal::decode(parcel) {
+                Some(signal) => matches!(signal, Signal::PaddedProbe { .. }),
                 None => !matches!(parcel.appendix, Some(Appendix::Accesses(_))),
             },
             _ => matches!(self, Message::Probe { .. } | Message::Question { .. }),
@@ -87,21 +87,31 @@ impl Parcel {
 /// A message about [health](super::health). It travels as a parcel without requests, which releases up to 0.6.0 ignore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Signal {
-    /// To the other followers: the sender serves its clients. Its number is 1 if the sender's link has a queue.
-    Testimony = 1,
-    PaddedProbe = 2,
-    PaddedEcho = 3,
+    /// To the other followers: the sender serves its clients.
+    Testimony { has_queue: bool },
+    /// To the leader: a probe that needs large packets.
+    PaddedProbe { number: u64 },
+    /// From the leader: the answer, which is as large.
+    PaddedEcho { number: u64 },
 }
 
 impl Signal {
-    pub(super) fn of(parcel: &Parcel) -> Option<Signal> {
-        let mut all = [Signal::Testimony, Signal::PaddedProbe, Signal::PaddedEcho].into_iter();
-        all.find(|signal| parcel.items.is_empty() && *signal as u64 == parcel.first)
+    pub(super) fn decode(parcel: &Parcel) -> Option<Signal> {
+        match (&parcel.items[..], parcel.first) {
+            ([], 1) => Some(Signal::Testimony { has_queue: parcel.run != 0 }),
+            ([], 2) => Some(Signal::PaddedProbe { number: parcel.run }),
+            ([], 3) => Some(Signal::PaddedEcho { number: parcel.run }),
+            _ => None,
+        }
     }
 
-    pub(super) fn message(self, term: Term, number: u64) -> Message {
-        let writes = vec![0; if self == Signal::Testimony { 0 } else { PADDING_BYTES }];
-        Message::Parcel(Parcel { term, run: number, first: self as u64, items: Vec::new(), writes, appendix: None })
+    pub(super) fn encode(self, term: Term) -> Message {
+        let (first, run, padding) = match self {
+            Signal::Testimony { has_queue } => (1, has_queue.into(), 0),
+            Signal::PaddedProbe { number } => (2, number, PADDING_BYTES),
+            Signal::PaddedEcho { number } => (3, number, PADDING_BYTES),
+        };
+        Message::Parcel(Parcel { term, run, first, items: Vec::new(), writes: vec![0; padding], appendix: None })
     }
 }
 
@@ -176,6 +186,26 @@ impl Item {
             Item::Place => None,
             Item::Resp2Write => Some(Protocol::Resp2),
             Item::Resp3Write => Some(Protocol::Resp3),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signals_are_the_parcels_of_release_0_7_0() {
+        for (signal, first, run, padding) in [
+            (Signal::Testimony { has_queue: false }, 1, 0, 0),
+            (Signal::Testimony { has_queue: true }, 1, 1, 0),
+            (Signal::PaddedProbe { number: 77 }, 2, 77, 16_384),
+            (Signal::PaddedEcho { number: 77 }, 3, 77, 16_384),
+        ] {
+            let parcel = Parcel { term: Term(5), run, first, items: vec![], writes: vec![0; padding], appendix: None };
+            assert_eq!(Signal::decode(&parcel), Some(signal));
+            assert_eq!(Signal::decode(&Parcel { items: vec![Item::Place], ..parcel.clone() }), None);
+            assert_eq!(signal.encode(Term(5)), Message::Parcel(parcel));
         }
     }
 }

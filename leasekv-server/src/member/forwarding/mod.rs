@@ -25,7 +25,8 @@
 //! | `inbox` | the requests that the leader has received |
 //! | `subscribers` | tells the other members how many clients are subscribed here |
 //! | `copies` | tells how many members have an entry on their disks |
-//! | `health` | the facts on a follower's link to its leader |
+//! | `probes` | measures a follower's link to its leader |
+//! | `health` | decides whether that link is too poor to serve clients |
 //! | `availability` | decides when a member takes clients, and when it gives up on them |
 //! | this one | connects the others, and takes part in the turns of a [`Member`](super::Member) |
 
@@ -36,6 +37,7 @@ mod inbox;
 mod message;
 mod mistakes;
 mod origin;
+mod probes;
 mod questions;
 mod subscribers;
 
@@ -49,7 +51,7 @@ use super::peers::Peers;
 use super::peers::handshake::DiskState;
 use availability::{Closing, Patience, Situation};
 use copies::Copies;
-use health::{Health, OVERDUE, Turn};
+use health::{Health, Turn};
 use leasekv::consensus::{LogId, Term, Time};
 use leasekv::id::Id;
 use message::{Appendix, Signal};
@@ -123,6 +125,13 @@ impl Forwarding {
         self.probe_at = Time::ZERO;
     }
 
+    /// Other messages are repeated until they are answered, or may be lost.
+    pub(super) fn note_dropped(&mut self, peer: Id, message: &Message) {
+        if matches!(message, Message::Subscribers { .. }) {
+            self.informed.note_dropped(peer);
+        }
+    }
+
     /// Drops the requests, claims and subscribers of `peer`, which may have ended.
     pub(super) fn note_peer_disconnected(&mut self, peer: Id, core: &Core, clients: &mut Clients) {
         self.health.forget_testimony(peer);
@@ -156,13 +165,15 @@ impl Forwarding {
         }
         match message {
             Message::Parcel(Parcel { appendix: Some(Appendix::Accesses(all)), .. }) => origin.note_accesses(all),
-            Message::Parcel(parcel) => match Signal::of(&parcel) {
+            Message::Parcel(parcel) => match Signal::decode(&parcel) {
                 None => inbox.accept(from, parcel),
-                Some(Signal::Testimony) => health.note_testimony(from, parcel.term, parcel.run != 0, core.now()),
-                Some(Signal::PaddedProbe) => {
-                    self.outbox.push((from, Signal::PaddedEcho.message(parcel.term, parcel.run)))
+                Some(Signal::Testimony { has_queue }) => {
+                    health.note_testimony(from, parcel.term, has_queue, core.now())
                 }
-                Some(Signal::PaddedEcho) => health.note_echo(from, parcel.run, core.now()),
+                Some(Signal::PaddedProbe { number }) => {
+                    self.outbox.push((from, Signal::PaddedEcho { number }.encode(parcel.term)))
+                }
+                Some(Signal::PaddedEcho { number }) => health.note_echo(from, number, core.now()),
             },
             Message::Probe { run, sent } => {
                 let expected = inbox.expected(run);
@@ -351,15 +362,13 @@ impl Forwarding {
             Some(leader) => self.health.follow(leader, core.consensus.term(), now),
             None => {}
         }
-        let is_overdue = self.origin.first_arrival().is_some_and(|at| at + OVERDUE <= now);
         let turn = Turn {
             now,
             members: core.consensus.members(),
-            has_leader: core.consensus.leader().is_some(),
             is_fresh: freshness.is_fresh(&core.consensus, now),
-            is_closed: self.availability() == Availability::Closed,
-            is_serving: self.availability() == Availability::Open && core.disk == DiskState::Works && !is_overdue,
+            is_serving: self.availability() == Availability::Open && core.disk == DiskState::Works,
             request_bytes: self.origin.bytes(),
+            request_age: self.origin.first_arrival().map_or(Duration::ZERO, |at| now.since(at)),
         };
         self.health.update(turn, &mut self.outbox);
     }

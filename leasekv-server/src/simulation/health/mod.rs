@@ -6,11 +6,13 @@
 //! | `visitors` | the clients, and the promises that always hold |
 //! | `sickness` | faults after which one member cannot serve, and must step aside |
 //! | `strain` | conditions that must raise no alarm |
-//! | `scenarios` | single cases: blocked pops at a late member, and `member transfer` with a backlog |
+//! | `scenarios` | single cases: a large value, short partitions, blocked pops at a late member, and a leader that leaves |
+//! | `subscribers` | the traffic of subscriptions, and their counts after faults |
 
 mod scenarios;
 mod sickness;
 mod strain;
+mod subscribers;
 mod visitors;
 
 use std::collections::BTreeSet;

@@ -1,7 +1,8 @@
-//! Single cases of a narrow link.
+//! Single cases of a narrow or broken link.
 
 use super::sickness::Sickness;
-use super::{Condition, routes_from};
+use super::visitors::{Sign, Visitors, is_open};
+use super::{Condition, routes_from, routes_to};
 use crate::member::forwarding::Mistake;
 use crate::simulation::SECOND;
 use crate::simulation::clients::connection::{ConnectionId, request};
@@ -11,7 +12,7 @@ use crate::simulation::system::with_network;
 use crate::simulation::world::{Plan, World};
 
 /// Returns a cluster of three, and its leader.
-fn cluster(sickness: Sickness, forwarding_mistake: Option<Mistake>) -> (World, usize) {
+pub(super) fn cluster(sickness: Sickness, forwarding_mistake: Option<Mistake>) -> (World, usize) {
     let mut world = quiet_world(1, Plan { forwarding_mistake, ..Condition::Sick(sickness).plan(3, false) });
     world.run_for(SECOND);
     let leader = world.cluster.leader();
@@ -24,11 +25,50 @@ fn write(world: &mut World, index: usize, bytes: usize) {
     world.run_for(SECOND / 20);
 }
 
-fn send(world: &mut World, index: usize, line: &str) -> ConnectionId {
+pub(super) fn send(world: &mut World, index: usize, line: &str) -> ConnectionId {
     let client = world.connect_standalone(index);
     world.send(client, line);
     world.run_for(SECOND / 5);
     client
+}
+
+#[test]
+fn a_narrow_follower_serves_again_once_it_has_received_a_large_value() {
+    for (bytes, bytes_a_second) in [(1_000_000, 60_000), (2_000_000, 60_000), (1_000_000, 30_000)] {
+        let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+        let follower = (leader + 1) % 3;
+        for routes in [routes_from(follower), routes_to(follower)] {
+            with_network(|network| network.defects.narrow(routes, bytes_a_second));
+        }
+        write(&mut world, leader, bytes);
+        world.run_for(15 * SECOND);
+        assert!(!is_open(follower));
+        // The test messages take their share of the link. Recovery takes five seconds more.
+        let limit = SECOND * (bytes / (bytes_a_second - 17_000) + 5 - 15) as u32;
+        assert_eq!(world.wait_for("an open port", limit, |_| is_open(follower)), Ok(()));
+        let mut visitors = Visitors::new(&mut world, 20, SECOND);
+        (0..150).for_each(|_| assert_eq!(visitors.step(&mut world), Ok([].into())));
+    }
+}
+
+#[test]
+fn partitions_of_four_seconds_one_second_apart_close_nothing() {
+    for phase in 0..4 {
+        let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+        let follower = (leader + 1) % 3;
+        world.run_for(SECOND / 7 * phase);
+        let mut visitors = Visitors::new(&mut world, 20, 6 * SECOND);
+        for tenth in 0..400 {
+            match tenth % 50 {
+                0 => world.cluster.cut_off(follower),
+                40 => world.cluster.heal(),
+                _ => {}
+            }
+            let mut signs = visitors.step(&mut world).expect("no violation");
+            signs.remove(&(follower, Sign::Unready));
+            assert_eq!(signs, [].into(), "phase {phase}, after {tenth} tenths of a second");
+        }
+    }
 }
 
 /// A follower with a blocked `pop` learns of a job four seconds late. Then its link stays full for `seconds`.
@@ -104,5 +144,20 @@ fn a_leader_that_commits_its_backlog_hands_over_to_the_named_member() {
         assert!(reply.contains("backlog"), "{reply}");
         world.run_for(3 * SECOND);
         assert!(world.cluster.leader_term(named).is_some(), "{named} has not replaced {leader}");
+    }
+}
+
+#[test]
+fn a_leader_whose_followers_have_stopped_exits_at_once_unless_a_write_waits() {
+    for has_write in [false, true] {
+        let (mut world, leader) = cluster(Sickness::NarrowLeader, None);
+        (1..3).for_each(|step| world.cluster.stop((leader + step) % 3, None));
+        if has_write {
+            world.run_for(SECOND / 10);
+            write(&mut world, leader, 1);
+        }
+        world.cluster.stop(leader, None);
+        world.run_for(SECOND / 2);
+        assert_eq!(world.cluster.machines[leader].node().is_some(), has_write);
     }
 }
