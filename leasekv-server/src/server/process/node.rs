@@ -15,9 +15,9 @@ use super::keep_alive::lock;
 use super::links::Links;
 use super::problem::{DISK_HANGS_AFTER, Problem, Unready};
 use super::system::{self, Directory};
-use crate::member::peers::INITIAL_MEMBERS;
 use crate::member::peers::handshake::{DiskState, Status};
 use crate::member::peers::split_brain::Standing;
+use crate::member::peers::{INITIAL_MEMBERS, LinkState};
 use crate::member::{Batch, Member, Options, Peers, Recovered};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::redis::{RequestLimits, Stopwatch};
@@ -453,18 +453,24 @@ impl Node {
         }
         let takes_part = self.peers.takes_part(now);
         let mut send = |to: Id, write: &dyn Fn(&mut Vec<u8>)| {
-            if takes_part && self.peers.is_reachable(to) && (*lock(links)).borrow().has_room(to) {
+            let is_sent = takes_part && self.peers.is_reachable(to) && (*lock(links)).borrow().has_room(to);
+            if is_sent {
                 // Encode without the lock, so that a long message does not hold up the keep-alives.
                 write(&mut self.frame);
                 (*lock(links)).borrow_mut().send_frame(to, &mut self.frame);
             }
+            is_sent
         };
         for envelope in self.member.take_messages() {
             send(envelope.to, &|frame| frames::write_message(&envelope.message, frame));
         }
+        let mut dropped = Vec::new();
         for (to, message) in self.member.take_forwarded() {
-            send(to, &|frame| frames::write_forwarded(&message, frame));
+            if !send(to, &|frame| frames::write_forwarded(&message, frame)) && self.peers.link(to) == LinkState::Open {
+                dropped.push((to, message));
+            }
         }
+        dropped.iter().for_each(|(to, message)| self.member.note_dropped(*to, message));
     }
 
     /// The message that tests the links to and from a peer of an older release; `None` if none may be sent now.
