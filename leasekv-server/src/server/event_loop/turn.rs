@@ -97,7 +97,7 @@ impl Server {
         // another member instead of waiting.
         let mut ports = ports.listen(&settings, tls.clone())?;
         let inquiry = node.peers.evidence.awaits_listed.then(|| Inquiry::begin(&settings));
-        let inquiry = inquiry.transpose().map_err(Fatal::passing)?;
+        let inquiry = inquiry.transpose().map_err(Fatal::no_thread)?;
         let housekeeping = Housekeeping::new(node.now());
         let (metrics, connections) = (Metrics::default(), Connections::starting_at(system::random()));
         let mut shared = Shared { settings, node, metrics, connections, is_shutdown_requested: false };

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use log::info;
 
 use super::asking::{Cluster, TIMED_OUT, TIMEOUT, explained};
+use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
 use crate::server::process::node::Node;
 use crate::server::session::commands::members::{COMMAND, State};
@@ -83,8 +84,13 @@ fn round(settings: &Settings, refusal: Option<&str>, ticket: u64) -> Result<Dire
 fn ask_others(settings: &Settings) -> Vec<Answer<'_>> {
     let others = settings.members.iter().filter(|it| Some(*it) != settings.advertise.as_ref());
     thread::scope(|scope| {
-        let asked: Vec<_> = others.map(|address| (address.as_str(), scope.spawn(|| ask(address, settings)))).collect();
-        asked.into_iter().map(|(address, it)| (address, it.join().expect("asking does not panic"))).collect()
+        let start = |address| thread::Builder::new().spawn_scoped(scope, move || ask(address, settings));
+        let asked: Vec<_> = others.map(|address| (address.as_str(), start(address.as_str()))).collect();
+        let answers = asked.into_iter().map(|(address, thread)| match thread {
+            Ok(thread) => (address, thread.join().expect("asking does not panic")),
+            Err(error) => (address, Err(Fatal::no_thread(error).text)),
+        });
+        answers.collect()
     })
 }
 

@@ -18,6 +18,7 @@ use super::original;
 use crate::member::peers::former::FormerClusters;
 use crate::member::{Batch, Options, Recovered};
 use crate::redis::Keyspace;
+use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
 use crate::server::storage::identity::{self, Identity};
 use crate::server::storage::replay::Replay;
@@ -137,11 +138,15 @@ fn check_others_stopped(log: &Restored<Batch>, identity: &Identity, settings: &S
     if others.is_empty() && configuration.is_none() && !log.hard_state.peer_incarnations.is_empty() {
         return Err("the log does not name the other members, so they cannot be asked whether they run: give --peers, or --force".to_owned());
     }
-    let answering: Vec<String> = std::thread::scope(|scope| {
-        let probe = |(id, address)| scope.spawn(move || answers(address).then(|| format!("member {id} at {address}")));
-        let probes: Vec<_> = others.iter().map(|(id, address)| probe((**id, address.as_str()))).collect();
-        probes.into_iter().filter_map(|it| it.join().expect("a probe does not panic")).collect()
-    });
+    let answering = std::thread::scope(|scope| -> Result<Vec<String>, Fatal> {
+        let probe = |(id, address)| {
+            std::thread::Builder::new()
+                .spawn_scoped(scope, move || answers(address).then(|| format!("member {id} at {address}")))
+        };
+        let probes: Result<Vec<_>, _> = others.iter().map(|(id, address)| probe((**id, address.as_str()))).collect();
+        let probes = probes.map_err(Fatal::no_thread)?;
+        Ok(probes.into_iter().filter_map(|it| it.join().expect("a probe does not panic")).collect())
+    })?;
     match answering.is_empty() {
         true => Ok(()),
         false => Err(format!(

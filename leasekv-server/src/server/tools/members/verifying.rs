@@ -10,6 +10,7 @@ use std::sync::mpsc::{self, Sender};
 use std::time::{Duration, Instant};
 
 use super::asking::{Cluster, explained};
+use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
 use crate::server::process::digest::MAX_LISTED;
 use crate::server::session::commands::members::{COMMAND, MAX_NAMED};
@@ -106,14 +107,18 @@ impl Round<'_> {
             let members = self.members.iter().enumerate();
             let threads = members.map(|(position, &member)| {
                 let delays = delays.clone();
-                is_chosen(position).then(|| scope.spawn(move || self.ask(member, question, until, &delays)))
+                let ask = move || self.ask(member, question, until, &delays);
+                is_chosen(position).then(|| std::thread::Builder::new().spawn_scoped(scope, ask))
             });
             let threads: Vec<_> = threads.collect();
             drop(delays);
             for reason in received {
                 report(&reason);
             }
-            let answers = threads.into_iter().map(|thread| thread?.join().ok());
+            let answers = threads.into_iter().map(|thread| match thread? {
+                Ok(thread) => thread.join().ok(),
+                Err(error) => Some(Err(Unanswered::Failed(Fatal::no_thread(error).text))),
+            });
             answers.map(|it| it.unwrap_or(Err(Unanswered::Missed))).collect()
         })
     }
