@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -62,6 +63,19 @@ fn a_single_server_is_healthy_until_it_is_frozen_or_stopped() {
 }
 
 #[test]
+fn a_server_that_refuses_new_clients_has_a_problem() {
+    let cluster = Cluster::start(1, &["--max-clients", "3"]);
+    let admitted = || {
+        let mut client = cluster.client(0);
+        (client.submit(&["SET", "a", "1"]) == crate::client::Value::ok()).then_some(client)
+    };
+    let mut clients = Vec::from_iter((0..3).map(|_| wait_until("a client is admitted", admitted)));
+    await_report(&cluster.running_addresses(), PROBLEM, &["too many clients: "]);
+    clients.pop();
+    run_with_status(&mut patient(&cluster, 0), 0);
+}
+
+#[test]
 fn any_member_leads_to_all_others_and_to_learners() {
     let mut cluster = Cluster::with_data(3, &[]);
     let learner = cluster.add(free_addresses(1)[0]);
@@ -116,14 +130,16 @@ fn a_member_in_a_long_script_is_busy() {
 #[test]
 fn the_config_file_of_a_stopped_member_leads_to_the_others_with_tls() {
     let (authority, files) = (Authority::new(), tempfile::tempdir().expect("a directory"));
-    authority.issue(files.path(), "127.0.0.1");
+    let expiry = SystemTime::now() + Duration::from_secs(60 * 3_600);
+    authority.issue_with(files.path(), "127.0.0.1", |it| it.not_after = expiry.into());
     let [cert, key, ca, config] =
         ["cert", "key", "ca", "conf"].map(|name| files.path().join(name).display().to_string());
     let options = ["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &ca];
     let mut cluster = Cluster::start_with(3, &options, Some(authority.client_config()));
     let (own, members, former) = (cluster.address(0), cluster.running_addresses(), free_addresses(1)[0]);
     fs::write(&config, format!("listen = {own}\nmembers = {members},{former}\ntls-ca = {ca}\n")).expect("a file");
-    run_with_status(&mut status(&format!("--config {config} --timeout 60")), 0);
+    let text = run_with_status(&mut status(&format!("--config {config} --timeout 60")), 0);
+    assert_eq!(text.matches("expires within 3 days").count(), 3, "{text}");
     cluster.kill(0);
     run_with_status(&mut member_command(&format!("list --config {config}")), 0);
     wait_until("the others serve", || {

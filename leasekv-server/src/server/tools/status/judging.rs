@@ -12,6 +12,8 @@ const LONG_LAG_MS: u64 = 5_000;
 pub(super) const SLOW_COMMIT_MS: u64 = 1_000;
 /// From this age of that entry on, the cluster is not serving.
 const STUCK_COMMIT_MS: u64 = 10_000;
+/// A certificate gets a note if fewer days are left.
+const CERTIFICATE_DAYS: i64 = 14;
 
 pub(super) fn judge(answers: &Answers) -> Report {
     let sides = sides::split(answers);
@@ -54,8 +56,29 @@ fn judge_cluster(answers: &Answers) -> Report {
         Some(view) => verdict(view, &rows),
         None => (Verdict::NotServing, "no member answers. If there are others, name them in --at".to_owned()),
     };
-    let notes: BTreeSet<&str> = answers.values().flatten().filter_map(|it| it.field(bootstrap_risk::FIELD)).collect();
-    Report { rows, notes: notes.into_iter().map(str::to_owned).collect(), verdict, reason }
+    let risks = answers.values().flatten().filter_map(|it| it.field(bootstrap_risk::FIELD)).map(str::to_owned);
+    let notes: BTreeSet<String> = risks.chain(answers.values().flatten().filter_map(certificate_note)).collect();
+    Report { rows, notes: notes.into_iter().collect(), verdict, reason }
+}
+
+fn certificate_note(answer: &Answer) -> Option<String> {
+    let seconds: i64 = answer.field("certificate_expiry_seconds")?.parse().ok()?;
+    let expiry = match seconds.div_euclid(86_400) {
+        ..0 => "has expired".to_owned(),
+        0 => "expires within a day".to_owned(),
+        days @ 1..CERTIFICATE_DAYS => format!("expires within {} days", days + 1),
+        _ => return None,
+    };
+    let member = answer.field("member")?;
+    Some(format!("the certificate of member {member} or one of its issuers {expiry}. Renew it, and send SIGHUP"))
+}
+
+fn refuses_clients(answer: &Answer) -> bool {
+    match answer.number("maxclients_reached") {
+        Some(reached) => reached == 1,
+        // Up to 0.7.0 there is only this count, which may include this tool.
+        None => answer.number("maxclients").is_some_and(|max| answer.number("connected_clients") >= Some(max)),
+    }
 }
 
 /// A member may answer at another address than the listed one, as behind a forwarded port.
@@ -132,6 +155,8 @@ fn own_problem(answer: &Answer) -> Option<String> {
         Some("disk nearly full: delete keys, or enlarge it".to_owned())
     } else if full.is_some() && answer.number("used_memory") >= full {
         Some("memory full: delete keys, or raise --max-memory".to_owned())
+    } else if refuses_clients(answer) {
+        Some("too many clients: new ones are refused. Close some, or raise --max-clients".to_owned())
     } else {
         None
     }
@@ -199,6 +224,7 @@ mod tests {
             (["", "unlinked_members:0003", "unlinked_members:0002"], ["", "no link", "no link"], Problem),
             (["unlinked_members:0003", "unlinked_members:0003", "ready:0"], ["", "", "not ready"], Problem),
             (["", "disk_short:1", "ready:0"], ["", "disk nearly full", "not ready"], Problem),
+            (["maxclients:9\nconnected_clients:9", "maxclients:9", ""], ["too many clients", "", ""], Problem),
             (["maxmemory:500\nused_memory:499", "maxmemory:0\nused_memory:6", ""], ["memory full", "", ""], Problem),
         ] {
             let report = judge(&answers(changes));
@@ -212,6 +238,13 @@ mod tests {
         answers.insert("a:1".to_owned(), Err(Failure::Silent));
         let report = judge(&answers);
         assert_eq!((problems(&report), report.verdict), (vec!["busy", "", ""], Verdict::Problem));
+    }
+
+    #[test]
+    fn a_certificate_has_a_note_from_two_weeks_before_its_expiry() {
+        let fields = [-1, 14 * 86_400 - 1, 14 * 86_400].map(|seconds| format!("certificate_expiry_seconds:{seconds}"));
+        let notes = judge(&answers(fields.each_ref().map(String::as_str))).notes;
+        assert!(notes.len() == 2 && notes[0].contains("has expired") && notes[1].contains("14 days"), "{notes:?}");
     }
 
     #[test]

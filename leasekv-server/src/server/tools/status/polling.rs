@@ -100,7 +100,7 @@ fn poll(address: &str, settings: &Settings, results: &SyncSender<(String, Result
 
 fn request(connection: &mut Option<Server>, address: &str, settings: &Settings) -> Result<Answer, RequestError> {
     let mut server = connection.take().map_or_else(|| Server::resolve_and_connect(address, settings, TIMEOUT), Ok)?;
-    let info = server.info(&["server", "memory", "persistence", "replication", "keyspace"])?;
+    let info = server.info(&["server", "clients", "memory", "persistence", "replication", "keyspace"])?;
     let list = match server.request(&[COMMAND, "LIST"]) {
         Ok(table) => Ok(table),
         Err(error) => match ErrorReply::parse(&error.to_string()) {
