@@ -25,6 +25,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             a_cluster_has_no_alert_until_it_has_elections_and_loses_members,
             two_leaders_have_an_alert,
             slow_syncs_and_hanging_ones_have_alerts,
+            repeated_slow_commits_have_an_alert_and_single_ones_have_none,
             a_changed_bit_and_a_narrow_link_have_alerts,
             limits_and_forgotten_options_have_alerts,
             a_certificate_and_a_short_disk_have_alerts,
@@ -142,6 +143,33 @@ fn slow_syncs_and_hanging_ones_have_alerts() {
         hanging[0].0.remove(lacking).expect(lacking);
         assert_alerts(rules(), &hanging, &hanging, &["LeasekvSyncsHang"]);
     }
+}
+
+fn repeated_slow_commits_have_an_alert_and_single_ones_have_none() {
+    let (stalls, mut cluster) = (Stalls::build(), Cluster::launch(0, &[], None));
+    cluster.set_shell_prelude(&stalls.prelude());
+    let watched = Watched::start(cluster, 1);
+    let mut client = watched.cluster.client(0);
+    assert_eq!(client.submit(&["SET", "a", "1"]), Value::ok());
+    let healthy = watched.scrape();
+    // Only the counter changes, because the disk has alerts of its own. A commit during a long turn is not counted.
+    let mut after_slow_commits = |count: f64| {
+        const COUNTER: &str = "leasekv_commits_slow_total";
+        let total = healthy[0].value(COUNTER) + count;
+        wait_until("the slow commits are counted", || {
+            stalls.hang_syncs();
+            client.send(&request(&["SET", "a", "2"])).expect("it is open");
+            watched.scrape_above("leasekv_commit_wait_seconds", 1.0);
+            stalls.release_syncs();
+            assert_eq!(client.read().expect("a reply"), Value::ok());
+            (watched.scrape()[0].value(COUNTER) >= total).then_some(())
+        });
+        let mut after = healthy.clone();
+        after[0].0.insert(COUNTER.to_owned(), total);
+        after
+    };
+    assert_alerts(rules(), &healthy, &after_slow_commits(1.0), &[]);
+    assert_alerts(rules(), &healthy, &after_slow_commits(3.0), &["LeasekvCommitsSlow"]);
 }
 
 fn a_changed_bit_and_a_narrow_link_have_alerts() {
