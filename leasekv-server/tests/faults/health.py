@@ -20,8 +20,8 @@ from visitors import PATIENCE, Visitors, start_haproxy
 
 SICKNESSES = ["mtu-in", "mtu-out", "narrow-follower", "lossy-follower"]
 SICKNESSES += ["blocked-leader", "narrow-leader", "one-large-write"]
-# Seconds: until all new clients are served, until the repair, and for `member transfer`.
-NOTICE_TIME, FAULT_TIME, TRANSFER_TIME = 30, 45, 15
+# Seconds: until all new clients are served, until the repair, for `member transfer`, and for the old leader after it.
+NOTICE_TIME, FAULT_TIME, TRANSFER_TIME, CATCH_UP_TIME = 30, 45, 15, 15
 # With values of up to this size, the clients write 200 kB a second.
 MAX_BYTES = 40_000
 
@@ -118,15 +118,19 @@ class LongRound(Round):
             # For a narrow leader, the promise begins with the operator's cure.
             began = now() if name == "narrow-leader" else began
             residents = self.settle(stack, self.others(victim))
-            self.watch(victim, began, may_flap=name == "lossy-follower")
+            if name == "narrow-leader":
+                # Its link suffices for a follower, so it may close its port until it has caught up.
+                time.sleep(CATCH_UP_TIME)
+            promised_from = self.watch(victim, began, may_flap=name == "lossy-follower")
             check_kept(residents)
         last = max(visitors.failures, default=began) - began
         self.say(f"{len(visitors.written)} clients served, {len(visitors.failures)} not, the last after {last:.1f} s")
         visitors.check_reads()
-        visitors.check_served(began + NOTICE_TIME)
+        visitors.check_served(promised_from)
 
-    def watch(self, victim: Server, began: float, may_flap: bool) -> None:
-        has_closed = False
+    def watch(self, victim: Server, began: float, may_flap: bool) -> float:
+        """Returns the time from which all new clients must be served. A port that may flap promises none while open."""
+        has_closed, promised_from = False, began + NOTICE_TIME
         while (lasted := now() - began) < FAULT_TIME:
             if is_open(victim) == has_closed:
                 if has_closed and not may_flap:
@@ -138,6 +142,9 @@ class LongRound(Round):
             if lasted >= NOTICE_TIME and not all(map(is_ready, self.others(victim))):
                 raise Violation("a healthy member is not ready")
             time.sleep(0.2)
+            if may_flap and not has_closed:
+                promised_from = max(promised_from, now() + PATIENCE)
+        return promised_from
 
     def play_update(self, program: str) -> None:
         """Each member gets `program`, follows for a while, and then leads for a while."""

@@ -6,8 +6,8 @@
 //! 3. Load is an excuse: the link delivers 83 kB/s, the requests ahead of the probe need the time at that rate, or the
 //!    witnesses report queues, too. There is no excuse after five reconnects without an echo (a stall of 2 s causes one).
 //! 4. While it is sick, and from a stall's reconnect until the next echo, it sends only one probe a second, padded to 16 KiB.
-//! 5. It recovers after 5 s of fresh keys with echoes of probes under 3 s old, or when it is needed: it is elected, or
-//!    has lacked that majority of witnesses for 20 s.
+//! 5. It recovers after 5 s in which its keys are fresh (it has caught up) and its last echoed probe is under 3 s old.
+//!    It also does when it is needed: it is elected, or that majority has been missing for 20 s.
 
 use std::collections::BTreeMap;
 use std::mem::replace;

@@ -110,8 +110,8 @@ fn clients_are_served_beside_a_sick_member() {
 fn members_that_trust_signs_of_life_or_changed_frames_are_found() {
     let is_missed = |sickness: &Sickness| {
         let mistake = match sickness {
-            // An operator cures this one.
-            Sickness::NarrowLeader => return false,
+            // An operator cures the first, and the second need not close a port.
+            Sickness::NarrowLeader | Sickness::LossyFollower => return false,
             Sickness::ChangedBits => Mistake::IgnoresChecksums,
             _ => Mistake::TrustsSignsOfLife,
         };

@@ -1,8 +1,10 @@
 //! One member has a lasting fault of its network. The promise to clients:
 //!
 //! - From 30 s after the fault on, each new client is served, if it goes on to the next member when one refuses it.
-//! - A member that refuses clients fails `/ready`, and flaps only under packet loss. The others keep their clients.
+//! - A member that refuses clients fails `/ready`, and does not flap. The others keep their clients.
 //! - Soon after the repair, all members serve again.
+//!
+//! With packet loss, the member may close late and flap, so its own clients have no promise.
 
 use std::time::Duration;
 
@@ -116,6 +118,7 @@ impl Sickness {
             }
             for (index, sign) in &signs {
                 match sign {
+                    Sign::Fails(_) if self == Sickness::LossyFollower && *index == victim => {}
                     Sign::Fails(arrival) if *arrival >= began + NOTICE_TIME => return fail("a client is not served"),
                     Sign::Refuses | Sign::ClosesIdle if *index != victim => return fail("a healthy member closes"),
                     Sign::Unready if *index != victim && lasted >= NOTICE_TIME => {
