@@ -151,8 +151,10 @@ fn repeated_slow_commits_have_an_alert_and_single_ones_have_none() {
     let watched = Watched::start(cluster, 1);
     let mut client = watched.cluster.client(0);
     assert_eq!(client.submit(&["SET", "a", "1"]), Value::ok());
-    let healthy = watched.scrape();
-    // Only the counter changes, because the disk has alerts of its own. A commit during a long turn is not counted.
+    // A single server with a slow disk has other alerts, too.
+    let mut healthy = watched.scrape();
+    healthy[0].0.retain(|name, _| name.starts_with("leasekv_commit"));
+    // A commit during a long turn is not counted.
     let mut after_slow_commits = |count: f64| {
         const COUNTER: &str = "leasekv_commits_slow_total";
         let total = healthy[0].value(COUNTER) + count;
