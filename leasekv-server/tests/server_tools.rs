@@ -24,12 +24,14 @@ mod clients;
 mod full_disks;
 mod import;
 mod redis;
+mod syncs;
 
 use harness::{addresses, certificates, client, cluster, proxy, stalls};
 
 fn main() {
     needs::run([
         ("full_disks", full_disks::trials()),
+        ("syncs", syncs::trials()),
         ("alerts", alerts::trials()),
         ("clients", clients::trials()),
         ("import", import::trials()),
