@@ -55,6 +55,7 @@ mod places;
 mod platforms;
 mod polling;
 mod random_commands;
+mod recoveries;
 mod reference;
 mod releases;
 mod renewing;

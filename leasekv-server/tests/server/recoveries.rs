@@ -1,0 +1,25 @@
+//! Tests of a member that is recovered more than once.
+
+use crate::cluster::Cluster;
+use crate::operator::{member_command, run_with_status};
+
+#[test]
+fn former_members_still_end_after_three_more_recoveries() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    cluster.set_members(&[]);
+    let mut learners = Vec::new();
+    for _ in 0..4 {
+        Vec::from_iter(cluster.running()).into_iter().for_each(|position| cluster.kill(position));
+        run_with_status(member_command("recover --data").arg(cluster.data_dir(2)), 0);
+        cluster.restart(2);
+        let learner = cluster.join();
+        cluster.await_value(learner, "first", "kept");
+        // An orderly stop stores what it has received.
+        cluster.terminate(learner);
+        learners.push(learner);
+    }
+    for &former in [0, 1].iter().chain(&learners[..3]) {
+        cluster.spawn(former, &[]);
+        cluster.assert_leaves(former);
+    }
+}
