@@ -9,6 +9,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use super::SECOND;
 use super::clients::connection::{ConnectionId, Connections};
 use super::clients::scripts;
+use super::copies::Swap;
 use super::coverage::{Case, Coverage, LogReader};
 use super::event::Event;
 use super::health::SCRIPT_TIME;
@@ -69,6 +70,7 @@ pub(crate) struct Cluster {
     /// The ID of the latest network partition. Events that would heal an earlier partition are ignored.
     pub(crate) partition_id: u64,
     pub(crate) disturbance: Disturbance,
+    pub(crate) swap: Option<Swap>,
     pub(crate) plan: Plan,
     pub(crate) is_calm: bool,
     /// The number of events handled since simulated time last advanced. Used to detect a livelock.
@@ -114,6 +116,7 @@ impl Cluster {
             traffic: BTreeMap::new(),
             partition_id: 0,
             disturbance: Disturbance::default(),
+            swap: None,
             plan: *plan,
             is_calm: false,
             events_this_instant: 0,
@@ -291,6 +294,7 @@ impl Cluster {
         self.machines[index].note_step();
         self.check_timekeeping(index);
         self.check_rounds(index);
+        self.check_rejected(index);
     }
 
     /// Checks that no round confirms a read which arrives after the election of a later leader.

@@ -75,6 +75,10 @@ pub(crate) enum Case {
     DeniedAcrossFailover,
     /// Such a script was refused as a whole, because the log's version was too old.
     ScriptBeforeRights,
+    /// A member was rejected with an older copy of its directory, and has got the latest one back.
+    RejectedCopy,
+    /// A member has got such a copy for the rest of the run.
+    LastingCopy,
     ReadAtCutOffLeaderWithLease,
     /// A lifetime was checked after a new leader had taken the time from times of day.
     LifetimeAfterDowntime,

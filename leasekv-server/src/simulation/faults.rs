@@ -87,8 +87,10 @@ impl Cluster {
     }
 
     fn note_sync(&mut self, index: usize, sync: Duration) {
+        let duty = &mut self.machines[index].duty;
+        duty.slowest_sync = duty.slowest_sync.max(sync);
         // A sync that has begun takes its time, with a jitter of a fifth.
-        let before = std::mem::replace(&mut self.machines[index].duty.sync, sync);
+        let before = std::mem::replace(&mut duty.sync, sync);
         self.disturb(before * 6 / 5);
     }
 
@@ -111,6 +113,7 @@ impl Cluster {
     /// members crash once more first.
     pub(crate) fn end_faults(&mut self) {
         self.is_calm = true;
+        self.end_swap();
         self.heal();
         self.speed_up();
         with_network(|network| network.handshake_delays.clear());
@@ -138,6 +141,7 @@ enum Fault {
     WrongTimeOfDay,
     FailingDisk,
     Backup,
+    OldCopy,
     LostData,
     Stop,
     Handover,
@@ -165,7 +169,7 @@ impl Faults {
             &[Fault::SlowDisk; 2],
             &[Fault::WrongRate, Fault::WrongTimeOfDay],
             &[Fault::FailingDisk; 2],
-            &[Fault::Backup, Fault::Backup, Fault::LostData, Fault::LostData],
+            &[Fault::Backup, Fault::Backup, Fault::OldCopy, Fault::OldCopy, Fault::LostData, Fault::LostData],
             &[Fault::Stop; 2],
             &[Fault::Handover; 2],
         ];
@@ -191,6 +195,7 @@ impl Faults {
 
 /// Causes a random fault, and schedules the next one.
 pub(super) fn inject_fault(cluster: &mut Cluster, faults: &Faults, operators: &mut Operators) {
+    cluster.end_swap();
     let used = cluster.connections.open().next().map(|it| it.member).filter(|it| !cluster.machines[*it].is_off);
     let index = match (cluster.rng.random_bool(0.5), used) {
         (true, Some(used)) if cluster.plan.is_quiet => used,
@@ -252,13 +257,16 @@ pub(super) fn inject_fault(cluster: &mut Cluster, faults: &Faults, operators: &m
             cluster.machines[index].disk.set_faults(DiskFaults { fail: share, full: share, ..DiskFaults::default() });
         }
         Fault::Backup => {
-            // Crash the member and back up its directory. A later fault may restore this backup, which is stale by
-            // then.
-            cluster.crash_for(index, for_a_while);
-            let Cluster { machines, rng, .. } = cluster;
-            let node = &mut machines[index];
-            node.backup = Some((node.disk.copy(rng), node.metadata.clone()));
-            cluster.log(|| format!("somebody copies {index}'s directory"));
+            if cluster.rng.random() {
+                cluster.crash_for(index, for_a_while);
+            }
+            cluster.back_up(index);
+        }
+        Fault::OldCopy => {
+            let count = cluster.machines.len();
+            if let Some(index) = (index..count).chain(0..index).find(|it| cluster.may_swap(*it)) {
+                cluster.begin_swap(index);
+            }
         }
         Fault::LostData => replace_directory(cluster, operators, index, for_a_while),
         Fault::Stop => cluster.stop(index, Some(for_a_while)),
@@ -268,6 +276,12 @@ pub(super) fn inject_fault(cluster: &mut Cluster, faults: &Faults, operators: &m
             cluster.with_node(index, |node| node.member.begin_transfer(None));
         }
         Fault::Link(fault) => link_faults::inject_fault(cluster, index, fault),
+    }
+    // Each member has a backup from the first fault on, so that it can be old enough within a short run.
+    for index in 0..cluster.machines.len() {
+        if cluster.machines[index].backup.is_none() {
+            cluster.back_up(index);
+        }
     }
     let next = Duration::from_millis(cluster.rng.random_range(50..faults.longest_pause_ms));
     cluster.schedule(next, Event::Fault);
@@ -321,23 +335,18 @@ fn replace_directory(cluster: &mut Cluster, operators: &mut Operators, index: us
     }
     operators.cancel_goals();
     cluster.crash_for(index, for_a_while);
-    // Restore the backup only if every peer can tell that it is stale. A very recent backup may pass as current,
-    // because the peers' records of this member's progress lag behind.
-    let copy = cluster.machines[index].backup.take();
-    let mut others = members.peers().iter().filter(|other| **other != id(index));
-    let copy = copy.filter(|(_, kept)| others.all(|it| cluster.machine(*it).refuses(id(index), kept)));
-    // Do not restore the backup if this member was ever the only voter. With a backup from that time, the member would
-    // elect itself and serve stale data, and no peer could stop it.
-    let copy = copy.filter(|_| !cluster.machines[index].was_sole_voter);
-    let is_empty = copy.is_none();
-    cluster.log(|| format!("{index}'s directory is replaced; by an empty one: {is_empty}"));
-    let Cluster { machines, rng, .. } = cluster;
-    machines[index].has_lost_data = true;
-    match copy {
-        Some((copy, _)) => machines[index].disk.restore(copy),
-        // Switch this member off for good, because it cannot return under its ID with an empty directory. A server that
-        // was started with `--join` would take a new ID, and a cluster's only founder would found another cluster.
-        None if index >= cluster.initial_members || cluster.initial_members == 1 => cluster.switch_off(index),
-        None => machines[index].disk.wipe(rng),
+    let mut others = members.peers().iter().map(|it| usize::from(it.0)).filter(|it| *it != index);
+    let backup = cluster.machines[index].backup.as_ref().filter(|it| !it.may_lead_alone);
+    if backup.is_some_and(|backup| others.all(|peer| backup.is_stored_at(peer))) && cluster.rng.random_bool(0.8) {
+        cluster.coverage.count(Case::LastingCopy);
+        return cluster.restore(index);
+    }
+    cluster.log(|| format!("{index} loses its directory"));
+    cluster.machines[index].has_lost_data = true;
+    // A server that was started with `--join` would return under a new ID. A cluster's only founder would serve as another
+    // cluster until a peer calls, which `sole_voters` plays without the random clients.
+    match index >= cluster.initial_members || cluster.initial_members == 1 {
+        true => cluster.switch_off(index),
+        false => cluster.machines[index].disk.wipe(&mut cluster.rng),
     }
 }

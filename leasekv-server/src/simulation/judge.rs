@@ -103,6 +103,9 @@ fn check_members_agree(world: &World) -> Result<(), String> {
         }
         let member = node.member().ok_or("a member is down")?;
         match (node.takes_part(world.cluster.now), node.has_lost_data) {
+            (true, true) if world.cluster.asks_witness(index) => {
+                return Err(format!("{index} has lost data, and takes part"));
+            }
             (true, _) => {}
             (false, true) => continue,
             (false, false) => return Err(format!("{index} is refused, and has forgotten nothing")),

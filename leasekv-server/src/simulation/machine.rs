@@ -5,18 +5,17 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
+use super::copies::Backup;
 use super::process::Process;
 use super::service::Duty;
 use super::system::Host;
 use super::timekeeping::Timekeeping;
-use crate::member::peers::Metadata;
-use crate::member::{Batch, Member, Peers};
-use crate::redis::keyspace::clock::FIRST_VERSION;
+use crate::member::{Batch, Member};
 use crate::server::process::node::Node;
 use leasekv::consensus::{Members, RoleName, Term, Time};
 use leasekv::id::Id;
 use leasekv::machine::clock::{Clock, TRUE_RATE_PPB, TimeOfDay};
-use leasekv::machine::disk::{Disk, DiskFaults, DiskOp, OldCopy};
+use leasekv::machine::disk::{Disk, DiskFaults, DiskOp};
 
 /// The maximum error of a clock's rate, in parts per billion.
 pub(super) const DRIFT_PPB: u64 = 900_000;
@@ -36,17 +35,14 @@ pub(crate) struct Machine {
     /// The time of the disk event that is already scheduled, such as the end of a sync; `Duration::MAX` if there is
     /// none.
     pub(crate) disk_at: Duration,
-    /// The durable part of the member's metadata, such as what it knows about its peers.
-    pub(crate) metadata: Metadata,
     /// Whether the disk was emptied or replaced by an old copy. The other members must refuse this member then.
     pub(crate) has_lost_data: bool,
-    /// An old backup of the data directory: `(disk contents, the member's metadata)`.
-    pub(crate) backup: Option<(OldCopy<Batch>, Metadata)>,
+    pub(crate) backup: Option<Backup>,
     /// The number of voters, as this member last saw it. During a membership change, this is the smaller of the old and
     /// the new number.
     pub(crate) voter_count: usize,
-    /// Whether the member has ever been the only voter.
-    pub(crate) was_sole_voter: bool,
+    /// Whether the member is the only voter, or has not yet synced the change that has ended that.
+    pub(crate) may_restart_alone: bool,
     pub(crate) timekeeping: Timekeeping,
     /// The last term that this member has led beyond a later leader's election, and that moment on its own clock.
     pub(crate) deposed: Option<(Term, Time)>,
@@ -70,13 +66,12 @@ impl Machine {
             frozen_until: Duration::ZERO,
             is_off: false,
             duty: Duty::default(),
+            may_restart_alone: initial_members.is_sole_voter(),
             disk: Disk::new(initial_members, DiskFaults::default(), None, rng),
             disk_at: Duration::MAX,
-            metadata: Metadata::new(),
             has_lost_data: false,
             backup: None,
             voter_count: 0,
-            was_sole_voter: false,
             deposed: None,
             timekeeping: Timekeeping::default(),
             last_logged: (RoleName::Follower, 0, None),
@@ -143,21 +138,6 @@ impl Machine {
         self.disk.submit(now, write, snapshot, rng);
     }
 
-    /// Whether this member would notice that `peer` was restored from an old backup, and reject it. `copy` is the
-    /// metadata in that backup.
-    ///
-    /// Uses only what this member has on disk, so the result also holds after a power loss.
-    pub(crate) fn refuses(&self, peer: Id, copy: &Metadata) -> bool {
-        let members = Members::new(Id::UNKNOWN, &[peer]);
-        let start = |metadata| {
-            Peers::start(&members, String::new(), FIRST_VERSION, metadata, Time::ZERO).expect("a member has written it")
-        };
-        let mut introduction = start(copy).handshake();
-        introduction.state.has_log = true;
-        let answer = start(&self.metadata).receive_handshake(peer, Some(&introduction));
-        answer.is_some_and(|answer| answer.refusal.is_some())
-    }
-
     /// Records how many voters the member sees.
     pub(crate) fn note_step(&mut self) {
         let Some(node) = self.process.as_ref().and_then(Process::node) else {
@@ -167,7 +147,8 @@ impl Machine {
         let (members, log) = (consensus.members(), consensus.log());
         let committed = log.configuration_at(log.commit_index()).map_or(usize::MAX, |it| it.voters().count());
         self.voter_count = members.voters().len().min(committed);
-        self.was_sole_voter |= members.is_sole_voter();
+        let is_stored = log.durable_index() >= log.configuration_index();
+        self.may_restart_alone = members.is_sole_voter() || self.may_restart_alone && !is_stored;
     }
 }
 

@@ -18,6 +18,7 @@
 //! | `machine`, `process` | a machine with its disk and clocks, and the server on it |
 //! | `clients`, `operators` | those who use the cluster; the clients check their replies |
 //! | `faults`, `link_faults` | what goes wrong |
+//! | `copies` | older copies of directories, and when they must be rejected |
 //! | `service`, `judge` | the checks of deadlines and closings, and those at the end of a run |
 //! | `due` | checks that a server which sleeps has nothing left to do |
 //! | `timekeeping` | wrong rates of clocks, and when keys must expire on time |
@@ -28,6 +29,7 @@
 
 mod clients;
 mod cluster;
+mod copies;
 mod coverage;
 mod deadlines;
 mod due;

@@ -109,7 +109,7 @@ impl Cluster {
         let (mut settings, options) = (self.settings(index), self.options.clone());
         let machine = &mut self.machines[index];
         let (process, _) = enter(machine.host, || {
-            let (clock, directory) = (Clock::start(), Directory::new(metadata.clone()));
+            let (clock, directory) = (Clock::start(), Directory::new(metadata));
             let ports = Ports::bind(&mut settings).expect("the ports are free");
             let node = Node::new(&settings, clock, identity, directory, recovered, options, version);
             let mut node = node.expect("it has left that directory itself");
@@ -134,7 +134,6 @@ impl Cluster {
             self.promises.note_state_lost(id(index));
         }
         let checked = restored.map_or(Ok(()), |restored| self.promises.restarted(member.consensus(), &restored));
-        machine.metadata = metadata;
         machine.timekeeping.note_start(now, member.consensus().log().last());
         machine.process = Some(process);
         self.note_check(checked);
@@ -246,6 +245,7 @@ impl Cluster {
         let Some(Process { stage: Stage::Serving(server, next), busy_until, .. }) = &mut machine.process else {
             unreachable!()
         };
+        machine.duty.reply_bytes = server.shared.connections.buffer_usage.replies;
         let (following, work) = enter(machine.host, || server.run(part, &mut Events::with_capacity(0)));
         let following = following.expect("a failing disk ends the process by itself");
         *next = following.unwrap_or(Phase::FIRST);
@@ -318,12 +318,12 @@ impl Cluster {
     fn note_synced(&mut self, index: usize, ops: &[DiskOp<crate::member::Batch>]) {
         let machine = &mut self.machines[index];
         let process = machine.process.as_mut().expect("only a process writes");
+        machine.backup.iter_mut().for_each(|backup| backup.note_synced(ops));
         for op in ops {
             match op {
                 DiskOp::Write(write, _) => self.promises.synced(id(index), write),
                 DiskOp::Snapshot(snapshot) => self.promises.snapshot_synced(id(index), snapshot),
-                DiskOp::Metadata(values) => machine.metadata.extend(values.clone()),
-                DiskOp::RaiseFormat(_) => {}
+                DiskOp::Metadata(_) | DiskOp::RaiseFormat(_) => {}
             }
             process.node_mut().into_iter().for_each(|node| node.directory.note_synced(op));
         }

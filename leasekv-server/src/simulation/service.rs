@@ -18,10 +18,12 @@ use super::coverage::Case;
 use super::due::Vigil;
 use super::event::Event;
 use super::machine::Machine;
+use super::operators::outlives_removal;
 use super::system::network::address;
 use super::system::with_network;
 use crate::member::forwarding::Availability;
 use crate::redis::keyspace::clock::OUTCOME_VERSION;
+use crate::server::process::links::REFUSED_BACKOFF;
 use leasekv::consensus::{Index, Members};
 
 /// The longest allowed outage beyond a second, measured in disk syncs.
@@ -59,7 +61,7 @@ pub(crate) enum Cause {
     LeaderChange,
     /// The client has a cache, and a fault may have cut the member off.
     CutOff,
-    /// The clients' buffers exceed `--max-buffers`, and this client has sent much, or subscribes without reading.
+    /// The clients' buffers exceed `--max-buffers`, and this client has sent much, or subscribes and leaves its share unread.
     Buffers,
     /// At the standalone port, as are the following: the connection began before the switch to log version 5.
     OldVersion,
@@ -87,6 +89,12 @@ pub(crate) struct Disturbance {
 pub(crate) struct Duty {
     /// The duration of its syncs, if they are slow.
     pub(crate) sync: Duration,
+    /// The longest that they have ever been.
+    pub(crate) slowest_sync: Duration,
+    /// The size of its clients' unread replies before the present part of its turn.
+    pub(crate) reply_bytes: usize,
+    /// Since when it has been running although it is removed, and knows a member that can tell it so.
+    removed_at: Option<Duration>,
     /// It counts as connected from this time on.
     pub(crate) connected_at: Duration,
     /// When its disk has last got the leader's snapshot.
@@ -200,8 +208,12 @@ impl Cluster {
             let is_well = process.as_ref().is_some_and(|it| !it.is_stopping()) && !has_lost_data;
             (is_well && sides[other] == sides[index] && members.is_peer(id(other))).then_some(duty.connected_at)
         };
-        // A voter behind a slow way may need any time to catch up, so the others cannot count on it.
-        let is_slow = |other: usize| with_network(|network| network.speeds.contains_key(&(index, other)));
+        // A voter behind a slow way may need any time to catch up. Until then, the others cannot count on it.
+        let last = |index: usize| self.machines[index].member().map(|it| it.consensus().log().last());
+        let is_slow = |other: usize| {
+            with_network(|network| network.speeds.contains_key(&(index, other)))
+                && (0..self.machines.len()).any(|it| last(it) > last(other))
+        };
         let voters = members.voters().iter().map(|voter| usize::from(voter.0));
         let mut voters: Vec<Duration> =
             voters.filter(|&voter| voter == index || !is_slow(voter)).filter_map(since).collect();
@@ -213,6 +225,7 @@ impl Cluster {
     pub(crate) fn watch(&mut self) {
         self.schedule(WATCH_INTERVAL, Event::Watch);
         (0..self.machines.len()).for_each(|index| self.check_due(index, WATCH_INTERVAL));
+        (0..self.machines.len()).for_each(|index| self.update_records(index));
         // A slow way to one member costs a majority of others no leader and no commit.
         let (is_slow, is_unpredictable) = with_network(|network| {
             let first = network.speeds.keys().next().map(|(_, to)| *to);
@@ -226,7 +239,9 @@ impl Cluster {
         let (now, limit, members) = (self.now, self.time_limit(), self.members());
         let has_deadlines = self.plan.has_deadlines && !is_slow;
         for index in 0..self.machines.len() {
+            self.check_removed(index, limit + (work - work_at_fault));
             let Some(since) = self.connected_since(index, &members).map(|it| it.max(until)) else {
+                self.machines[index].duty.owed_since.take_if(|_| is_slow);
                 continue;
             };
             let duty = &mut self.machines[index].duty;
@@ -245,6 +260,20 @@ impl Cluster {
             && now > at + limit + SLACK
         {
             self.record_violation(format!("{index} has not ended after its SIGTERM of {at:?}"));
+        }
+    }
+
+    /// Checks that a removed member ends within `limit` once the faults are over. Only one that was rejected for its lost data
+    /// has until its next call.
+    fn check_removed(&mut self, index: usize, limit: Duration) {
+        let is_due = self.is_calm && self.is_removed(id(index)) && outlives_removal(self, index);
+        let connected_at =
+            self.machines.iter().map(|it| it.duty.connected_at).fold(self.disturbance.until, Duration::max);
+        let Machine { duty, has_lost_data, .. } = &mut self.machines[index];
+        duty.removed_at = is_due.then(|| duty.removed_at.unwrap_or(self.now));
+        let limit = limit + REFUSED_BACKOFF * u32::from(*has_lost_data);
+        if duty.removed_at.is_some_and(|at| self.now > at.max(connected_at) + limit) {
+            self.record_violation(format!("{index} was removed, and still runs after {limit:?}"));
         }
     }
 
@@ -313,6 +342,17 @@ impl Cluster {
         }
     }
 
+    /// Whether a client may have exceeded `--max-buffers`. A subscriber has an equal share of that while it is used up.
+    fn may_exceed(&self, connection: &Connection, limit: usize) -> bool {
+        let (machine, unread) = (&self.machines[connection.member], connection.max_unread_bytes(self.now));
+        let shared = machine.process.as_ref().and_then(|it| it.shared());
+        connection.has_sent_much(limit)
+            || shared.map(|it| &it.connections).is_some_and(|others| {
+                let used = machine.duty.reply_bytes.max(others.buffer_usage.replies) + unread;
+                used > limit && unread > limit / (others.clients + 1)
+            })
+    }
+
     fn cause(&self, connection: &Connection) -> Option<Cause> {
         let machine = &self.machines[connection.member];
         let Some(process) = machine.process.as_ref().filter(|_| machine.life == connection.life) else {
@@ -330,7 +370,7 @@ impl Cluster {
             (Cause::End, self.is_removed(id(connection.member))),
             (Cause::Snapshot, is_standalone && has_seen(machine.duty.snapshot_at) && connection.needs_each_entry()),
             (Cause::Outage, is_standalone && has_seen(machine.duty.outage_at)),
-            (Cause::Buffers, self.limits.buffer_bytes.is_some_and(|limit| connection.may_exceed(limit, self.now))),
+            (Cause::Buffers, self.limits.buffer_bytes.is_some_and(|limit| self.may_exceed(connection, limit))),
             (Cause::Stop, process.is_stopping()),
             (Cause::OldVersion, is_standalone && connection.is_early),
             (Cause::LeaderChange, !is_standalone && may_lose_leader),

@@ -189,11 +189,12 @@ impl World {
                 Event::Fault => faults::inject_fault(cluster, &self.faults, &mut self.operators),
                 _ => cluster.handle_event(event),
             }
+            cluster.watch_swap();
         }
     }
 
-    /// Checks that the changes of members are complete. A member that was refused, for its lost data or because its
-    /// removal was not committed yet, learns of that removal only with its next attempt to connect.
+    /// Checks that the changes of members are complete. Meanwhile, [`Cluster::watch`] holds each removed member to its own
+    /// deadline.
     pub(crate) fn finish_changes(&mut self) -> Result<(), String> {
         if self.operators.is_idle() {
             let limit = REFUSED_BACKOFF + Duration::from_secs(1);

@@ -24,6 +24,8 @@ use leasekv::consensus::Term;
 /// The longest pause of a lazy client between two pieces, and before it reads.
 const LAZY_PAUSE: Duration = Duration::from_millis(120);
 const DEAF_PAUSE: Duration = Duration::from_millis(1_300);
+/// The most bytes of replies and messages that a request of a lazy subscriber causes.
+const SUBSCRIBER_REPLY_BYTES: usize = 200;
 
 /// The words of a request, beginning with the command's name.
 pub(crate) type Request = Vec<Vec<u8>>;
@@ -178,9 +180,13 @@ impl Connection {
     }
 
     /// Whether it may be the largest user of buffers that exceed `limit`. Fewer than 16 connections share them.
-    /// A subscriber that does not read may exceed its share with replies to short requests.
-    pub(crate) fn may_exceed(&self, limit: usize, now: Duration) -> bool {
-        self.is_waiting() && (self.pipeline_bytes > limit / 16 || self.has_subscribed && now < self.reads_at)
+    pub(crate) fn has_sent_much(&self, limit: usize) -> bool {
+        self.is_waiting() && self.pipeline_bytes > limit / 16
+    }
+
+    /// The most that can pile up for a subscriber that does not read; 0 for other clients.
+    pub(crate) fn max_unread_bytes(&self, now: Duration) -> usize {
+        if self.has_subscribed && now < self.reads_at { self.unanswered.len() * SUBSCRIBER_REPLY_BYTES } else { 0 }
     }
 
     fn flush(&mut self, now: Duration) {

@@ -59,6 +59,19 @@ fn a_read_waits_for_no_disk_while_other_clients_write() {
 }
 
 #[test]
+fn a_read_of_a_key_that_has_just_expired_gets_its_entry_although_another_read_follows() {
+    for number in 0..3 {
+        let mut world = quiet_world(1, Plan::default());
+        let client = clients(&mut world).1[number];
+        time_of(&mut world, client, &["SET brief v PX 5"], 1);
+        world.run_for(Duration::from_millis(10));
+        let took = time_of(&mut world, client, &["GET brief", "GET other"], 2);
+        assert!(took < Duration::from_millis(10), "client {number} waits {took:?} for one commit");
+        assert_eq!(world.replies(client), ["+OK\r\n", "$-1\r\n", "$-1\r\n"]);
+    }
+}
+
+#[test]
 fn a_pipeline_keeps_its_order_and_only_reads_behind_its_write_wait() {
     let mut world = quiet_world(1, Plan::default());
     let (_, all) = clients(&mut world);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::calm_world_of;
 use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::cluster::id;
+use crate::simulation::copies::{UNNOTICED_SYNCS, UNNOTICED_TIME, UNSTORED_TIME};
 use crate::simulation::world::{Plan, World};
 use crate::simulation::{SECOND, link_faults};
 
@@ -33,6 +34,52 @@ fn an_old_copy_of_a_directory_is_refused() {
     world.cluster.crash(leader);
     world.run_for(3 * SECOND);
     assert_eq!(world.cluster.leader_count(), 0);
+}
+
+/// Writes for `time`, with [`UNNOTICED_SYNCS`] entries.
+fn write_for(world: &mut World, time: Duration) {
+    let leader = world.cluster.leader();
+    let client = world.connect(leader);
+    for _ in 0..UNNOTICED_SYNCS {
+        world.send(client, "INCR n");
+        world.run_for(time / UNNOTICED_SYNCS);
+    }
+}
+
+/// Restarts a member with its backup. Nobody else leads, so only the write counter can reveal the copy.
+fn assert_backup_is_refused(mut world: World, index: usize) {
+    world.cluster.crash(index);
+    world.cluster.restore(index);
+    (0..3).for_each(|index| world.cluster.start(index));
+    world.run_for(2 * SECOND);
+    assert!(!world.cluster.machines[index].takes_part(world.cluster.now));
+}
+
+#[test]
+fn a_copy_of_a_running_member_is_refused_after_100_ms_or_after_ten_syncs_of_a_disk_that_was_slow() {
+    for sync in [SECOND / 1_000, SECOND / 3] {
+        let mut world = quiet_world(1, Plan::default());
+        let leader = world.cluster.leader();
+        world.cluster.set_sync(leader, sync);
+        write_for(&mut world, SECOND / 5);
+        world.cluster.repair_disk(leader);
+        world.run_for(SECOND / 2);
+        world.cluster.back_up(leader);
+        write_for(&mut world, UNNOTICED_TIME);
+        assert_backup_is_refused(world, leader);
+    }
+}
+
+#[test]
+fn a_copy_of_a_running_member_is_refused_after_a_second_even_if_all_have_lost_power() {
+    for index in 0..3 {
+        let mut world = quiet_world(1, Plan::default());
+        write_for(&mut world, 2 * SECOND);
+        world.cluster.back_up(index);
+        write_for(&mut world, UNNOTICED_TIME + UNSTORED_TIME);
+        (0..3).for_each(|index| world.cluster.crash(index));
+        assert_backup_is_refused(world, index);
+    }
 }
 
 #[test]
