@@ -250,7 +250,11 @@ impl Cluster {
 
     /// Checks a member after a step. `is_sending` says whether it is about to send its messages.
     pub(crate) fn check_step(&mut self, index: usize, is_sending: bool) {
+        self.check_rejected(index);
         let machine = &self.machines[index];
+        if machine.has_forked() {
+            return;
+        }
         let node = machine.node().expect("it has taken a step");
         let (member, consensus) = (&node.member, node.member.consensus());
         let read = self.log_reader.read(member, &mut self.coverage);
@@ -294,7 +298,6 @@ impl Cluster {
         self.machines[index].note_step();
         self.check_timekeeping(index);
         self.check_rounds(index);
-        self.check_rejected(index);
     }
 
     /// Checks that no round confirms a read which arrives after the election of a later leader.
@@ -370,8 +373,7 @@ impl Cluster {
 
     /// Returns the leader, or a random member if there is none.
     pub(crate) fn leader(&mut self) -> usize {
-        let leads = |machine: &Machine| machine.member().is_some_and(|member| member.consensus().is_leader());
-        let leader = self.machines.iter().position(leads);
+        let leader = (0..self.machines.len()).find(|index| self.leader_term(*index).is_some());
         leader.unwrap_or(self.any_machine())
     }
 
@@ -408,7 +410,7 @@ impl Cluster {
     /// The term in which a member leads; `None` if it does not.
     pub(crate) fn leader_term(&self, index: usize) -> Option<Term> {
         let consensus = self.machines[index].member()?.consensus();
-        consensus.is_leader().then(|| consensus.term())
+        (consensus.is_leader() && !self.machines[index].has_forked()).then(|| consensus.term())
     }
 
     pub(crate) fn leader_count(&self) -> usize {

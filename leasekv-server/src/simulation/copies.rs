@@ -171,10 +171,7 @@ impl Cluster {
     /// Whether the manual says that a member's backup would be rejected now, before it serves.
     pub(super) fn may_swap(&self, index: usize) -> bool {
         let machine = &self.machines[index];
-        !machine.is_off
-            && !machine.has_lost_data
-            && machine.backup.as_ref().is_some_and(|backup| !backup.may_lead_alone)
-            && self.witnesses(index).any(|peer| self.answers(peer, index))
+        !machine.is_off && !machine.has_lost_data && self.witnesses(index).any(|peer| self.answers(peer, index))
     }
 
     /// Restarts a member with its backup, until [`end_swap`](Self::end_swap).
@@ -190,13 +187,18 @@ impl Cluster {
             if self.machines[index].node().is_some_and(|node| node.peers.refused().is_some()) {
                 self.coverage.count(Case::RejectedCopy);
             }
-            self.crash(index);
-            self.log(|| format!("{index}'s latest directory is put back"));
-            self.machines[index].disk.restore(latest);
-            // Raft's checks must forget what the copy has stored, so the loss lasts beyond this start.
-            self.start(index);
-            self.machines[index].has_lost_data = false;
+            self.put_back(index, latest);
         }
+    }
+
+    /// Restarts a member with the directory that it had before it lost data.
+    pub(super) fn put_back(&mut self, index: usize, latest: OldCopy<Batch>) {
+        self.crash(index);
+        self.log(|| format!("{index}'s latest directory is put back"));
+        self.machines[index].disk.restore(latest);
+        // Raft's checks must forget what the copy has stored, so the loss lasts beyond this start.
+        self.start(index);
+        self.machines[index].has_lost_data = false;
     }
 
     /// Call this after each event, so that no copy runs beyond what the manual promises.

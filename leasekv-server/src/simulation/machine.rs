@@ -103,6 +103,12 @@ impl Machine {
         self.host.clock.true_time_at(started + time.since_epoch())
     }
 
+    /// Whether a wrong directory makes this member a sole voter. It then elects itself and commits in a log of its own, so
+    /// Raft's invariants do not apply. Its clients are still checked.
+    pub(crate) fn has_forked(&self) -> bool {
+        self.has_lost_data && self.member().is_some_and(|it| it.members().is_sole_voter())
+    }
+
     pub(crate) fn takes_part(&self, now: Duration) -> bool {
         self.node().is_some_and(|node| node.peers.takes_part(self.member_time(now)))
     }

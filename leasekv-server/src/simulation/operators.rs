@@ -64,6 +64,10 @@ impl Operators {
         let first = cluster.ready_member();
         let leader = cluster.machines[first].member().and_then(|it| it.consensus().leader());
         let index = leader.map_or(first, |id| usize::from(id.0));
+        // Requests go straight to the member here, past the session that would refuse them.
+        if cluster.machines[index].has_forked() {
+            return Err(GoalError::Waiting(format!("{index} does not serve")));
+        }
         let attempted = cluster.with_node(index, |Node { member, peers, .. }| {
             let (term, log) = (member.consensus().term(), member.consensus().log());
             let (before, commit) = (log.configuration_index(), log.commit_index());

@@ -55,7 +55,7 @@ pub(crate) enum Cause {
     Asked,
     /// The server was sent SIGTERM. If nothing else happens, its clients get the replies to all writes that take effect.
     Stop,
-    /// The server has crashed, or was removed.
+    /// The server has crashed, was removed, or is a sole voter with a wrong directory.
     End,
     /// At `--listen`: the member does not lead, or a fault may have changed the leader.
     LeaderChange,
@@ -367,7 +367,7 @@ impl Cluster {
             false => !(leads && is_undisturbed),
         };
         let causes = [
-            (Cause::End, self.is_removed(id(connection.member))),
+            (Cause::End, self.is_removed(id(connection.member)) || machine.has_forked()),
             (Cause::Snapshot, is_standalone && has_seen(machine.duty.snapshot_at) && connection.needs_each_entry()),
             (Cause::Outage, is_standalone && has_seen(machine.duty.outage_at)),
             (Cause::Buffers, self.limits.buffer_bytes.is_some_and(|limit| self.may_exceed(connection, limit))),

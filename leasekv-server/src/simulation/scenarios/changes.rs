@@ -13,7 +13,7 @@ fn plan_with_changes(members: usize) -> Plan {
 }
 
 /// Requests a membership change repeatedly until it is complete.
-fn reach_goal(world: &mut World, goal: &Goal) -> Id {
+pub(super) fn reach_goal(world: &mut World, goal: &Goal) -> Id {
     let until = world.cluster.now + 3 * SECOND;
     loop {
         match world.operators.attempt(&mut world.cluster, goal) {

@@ -12,6 +12,7 @@ mod restarts;
 mod round_trips;
 mod slow_disks;
 mod snapshots;
+mod sole_voters;
 mod turns;
 mod waits;
 mod work;
