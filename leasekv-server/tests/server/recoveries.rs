@@ -1,4 +1,4 @@
-//! Tests of a member that is recovered more than once.
+//! Tests of how `member recover` deals with former members.
 
 use crate::cluster::Cluster;
 use crate::operator::{member_command, run_with_status};
@@ -22,4 +22,13 @@ fn former_members_still_end_after_three_more_recoveries() {
         cluster.spawn(former, &[]);
         cluster.assert_leaves(former);
     }
+}
+
+#[test]
+fn a_name_that_no_longer_resolves_does_not_prevent_a_recovery() {
+    let mut cluster = Cluster::with_data(2, &[]);
+    (0..2).for_each(|position| cluster.kill(position));
+    // The label is too long for DNS, so no name server is asked.
+    let peers = format!("1={},2={}.invalid:7001", cluster.address(0), "x".repeat(64));
+    run_with_status(member_command("recover").args(["--peers", &peers, "--data"]).arg(cluster.data_dir(0)), 0);
 }

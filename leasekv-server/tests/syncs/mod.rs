@@ -117,18 +117,23 @@ fn a_file_that_is_put_back_from_the_history_is_synced() {
 
 /// Only one call fails, so a server that ignored the error, or tried again, would go on.
 fn a_failed_sync_ends_the_server_and_is_not_acknowledged() {
+    assert_sync_is_fatal("EIO", "Input/output error");
+    assert_sync_is_fatal("ENOSPC", "No space left");
+}
+
+fn assert_sync_is_fatal(error: &str, message: &str) {
     // The first start syncs the directory's parent, a segment and the header, and the directory after each of the two.
     for (call, number) in [("fsync", 1), ("fdatasync", 1), ("fsync", 2), ("fdatasync", 2), ("fsync", 3)] {
-        let (mut cluster, _trace) = traced(1, &format!("{call}:error=EIO:when={number}"));
+        let (mut cluster, _trace) = traced(1, &format!("{call}:error={error}:when={number}"));
         cluster.spawn(0, &[]);
-        assert!(!cluster.await_exit(0).success() && cluster.log(0).contains("Input/output error"), "{call} {number}");
+        assert!(!cluster.await_exit(0).success() && cluster.log(0).contains(message), "{call} {number}");
     }
-    let (mut cluster, trace) = traced(1, "fdatasync:error=EIO:when=50");
+    let (mut cluster, trace) = traced(1, &format!("fdatasync:error={error}:when=50"));
     cluster.restart(0);
     let mut client = cluster.leader_client();
     let labels = (0..50).map(|number| format!("write {number}."));
     let acknowledged = labels.take_while(|label| client.try_submit(&["SET", "key", label]).ok() == Some(Value::ok()));
     acknowledged.for_each(|label| trace.note_acknowledged(&label, 1));
     trace.check();
-    assert!(!cluster.await_exit(0).success() && cluster.log(0).contains("Input/output error"));
+    assert!(!cluster.await_exit(0).success() && cluster.log(0).contains(message));
 }
