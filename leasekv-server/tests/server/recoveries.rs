@@ -10,7 +10,8 @@ fn former_members_still_end_after_three_more_recoveries() {
     let mut learners = Vec::new();
     for _ in 0..4 {
         Vec::from_iter(cluster.running()).into_iter().for_each(|position| cluster.kill(position));
-        run_with_status(member_command("recover --data").arg(cluster.data_dir(2)), 0);
+        let mut recover = member_command(&format!("recover --listen {}", cluster.address(2)));
+        run_with_status(recover.arg("--data").arg(cluster.data_dir(2)), 0);
         cluster.restart(2);
         let learner = cluster.join();
         cluster.await_value(learner, "first", "kept");
