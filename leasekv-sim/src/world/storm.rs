@@ -2,11 +2,17 @@
 //!
 //! In real time, a storm keeps a replica's `select` from timing out, so a replica that checks its timers only after a
 //! time-out never holds an election. To preserve that, each replica gets a held retry just before its wait would end.
+//!
+//! A storm also reaches a replica in every state, even a candidate that wins within a millisecond. So throttling pauses
+//! whenever a replica sends a new kind of message, such as a request for votes or the first `ok` after an outage.
 
 use std::collections::VecDeque;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use super::simulation::STORM_RETRIES;
+use crate::protocol::message::{Body, Envelope};
+use leasekv::id::Id;
 
 /// A request belongs to a storm once it was refused this often.
 pub(super) const REFUSALS: u32 = 20;
@@ -24,12 +30,19 @@ const SHORTEST_WAIT: Duration = Duration::from_micros(900);
 const RESERVE: usize = 3;
 /// A replica has left the storm after this many retries per replica have all gone to others.
 const MISSES: usize = 16;
-/// An `ok` after this long without one indicates that the cluster has recovered.
-const OUTAGE: Duration = Duration::from_millis(500);
+/// A kind of message is new if its sender has not used it for this long. A kind is a `type` with a `leader`.
+const NEW_AFTER: Duration = Duration::from_millis(500);
+/// At most this many kinds are remembered for each replica.
+const MAX_KINDS: usize = 64;
+/// A pause in throttling releases all held retries, and lets this many more pass.
+const RETRIES_IN_PAUSE: usize = 200;
 
-/// Whether a run with so many retries and planned requests has a storm.
+/// Lets tests compare the verdicts with and without throttling.
+static IS_OFF: LazyLock<bool> = LazyLock::new(|| std::env::var_os("LEASEKV_TEST_UNTHROTTLED").is_some());
+
+/// Whether a run with so many retries and planned requests has a storm that is throttled.
 pub(crate) fn is_storm(retries: u64, requests: u32) -> bool {
-    retries >= (STORM_RETRIES as u64).max(u64::from(requests) * USUAL_RETRIES)
+    !*IS_OFF && retries >= (STORM_RETRIES as u64).max(u64::from(requests) * USUAL_RETRIES)
 }
 
 /// The retries that are held back: at most one for each request.
@@ -38,10 +51,9 @@ pub(crate) struct HeldRetries<T> {
     lanes: Vec<Lane<T>>,
     /// The serial number of the next retry.
     serial: usize,
-    /// Retries with lower serial numbers no longer wait for a time-out.
+    /// Retries with lower serial numbers are due at once.
     freed: usize,
     last_release: Duration,
-    last_ok: Duration,
 }
 
 /// The retries for one replica.
@@ -52,13 +64,16 @@ struct Lane<T> {
     in_storm_until: usize,
     last_release: Duration,
     due: Duration,
+    /// The `type`, `leader` and time of the replica's last message of each kind, newest first.
+    kinds: Vec<(String, Id, Duration)>,
 }
 
 impl<T> HeldRetries<T> {
     pub(crate) fn new(replicas: usize) -> Self {
         let zero = Duration::ZERO;
-        let lane = |_| Lane { retries: VecDeque::new(), in_storm_until: 0, last_release: zero, due: zero };
-        HeldRetries { lanes: (0..replicas).map(lane).collect(), serial: 0, freed: 0, last_release: zero, last_ok: zero }
+        let lane =
+            |_| Lane { retries: VecDeque::new(), in_storm_until: 0, last_release: zero, due: zero, kinds: Vec::new() };
+        HeldRetries { lanes: (0..replicas).map(lane).collect(), serial: 0, freed: 0, last_release: zero }
     }
 
     pub(crate) fn hold(&mut self, to: usize, retry: T) {
@@ -75,12 +90,23 @@ impl<T> HeldRetries<T> {
         }
     }
 
-    /// Frees all held retries, unless the `ok` is one of many that pass the storm by, as when only gets are refused.
-    pub(crate) fn note_ok(&mut self, now: Duration, was_in_storm: bool) {
-        if was_in_storm || now >= self.last_ok + OUTAGE {
-            self.freed = self.serial;
+    pub(crate) fn note_message<P>(&mut self, from: usize, message: &Envelope<'_, P>, now: Duration) {
+        let lane = &mut self.lanes[from];
+        // Even a usual message may begin a short state, such as waiting for a commit.
+        if matches!(message.body, Body::Unicast(..) | Body::Broadcast(_)) {
+            lane.due = now;
         }
-        self.last_ok = now;
+        let known = lane.kinds.iter().position(|(kind, leader, _)| *kind == message.kind && *leader == message.leader);
+        let last_sent = known.map(|at| lane.kinds.remove(at).2);
+        lane.kinds.insert(0, (message.kind.to_string(), message.leader, now));
+        lane.kinds.truncate(MAX_KINDS);
+        if last_sent.is_none_or(|time| now >= time + NEW_AFTER) {
+            self.pause_throttling();
+        }
+    }
+
+    pub(crate) fn pause_throttling(&mut self) {
+        self.freed = self.serial + RETRIES_IN_PAUSE;
     }
 
     /// When the next retry is due, and for which replica.
@@ -92,8 +118,9 @@ impl<T> HeldRetries<T> {
         });
         let heads = self.lanes.iter().enumerate().filter_map(|(replica, lane)| {
             let &(serial, _) = lane.retries.front()?;
-            let is_quick = serial < self.freed || needs_refill && lane.retries.len() == longest;
-            Some((if is_quick { lane.due.min(self.last_release + QUICK_PACE) } else { lane.due }, serial, replica))
+            let is_quick = needs_refill && lane.retries.len() == longest;
+            let due = if is_quick { lane.due.min(self.last_release + QUICK_PACE) } else { lane.due };
+            Some((if serial < self.freed { Duration::ZERO } else { due }, serial, replica))
         });
         heads.min().map(|(due, _, replica)| (due, replica))
     }

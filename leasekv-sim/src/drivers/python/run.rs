@@ -334,7 +334,7 @@ impl<'o> Driver<'o> {
                 None => deadline,
             };
             let (replica_at, replica) = self.next_replica();
-            let (retry_at, retry_to) = self.held.next_due().unwrap_or((Duration::MAX, 0));
+            let retry_at = self.held.next_due().map_or(Duration::MAX, |(due, _)| due);
             let next = event_at.min(inbox_at).min(fires_at).min(replica_at).min(retry_at);
             let is_replayed = self.replay.as_ref().is_some_and(|it| it.gap.is_some() || next.max(self.now) >= it.until);
             if is_replayed || self.console.as_ref().is_some_and(|it| it.borrow().has_quit) {
@@ -358,10 +358,7 @@ impl<'o> Driver<'o> {
                     oversleep.draw();
                 }
             } else if retry_at == next {
-                if let Some((mid, bytes, number)) = self.held.release(retry_to, self.now) {
-                    self.simulation.note_still_held(mid);
-                    self.post(retry_to, bytes, number, Duration::ZERO);
-                }
+                self.release_retries();
             } else {
                 turns += 1;
                 if turns > MAX_TURNS {
@@ -371,6 +368,16 @@ impl<'o> Driver<'o> {
             }
         }
         Ok(())
+    }
+
+    /// Sends the held retries that are due.
+    fn release_retries(&mut self) {
+        while let Some((_, to)) = self.held.next_due().filter(|(due, _)| *due <= self.now)
+            && let Some((mid, bytes, number)) = self.held.release(to, self.now)
+        {
+            self.simulation.note_still_held(mid);
+            self.post(to, bytes, number, Duration::ZERO);
+        }
     }
 
     fn show_progress(&self, context: &mut RunContext<'_>) {
@@ -583,10 +590,16 @@ impl<'o> Driver<'o> {
             };
             Some((to, Arc::from(&*envelope.kind)))
         });
-        if let Ok(Body::Answer(answer)) = decoded.as_ref().map(|envelope| &envelope.body)
-            && answer.kind == AnswerKind::Ok
-        {
-            self.held.note_ok(self.now, Mid::parse(&answer.mid).is_some_and(|mid| self.simulation.is_in_storm(mid)));
+        if let Ok(envelope) = &decoded {
+            self.held.note_message(from, envelope, self.now);
+            if let Body::Answer(answer) = &envelope.body
+                && answer.kind == AnswerKind::Ok
+                && Mid::parse(&answer.mid).is_some_and(|mid| self.simulation.is_in_storm(mid))
+            {
+                self.held.pause_throttling();
+            }
+            // Without throttling, these retries would be ahead of the message.
+            self.release_retries();
         }
         let input = match decoded {
             Err(DecodeError::Unreadable(why)) => Input::Unreadable(from, why),
