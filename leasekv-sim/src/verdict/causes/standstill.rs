@@ -21,6 +21,8 @@ pub(super) const BEFORE_KILL: Duration = Duration::from_millis(500);
 pub(super) const NEAR: Duration = Duration::from_secs(2);
 /// A request is refused persistently if it gets this many `fail`s.
 const MIN_FAILS: u64 = 20;
+/// A replica that refuses an attempt does so within this time.
+const REFUSAL_TIME: Duration = Duration::from_secs(1);
 /// At most this many waiting puts are searched for in the messages.
 const MAX_FOLLOWED: usize = 10;
 
@@ -158,7 +160,10 @@ fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, waiting: &[(Duration, u
     let stuck = |lasting| {
         let had_time = |id, time| is_usable(id) || input.was_down(id, Duration::MAX) && reading.is_led(id, time, NEAR);
         let at_leader = puts.iter().filter(|&&(put, (time, id))| {
-            put.fails == 0 && !input.is_in_flight(time) && had_time(id, time) && reading.is_led(id, time, lasting)
+            (put.fails == 0 || is_left_open(input, put))
+                && !input.is_in_flight(time)
+                && had_time(id, time)
+                && reading.is_led(id, time, lasting)
         });
         at_leader.take(MAX_FOLLOWED).find_map(|(put, _)| replication::why_stuck(input, reading, put))
     };
@@ -229,10 +234,17 @@ fn ignored(input: &RuleInput<'_>, reading: &Reading<'_>, number: u32) -> Option<
     })
 }
 
+/// Whether the last attempt of a request without an `ok` got no answer at all. Earlier `fail`s, as during an election,
+/// are then not what holds it up.
+fn is_left_open(input: &RuleInput<'_>, request: &Request) -> bool {
+    !request.is_refused && request.received.is_some_and(|(time, _)| time + REFUSAL_TIME < input.duration)
+}
+
 /// Reports requests that got `fail` again and again and never `ok`, and what they have in common.
 pub(super) fn repeated_fails(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let requests = &input.observed.exchange.as_ref()?.requests;
-    let refused: Vec<&Request> = requests.iter().filter(|it| it.fails >= MIN_FAILS && it.ok.is_none()).collect();
+    let refused: Vec<&Request> =
+        requests.iter().filter(|it| it.fails >= MIN_FAILS && it.ok.is_none() && !is_left_open(input, it)).collect();
     let (first, (time, by)) = refused.iter().filter_map(|it| Some((it, it.first_fail?))).min_by_key(|it| it.1)?;
     // If nothing succeeds any more and nobody leads, the fails are only a symptom.
     let goes_on = requests.iter().any(|it| it.ok.is_some_and(|(ok, _)| ok > time));

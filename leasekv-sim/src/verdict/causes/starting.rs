@@ -9,7 +9,7 @@ use crate::protocol::stderr;
 use crate::record::observed::{Death, ObservedReplica};
 use leasekv::id::Id;
 
-/// A replica counts as slow to start if it takes this long to send its `hello`.
+/// A replica counts as slow to start if its `hello` comes after the clients begin, and this long after a peer's message.
 const SLOW_START: Duration = Duration::from_secs(1);
 
 /// Finds replicas that died before sending their startup message (`hello`).
@@ -148,10 +148,15 @@ pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Diagnosis> {
     late.sort_by_key(|(_, _, early, _)| *early);
     let (first, hello, early, by) = late.first()?;
     let ids: Vec<Id> = late.iter().map(|it| it.0.id).collect();
-    let speaker = input.observed.replicas.iter().any(|it| it.id == *by);
-    let is_hasty = speaker && hello.saturating_sub(first.started) < SLOW_START;
-    let advice = "wait a second before the first message after the hello";
-    let guess = is_hasty.then(|| Guess::new("the others only need time to start", advice));
+    let speaker = input.observed.replicas.iter().find(|it| it.id == *by);
+    let is_hasty = speaker.is_some() && *hello < input.config.start_wait.max(*early + SLOW_START);
+    let last_hello = late.iter().map(|it| it.1).max()?;
+    let wait = match last_hello.saturating_sub(speaker.and_then(|it| it.hello).unwrap_or(*early)).as_secs() {
+        0 => "a second".to_owned(),
+        whole => format!("{} seconds", whole + 1),
+    };
+    let advice = format!("wait {wait} before the first message after the hello");
+    let guess = is_hasty.then(|| Guess::new("the others only need time to start", &advice));
     let text = match is_hasty {
         true => format!(
             "replica {by} sent a message too early: to {} at {}, whose hello came at {}. A replica that is sent a \

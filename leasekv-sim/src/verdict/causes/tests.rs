@@ -166,6 +166,25 @@ fn a_missing_or_late_hello_is_reported_before_its_consequences() {
 }
 
 #[test]
+fn a_peer_is_advised_to_wait_also_if_all_start_slowly() {
+    // The sender's hello, its message, and the receiver's hello. The clients begin at 5 s.
+    for (times, expected) in [
+        ([1_500, 1_700, 1_800], "wait a second before"),
+        ([1_100, 1_300, 2_600], "wait 2 seconds before"),
+        ([100, 1_200, 8_000], "sent its hello too late"),
+    ] {
+        let [sender, message, receiver] = times.map(Duration::from_millis);
+        let found = diagnose(|scene| {
+            scene.observed.replicas[0].hello = Some(sender);
+            scene.observed.replicas[4].hello = Some(receiver);
+            scene.observed.replicas[4].contacted_before_hello = Some((message, Id(0)));
+            scene.evidence.deaths = vec!["replica 0004 counts as dead".to_owned()];
+        });
+        assert!(found[0].text().contains(expected), "{}", found[0].text());
+    }
+}
+
+#[test]
 fn a_replica_that_does_not_come_back_is_named_if_it_had_the_time() {
     let silent = |started: u64| {
         diagnose(|scene| {
@@ -395,6 +414,10 @@ impl Script {
 
     /// Diagnoses a wrong answer of 0001 at 9 s, which should have had the value of put #0.
     fn read_wrongly(&self, origin: Origin) -> Diagnosis {
+        self.read_wrongly_naming(Id(1), origin)
+    }
+
+    fn read_wrongly_naming(&self, named_leader: Id, origin: Origin) -> Diagnosis {
         let mut found = diagnose(|scene| {
             scene.counters.incorrect = 1;
             scene.observed.last_put = Some(s(8));
@@ -406,13 +429,29 @@ impl Script {
                 origin,
                 expected_put: 0,
                 acknowledged: self.0.requests[0].ok,
-                named_leader: Id(1),
+                named_leader,
                 leader: Some(Id(1)),
                 is_first: true,
             });
         });
         found.remove(0)
     }
+}
+
+#[test]
+fn only_a_replica_that_does_not_lead_is_told_to_redirect_gets() {
+    let is_told =
+        |script: &Script| script.read_wrongly_naming(Id::UNKNOWN, Origin::Empty).text().contains("only the leader");
+    let mut script = Script::default();
+    script.elect(1_000, 0, 1, &[1, 2, 3, 4]);
+    let entry = script.put(2_000, 0, true);
+    script.append(2_000, 0, &[1, 2, 3, 4], [1, 0, 0], &entry);
+    assert!(is_told(&script), "it follows");
+    script.elect(7_000, 1, 2, &[2, 3, 4]);
+    script.append(7_100, 1, &[2, 3, 4], [2, 1, 1], &json!([]));
+    assert!(!is_told(&script), "it leads");
+    script.elect(8_000, 2, 3, &[1, 3, 4]);
+    assert!(is_told(&script), "it has stepped down");
 }
 
 fn guessed_story(cause: &Diagnosis) -> Vec<&str> {

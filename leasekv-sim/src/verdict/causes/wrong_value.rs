@@ -202,7 +202,7 @@ fn explain(
         _ if restarted.contains(&wrong.by) => {
             (format!("; {} had restarted", format_replicas(&restarted)), Some(lost_in_restart()))
         }
-        _ if wrong.named_leader != wrong.by => {
+        _ if wrong.named_leader != wrong.by && !is_from_leader(put.map(|it| it.0), wrong) => {
             let advice = "only the leader may answer a get; others must redirect";
             let guess =
                 Guess::new(&format!("{} was not the leader", wrong.by), advice).claiming(Claim::FollowerAnswersGets);
@@ -210,6 +210,16 @@ fn explain(
         }
         _ => (String::new(), put.and_then(|(reading, put)| Some(reading.guess(missed(input, reading, put, wrong)?)))),
     }
+}
+
+/// Whether the replica acted as a leader among its peers when it answered. Its answer may name another `leader` all the
+/// same, for example one that it has copied from the request.
+fn is_from_leader(reading: Option<&Reading<'_>>, wrong: &WrongValue) -> bool {
+    let Some(reading) = reading else { return wrong.leader == Some(wrong.by) };
+    reading.reign_of(wrong.by, wrong.time).is_some_and(|reign| {
+        let mut later = reading.during(reign.until, wrong.time).iter();
+        !later.any(|it| it.role == Role::Asks || it.role == Role::Leads && it.from != wrong.by)
+    })
 }
 
 /// Explains a get that saw a put whose client was still waiting.
