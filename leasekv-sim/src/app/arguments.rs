@@ -151,8 +151,7 @@ pub struct Options {
     )]
     pub(super) jobs: Option<u64>,
 
-    /// With --runs: the directory for the trace of the worst run of each kind of failure. With
-    /// --shrink: for the smaller config
+    /// The directory for the traces of failed runs, and for the smaller config of --shrink
     #[arg(long, value_name = "DIR", default_value = "failed-runs", help_heading = "Tests and runs")]
     pub(super) keep: PathBuf,
 

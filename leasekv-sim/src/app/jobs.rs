@@ -38,7 +38,7 @@ pub struct RunSettings<'p> {
     /// Whether to print the simulator's notes about what happens during a run.
     pub show_notes: bool,
     pub show_output: bool,
-    /// Whether to keep the traces of failed runs.
+    /// Whether to keep the traces of failed runs in virtual time, too, and to record the replicas' states for them.
     pub keep_failed: bool,
     /// Where to keep the replicas' data directories. With `None`, they are deleted after the run.
     pub directories: Option<&'p Path>,
@@ -58,7 +58,7 @@ pub struct FinishedRun {
     pub circumstances: Invocation,
     /// The files that were written, and errors while writing.
     pub written: Written,
-    /// The run's trace. Present only if the run failed and `RunSettings::keep_failed` is set.
+    /// The run's trace. Present only if the run failed, in real time or with `RunSettings::keep_failed`.
     pub trace: Option<Trace>,
 }
 
@@ -275,7 +275,7 @@ fn run_one(
         written.note("history", target.write(|to| history::write(events, to)));
     }
     let went_wrong = report.complete && !(report.earns_credit() && violations.is_empty());
-    let keep = settings.keep_failed && went_wrong;
+    let keep = went_wrong && (settings.keep_failed || !circumstances.is_virtual);
     let mut trace = None;
     if keep || task.trace_files.are_wanted() {
         let mut compiled = compile(&report, recording, violations.clone(), &circumstances);

@@ -10,6 +10,7 @@
 //! | [`jobs`] | distributes runs over threads |
 //! | [`again`] | checks that failed runs of Python replicas are reproducible |
 //! | [`worst_runs`] | keeps the worst failed run of each kind |
+//! | `kept_traces` | saves the traces of failed runs, and removes old ones |
 //! | [`shrink`] | `--shrink`: makes a failing run smaller |
 //! | [`perform`] | executes a batch of runs in virtual time, and shows a summary at the end |
 //! | [`seeds`] | the seeds that the user has selected |
@@ -40,6 +41,7 @@ pub mod cli;
 pub mod configs;
 pub mod disk;
 pub mod jobs;
+mod kept_traces;
 pub mod merge;
 pub mod narrator;
 pub mod output_files;

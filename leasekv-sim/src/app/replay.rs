@@ -32,8 +32,12 @@ pub fn names_other_replica(command: &str) -> bool {
 
 /// Returns the shell command that turns a trace file into an HTML page.
 pub fn report_command(trace: &Path) -> String {
-    let trace = quoted(&trace.display().to_string());
-    format!("{} --from {trace} --report report.html", program())
+    format!("{} --report report.html", load_command(trace))
+}
+
+/// Like [`report_command`]. The caller must append `--report`.
+pub(super) fn load_command(trace: &Path) -> String {
+    format!("{} --from {}", program(), quoted(&trace.display().to_string()))
 }
 
 fn command_of(program: &str, config_argument: &str, replica: Option<&str>, options: &str, is_virtual: bool) -> String {

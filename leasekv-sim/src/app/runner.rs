@@ -2,6 +2,7 @@
 //!
 //! If an output file cannot be written, the error is reported at the end. It must never affect a run's result.
 
+use std::path::PathBuf;
 use std::time::Instant;
 
 use super::again;
@@ -10,8 +11,8 @@ use super::jobs::{FinishedRun, News, RunSettings, run_all_looking};
 use super::narrator;
 use super::output_files::{IncrementalFile, Written};
 use super::plan::{Plan, ReplicaMode, Task};
-use super::program;
 use super::worst_runs::WorstRuns;
+use super::{kept_traces, program, replay};
 use crate::drivers::python::debugger::Breakpoint;
 use crate::drivers::python::run::Look;
 use crate::drivers::real::processes::RunContext;
@@ -64,7 +65,7 @@ pub fn run(plan: Plan) -> Result<Outcome, String> {
     run_keeping(plan, true)
 }
 
-/// Like [`run`]. `keeps_source` tells whether the kept traces of a series may quote the program.
+/// Like [`run`]. `keeps_source` tells whether the kept traces may quote the program.
 pub(super) fn run_keeping(plan: Plan, keeps_source: bool) -> Result<Outcome, String> {
     // A series shows only the worst failure of each kind in full, and `again` watches those.
     let look = if plan.is_repeated { Look::Places } else { Look::Variables };
@@ -138,7 +139,9 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
         },
         replicas: &plan.replicas,
         json: plan.outputs.json.map(IncrementalFile::new),
-        worst_runs: WorstRuns::new(plan.failed_runs_directory),
+        worst_runs: WorstRuns::new(plan.failed_runs_directory.clone()),
+        failed_runs_directory: plan.failed_runs_directory,
+        total,
         keeps_source,
         failed: Vec::new(),
         complete: 0,
@@ -270,7 +273,10 @@ struct ResultCollector<'p> {
     replicas: &'p ReplicaMode,
     json: Option<IncrementalFile>,
     worst_runs: WorstRuns,
-    /// Whether the traces of the worst runs may quote the program.
+    failed_runs_directory: PathBuf,
+    /// The number of planned runs.
+    total: usize,
+    /// Whether kept traces may quote the program.
     keeps_source: bool,
     /// Failed runs of Python replicas in a series. The worst ones are rerun later.
     failed: Vec<again::FailedRun>,
@@ -302,10 +308,15 @@ impl ResultCollector<'_> {
     }
 
     /// Prints a finished run, and records its results for the summary and the output files.
-    fn record(&mut self, finished: FinishedRun, causes: &[Diagnosis], terminal: &mut Terminal) {
+    fn record(&mut self, mut finished: FinishedRun, causes: &[Diagnosis], terminal: &mut Terminal) {
         let violation = finished.violation();
         let was_interrupted = finished.was_interrupted();
-        self.show(&finished, causes, terminal);
+        let keeps_source = self.keeps_source;
+        let allowed = |trace| if keeps_source { trace } else { without_source::trace(&trace) };
+        let kept = finished.trace.take_if(|_| !self.is_repeated).and_then(|trace| {
+            kept_traces::save_recent(&self.failed_runs_directory, &finished.report, allowed(trace), self.total)
+        });
+        self.show(&finished, causes, kept, terminal);
         let FinishedRun { task, report, broken_invariant, violations, circumstances, written, trace, aborted } =
             finished;
         self.written.merge(written);
@@ -331,9 +342,8 @@ impl ResultCollector<'_> {
         {
             self.failed.push(again::FailedRun { task: task.with_seed(task.seed), digest: again::digest(trace) });
         }
-        if let Some(trace) = trace.filter(|_| self.is_repeated) {
+        if let Some(trace) = trace.map(allowed) {
             let cause = output::cause(&report, violations.first());
-            let trace = if self.keeps_source { trace } else { without_source::trace(&trace) };
             self.worst_runs.record(&report, &cause, &trace, &mut self.written);
         }
         let mut sample = Sample::of(&report, broken_invariant.as_ref());
@@ -358,7 +368,8 @@ impl ResultCollector<'_> {
         &mut self.sweeps[position]
     }
 
-    fn show(&mut self, finished: &FinishedRun, causes: &[Diagnosis], terminal: &mut Terminal) {
+    /// `kept` is the path of the run's trace.
+    fn show(&mut self, finished: &FinishedRun, causes: &[Diagnosis], kept: Option<PathBuf>, terminal: &mut Terminal) {
         let (report, paint) = (&finished.report, self.paint);
         if let Some(what) = &finished.broken_invariant {
             terminal.text(format!("VIOLATION {what}\n"));
@@ -378,10 +389,13 @@ impl ResultCollector<'_> {
         let (found, told) = (finished.violations.first(), self.told.take().unwrap_or(Told::All));
         let is_grouped = self.is_suite && !self.is_repeated && finished.broken_invariant.is_none();
         let cause = report.main_cause().and(causes.first()).filter(|_| is_grouped);
+        let load = kept.as_deref().map(replay::load_command);
         if let Some(first) = cause.and_then(|it| self.repeats.add(&report.config.name, it)) {
-            return terminal.text(format!("{} as for {first}\n", paint.bad("Why: ")));
+            let see = load.map_or_else(String::new, |command| why::see(&command, paint));
+            return terminal.text(format!("{} as for {first}\n{see}", paint.bad("Why: ")));
         }
-        terminal.text(why::explanation((report, causes), found, &finished.circumstances.command, told, paint));
+        let command = load.as_ref().unwrap_or(&finished.circumstances.command);
+        terminal.text(why::explanation((report, causes), found, command, told, paint));
     }
 
     fn show_verdict(

@@ -220,7 +220,7 @@ impl Search<'_, '_> {
     }
 
     fn save(&self, scenario: &Scenario) -> Result<(), String> {
-        (self.path.parent().map_or(Ok(()), fs::create_dir_all))
+        (self.path.parent().map_or(Ok(()), super::kept_traces::create_directory))
             .and_then(|()| fs::write(&self.path, scenario.config_file(&self.task.config, self.task.seed)))
             .map_err(|error| format!("{} cannot be written: {error}", self.path.display()))
     }

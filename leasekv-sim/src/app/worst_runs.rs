@@ -1,16 +1,13 @@
 //! Saves traces of failed runs. For each kind of failure, only the worst run's trace is kept.
-//!
-//! Trace files are written atomically.
 
-use std::fs::{self, File};
-use std::io::{self, BufWriter};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
 
 use super::output_files::Written;
-use super::{replay, shrink};
+use super::{kept_traces, replay, shrink};
 use crate::config::Metric;
 use crate::show::failure_kinds::{self, FailureKind};
-use crate::trace::{Trace, file};
+use crate::trace::Trace;
 use crate::verdict::report::Report;
 use crate::verdict::samples::Sweep;
 
@@ -39,7 +36,7 @@ impl WorstRuns {
 
     /// Records a run that failed with the error message `message`. Among runs that fail in the same way, saves the
     /// trace of the one with the most failed requests. In a tie, the run with more messages is chosen.
-    pub fn record(&mut self, report: &Report, message: &str, trace: &Trace, written: &mut Written) {
+    pub fn record(&mut self, report: &Report, message: &str, trace: &Trace, _written: &mut Written) {
         let mut description = failure_kinds::describe(message);
         let cause = report.main_cause();
         let mut group_key = cause.map_or_else(|| failure_kinds::normalize(message), failure_kinds::group_key);
@@ -84,14 +81,9 @@ impl WorstRuns {
         }
         *worst = WorstRun { badness, can_shrink: shrink::applies_to(report) };
         (kind.worst_seed, kind.description) = (report.seed, description);
-        let path = self.directory.join(format!("{config}.seed-{}.jsonl", report.seed));
-        match save_atomically(&self.directory, &path, trace) {
-            Ok(()) => {
-                let before = kind.trace.replace(path);
-                // Ignore an error: a trace that cannot be removed only takes up space.
-                before.into_iter().for_each(|it| drop(fs::remove_file(it)));
-            }
-            Err(error) => written.note("", Err(format!("{}: {error}", path.display()))),
+        if let Some(path) = kept_traces::save(&self.directory, report, trace) {
+            // Ignore an error: a trace that cannot be removed only takes up space.
+            kind.trace.replace(path).into_iter().for_each(|before| drop(fs::remove_file(before)));
         }
     }
 
@@ -121,17 +113,4 @@ impl WorstRuns {
             false => format!("Find a smaller run that fails in the same way:\n{commands}"),
         }
     }
-}
-
-/// Saves a trace atomically, so that `path` never holds a partial file.
-fn save_atomically(directory: &Path, path: &Path, trace: &Trace) -> io::Result<()> {
-    fs::create_dir_all(directory)?;
-    let temporary = path.with_extension("part");
-    let written = File::create(&temporary)
-        .and_then(|to| file::write(trace, &mut BufWriter::new(to)))
-        .and_then(|()| fs::rename(&temporary, path));
-    if written.is_err() {
-        drop(fs::remove_file(&temporary));
-    }
-    written
 }

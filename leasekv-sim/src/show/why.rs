@@ -32,12 +32,7 @@ pub(crate) fn explanation(
     let promise = found.filter(|found| found.kind == "invariant");
     let main = report.main_cause().and(causes.first());
     let time_ns = promise.map(|it| it.time_ns).or(main.and_then(Diagnosis::seen_ns)).or(found.map(|it| it.time_ns));
-    let mut end = format!(
-        "{} {}\n{} {command} --report report.html\n",
-        paint.bad("When:"),
-        when(report, time_ns),
-        paint.bad("See: ")
-    );
+    let mut end = format!("{} {}\n{}", paint.bad("When:"), when(report, time_ns), see(command, paint));
     if let Some(option) = main.and_then(Diagnosis::break_option) {
         end += &format!("{} {command} {option}\n", paint.bad("Debug:"));
     }
@@ -59,6 +54,11 @@ pub(crate) fn explanation(
         all.lines().count() <= MAX_LINES && all.split_whitespace().count() <= MAX_WORDS
     };
     format!("{start}{}{end}", body(main, fits, paint))
+}
+
+/// The line that suggests a report. `command` repeats the run, or loads its trace.
+pub(crate) fn see(command: &str, paint: Paint) -> String {
+    format!("{} {command} --report report.html\n", paint.bad("See: "))
 }
 
 /// The fact, what was seen, and the guesses. With an excerpt, only as many findings are told as `fits` allows.

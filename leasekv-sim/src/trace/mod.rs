@@ -11,6 +11,7 @@
 //! | [`validate`] | checks whether records are consistent |
 //! | [`run_results`] | reads the output of `--json` |
 //! | [`results`] | the results of a run as one JSON object, for `--json` and for a trace's last line |
+//! | `shorten` | limits the size of a trace |
 //! | `without_source` | removes source code and variables from traces and results |
 //!
 //! This module must not depend on the replica's code, except for the formats of its messages and state reports
@@ -22,6 +23,7 @@ pub mod record;
 pub mod recording;
 pub mod results;
 pub mod run_results;
+pub(crate) mod shorten;
 pub mod validate;
 pub(crate) mod without_source;
 

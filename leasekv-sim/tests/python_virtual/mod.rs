@@ -155,7 +155,7 @@ fn failures_of_many_seeds_are_summed_up_with_the_commands_that_repeat_them() {
     assert!(!said.contains("differently"), "{said}");
     assert_eq!(output.status.code(), Some(1));
     let kept = fs::read_dir(folder.path().join("failed-runs")).unwrap();
-    assert_eq!(kept.count(), 1, "one kind of failure");
+    assert_eq!(kept.count(), 2, "one kind of failure, and .gitignore");
 }
 
 fn a_failure_that_the_seed_does_not_repeat_is_marked() {

@@ -67,7 +67,7 @@ exec "$ECHO" "$@""#;
     let suggested: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("  ./run --from ")).collect();
     assert_eq!(suggested.len(), 2, "{text}");
     let kept = fs::read_dir(bench.path("failed-runs")).unwrap().count();
-    assert_eq!(kept, suggested.len());
+    assert_eq!(kept, suggested.len() + 1, "the traces and .gitignore");
     for command in suggested {
         let arguments: Vec<&str> = command.split(' ').collect();
         let drawn = child::command(simulator())

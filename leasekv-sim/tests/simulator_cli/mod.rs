@@ -8,6 +8,7 @@ mod course_fidelity;
 mod draws;
 mod endings;
 mod files;
+mod kept;
 mod many;
 mod messages;
 mod runs;

@@ -76,8 +76,7 @@ fn a_stand_in_without_replication_fails_and_every_file_is_well_formed() {
         "## Over Time",
         "\nWhy:  ",
         "\nWhen: at ",
-        "\nSee:  ./run -r ",
-        "short.json --seed 5 --report report.html\n",
+        "\nSee:  ./run --from failed-runs/recent/short.seed-5.jsonl --report report.html\n",
     ] {
         assert!(text.contains(part), "{part:?} in {text}");
     }

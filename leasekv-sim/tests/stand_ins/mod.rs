@@ -216,6 +216,8 @@ fn play(directory: &Path, program: &Path, events: &str, time: Clock) -> (Value, 
         .arg(path("short.json"))
         .arg("--replica")
         .arg(program)
+        .arg("--keep")
+        .arg(path("failed-runs"))
         .args((time == Clock::Virtual).then_some("--virtual"))
         .args(["--seed", "1", "--json"])
         .arg(path("run.json"))

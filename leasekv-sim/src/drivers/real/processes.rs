@@ -117,10 +117,11 @@ impl std::error::Error for RunError {}
 ///
 /// If the replicas cannot be started, or the sockets cannot be created.
 pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, Option<Recording>), RunError> {
-    run_diagnosed(spec, context).map(|((report, _), recording)| (report, recording))
+    run_diagnosed(spec, context).map(|((report, _), recording)| (report, recording.filter(|_| spec.keep_recording)))
 }
 
-/// Like [`run`], and also returns the diagnoses.
+/// Like [`run`], and also returns the diagnoses. The run cannot be repeated, so messages and output are always recorded.
+/// Only `keep_recording` asks for the replicas' states, because printing them slows the replicas down.
 pub(crate) fn run_diagnosed(
     spec: &RunSpec<'_>,
     context: &mut RunContext<'_>,
@@ -139,7 +140,7 @@ pub(crate) fn run_diagnosed(
     let states = spec.keep_recording.then(StateLines::new);
     let lines = spec.show_output.then(|| context.terminal.lines());
     let ids = (0..roster.replicas()).map(|at| roster.replica(at));
-    let outputs = Outputs::new(ids, lines.as_ref(), spec.keep_recording);
+    let outputs = Outputs::new(ids, lines.as_ref(), true);
     let mut processes = Vec::with_capacity(ports.len());
     for (index, &port) in ports.iter().enumerate() {
         let others = (0..roster.replicas()).filter(|&other| other != index);
@@ -160,9 +161,7 @@ pub(crate) fn run_diagnosed(
     }
     let mut simulation = Simulation::new(Arc::clone(&spec.config), spec.seed, true);
     simulation.keep_payloads();
-    if spec.keep_recording {
-        simulation.enable_journal();
-    }
+    simulation.enable_journal();
     let mut driver = Driver {
         simulation,
         roster,
@@ -196,10 +195,9 @@ pub(crate) fn run_diagnosed(
     driver.terminal.end_progress();
     result.map_err(RunError::System)?;
     let mut simulation = driver.simulation;
-    let recording = simulation.take_journal().zip(states);
     let printed = outputs.printed();
-    let recording = recording.map(|(journal, states)| {
-        let states = states.into_states(&roster);
+    let recording = simulation.take_journal().map(|journal| {
+        let states = states.map_or_else(Vec::new, |states| states.into_states(&roster));
         let (output, output_left_out) = outputs.into_kept();
         Recording { output, output_left_out, ..Recording::new(journal, states, |_, _, payload| to_raw_json(payload)) }
     });
