@@ -13,7 +13,7 @@
 //! | [`client`] | the clients' requests, and their reactions to answers | send anything |
 //! | [`network`] | which messages are lost or blocked | deliver anything |
 //! | [`message_faults`] | which messages are delayed or duplicated | deliver anything |
-//! | `storm` | when the retries of a storm are passed on | delay a message between replicas |
+//! | `storm` | when the retries of a storm are passed on | drop or reorder messages between replicas |
 //! | [`schedule`] | the times of requests and events | depend on what they do |
 //! | [`put_tracker`] | detects puts acknowledged before a quorum could have confirmed them | influence anything |
 //! | [`observer`] | collects observations that help to explain the result | influence anything |

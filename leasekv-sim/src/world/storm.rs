@@ -36,6 +36,9 @@ const NEW_AFTER: Duration = Duration::from_millis(500);
 const MAX_KINDS: usize = 64;
 /// A pause in throttling releases all held retries, and lets this many more pass.
 const RETRIES_IN_PAUSE: usize = 200;
+/// If a message to a peer releases held retries, they get this long to spread before it arrives. They have piled up at
+/// some replicas, so a candidate could otherwise win with the others' votes before it has seen a single get.
+const HEAD_START: Duration = Duration::from_millis(3);
 
 /// Lets tests compare the verdicts with and without throttling.
 static IS_OFF: LazyLock<bool> = LazyLock::new(|| std::env::var_os("LEASEKV_TEST_UNTHROTTLED").is_some());
@@ -53,6 +56,8 @@ pub(crate) struct HeldRetries<T> {
     serial: usize,
     /// Retries with lower serial numbers are due at once.
     freed: usize,
+    /// No message between replicas may arrive before this time.
+    pub(crate) head_start_until: Duration,
     last_release: Duration,
 }
 
@@ -73,7 +78,13 @@ impl<T> HeldRetries<T> {
         let zero = Duration::ZERO;
         let lane =
             |_| Lane { retries: VecDeque::new(), in_storm_until: 0, last_release: zero, due: zero, kinds: Vec::new() };
-        HeldRetries { lanes: (0..replicas).map(lane).collect(), serial: 0, freed: 0, last_release: zero }
+        HeldRetries {
+            lanes: (0..replicas).map(lane).collect(),
+            serial: 0,
+            freed: 0,
+            head_start_until: zero,
+            last_release: zero,
+        }
     }
 
     pub(crate) fn hold(&mut self, to: usize, retry: T) {
@@ -92,8 +103,9 @@ impl<T> HeldRetries<T> {
 
     pub(crate) fn note_message<P>(&mut self, from: usize, message: &Envelope<'_, P>, now: Duration) {
         let lane = &mut self.lanes[from];
+        let is_to_peer = matches!(message.body, Body::Unicast(..) | Body::Broadcast(_));
         // Even a usual message may begin a short state, such as waiting for a commit.
-        if matches!(message.body, Body::Unicast(..) | Body::Broadcast(_)) {
+        if is_to_peer {
             lane.due = now;
         }
         let known = lane.kinds.iter().position(|(kind, leader, _)| *kind == message.kind && *leader == message.leader);
@@ -101,6 +113,9 @@ impl<T> HeldRetries<T> {
         lane.kinds.insert(0, (message.kind.to_string(), message.leader, now));
         lane.kinds.truncate(MAX_KINDS);
         if last_sent.is_none_or(|time| now >= time + NEW_AFTER) {
+            if is_to_peer && self.lanes.iter().any(|lane| !lane.retries.is_empty()) {
+                self.head_start_until = now + HEAD_START;
+            }
             self.pause_throttling();
         }
     }

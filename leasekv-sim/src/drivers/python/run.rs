@@ -669,6 +669,9 @@ impl<'o> Driver<'o> {
     fn carry_out(&mut self, context: &mut RunContext<'_>) -> Result<(), String> {
         while let Some((action, number)) = self.simulation.next_action() {
             match action {
+                Action::Deliver { to, payload, delay } if self.now < self.held.head_start_until => {
+                    self.queue.push(self.held.head_start_until + delay, (to, Event::Datagram(payload, number)));
+                }
                 Action::Deliver { to, payload, delay } => self.post(to, payload, number, delay),
                 Action::Request { to, request } => {
                     let bytes = datagram::encode(&request, self.roster.replica(to));
