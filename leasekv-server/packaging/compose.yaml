@@ -1,4 +1,4 @@
-# A cluster of three members on one machine. See "Docker Compose" in docs/server/running.md.
+# A cluster of three members on one machine. See "Docker Compose" in docs/server/docker.md.
 name: leasekv
 
 x-member: &member

@@ -59,7 +59,7 @@ spec:
   replicas: 3
   # No member is ready before the others run.
   podManagementPolicy: Parallel
-  # A change of this file restarts no pod: follow "Update" in docs/server/kubernetes.md. A rolling update of parallel
+  # A change of this file restarts no pod: follow "Upgrade" in docs/server/kubernetes.md. A rolling update of parallel
   # pods would stop one member while another is not ready.
   updateStrategy:
     type: OnDelete

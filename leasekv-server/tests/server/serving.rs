@@ -142,8 +142,7 @@ fn probes_and_prometheus_are_answered_over_http() {
         assert!(metrics.contains(&format!("\n{line}\n")), "no {line} in\n{metrics}");
     }
     let pages = [include_str!("../../../docs/server/running.md"), include_str!("../../../docs/server/monitoring.md")];
-    // The names of Compose's volumes have the same prefix as metrics.
-    let lines = pages.iter().flat_map(|page| page.lines()).filter(|line| !line.contains("docker volume"));
+    let lines = pages.iter().flat_map(|page| page.lines());
     let words = lines.flat_map(|line| line.split(|it: char| it != '_' && !it.is_alphanumeric()));
     let documented: Vec<_> = words.filter(|it| it.starts_with("leasekv_")).collect();
     assert!(!documented.is_empty());
