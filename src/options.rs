@@ -339,7 +339,7 @@ mod tests {
                 "the option replies no longer has any effect",
             ]
         );
-        let page = include_str!("../docs/server/updating.md");
+        let page = include_str!("../docs/bench/replica.md");
         for (name, today) in OBSOLETE_NAMES {
             assert!(page.contains(&format!("`{name}`")), "{name}");
             let is_known = |name| Options::default().slots().iter().any(|it| it.1 == name);

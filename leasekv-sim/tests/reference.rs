@@ -101,7 +101,7 @@ fn output_page_lists_the_causes_of_failures() {
 
 #[test]
 fn protocol_page_lists_the_keys_of_each_message() {
-    let keys_of_all = first_column("protocol.md", "## Messages");
+    let keys_of_all = first_column("protocol.md", "## Message format");
     let mut types = Names::new();
     for line in written_lines("--trace", "crash-3") {
         if line["MID"].is_null() {
@@ -109,7 +109,7 @@ fn protocol_page_lists_the_keys_of_each_message() {
         }
         let kind = line["type"].as_str().expect("a type");
         types.insert(kind.to_owned());
-        let rows = rows("protocol.md", "## Messages");
+        let rows = rows("protocol.md", "## Message format");
         let row = rows.iter().find(|row| row.len() == 4 && row[2] == format!("`{kind}`"));
         let row = row.unwrap_or_else(|| panic!("docs/bench/protocol.md has no `{kind}`"));
         let further = quoted(&row[3]);

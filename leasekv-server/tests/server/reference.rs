@@ -132,7 +132,6 @@ const LIMITS: &[[&str; 4]] = &[
     ["guarantees", "watches in a database | #", "redis/keyspace/storage/watched", "MAX_WATCHED"],
     ["monitoring", "up to # kinds of errors", "redis/statistics/mod", "MAX_ERROR_CODES"],
     ["monitoring", "the first # calls", "redis/statistics/mod", "TIMED_CALLS"],
-    ["monitoring", "one call in # is timed", "redis/statistics/mod", "SAMPLING_INTERVAL"],
     ["monitoring", "At most # entries", "redis/statistics/slow_log", "MAX_ENTRIES"],
     ["monitoring", "last # slow seconds", "server/session/delays", "MAX_SAMPLES"],
     ["locks", "at most # tokens", "redis/keyspace/storage/tokens", "MAX_TOKENS"],
