@@ -48,7 +48,7 @@ const EXAMPLES: [(&str, &str); 12] = [
 ];
 
 const STATUSES: &str = "\
-Exit status: 0 passed (or excused: no replica can pass the draw), 1 a test failed or something is
+Exit status: 0 passed (or excused: no replica can pass the seed), 1 a test failed or something is
 worse than the baseline, 2 bad usage, a bad config or a file that could not be written,
 130 interrupted.
 With --check: 0 linearizable, 1 not, 2 not a history, 3 too hard to decide. With --disk: 0 sound,
@@ -141,7 +141,7 @@ pub struct Options {
     )]
     pub(super) runs: Option<u64>,
 
-    /// Make J runs at the same time [default: 1; in virtual time, one for each processor]. In real
+    /// Make J runs at the same time [default: 1; in virtual time, one for each CPU]. In real
     /// time they slow each other down, so the table marks their latencies with `*`
     #[arg(
         long,
