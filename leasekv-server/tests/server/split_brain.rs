@@ -262,7 +262,7 @@ fn a_server_that_has_grown_and_lost_its_disk_stops_serving_and_can_join_again() 
     let mut cluster = play(Way::Grown, Options::Outdated, Directory::Empty, true);
     let report = cluster.await_tool("status", 1, "with 2 keys");
     assert!(report.contains(&format!("{} with 1 key", cluster.address(0))) && !report.contains("no member"));
-    cluster.await_tool("--dump", 0, "kept");
+    assert!(cluster.await_tool("--dump", 0, "Its keys are left out").contains("kept"));
     cluster.list_running();
     cluster.kill(0);
     cluster.wipe(0);

@@ -6,16 +6,23 @@
 use super::batch::Batch;
 use leasekv::consensus::{Body, Consensus, Index, LogId, Message};
 
-/// Returns an index up to `committed` at which the sender's log has another term than this member's. A forgotten term
+/// Returns an index up to `committed` at which the sender's log has another entry than this member's. A forgotten term
 /// proves nothing. Nor does a deposed leader's log, which may have entries that were never committed.
 pub(crate) fn find(message: &Message<Batch>, consensus: &Consensus<Batch>, committed: Index) -> Option<Index> {
     let differs = |theirs: &LogId| consensus.log().id_at(theirs.index).is_some_and(|ours| ours != *theirs);
     let found = match &message.body {
         _ if message.term < consensus.term() => None,
+        Body::Append(append) if append.previous.index <= committed && differs(&append.previous) => {
+            Some(append.previous)
+        }
         Body::Append(append) => {
-            let terms = [append.previous.term].into_iter().chain(append.entries.iter().map(|entry| entry.term));
-            let ids = terms.zip(append.previous.index.0..=committed.0);
-            ids.map(|(term, index)| LogId { term, index: Index(index) }).find(differs)
+            let indices = (append.previous.index.0..committed.0).map(|before| Index(before + 1));
+            indices.zip(&append.entries).find_map(|(index, theirs)| {
+                let id = LogId { term: theirs.term, index };
+                // An older copy has also forgotten its votes, so two leaders may have had the same term.
+                let is_other = consensus.log().entry(index).is_some_and(|ours| ours.command() != theirs.command());
+                (is_other || differs(&id)).then_some(id)
+            })
         }
         // Logs that agree at one index agree before it, so one comparison is enough.
         Body::Snapshot(part) => {

@@ -14,6 +14,12 @@ use leasekv::id::Id;
 /// How long a rejected caller counts as running. It calls again every ten seconds.
 const CALLER_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The words with which a stopped server refuses commands on keys. The tools recognize it by them.
+pub(crate) const STOPPED_REPLY: &str =
+    "CLUSTERDOWN this server has stopped serving, to prevent a split brain; see its log";
+/// The part of [`Stop::ForgotPeer`] by which `status` recognizes it.
+pub(crate) const REMEMBERS_ANOTHER: &str = "remembers another directory";
+
 /// What a member knows about a split brain. None of it is stored, so each start decides anew.
 #[derive(Debug, Default)]
 pub(crate) struct Evidence {
@@ -41,7 +47,7 @@ pub(crate) enum Standing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
     /// A peer rejects this directory as empty or outdated. This lasts until that peer accepts it, or is removed.
-    Rejected(Problem),
+    Rejected { problem: Problem, is_sole_voter: bool },
     /// See [`Evidence::divergence`]. This lasts until the process exits.
     Diverged { leader: Id, index: Index },
     /// See [`Evidence::listed_member`]. This lasts until the process exits.
@@ -53,10 +59,11 @@ pub(crate) enum Stop {
 impl Peers {
     pub(crate) fn standing(&self, now: Time, was_always_alone: bool) -> Standing {
         let Evidence { awaits_listed, listed_member, divergence, forgotten_peer } = &self.evidence;
+        let is_sole_voter = self.members.is_sole_voter();
         // A removed member exits instead.
         let rejected = self.refused().filter(|it| !matches!(it, Problem::Refused(_, Refusal::Removed)));
         let diverged = divergence.map(|(leader, index)| Stop::Diverged { leader, index });
-        let mut stop = diverged.or(rejected.map(Stop::Rejected));
+        let mut stop = diverged.or(rejected.map(|problem| Stop::Rejected { problem, is_sole_voter }));
         if was_always_alone {
             let caller = forgotten_peer.filter(|(_, at)| now.since(*at) < CALLER_TIMEOUT);
             stop = stop.or(listed_member.clone().map(Stop::ListsMember)).or(caller.map(|(id, _)| Stop::ForgotPeer(id)));
@@ -64,7 +71,7 @@ impl Peers {
         let is_waiting = self.is_in_startup_wait(now) && (*awaits_listed || !self.takes_part(now));
         match stop {
             Some(stop) => Standing::Stopped(stop),
-            None if is_waiting && self.members.is_sole_voter() => Standing::Starting,
+            None if is_waiting && is_sole_voter => Standing::Starting,
             None => Standing::Serving,
         }
     }
@@ -96,7 +103,12 @@ impl Peers {
 impl fmt::Display for Stop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Stop::Rejected(problem) => problem.fmt(f),
+            Stop::Rejected { problem, is_sole_voter: false } => problem.fmt(f),
+            Stop::Rejected { problem, is_sole_voter: true } => write!(
+                f,
+                "{problem}. If there is no other voter to join, promote the standby with `leasekv-server member recover`, or \
+                 keep this directory's data with `member remove` of the standby"
+            ),
             Stop::Diverged { leader, index } => write!(
                 f,
                 "this member has stopped serving: its log has diverged from that of the leader, member {leader}, at the committed \
@@ -107,16 +119,17 @@ impl fmt::Display for Stop {
             ),
             Stop::ListsMember(address) => write!(
                 f,
-                "this server has stopped serving: it has the data of a single server, but {address} in --members belongs to a \
+                "this server has stopped serving: it has the data of a single server, but at its start, {address} in --members belonged to a \
                  separate cluster. To keep this data: stop the other listed servers, move their directories aside, and restart \
-                 all. To join that cluster instead: stop this server, move its directory aside, and start it again"
+                 all. To join that cluster instead: stop this server, move its directory aside, and start it again. \
+                 Whichever server has the data that you keep: if it has stopped serving, restart it after the others"
             ),
             Stop::ForgotPeer(id) => write!(
                 f,
-                "this server has stopped serving: it has bootstrapped a new cluster, but member {id} has data, and remembers another \
-                 directory for it. Check that the volume is mounted. If the old directory is lost: stop this server, move this \
-                 directory aside, and start it with all members in --members; if the others are no majority, as with a standby, \
-                 first run `leasekv-server member recover` on one of them. To keep this server's data instead, stop the former members"
+                "this server has stopped serving: it has bootstrapped a new cluster, but member {id} has data, and \
+                 {REMEMBERS_ANOTHER} for it. Check that the volume is mounted. If the old directory is lost: stop this server, move this \
+                 directory aside, and start it with all voters in --members. If it was the only voter, promote its standby with \
+                 `leasekv-server member recover` instead. To keep this server's new data, stop the former members"
             ),
         }
     }

@@ -54,9 +54,14 @@ fn snapshot(last: (u64, u64), term_starts: &[(u64, u64)]) -> Body<Batch> {
 }
 
 #[test]
-fn only_another_term_at_a_committed_index_stops_a_member() {
+fn only_another_entry_at_a_committed_index_stops_a_member() {
+    let mut other_write = append((2, 1), &[3]);
+    if let Body::Append(append) = &mut other_write {
+        append.entries[0].payload = Payload::Command(Batch { at_ms: 1, requests: [].into() });
+    }
     for (what, term, body, diverges_at) in [
         ("an entry replaces a committed one", 4, append((1, 1), &[1, 4]), Some(3)),
+        ("a second leader of the same term has another write", 3, other_write, Some(3)),
         ("a heartbeat names another committed entry", 4, append((3, 4), &[]), Some(3)),
         ("a longer snapshot lacks a committed entry", 4, snapshot((9, 4), &[(1, 1), (3, 4)]), Some(3)),
         ("a shorter snapshot does", 4, snapshot((2, 2), &[(1, 1), (2, 2)]), Some(2)),

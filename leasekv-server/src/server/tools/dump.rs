@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use super::history::{self, Rewound};
 use super::leaders;
+use super::remote::warn;
 use crate::redis::Keyspace;
 use crate::server::backup::label::{self, Origin};
 use crate::server::backup::requests::Export;
@@ -115,8 +116,4 @@ fn seal<W: Write>(
     let mut to = BufWriter::with_capacity(1 << 16, Sealer::new(heading, to));
     write(&mut to)?;
     to.into_inner()?.end()
-}
-
-fn warn(text: &str) {
-    let _ = writeln!(io::stderr(), "leasekv-server: warning: {text}");
 }

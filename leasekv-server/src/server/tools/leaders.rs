@@ -1,6 +1,7 @@
 //! Checks that a tool's addresses lead to one cluster. It sends only requests that the manual's backup user may send.
 
-use super::remote::{ErrorReply, SURVEY_TIMEOUT, Server, survey};
+use super::remote::{ErrorReply, SURVEY_TIMEOUT, Server, survey, warn};
+use crate::member::peers::split_brain::STOPPED_REPLY;
 use crate::server::config::settings::Settings;
 
 /// A leader that has just answered a linearizable read.
@@ -11,7 +12,7 @@ struct Leader {
     voters: Vec<String>,
 }
 
-/// Returns the addresses `at`, first those that lead to a working leader.
+/// Returns the addresses `at`, first those that lead to a working leader. Warns of servers that have stopped serving.
 ///
 /// # Errors
 ///
@@ -58,6 +59,13 @@ fn find_leader(address: &str, settings: &Settings) -> Option<Leader> {
     };
     let nodes = read_at(address).or_else(|error| match ErrorReply::parse(&error.to_string()) {
         ErrorReply::Moved(leader) => read_at(leader),
+        _ if error.to_string() == STOPPED_REPLY => {
+            warn(&format!(
+                "the server at {address} has stopped serving, to prevent a split brain. Its keys are left out, and may be the \
+                 ones that you need: see `leasekv-server status`"
+            ));
+            Err(error)
+        }
         _ => Err(error),
     });
     let voters: Vec<String> = nodes.ok()?.lines().filter_map(|line| Some(line.split_once('@')?.0.to_owned())).collect();

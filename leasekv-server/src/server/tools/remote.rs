@@ -33,6 +33,10 @@ impl Reported {
     }
 }
 
+pub(super) fn warn(text: &str) {
+    let _ = writeln!(io::stderr(), "leasekv-server: warning: {text}");
+}
+
 /// The reason why a request has failed.
 #[derive(Debug)]
 pub(super) enum RequestError {

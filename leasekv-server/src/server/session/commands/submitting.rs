@@ -3,6 +3,7 @@
 use super::caller::Caller;
 use super::{databases, sizes, tracking};
 use crate::member;
+use crate::member::peers::split_brain::STOPPED_REPLY;
 use crate::member::tracking::Interest;
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::{split_prefix, with_prefix};
@@ -20,8 +21,7 @@ const LOST_FILES: Error = Error::constant(
     "MISCONF files of this server's data directory were removed, so it stores nothing more; see its log",
 );
 
-const STOPPED: Error =
-    Error::constant("CLUSTERDOWN this server has stopped serving, to prevent a split brain; see its log");
+const STOPPED: Error = Error::constant(STOPPED_REPLY);
 
 /// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now.
 pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {

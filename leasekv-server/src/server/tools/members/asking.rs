@@ -2,7 +2,6 @@
 //! has carried it out.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::io::Write;
 use std::time::{Duration, Instant};
 
 use log::{info, warn};
@@ -13,7 +12,7 @@ use crate::server::config::settings::{Settings, read_address, read_id};
 use crate::server::process::bootstrap_risk;
 use crate::server::process::node::Node;
 use crate::server::session::commands::members::COMMAND;
-use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server, survey};
+use crate::server::tools::remote::{self, ErrorReply, Reported, RequestError, Server, survey};
 use leasekv::disk::header::SEEDED_FORMAT;
 use leasekv::disk::real::RealFiles;
 use leasekv::disk::{self, Directory, DirectoryOwner};
@@ -65,7 +64,7 @@ pub fn submit(
     if matches!(request, ["ADD" | "REPLACE", ..]) {
         for warning in BTreeSet::from_iter(survey(BTreeSet::from_iter(&cluster.addresses), settings, bootstrap_warning))
         {
-            let _ = writeln!(std::io::stderr(), "leasekv-server: warning: {warning}");
+            remote::warn(&warning);
         }
     }
     Ok(reply)

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::answer::{Answer, Answers, Failure};
 use crate::member::peers::OF_ANOTHER_CLUSTER;
+use crate::member::peers::split_brain::REMEMBERS_ANOTHER;
 
 /// Returns the answers once for each cluster, with the other clusters' servers as unreachable.
 pub(super) fn split(answers: &Answers) -> Vec<Answers> {
@@ -31,10 +32,13 @@ fn is_complete(answer: &Answer) -> bool {
 }
 
 fn are_separate(view: &Answer, other: &Answer) -> bool {
+    let says = |answer: &Answer, text| answer.field("not_ready_reason").is_some_and(|it| it.contains(text));
     let ids_differ = match (view.field("cluster_id"), other.field("cluster_id")) {
         (Some(one), Some(other)) => one != other,
         // A new cluster has no ID yet, and releases up to 0.7.0 show none.
-        _ => is_complete(view) && other.field("not_ready_reason").is_some_and(|it| it.contains(OF_ANOTHER_CLUSTER)),
+        _ => {
+            is_complete(view) && says(other, OF_ANOTHER_CLUSTER) || says(view, REMEMBERS_ANOTHER) && !lists(view, other)
+        }
     };
     ids_differ || is_complete(view) && is_complete(other) && !(lists(view, other) && lists(other, view))
 }
