@@ -43,6 +43,7 @@ pub const ALL: &[BuiltIn] = built_in! {
     "extra/contention"
     "extra/crash-restart"
     "extra/disk-faults"
+    "extra/double-crash"
     "extra/drift"
     "extra/isolate-leader"
     "extra/latency"

@@ -16,11 +16,12 @@ use leasekv::replica::Options;
 const SEEDS: u64 = 20;
 /// The configs in `configs/extra` in which all invariants must hold. Only `beyond-bound` is left out, because its clock
 /// drift is deliberately too high.
-const SAFE_CONFIGS: [&str; 19] = [
+const SAFE_CONFIGS: [&str; 20] = [
     "latency",
     "reorder-duplicate",
     "one-way",
     "isolate-leader",
+    "double-crash",
     "pause",
     "drift",
     "shared-keys",
