@@ -52,8 +52,8 @@
 //! | [`lineage`] | tells the members of this cluster from strangers |
 //! | [`handshake`] | the messages between members |
 //! | `former` | the clusters that this member has left by a recovery |
-//! | `split_brain` | decides when a member stops serving |
 //! | `problem` | tells the operator why a member may not take part |
+//! | `split_brain` | decides when a member stops serving |
 //! | this one | [`Peers`] |
 
 pub(crate) mod former;
@@ -84,6 +84,7 @@ pub use metadata::{INITIAL_MEMBERS, Metadata};
 pub(crate) use problem::OF_ANOTHER_CLUSTER;
 pub use problem::{Problem, REJOIN, refusal_message};
 use save_schedule::SaveSchedule;
+use split_brain::{CALLER_TIMEOUT, Situation, Standing};
 
 /// How long a member waits at startup for answers to its handshakes. The wait needs a limit because a peer's machine
 /// may be switched off.
@@ -427,6 +428,40 @@ impl Peers {
     pub(crate) fn unheard_voters(&self) -> impl Iterator<Item = Id> {
         let unheard = self.peers.iter().filter(|(_, peer)| peer.state.is_none());
         unheard.map(|(id, _)| *id).filter(|id| self.members.is_voter(*id))
+    }
+
+    /// Records that a caller was rejected as a stranger. One without data proves nothing.
+    pub(crate) fn note_stranger_call(&mut self, now: Time, from: Id, handshake: &Handshake) {
+        if !handshake.state.has_log {
+            return;
+        }
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.stranger_called_at = Some(now);
+        }
+        if handshake.caller_lineage().recognizes(self.members.own_id(), &self.lineage()) == Some(false) {
+            self.evidence.forgotten_peer = Some((from, now));
+        }
+    }
+
+    /// Returns a founder that has never taken part in this cluster, and keeps calling with the data of another one. That
+    /// is probably the older cluster, whose other members have lost their directories and founded this one.
+    ///
+    /// A cluster with a committed ID has met all its founders, so no stranger is its rival.
+    pub(crate) fn rival(&self, now: Time) -> Option<Id> {
+        let calls = |peer: &Peer| peer.stranger_called_at.is_some_and(|at| now.since(at) < CALLER_TIMEOUT);
+        let mut callers = self.peers.iter().filter(|(_, peer)| calls(peer)).map(|(id, _)| *id);
+        callers.find(|id| self.committed_id.is_none() && self.members.is_voter(*id) && !self.has_met(*id))
+    }
+
+    pub(crate) fn standing(&self, now: Time, was_always_alone: bool) -> Standing {
+        let situation = Situation {
+            was_always_alone,
+            is_sole_voter: self.members.is_sole_voter(),
+            is_in_startup_wait: self.is_in_startup_wait(now),
+            takes_part: self.takes_part(now),
+            refused: self.refused(),
+        };
+        self.evidence.standing(now, situation)
     }
 
     /// Sets the status that this member reports to its peers.

@@ -6,13 +6,13 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::handshake::{Handshake, Refusal};
-use super::{Peer, Peers, Problem};
+use super::handshake::Refusal;
+use super::problem::Problem;
 use leasekv::consensus::{Index, Time};
 use leasekv::id::Id;
 
 /// How long a rejected caller counts as running. It calls again every ten seconds.
-const CALLER_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const CALLER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The words with which a stopped server refuses commands on keys. The tools recognize it by them.
 pub(crate) const STOPPED_REPLY: &str =
@@ -30,7 +30,7 @@ pub(crate) struct Evidence {
     /// A leader, and an index at which its log contradicts an entry that this member knows to be committed.
     pub(crate) divergence: Option<(Id, Index)>,
     /// The last caller that remembered another directory for this member, and when it called.
-    forgotten_peer: Option<(Id, Time)>,
+    pub(super) forgotten_peer: Option<(Id, Time)>,
 }
 
 /// Whether a member may run commands on keys, and admit new members.
@@ -56,47 +56,35 @@ pub(crate) enum Stop {
     ForgotPeer(Id),
 }
 
-impl Peers {
-    pub(crate) fn standing(&self, now: Time, was_always_alone: bool) -> Standing {
-        let Evidence { awaits_listed, listed_member, divergence, forgotten_peer } = &self.evidence;
-        let is_sole_voter = self.members.is_sole_voter();
+/// What else decides a member's [`Standing`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Situation {
+    pub was_always_alone: bool,
+    pub is_sole_voter: bool,
+    pub is_in_startup_wait: bool,
+    /// Whether it may take part in Raft. After a start, it first waits for its peers' answers.
+    pub takes_part: bool,
+    pub refused: Option<Problem>,
+}
+
+impl Evidence {
+    pub(super) fn standing(&self, now: Time, situation: Situation) -> Standing {
+        let Evidence { awaits_listed, listed_member, divergence, forgotten_peer } = self;
+        let Situation { was_always_alone, is_sole_voter, is_in_startup_wait, takes_part, refused } = situation;
         // A removed member exits instead.
-        let rejected = self.refused().filter(|it| !matches!(it, Problem::Refused(_, Refusal::Removed)));
+        let rejected = refused.filter(|it| !matches!(it, Problem::Refused(_, Refusal::Removed)));
         let diverged = divergence.map(|(leader, index)| Stop::Diverged { leader, index });
         let mut stop = diverged.or(rejected.map(|problem| Stop::Rejected { problem, is_sole_voter }));
         if was_always_alone {
             let caller = forgotten_peer.filter(|(_, at)| now.since(*at) < CALLER_TIMEOUT);
             stop = stop.or(listed_member.clone().map(Stop::ListsMember)).or(caller.map(|(id, _)| Stop::ForgotPeer(id)));
         }
-        let is_waiting = self.is_in_startup_wait(now) && (*awaits_listed || !self.takes_part(now));
+        let is_waiting = is_in_startup_wait && (*awaits_listed || !takes_part);
         match stop {
             Some(stop) => Standing::Stopped(stop),
             None if is_waiting && is_sole_voter => Standing::Starting,
             None => Standing::Serving,
         }
-    }
-
-    /// Records that a caller was rejected as a stranger. One without data proves nothing.
-    pub(crate) fn note_stranger_call(&mut self, now: Time, from: Id, handshake: &Handshake) {
-        if !handshake.state.has_log {
-            return;
-        }
-        if let Some(peer) = self.peers.get_mut(&from) {
-            peer.stranger_called_at = Some(now);
-        }
-        if handshake.caller_lineage().recognizes(self.members.own_id(), &self.lineage()) == Some(false) {
-            self.evidence.forgotten_peer = Some((from, now));
-        }
-    }
-
-    /// Returns a founder that has never taken part in this cluster, and keeps calling with the data of another one. That
-    /// is probably the older cluster, whose other members have lost their directories and founded this one.
-    ///
-    /// A cluster with a committed ID has met all its founders, so no stranger is its rival.
-    pub(crate) fn rival(&self, now: Time) -> Option<Id> {
-        let calls = |peer: &Peer| peer.stranger_called_at.is_some_and(|at| now.since(at) < CALLER_TIMEOUT);
-        let mut callers = self.peers.iter().filter(|(_, peer)| calls(peer)).map(|(id, _)| *id);
-        callers.find(|id| self.committed_id.is_none() && self.members.is_voter(*id) && !self.has_met(*id))
     }
 }
 
