@@ -149,12 +149,10 @@ impl Disk {
     }
 
     fn rename(&mut self, from: &Path, to: &Path) {
-        let unsynced = self.unsynced_data.keys().find(|path| path.starts_with(from));
+        self.unsynced_names.remove(from);
+        let unsynced = self.unsynced_data.keys().chain(self.unsynced_names.keys()).find(|path| path.starts_with(from));
         assert_eq!(unsynced, None, "{from:?} is renamed before it is synced");
-        let names = self.unsynced_names.extract_if(.., |path, _| path.starts_with(from));
-        let moved: Vec<_> = names.map(|(path, it)| (to.join(path.strip_prefix(from).expect("it is")), it)).collect();
         self.change(Change::Renamed, to);
-        self.unsynced_names.extend(moved.into_iter().filter(|(path, _)| path != to));
     }
 
     /// A rename or a removal relies on all that came before it: a header on its log, or a removal on a snapshot.

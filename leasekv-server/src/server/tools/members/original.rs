@@ -46,7 +46,8 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
             File::open(to.join(&name))?.sync_all()?;
         }
     }
-    File::create(to.join(LOCK)).map(drop)
+    File::create(to.join(LOCK))?;
+    File::open(to)?.sync_all()
 }
 
 /// Returns the copy that an earlier run has made before it skipped the entry `index`.
