@@ -417,7 +417,9 @@ mod tests {
 
     #[test]
     fn the_default_of_answerer_return_yields_to_longer_waits() {
-        for (text, seconds) in [("", 4), ("answerer_doubt=9s", 9), ("answerer_patience=5s", 5)] {
+        for (text, seconds) in
+            [("", 6), ("answerer_doubt=9s", 9), ("answerer_patience=5s", 6), ("answerer_patience=7s", 7)]
+        {
             let options = Options::from_text(text).expect(text);
             assert_eq!(options.kv.timing.effective_answerer_return(), Duration::from_secs(seconds));
             assert_eq!(Options::from_text(&options.changes()), Ok(options));

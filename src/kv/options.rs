@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::mistakes::Mistake;
 
-/// The default of [`Timing::answerer_return`]. An answerer that missed the election is first asked for a response one
-/// heartbeat interval later. Together, the two must outlast the course's partitions of 5 s.
-const DEFAULT_ANSWERER_RETURN: Duration = Duration::from_secs(4);
+/// The default of [`Timing::answerer_return`]. It must outlast the course's partitions of 5 s, because a new leader may
+/// ask a partitioned answerer for a response right after its election.
+const DEFAULT_ANSWERER_RETURN: Duration = Duration::from_secs(6);
 
 /// The settings of the key-value service that runs on top of Raft.
 #[derive(Clone, Debug, Default, PartialEq)]
