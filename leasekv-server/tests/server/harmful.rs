@@ -10,6 +10,9 @@ fn small_cluster(options: &[&str]) -> Cluster {
     let mut cluster = Cluster::start(3, &[&["--max-memory", "50mb"], options].concat());
     cluster.set_shell_prelude("ulimit -d 300000; ");
     restart_all(&mut cluster);
+    // During the format upgrade of a new cluster, a pipeline waits at its first read, and other clients overtake it.
+    (0..3).for_each(|position| cluster.await_log(position, "contents have version 8"));
+    assert_eq!(cluster.submit_with_retries(&["DEL", "nothing"]), Value::Integer(0));
     cluster
 }
 
