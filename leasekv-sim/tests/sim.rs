@@ -4,6 +4,7 @@
 mod child;
 mod programs;
 
+#[cfg(feature = "all-tests")]
 mod browser;
 mod check_cli;
 mod determinism;

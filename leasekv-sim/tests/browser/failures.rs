@@ -25,7 +25,7 @@ fn failed(played: &FinishedRun, more: Vec<Value>, causes: Value) -> Vec<Value> {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn three_leaders_at_once_are_three_turns() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/simple-1.json", 1);
@@ -47,7 +47,7 @@ fn three_leaders_at_once_are_three_turns() {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_wrong_read_is_stated_once_above_the_diagram() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/simple-2.json", 2);
@@ -78,7 +78,7 @@ fn a_wrong_read_is_stated_once_above_the_diagram() {
 
 /// No put is acknowledged from 8 s on, and the leader is killed at 15 s.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_standstill_is_shown_where_it_began() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/crash-3.json", 3);

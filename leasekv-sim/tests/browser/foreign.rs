@@ -9,7 +9,7 @@ use super::webdriver::Browser;
 /// The page must draw a message whatever its `type` is. The test tries about a hundred type names, including HTML
 /// markup and `__proto__`.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn any_type_of_message_is_drawn() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/crash-3.json", 3);
@@ -34,7 +34,7 @@ fn any_type_of_message_is_drawn() {
 
 /// If two replicas are killed at the same moment, the page must list two outages, each linking to the right replica.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn two_kills_at_the_same_moment_are_told_apart() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/crash-3.json", 3);
@@ -59,7 +59,7 @@ fn two_kills_at_the_same_moment_are_told_apart() {
 /// The protocol allows any replica to answer a request. Here a follower answers a put that was sent to the leader. The
 /// HTML page must still link the answer to the put, also when the user navigates by keyboard.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn an_answer_of_a_follower_belongs_to_its_request() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/simple-2.json", 2);
@@ -98,7 +98,7 @@ fn an_answer_of_a_follower_belongs_to_its_request() {
 /// - read the term from the message field that `--term-key` names;
 /// - stop showing a killed replica as leader, even if the survivors' messages still name it.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn terms_and_deaths_of_strangers_are_seen() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/crash-3.json", 3);
@@ -133,7 +133,7 @@ fn terms_and_deaths_of_strangers_are_seen() {
 
 /// The trace mixes message types that the page knows with ten unknown ones. Each type must get its own style.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn strange_types_look_different() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/simple-1.json", 3);
@@ -155,7 +155,7 @@ fn strange_types_look_different() {
 
 /// A replica that does not report its state has two leaders in one term, and prints more than fits on the page.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn rival_leaders_and_printed_lines_are_shown_as_what_they_are() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/crash-3.json", 3);

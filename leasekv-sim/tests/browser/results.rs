@@ -7,7 +7,7 @@ use super::webdriver::Browser;
 
 /// The page shows the causes of a failure in full. Even a long text gets no scrollbar of its own.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn the_causes_of_a_failure_stand_in_whole() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/simple-1.json", 1);
@@ -27,7 +27,7 @@ fn the_causes_of_a_failure_stand_in_whole() {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_run_that_ended_early_is_marked() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/simple-1.json", 1);
@@ -41,7 +41,7 @@ fn a_run_that_ended_early_is_marked() {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn an_excused_run_says_why_and_shows_its_tiers() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/advanced-3.json", 600_017);
@@ -55,7 +55,7 @@ fn an_excused_run_says_why_and_shows_its_tiers() {
 
 /// If a run ended early but passed, its HTML report must show no sign of failure.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_passed_run_has_no_cross() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/simple-1.json", 1);
@@ -69,7 +69,7 @@ fn a_passed_run_has_no_cross() {
 
 /// Clicking *Follow* on an unanswered request makes the timeline show what happened after the request was sent.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn the_silence_after_an_open_request_is_shown() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/simple-1.json", 1);
@@ -98,7 +98,7 @@ fn the_silence_after_an_open_request_is_shown() {
 
 /// The page of a failed run opens at the earliest evidence for its main cause, with few enough arrows to read.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_failed_run_opens_where_it_failed() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/simple-1.json", 1);

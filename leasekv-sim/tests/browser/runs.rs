@@ -18,7 +18,7 @@ fn size(played: &FinishedRun) -> u64 {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_clean_run_says_so_at_once_and_shows_every_message() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/simple-1.json", 1);
@@ -56,7 +56,7 @@ fn a_clean_run_says_so_at_once_and_shows_every_message() {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_partition_can_be_looked_into() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/advanced-4.json", 47);
@@ -294,7 +294,7 @@ fn fit_buttons_go_there(browser: &Browser, played: &FinishedRun) {
 
 /// If replicas do not report their state, the page still shows everything that the simulator saw.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_foreign_replica_is_drawn_from_outside() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/crash-3.json", 3);
@@ -319,7 +319,7 @@ fn a_foreign_replica_is_drawn_from_outside() {
 
 /// The page must show all 20,000 messages of a large run. Each zoom or pan must cause only one redraw.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn twenty_thousand_messages_stay_fluid_and_small() {
     let browser = Browser::start();
     let directory = tempfile::tempdir().unwrap();

@@ -72,7 +72,7 @@ impl Program {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_failure_has_its_slice_in_the_whole_width_and_counts_what_it_leaves_out() {
     let program = Program::with(&[]);
     let waits = include_str!("../patches/with_class.py").replace("time.time() + 1 +", "time.time() + timers.first() +");
@@ -90,7 +90,7 @@ fn a_failure_has_its_slice_in_the_whole_width_and_counts_what_it_leaves_out() {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn the_cause_and_the_timeline_are_on_the_first_screen() {
     let (program, browser) = (Program::with(&[]), Browser::start());
     browser.resize(1280, 800);
@@ -130,7 +130,7 @@ fn focused(browser: &Browser) -> Value {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_message_opens_its_line_and_the_variables_of_that_moment() {
     let program = Program::with(&[CUTS_THE_VALUE]);
     let browser = program.open_report();
@@ -178,7 +178,7 @@ fn a_message_opens_its_line_and_the_variables_of_that_moment() {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_cause_has_its_excerpt_and_its_links_leave_no_other_moments_variables() {
     let program = Program::with(&[(RETURNS, "größe = '日本'; return größe and self.values[key.lower()]")]);
     let browser = program.open_report();
@@ -205,7 +205,7 @@ fn a_cause_has_its_excerpt_and_its_links_leave_no_other_moments_variables() {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_trace_of_an_earlier_release_keeps_its_findings_and_its_breakpoint() {
     let played = super::traces::FinishedRun::new("configs/start/get.json", 2);
     let mut lines = played.lines.clone();
@@ -224,7 +224,7 @@ fn a_trace_of_an_earlier_release_keeps_its_findings_and_its_breakpoint() {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_passing_run_has_lines_and_says_why_it_has_no_variables() {
     let program = Program::with(&[]);
     let browser = program.open_report();
@@ -237,7 +237,7 @@ fn a_passing_run_has_lines_and_says_why_it_has_no_variables() {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_crash_opens_on_its_traceback_and_its_line() {
     let program = Program::with(&[CRASHES_AT_THE_GET]);
     let browser = program.open_report();
@@ -257,7 +257,7 @@ fn a_crash_opens_on_its_traceback_and_its_line() {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn source_names_and_values_are_text() {
     const MARKUP: &str = "</script><img src=x onerror=alert(1)><!--";
     let odd_variables = format!(
@@ -290,7 +290,7 @@ fn source_names_and_values_are_text() {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn no_source_leaves_source_and_variables_out_of_every_file() {
     let secret = [(RETURNS, "return self.values[self.secret]"), ("self.puts = 0", "self.puts = self.secret = 0")];
     let program = Program::with(&secret);
@@ -325,7 +325,7 @@ fn no_source_leaves_source_and_variables_out_of_every_file() {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_guess_stands_apart_from_the_fact() {
     let played = super::traces::FinishedRun::new("configs/start/get.json", 2);
     let mut lines = played.lines.clone();

@@ -14,7 +14,7 @@ const LINES: u64 = 100_000;
 /// The HTML page must stay small and open quickly, even with a huge number of messages. So it draws similar messages as
 /// one shape (a band). Failures, and messages that complete a request, are still drawn individually.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_storm_is_drawn_as_bands() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/crash-3.json", 3);

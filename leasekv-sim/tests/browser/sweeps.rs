@@ -6,7 +6,7 @@ use super::traces::{FinishedRun, simulator};
 use super::webdriver::Browser;
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_sweep_shows_how_its_metrics_are_spread_and_its_worst_seeds() {
     let browser = Browser::start();
     let directory = tempfile::tempdir().unwrap();
@@ -51,7 +51,7 @@ fn a_sweep_shows_how_its_metrics_are_spread_and_its_worst_seeds() {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn excused_runs_are_neither_passed_nor_failed() {
     let browser = Browser::start();
     let directory = tempfile::tempdir().unwrap();
@@ -72,7 +72,7 @@ fn excused_runs_are_neither_passed_nor_failed() {
 /// - The overview page starts with links to the configs that have failed runs.
 /// - The pages say how many runs shared the machine, because that can distort timings.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_page_of_many_configs_leads_to_those_that_failed() {
     let browser = Browser::start();
     let directory = tempfile::tempdir().unwrap();
@@ -128,7 +128,7 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
 /// A metric earns a tier only if it is below the tier's threshold. So the chart must draw the bar of a value that
 /// equals a threshold on the worse side of the threshold's line, which is the right side.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn bars_stand_on_the_right_side_of_thresholds() {
     let browser = Browser::start();
     let directory = tempfile::tempdir().unwrap();

@@ -30,7 +30,7 @@ fn seed_of_a_violation() -> u64 {
 }
 
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn a_broken_promise_opens_at_its_moment_with_the_logs_side_by_side() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/extra/beyond-bound.json", seed_of_a_violation());
@@ -82,7 +82,7 @@ fn a_broken_promise_opens_at_its_moment_with_the_logs_side_by_side() {
 
 /// Inserts a made-up stale read into a trace, and checks that the HTML report shows the operations involved.
 #[test]
-#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+#[ignore = "needs Debian's chromium and chromium-driver"]
 fn operations_that_no_order_explains_stand_side_by_side() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/simple-2.json", 2);
