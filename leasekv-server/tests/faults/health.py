@@ -40,6 +40,11 @@ def is_ready(server: Server) -> bool:
         return connection.getresponse().status == 200
 
 
+def count_alarms(server: Server) -> int:
+    """How often its log says that its link is poor."""
+    return server.log.read_text(errors="replace").count("is too poor")
+
+
 def check_kept(residents: dict[Server, Connection]) -> None:
     for server, connection in residents.items():
         try:
@@ -118,22 +123,22 @@ class LongRound(Round):
             # For a narrow leader, the promise begins with the operator's cure.
             began = now() if name == "narrow-leader" else began
             residents = self.settle(stack, self.others(victim))
-            if name == "narrow-leader":
-                # Its link suffices for a follower, so it may close its port until it has caught up.
-                time.sleep(CATCH_UP_TIME)
-            promised_from = self.watch(victim, began, may_flap=name == "lossy-follower")
+            promised_from = self.watch(victim, began, name)
             check_kept(residents)
         last = max(visitors.failures, default=began) - began
         self.say(f"{len(visitors.written)} clients served, {len(visitors.failures)} not, the last after {last:.1f} s")
         visitors.check_reads()
         visitors.check_served(promised_from)
 
-    def watch(self, victim: Server, began: float, may_flap: bool) -> float:
+    def watch(self, victim: Server, began: float, name: str) -> float:
         """Returns the time from which all new clients must be served. A port that may flap promises none while open."""
         has_closed, promised_from = False, began + NOTICE_TIME
+        may_flap, earlier_alarms = name == "lossy-follower", count_alarms(victim)
         while (lasted := now() - began) < FAULT_TIME:
             if is_open(victim) == has_closed:
-                if has_closed and not may_flap:
+                # The former leader's link suffices for a follower, but it may close its port until it has caught up.
+                was_behind = name == "narrow-leader" and lasted < CATCH_UP_TIME
+                if has_closed and not may_flap and not (was_behind and count_alarms(victim) == earlier_alarms):
                     raise Violation(f"{victim} opens its port again, {lasted:.1f} s after its fault")
                 has_closed = not has_closed
                 self.say(f"{victim} {'refuses' if has_closed else 'accepts'} clients after {lasted:.1f} s")
