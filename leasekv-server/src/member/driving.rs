@@ -63,7 +63,7 @@ impl Member {
 
     /// Records that `peer` has begun to use a new connection.
     pub(crate) fn note_peer_connected(&mut self, peer: Id) {
-        self.forwarding.health.note_break(peer);
+        self.forwarding.note_peer_connected(peer, &self.core);
     }
 
     /// Records that the connection from `peer` has broken. Losing the leader's connection makes this member start an

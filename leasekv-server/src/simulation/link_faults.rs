@@ -286,3 +286,28 @@ fn a_late_handshake_does_not_shut_the_member_out() {
         assert_writes_within(&mut world, SECOND);
     }
 }
+
+#[test]
+fn subscribers_are_counted_after_a_reconnect_but_not_after_an_unnoticed_restart() {
+    for seed in 0..4 {
+        let mut world = super::clients::direct::quiet_world(seed, Plan::default());
+        let leader = world.cluster.leader();
+        let follower = (leader + 1) % 3;
+        let receivers = |world: &mut World| {
+            world.run_for(4 * SECOND);
+            let publisher = world.connect_standalone(leader);
+            world.send(publisher, "PUBLISH news hello");
+            world.run_for(SECOND);
+            world.replies(publisher).concat()
+        };
+        let subscriber = world.connect_standalone(follower);
+        world.send(subscriber, "SUBSCRIBE news");
+        world.run_for(SECOND);
+        stall(&mut world.cluster, follower, leader);
+        assert_eq!(receivers(&mut world), ":1\r\n");
+
+        stall(&mut world.cluster, follower, leader);
+        world.cluster.crash_for(follower, SECOND / 100);
+        assert_eq!(receivers(&mut world), ":0\r\n");
+    }
+}

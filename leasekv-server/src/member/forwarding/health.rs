@@ -3,8 +3,8 @@
 //! 1. The leader echoes its [probes](super::probes). An echo is *overdue* after 5 s, and answers all earlier probes.
 //! 2. It becomes sick once echoes have stayed overdue for 5 s more. Only time counts in which it is connected to the
 //!    leader, and the leader has a majority with the *witnesses*: other voters that report that they serve their clients.
-//! 3. Load is an excuse: the link delivers 83 kB/s, the requests ahead of the probe need the time at that rate, or the
-//!    witnesses report queues, too. There is no excuse after five reconnects without an echo (a stall of 2 s causes one).
+//! 3. Load is an excuse: the link delivers 83 kB/s, or the witnesses report queues, too. Requests ahead of a probe add their
+//!    time at that rate to its 5 s. There is no excuse after five reconnects without an echo (a stall of 2 s causes one).
 //! 4. While it is sick, and from a stall's reconnect until the next echo, it sends only one probe a second, padded to 16 KiB.
 //! 5. It recovers after 5 s in which its keys are fresh (it has caught up) and its last echoed probe is under 3 s old.
 //!    It also does when it is needed: it is elected, or that majority has been missing for 20 s.

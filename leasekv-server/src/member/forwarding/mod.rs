@@ -132,6 +132,12 @@ impl Forwarding {
         }
     }
 
+    /// `peer` may have restarted unnoticed. If it still has subscribers, it sends their list on the new connection.
+    pub(super) fn note_peer_connected(&mut self, peer: Id, core: &Core) {
+        self.health.note_break(peer);
+        core.keyspace().channels().elsewhere.remove(&peer.0);
+    }
+
     /// Drops the requests, claims and subscribers of `peer`, which may have ended.
     pub(super) fn note_peer_disconnected(&mut self, peer: Id, core: &Core, clients: &mut Clients) {
         self.health.forget_testimony(peer);

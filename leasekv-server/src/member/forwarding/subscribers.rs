@@ -13,8 +13,10 @@ use crate::redis::channels::{Channels, MAX_CHANGED, Topic};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
-/// The most bytes of a list. Changes that are larger than a list are replaced by one.
+/// The most bytes of a list, and of the changes between two reviews. A list replaces further changes.
 const MAX_BYTES: usize = 4 << 20;
+/// More changes than these at once are replaced by the list if that has fewer topics, as after a mass unsubscribe.
+const FEW_CHANGES: usize = 500;
 /// The memory of a topic besides its name.
 const OVERHEAD_BYTES: usize = 64;
 // An incomplete set of changes must count as too large.
@@ -75,6 +77,10 @@ impl Informed {
                 0 => self.added.remove(topic),
                 _ => self.added.insert(topic.clone()),
             };
+        }
+        if changes.len() > FEW_CHANGES && channels.topics().nth(changes.len() - 1).is_none() {
+            self.members.clear();
+            self.added.clear();
         }
         if self.review_at <= now {
             self.review(channels);
@@ -175,6 +181,13 @@ mod tests {
                 assert_eq!(sender.turn(second as u64), [(false, 100)]);
             }
         }
+    }
+
+    #[test]
+    fn a_mass_unsubscribe_sends_the_remaining_channels() {
+        let mut sender = Sender::with(0..900);
+        sender.set(10..900, false);
+        assert_eq!([0, 1].map(|second| sender.turn(second)), [vec![(true, 10)], vec![]]);
     }
 
     #[test]
