@@ -291,6 +291,7 @@ fn single_servers_with_one_list_stop_serving_and_the_data_of_one_can_be_kept() {
         cluster.kill(position);
         cluster.restart_with(position, &["--http", &http.to_string()]);
         cluster.await_stop(position);
+        assert_eq!(cluster.client(position).submit(&["WAIT", "1", "0"]), Value::Integer(0));
     }
     await_readiness(&probes, 503, "To keep this data");
     (0..3).for_each(|position| cluster.kill(position));
@@ -329,6 +330,16 @@ fn a_single_server_grows_with_the_longer_list_at_either_side_first() {
         assert!(!cluster.log(0).contains("stopped serving"));
         assert!(!cluster.await_tool("status", 0, "healthy").contains("note:"));
     }
+}
+
+#[test]
+fn a_single_server_that_lists_itself_under_two_names_serves() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    let address = cluster.address(0);
+    cluster.kill(0);
+    cluster.set_members(&[]);
+    cluster.restart_with(0, &["--members", &format!("{address},localhost:{}", address.port())]);
+    assert!(cluster.grants_lock(0));
 }
 
 #[test]

@@ -103,7 +103,7 @@ impl fmt::Display for Stop {
                  entry {index}. Probably a member was started with an older copy of its directory. Each side may have acknowledged \
                  writes that the other lacks. Stop all members, and save each side with `leasekv-server --data DIR --dump`. Then \
                  run `leasekv-server member recover` on the member whose data you keep, move the others' directories aside, and \
-                 start all with --members"
+                 start all with --members. Do not just restart them, which can hide the difference"
             ),
             Stop::ListsMember(address) => write!(
                 f,

@@ -59,7 +59,8 @@ impl Waiters {
             let Some(wait) = client.wait else {
                 return false;
             };
-            let is_ending = connection.is_closing || connection.is_half_closed || *is_shutdown_requested;
+            let is_ending =
+                connection.is_closing || connection.is_half_closed || *is_shutdown_requested || node.is_stopped();
             wait::end(client, &mut connection.output, node, is_ending || wait.deadline.is_some_and(|at| at <= now));
             if client.wait.is_none() {
                 output.mark_dirty(connection);

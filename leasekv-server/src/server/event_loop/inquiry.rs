@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use crate::server::config::settings::Settings;
 use crate::server::process::node::Node;
-use crate::server::session::commands::members::State;
 use crate::server::tools::members::enrolling;
 use crate::server::tools::remote::ask_each;
 
@@ -22,10 +21,10 @@ pub(super) struct Inquiry {
 
 impl Inquiry {
     /// Call this only once the server listens. Then, of two that start together, at least one finds the other.
-    pub(super) fn begin(settings: &Settings) -> io::Result<Inquiry> {
+    pub(super) fn begin(settings: &Settings, run_id: [u8; 20]) -> io::Result<Inquiry> {
         let others = settings.members.iter().filter(|it| Some(*it) != settings.advertise.as_ref());
-        let members = ask_each(others, settings, |address, settings| {
-            (enrolling::ask(address, settings) == Ok(State::Member)).then(|| address.to_owned())
+        let members = ask_each(others, settings, move |address, settings| {
+            enrolling::is_other_member(address, settings, &run_id).then(|| address.to_owned())
         })?;
         Ok(Inquiry { members })
     }

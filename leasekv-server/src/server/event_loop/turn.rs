@@ -96,10 +96,10 @@ impl Server {
         // Do not listen any earlier. The start can take seconds, and a client that is refused meanwhile can try
         // another member instead of waiting.
         let mut ports = ports.listen(&settings, tls.clone())?;
-        let inquiry = node.peers.evidence.awaits_listed.then(|| Inquiry::begin(&settings));
+        let (metrics, connections) = (Metrics::default(), Connections::starting_at(system::random()));
+        let inquiry = node.peers.evidence.awaits_listed.then(|| Inquiry::begin(&settings, metrics.run_id));
         let inquiry = inquiry.transpose().map_err(Fatal::no_thread)?;
         let housekeeping = Housekeeping::new(node.now());
-        let (metrics, connections) = (Metrics::default(), Connections::starting_at(system::random()));
         let mut shared = Shared { settings, node, metrics, connections, is_shutdown_requested: false };
         let users_path = users.as_ref().map(|file| file.path.clone());
         shared.connections.users = users.map(|file| file.users);

@@ -155,7 +155,7 @@ pub(super) fn open_socket(address: SocketAddr, timeout: Duration) -> io::Result<
 pub(crate) fn ask_each<'a, T: Send + 'static>(
     addresses: impl IntoIterator<Item = &'a String>,
     settings: &Settings,
-    ask: fn(&str, &Settings) -> Option<T>,
+    ask: impl Fn(&str, &Settings) -> Option<T> + Copy + Send + 'static,
 ) -> io::Result<Receiver<T>> {
     let (sender, answers) = channel();
     for address in addresses {

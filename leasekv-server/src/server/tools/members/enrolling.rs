@@ -94,7 +94,14 @@ fn ask_others(settings: &Settings) -> Vec<Answer<'_>> {
     })
 }
 
-pub(crate) fn ask(address: &str, settings: &Settings) -> Result<State, String> {
+/// Whether a member answers at `address`, other than the process with this `run_id`, which may have several names.
+pub(crate) fn is_other_member(address: &str, settings: &Settings, run_id: &[u8]) -> bool {
+    let run_id: String = run_id.iter().map(|byte| format!("{byte:02x}")).collect();
+    let info = || Server::resolve_and_connect(address, settings, TIMEOUT)?.info(&["server"]);
+    ask(address, settings) == Ok(State::Member) && !info().is_ok_and(|info| info.contains(&run_id))
+}
+
+fn ask(address: &str, settings: &Settings) -> Result<State, String> {
     let server = Server::resolve_and_connect(address, settings, TIMEOUT);
     match server.and_then(|mut server| server.request(&[COMMAND, "STATE"])) {
         Ok(text) => State::parse(&text).ok_or_else(|| format!("the server at {address} is not a leasekv-server")),
