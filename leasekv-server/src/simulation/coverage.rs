@@ -103,6 +103,10 @@ impl Coverage {
         }
     }
 
+    pub(crate) fn has(&self, case: Case) -> bool {
+        self.0.contains_key(&case)
+    }
+
     /// Whether the runs have met every case.
     pub(crate) fn is_complete(&self) -> bool {
         self.0.len() == Case::LAST as usize + 1

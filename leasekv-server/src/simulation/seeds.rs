@@ -11,7 +11,7 @@ use std::time::Duration;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::coverage::Coverage;
+use super::coverage::{Case, Coverage};
 use super::health::Condition;
 use super::world::Plan;
 use super::{pick, play, play_many, seeds_from_env, system};
@@ -117,7 +117,9 @@ fn clients_get_what_was_promised_whatever_breaks() {
         if coverage.is_complete() {
             break;
         }
-        coverage.add(&assert_no_violations(first..first + 10));
+        let needs_deadlines = !coverage.has(Case::CleanStop) || !coverage.has(Case::DeadlineWithoutLease);
+        let seeds = (first..first + 10).filter(|seed| !needs_deadlines || Kind::of(*seed) == Kind::Deadlines);
+        coverage.add(&assert_no_violations(seeds));
     }
     println!("{coverage:?}");
     assert!(coverage.is_complete(), "a case is missing");

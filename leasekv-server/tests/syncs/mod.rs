@@ -75,6 +75,7 @@ fn members_sync_their_segments_and_their_own_and_received_snapshots() {
     cluster.kill(1);
     // This write may share a frame with large ones, of which the trace has only the beginning.
     cluster.submit_with_retries(&["SET", "caught", "up"]);
+    cluster.await_log(2, "installing a snapshot");
     assert!(trace.check().count(Change::Renamed, &cluster.data_dir(2), "snapshot-") > 0);
     write(&cluster, &trace, "after a received snapshot", 0);
 
@@ -110,8 +111,11 @@ fn a_file_that_is_put_back_from_the_history_is_synced() {
     cluster.restart(0);
     cluster.await_log(0, "contents have version 8");
     write(&cluster, &trace, "before the removal", 0);
+    let headers = || trace.check().count(Change::Created, &cluster.data_dir(0), "header");
+    let headers_before = headers();
     fs::remove_file(cluster.data_dir(0).join("header")).expect("a file");
     cluster.await_log(0, "are put back: header");
+    wait_until("the trace has the new name", || (headers() > headers_before).then_some(()));
     wait_until("the directory is synced", || trace.check().unsynced(&cluster.data_dir(0)).is_none().then_some(()));
 }
 

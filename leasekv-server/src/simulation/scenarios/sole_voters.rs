@@ -52,7 +52,7 @@ fn assert_stops_serving(seed: u64, directory: Directory, has_grown: bool) {
     match directory {
         // The copy names a peer, so it must wait for that peer's answer.
         Directory::CopyWithStandby => {
-            (1..world.cluster.machines.len()).for_each(|it| world.cluster.freeze(it, SECOND / 2))
+            (1..world.cluster.machines.len()).for_each(|it| world.cluster.freeze(it, SECOND * 9 / 10))
         }
         Directory::Empty | Directory::CopyWithoutPeers => world.run_for(SECOND * 6 / 10),
     }
