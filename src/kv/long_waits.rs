@@ -77,9 +77,7 @@ fn cause(consensus: &Consensus<Command>, index: Index, answerer: Id) -> Option<C
 fn log_cause(consensus: &Consensus<Command>, cause: Cause, index: Index, timing: &Timing) {
     match cause {
         Cause::Majority => {
-            info!(
-                "waiting for a majority to store index {index}, or for a new leader; puts in the log have no time limit"
-            );
+            info!("waiting for a majority to store index {index}, or for a new leader; there is no time limit");
         }
         Cause::OwnDisk => info!("waiting for this leader's disk to store index {index}; there is no time limit"),
         Cause::Answerer(id) => {
@@ -90,8 +88,8 @@ fn log_cause(consensus: &Consensus<Command>, cause: Cause, index: Index, timing:
             let next_heartbeat = contact.sent_at + consensus.options().timing.heartbeat_interval;
             let end = contact.awaiting_since.unwrap_or(next_heartbeat) + timing.effective_answerer_return();
             info!(
-                "waiting for follower {id} to confirm that it has answered the put at index {index}; \
-                 if it stays silent, answering in its place within {:.1} s",
+                "waiting for follower {id} to confirm that it has answered the put at index {index} \
+                 (followers answer for the leader, to save messages); if it stays silent, answering in its place within {:.1} s",
                 (end.since(consensus.now()).as_secs_f64() * 10.0).ceil() / 10.0
             );
         }

@@ -292,7 +292,7 @@ impl Candidate {
 
     pub(crate) fn advance<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
         if core.timers.take_expired(Timer::Candidacy, core.now) {
-            info!("not elected in term {}: asking for pre-votes", core.term);
+            info!("not elected in term {}: asking for pre-votes (a poll before an election)", core.term);
             return Some(Transition::PreCandidate {
                 leader_suspected: self.campaign.leader_suspected,
                 votes: std::mem::take(&mut self.campaign.supporters),

@@ -87,9 +87,11 @@ impl Follower {
         }
         match core.leader {
             _ if !core.may_campaign() => {}
-            Some(leader) => info!("nothing heard from leader {leader}: asking for pre-votes"),
+            Some(leader) => {
+                info!("nothing heard from leader {leader}: asking for pre-votes (a poll before an election)")
+            }
             None if core.skips_pre_votes() => info!("no leader yet"),
-            None => info!("no leader in term {}: asking for pre-votes", core.term),
+            None => info!("no leader in term {}: asking for pre-votes (a poll before an election)", core.term),
         }
         Some(Transition::PreCandidate { leader_suspected: self.suspected, votes: Vec::new() })
     }

@@ -32,7 +32,9 @@ pub(crate) fn vote<C: Command>(core: &mut Core<C>, candidate: Id, request: VoteR
     let free = core.voted_for.is_none_or(|other| other == candidate) || core.options.makes(Mistake::VoteTwice);
     let granted = free && may_vote_for(core, request.last);
     if granted {
-        info!("voting for {candidate} in term {}", core.term);
+        if core.voted_for != Some(candidate) {
+            info!("voting for {candidate} in term {}", core.term);
+        }
         core.is_newcomer = false;
         core.vote_for(candidate);
     }

@@ -408,7 +408,7 @@ impl Replies {
             if let Some(&through) = self.forgotten.get(&from)
                 && self.owes_answers(consensus, from, answered, through.max(consensus.log().commit_index()))
             {
-                info!("follower {from} has restarted: answering the puts delegated to it after index {answered}");
+                info!("follower {from} has restarted: answering clients in its place");
                 return Some(self.take_over_from(from, answered));
             }
             let Some(silence) = routes.silence(consensus, from) else {
@@ -428,10 +428,7 @@ impl Replies {
                 (false, false) => continue,
             };
             if self.owes_answers(consensus, from, after, consensus.log().last_index()) {
-                info!(
-                    "follower {from} has been silent for {} ms: answering the puts delegated to it after index {after}",
-                    time.as_millis()
-                );
+                info!("follower {from} has been silent for {} ms: answering clients in its place", time.as_millis());
                 return Some(self.take_over_from(from, after));
             }
         }
