@@ -48,9 +48,10 @@ pub(super) fn save(directory: &Path, report: &Report, trace: &Trace) -> Option<P
     written.is_ok().then_some(path)
 }
 
-/// Creates a directory in which Git ignores traces. An existing one may be the user's own, so it gets no `.gitignore`.
+/// Creates a directory in which Git ignores traces. An existing one with another name than the default may be the user's
+/// own, so it gets no `.gitignore`.
 pub(super) fn create_directory(directory: &Path) -> io::Result<()> {
-    if directory.is_dir() {
+    if directory.is_dir() && (!directory.ends_with("failed-runs") || directory.join(".gitignore").exists()) {
         return Ok(());
     }
     fs::create_dir_all(directory)?;

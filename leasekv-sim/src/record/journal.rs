@@ -23,6 +23,9 @@ pub type MessageNumber = usize;
 pub struct Journal<P> {
     messages: Vec<Message<Data<P>>>,
     left_out: usize,
+    /// May shorten each payload before it is kept. It also gets `payload_bytes`, to count in.
+    pub(crate) shorten: fn(&mut P, &mut usize),
+    payload_bytes: usize,
 }
 
 /// The record of a message and of what happened to it. Each record becomes one line in a trace file.
@@ -160,15 +163,18 @@ pub enum Effect {
 
 impl<P> Default for Journal<P> {
     fn default() -> Self {
-        Journal { messages: Vec::new(), left_out: 0 }
+        Journal { messages: Vec::new(), left_out: 0, shorten: |_, _| {}, payload_bytes: 0 }
     }
 }
 
 impl<P> Journal<P> {
     /// Adds a message and returns its number.
-    pub fn push(&mut self, message: Message<Data<P>>) -> MessageNumber {
+    pub fn push(&mut self, mut message: Message<Data<P>>) -> MessageNumber {
         let number = self.next_number();
         if self.messages.len() < MAX_MESSAGES {
+            if let Data::Peer(payload) = &mut message.data {
+                (self.shorten)(payload, &mut self.payload_bytes);
+            }
             self.messages.push(Message { number, ..message });
         } else {
             self.left_out += 1;

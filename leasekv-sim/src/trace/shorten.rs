@@ -1,8 +1,10 @@
 //! Limits the size of the trace of a run in real time.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::rc::Rc;
 
 use serde::Serialize;
+use serde_json::value::RawValue;
 
 use super::record::Trace;
 use crate::record::journal::{Effect, Message};
@@ -11,6 +13,31 @@ const MB: usize = 1_000_000;
 const MAX_MESSAGE_BYTES: usize = 20 * MB;
 /// Each request keeps this many of its refused attempts.
 const KEPT_REFUSALS: usize = 20;
+/// The payloads of messages between replicas are kept whole until they add up to this.
+const WHOLE_PAYLOAD_BYTES: usize = 8 * MB;
+/// The most bytes of a later payload, and of each of its values.
+const SHORT_PAYLOAD_BYTES: usize = 500;
+const SHORT_VALUE_BYTES: usize = 50;
+const MAX_OUTPUT_BYTES: usize = 6 * MB;
+/// If the output is too large, each line is cut to this length.
+const SHORT_LINE_BYTES: usize = 200;
+
+/// Adds a payload's size to `total`. Once that is large, leaves out the long values of the payload, such as log entries.
+pub(crate) fn shorten_payload(payload: &mut Rc<[u8]>, total: &mut usize) {
+    *total = total.saturating_add(payload.len());
+    if *total <= WHOLE_PAYLOAD_BYTES || payload.len() <= SHORT_PAYLOAD_BYTES {
+        return;
+    }
+    let without_long_values = || {
+        let mut fields: BTreeMap<String, &RawValue> = serde_json::from_slice(payload)?;
+        let mark = serde_json::from_str("\"(left out of the trace)\"")?;
+        fields.values_mut().filter(|value| value.get().len() > SHORT_VALUE_BYTES).for_each(|value| *value = mark);
+        serde_json::to_vec(&fields)
+    };
+    let mut short = without_long_values().unwrap_or_else(|_| payload.to_vec());
+    short.truncate(SHORT_PAYLOAD_BYTES);
+    *payload = short.into();
+}
 
 /// Shortens a trace to about 32 MB at most. Storms of retries go first, because the failure often comes after them.
 pub(crate) fn shortened(mut trace: Trace) -> Trace {
@@ -19,7 +46,12 @@ pub(crate) fn shortened(mut trace: Trace) -> Trace {
         remove_storms(&mut trace.messages);
         trace.messages.truncate(fitting(&trace.messages, MAX_MESSAGE_BYTES));
     }
-    trace.output.truncate(fitting(&trace.output, 6 * MB));
+    if fitting(&trace.output, MAX_OUTPUT_BYTES) < lines {
+        for line in trace.output.iter_mut().filter(|line| line.text.len() > SHORT_LINE_BYTES) {
+            line.text.replace_range(line.text.floor_char_boundary(SHORT_LINE_BYTES).., "…");
+        }
+        trace.output.truncate(fitting(&trace.output, MAX_OUTPUT_BYTES));
+    }
     trace.states.truncate(fitting(&trace.states, 3 * MB));
     trace.leaders.truncate(fitting(&trace.leaders, MB));
     trace.notes.truncate(fitting(&trace.notes, MB));
@@ -68,7 +100,7 @@ mod tests {
 
     use super::*;
     use crate::record::journal::Fate;
-    use crate::trace::record::{FORMAT, Start, VERSION};
+    use crate::trace::record::{FORMAT, Output, Start, VERSION};
     use crate::trace::{file, recording::to_raw_json};
     use leasekv::id::Id;
 
@@ -91,6 +123,28 @@ mod tests {
         let trace = file::read(&bytes[..]).unwrap();
         assert_eq!(trace.messages.len() + trace.end.left_out, 2_000);
         trace
+    }
+
+    #[test]
+    fn later_payloads_keep_only_their_short_values() {
+        let append = format!(r#"{{"leader": "0001", "entries": ["{}"]}}"#, "x".repeat(30_000));
+        let mut total = 0;
+        let mut kept = |text: &str| {
+            let mut payload = Rc::from(text.as_bytes());
+            shorten_payload(&mut payload, &mut total);
+            String::from_utf8(payload.to_vec()).unwrap()
+        };
+        assert_eq!((0..300).filter(|_| kept(&append) == append).count(), 8 * MB / append.len());
+        assert_eq!(kept(&append), r#"{"entries":"(left out of the trace)","leader":"0001"}"#);
+        assert_eq!(kept(&append[1..]), append[1..501], "it is no JSON");
+    }
+
+    #[test]
+    fn long_lines_are_cut_before_any_is_left_out() {
+        let mut trace = Trace::new(Start::default());
+        let line = Output { time_ns: 0, replica: Id(0), stream: "stdout".into(), text: "€".repeat(3_000) };
+        trace.output = vec![line; 1_000];
+        assert_eq!(shortened(trace).output[999].text, "€".repeat(66) + "…");
     }
 
     #[test]

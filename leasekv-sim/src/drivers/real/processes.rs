@@ -31,6 +31,7 @@ use crate::record::run_data::RunData;
 use crate::show::terminal::Terminal;
 use crate::trace::Recording;
 use crate::trace::recording::to_raw_json;
+use crate::trace::shorten::shorten_payload;
 use crate::verdict::report::{Diagnosed, Report};
 use crate::world::interface::{Action, Input};
 use crate::world::simulation::Simulation;
@@ -162,6 +163,9 @@ pub(crate) fn run_diagnosed(
     let mut simulation = Simulation::new(Arc::clone(&spec.config), spec.seed, true);
     simulation.keep_payloads();
     simulation.enable_journal();
+    if let Some(journal) = simulation.journal().filter(|_| !spec.keep_recording) {
+        journal.shorten = shorten_payload;
+    }
     let mut driver = Driver {
         simulation,
         roster,
