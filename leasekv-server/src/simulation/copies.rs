@@ -89,7 +89,10 @@ impl Cluster {
     pub(crate) fn restore(&mut self, index: usize) {
         self.log(|| format!("{index}'s directory is replaced by its copy"));
         let machine = &mut self.machines[index];
-        machine.disk.restore(machine.backup.as_ref().expect("it has a backup").files.clone());
+        let backup = machine.backup.as_mut().expect("it has a backup");
+        machine.disk.restore(backup.files.clone());
+        // A clone shares its files with the backup, which must stay as it is for the next restore.
+        backup.files = machine.disk.copy(&mut self.rng.clone());
         machine.has_lost_data = true;
     }
 
