@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use log::info;
 
 use super::asking::{Cluster, TIMED_OUT, TIMEOUT, explained};
+use crate::redis::number::hex;
 use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
 use crate::server::process::node::Node;
@@ -96,9 +97,10 @@ fn ask_others(settings: &Settings) -> Vec<Answer<'_>> {
 
 /// Whether a member answers at `address`, other than the process with this `run_id`, which may have several names.
 pub(crate) fn is_other_member(address: &str, settings: &Settings, run_id: &[u8]) -> bool {
-    let run_id: String = run_id.iter().map(|byte| format!("{byte:02x}")).collect();
-    let info = || Server::resolve_and_connect(address, settings, TIMEOUT)?.info(&["server"]);
-    ask(address, settings) == Ok(State::Member) && !info().is_ok_and(|info| info.contains(&run_id))
+    Server::resolve_and_connect(address, settings, TIMEOUT).is_ok_and(|mut server| {
+        server.request(&[COMMAND, "STATE"]).is_ok_and(|text| State::parse(&text) == Some(State::Member))
+            && !server.info(&["server"]).is_ok_and(|info| info.contains(&hex(run_id)))
+    })
 }
 
 fn ask(address: &str, settings: &Settings) -> Result<State, String> {
