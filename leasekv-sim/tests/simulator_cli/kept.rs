@@ -61,6 +61,11 @@ fn git_ignores_kept_traces() {
         assert_eq!(git(&["ls-files", "--others", "--exclude-standard"]), "crashes\nshort.json\n");
     }
     assert!(!bench.path(".gitignore").exists());
+
+    // Earlier releases left the directory without this file.
+    fs::remove_file(bench.path("failed-runs/.gitignore")).unwrap();
+    bench.run(&replica, &["--runs", "1"]);
+    assert_eq!(git(&["ls-files", "--others", "--exclude-standard"]), "crashes\nshort.json\n");
 }
 
 #[test]
