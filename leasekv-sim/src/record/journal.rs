@@ -13,6 +13,8 @@ use leasekv::id::Id;
 
 /// The largest number of messages that are kept. Further messages are only counted.
 const MAX_MESSAGES: usize = 1_000_000;
+/// The number of refused attempts between two calls of `Journal::prune`. These take about 10 MB.
+const REFUSALS_PER_PRUNING: usize = 20_000;
 
 /// A message's sequence number within a run, starting at 0. All messages are numbered, even if there are too many to
 /// record.
@@ -26,6 +28,9 @@ pub struct Journal<P> {
     /// May shorten each payload before it is kept. It also gets `payload_bytes`, to count in.
     pub(crate) shorten: fn(&mut P, &mut usize),
     payload_bytes: usize,
+    /// May remove messages during a storm of retries. The others keep their numbers until the run ends.
+    pub(crate) prune: fn(&mut Vec<Message<Data<P>>>),
+    refusals: usize,
 }
 
 /// The record of a message and of what happened to it. Each record becomes one line in a trace file.
@@ -163,7 +168,7 @@ pub enum Effect {
 
 impl<P> Default for Journal<P> {
     fn default() -> Self {
-        Journal { messages: Vec::new(), left_out: 0, shorten: |_, _| {}, payload_bytes: 0 }
+        Journal { messages: Vec::new(), left_out: 0, shorten: |_, _| {}, payload_bytes: 0, prune: |_| {}, refusals: 0 }
     }
 }
 
@@ -198,7 +203,7 @@ impl<P> Journal<P> {
 
     /// Records that a message arrived at `time`.
     pub fn note_arrived(&mut self, number: MessageNumber, time: Duration) {
-        if let Some(message) = self.messages.get_mut(number) {
+        if let Some(message) = self.find(number) {
             message.arrived_ns = Some(nanoseconds(time));
             message.fate = Fate::Delivered;
         }
@@ -206,25 +211,47 @@ impl<P> Journal<P> {
 
     /// Marks a recorded message as undelivered, with `fate` as the reason.
     pub fn note_undelivered(&mut self, number: MessageNumber, fate: Fate) {
-        if let Some(message) = self.messages.get_mut(number) {
+        if let Some(message) = self.find(number) {
             message.fate = fate;
         }
     }
 
-    /// Returns the number of messages that were not recorded because the journal was full.
+    /// Returns the number of messages that were pruned, or not recorded because the journal was full.
     pub fn left_out(&self) -> usize {
         self.left_out
     }
 
     /// Returns all kept messages, in the order of their numbers.
-    pub fn into_messages(self) -> Vec<Message<Data<P>>> {
+    pub fn into_messages(mut self) -> Vec<Message<Data<P>>> {
+        renumber(&mut self.messages);
         self.messages
     }
 
     /// Records how a client reacted to the answer with this message number.
     pub fn note_effect(&mut self, number: MessageNumber, effect: Effect) {
-        if let Some(message) = self.messages.get_mut(number) {
+        if let Some(message) = self.find(number) {
             message.effect = Some(effect);
         }
+        self.refusals += usize::from(effect == Effect::Retry);
+        if self.refusals == REFUSALS_PER_PRUNING {
+            let count = self.next_number();
+            (self.prune)(&mut self.messages);
+            self.left_out = count - self.messages.len();
+            self.refusals = 0;
+        }
+    }
+
+    fn find(&mut self, number: MessageNumber) -> Option<&mut Message<Data<P>>> {
+        let index = self.messages.binary_search_by_key(&number, |message| message.number).ok()?;
+        self.messages.get_mut(index)
+    }
+}
+
+/// Closes the gaps that removed messages have left in the numbers.
+pub(crate) fn renumber<D>(messages: &mut [Message<D>]) {
+    let numbers: Vec<_> = messages.iter().map(|message| message.number).collect();
+    for (number, message) in messages.iter_mut().enumerate() {
+        message.number = number;
+        message.copy_of = message.copy_of.and_then(|original| numbers.binary_search(&original).ok());
     }
 }

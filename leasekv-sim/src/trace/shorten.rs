@@ -1,13 +1,14 @@
 //! Limits the size of the trace of a run in real time.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use rustc_hash::{FxHashMap, FxHashSet};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::record::Trace;
-use crate::record::journal::{Effect, Message};
+use crate::record::journal::{Effect, Message, renumber};
 
 const MB: usize = 1_000_000;
 const MAX_MESSAGE_BYTES: usize = 20 * MB;
@@ -44,6 +45,7 @@ pub(crate) fn shortened(mut trace: Trace) -> Trace {
     let (messages, lines) = (trace.messages.len(), trace.output.len());
     if fitting(&trace.messages, MAX_MESSAGE_BYTES) < messages {
         remove_storms(&mut trace.messages);
+        renumber(&mut trace.messages);
         trace.messages.truncate(fitting(&trace.messages, MAX_MESSAGE_BYTES));
     }
     if fitting(&trace.output, MAX_OUTPUT_BYTES) < lines {
@@ -71,11 +73,11 @@ fn fitting(records: &[impl Serialize], bytes: usize) -> usize {
     records.iter().take_while(fits).count()
 }
 
-/// Removes each request's later refused attempts with their answers, and renumbers the other messages.
-fn remove_storms(messages: &mut Vec<Message>) {
-    let requests: HashMap<_, _> = messages.iter().filter_map(|it| Some((&it.mid, it.request?))).collect();
-    let mut refusals = HashMap::<_, usize>::new();
-    let mut removed = HashSet::new();
+/// Removes each request's later refused attempts with their answers.
+pub(crate) fn remove_storms<D>(messages: &mut Vec<Message<D>>) {
+    let requests: FxHashMap<_, _> = messages.iter().filter_map(|it| Some((&it.mid, it.request?))).collect();
+    let mut refusals = FxHashMap::<_, usize>::default();
+    let mut removed = FxHashSet::default();
     for refusal in messages.iter().filter(|it| it.effect == Some(Effect::Retry)) {
         let count = refusals.entry(requests.get(&refusal.mid)).or_default();
         *count += 1;
@@ -88,10 +90,8 @@ fn remove_storms(messages: &mut Vec<Message>) {
         removed.remove(&answer.mid);
     }
     let kept: Vec<_> = messages.iter().filter(|it| !removed.contains(&it.mid)).map(|it| it.number).collect();
-    messages.retain_mut(|message| {
-        message.copy_of = message.copy_of.and_then(|original| kept.binary_search(&original).ok());
-        kept.binary_search(&message.number).map(|number| message.number = number).is_ok()
-    });
+    let mut kept = kept.iter().peekable();
+    messages.retain(|message| kept.next_if_eq(&&message.number).is_some());
 }
 
 #[cfg(test)]
@@ -99,7 +99,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::record::journal::Fate;
+    use crate::record::journal::{Data, Fate, Journal};
     use crate::trace::record::{FORMAT, Output, Start, VERSION};
     use crate::trace::{file, recording::to_raw_json};
     use leasekv::id::Id;
@@ -151,6 +151,32 @@ mod tests {
     fn the_failure_after_a_storm_remains() {
         let messages = reread(|_| 0).messages;
         assert_eq!((messages.len(), messages[41].effect), (42, Some(Effect::Wrong)));
+    }
+
+    #[test]
+    fn a_storm_is_removed_while_it_is_recorded() {
+        let mut journal = Journal::default();
+        journal.prune = remove_storms;
+        let blank = Message::new(Duration::ZERO, (Id(0), Id(1)), "", Fate::UnderWay, Data::Peer(()));
+        let mut delayed = 0;
+        for attempt in 0..=60_000 {
+            let mid = Some(attempt.to_string());
+            journal.push(Message { mid: mid.clone(), request: Some(0), ..blank.clone() });
+            let answer = journal.push(Message { mid, ..blank.clone() });
+            journal.note_effect(answer, if attempt < 60_000 { Effect::Retry } else { Effect::Wrong });
+            if attempt == 30_000 {
+                delayed = journal.push(blank.clone());
+            }
+        }
+        journal.note_arrived(delayed, Duration::from_nanos(7));
+        journal.push(Message { copy_of: Some(delayed), ..blank });
+
+        assert_eq!(journal.left_out(), 2 * (60_000 - 20));
+        let messages = journal.into_messages();
+        assert!(messages.iter().map(|message| message.number).eq(0..44));
+        assert_eq!(messages[40].arrived_ns, Some(7));
+        assert_eq!(messages[42].effect, Some(Effect::Wrong));
+        assert_eq!(messages[43].copy_of, Some(40));
     }
 
     #[test]

@@ -31,7 +31,7 @@ use crate::record::run_data::RunData;
 use crate::show::terminal::Terminal;
 use crate::trace::Recording;
 use crate::trace::recording::to_raw_json;
-use crate::trace::shorten::shorten_payload;
+use crate::trace::shorten::{remove_storms, shorten_payload};
 use crate::verdict::report::{Diagnosed, Report};
 use crate::world::interface::{Action, Input};
 use crate::world::simulation::Simulation;
@@ -165,6 +165,7 @@ pub(crate) fn run_diagnosed(
     simulation.enable_journal();
     if let Some(journal) = simulation.journal().filter(|_| !spec.keep_recording) {
         journal.shorten = shorten_payload;
+        journal.prune = remove_storms;
     }
     let mut driver = Driver {
         simulation,
