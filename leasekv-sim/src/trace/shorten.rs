@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::record::Trace;
+use super::recording::to_raw_json;
 use crate::record::journal::{Effect, Message, renumber};
 
 const MB: usize = 1_000_000;
@@ -43,6 +44,15 @@ pub(crate) fn shorten_payload(payload: &mut Rc<[u8]>, total: &mut usize) {
 /// Shortens a trace to about 32 MB at most. Storms of retries go first, because the failure often comes after them.
 pub(crate) fn shortened(mut trace: Trace) -> Trace {
     let (messages, lines) = (trace.messages.len(), trace.output.len());
+    // With `--trace` or `--report`, the run has recorded whole payloads.
+    let mut total = 0;
+    for message in trace.messages.iter_mut().filter(|message| message.mid.is_none()) {
+        let mut payload = Rc::from(message.data.get().as_bytes());
+        shorten_payload(&mut payload, &mut total);
+        if payload.len() != message.data.get().len() {
+            message.data = to_raw_json(&payload);
+        }
+    }
     if fitting(&trace.messages, MAX_MESSAGE_BYTES) < messages {
         remove_storms(&mut trace.messages);
         renumber(&mut trace.messages);
@@ -100,8 +110,8 @@ mod tests {
 
     use super::*;
     use crate::record::journal::{Data, Fate, Journal};
+    use crate::trace::file;
     use crate::trace::record::{FORMAT, Output, Start, VERSION};
-    use crate::trace::{file, recording::to_raw_json};
     use leasekv::id::Id;
 
     /// Shortens and rereads a trace of 40 MB: 1,000 attempts, of which only the last is not refused.
@@ -137,6 +147,14 @@ mod tests {
         assert_eq!((0..300).filter(|_| kept(&append) == append).count(), 8 * MB / append.len());
         assert_eq!(kept(&append), r#"{"entries":"(left out of the trace)","leader":"0001"}"#);
         assert_eq!(kept(&append[1..]), append[1..501], "it is no JSON");
+    }
+
+    #[test]
+    fn whole_payloads_are_shortened_before_any_message_is_left_out() {
+        let mut trace = Trace::new(Start::default());
+        let append = to_raw_json(format!(r#"{{"entries": "{}"}}"#, "x".repeat(30_000)).as_bytes());
+        trace.messages = vec![Message::new(Duration::ZERO, (Id(0), Id(1)), "", Fate::Lost, append); 1_000];
+        assert_eq!(shortened(trace).messages[999].data.get(), r#"{"entries":"(left out of the trace)"}"#);
     }
 
     #[test]
