@@ -439,6 +439,33 @@ impl Script {
 }
 
 #[test]
+fn an_attempt_that_is_lost_in_a_storm_is_not_blamed_on_the_leader() {
+    // All puts got many `fail`s, and no answer to their last attempts, at these times.
+    let causes = |last_attempts: [u64; 4]| {
+        let mut script = Script::default();
+        script.elect(1_000, 0, 1, &[1, 2, 3, 4]);
+        (11..300).for_each(|tenth| script.append(100 * tenth, 0, &[1, 2, 3, 4], [1, 0, 0], &json!([])));
+        for time in last_attempts {
+            script.put(time, 0, false);
+        }
+        for put in &mut script.0.requests {
+            (put.time, put.first_fail, put.fails) = (s(5), Some((s(5), Id(0))), 1_000);
+        }
+        let found = diagnose(|scene| {
+            scene.evidence.any_put_acknowledged = false;
+            scene.observed.replicas[0].last_leader_claim = Some(s(30));
+            scene.observed.replicas[0].requests = 4_004;
+            scene.observed.exchange = Some(script.0.clone());
+        });
+        found.iter().map(Diagnosis::text).collect::<Vec<_>>().join("\n")
+    };
+    let text = causes([6_000; 4]);
+    assert!(text.contains("a leader must send the key and the value"), "{text}");
+    let text = causes([6_000, 7_000, 8_000, 29_990]);
+    assert!(text.contains("4 requests got `fail` 4000 times") && !text.contains("a leader must send"), "{text}");
+}
+
+#[test]
 fn only_a_replica_that_does_not_lead_is_told_to_redirect_gets() {
     let is_told =
         |script: &Script| script.read_wrongly_naming(Id::UNKNOWN, Origin::Empty).text().contains("only the leader");
