@@ -118,7 +118,7 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
         wrong_value::not_linearizable(input, reading),
         deaf,
         to_itself,
-        standstill::repeated_fails(input),
+        standstill::repeated_fails(input, reading),
         traffic::storm(input, reading),
         standstill::no_leader(input, reading),
         explained,

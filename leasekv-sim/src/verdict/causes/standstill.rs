@@ -156,12 +156,12 @@ fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, waiting: &[(Duration, u
     let is_usable = |id| all.iter().any(|it| it.id == id && it.is_alive() && !it.cut_off);
     let puts = waiting.iter().filter_map(|(_, number)| reading.requests.get(*number as usize));
     let puts: Vec<(&Request, Moment)> = puts.filter_map(|it| Some((it, it.received?))).collect();
-    let has_storm = ends_in_storm(input, reading.requests);
+    let leader_refuses = has_refusing_leader(reading);
     // Follows the puts that a leader got, and after which it led for `lasting`. One that is killed much later had time.
     let stuck = |lasting| {
         let had_time = |id, time| is_usable(id) || input.was_down(id, Duration::MAX) && reading.is_led(id, time, NEAR);
         let at_leader = puts.iter().filter(|&&(put, (time, id))| {
-            (put.fails == 0 || !has_storm && is_left_open(input, put))
+            (put.fails == 0 || !leader_refuses && is_left_open(input, put))
                 && !input.is_in_flight(time)
                 && had_time(id, time)
                 && reading.is_led(id, time, lasting)
@@ -241,19 +241,23 @@ fn is_left_open(input: &RuleInput<'_>, request: &Request) -> bool {
     !request.is_refused && request.received.is_some_and(|(time, _)| time + REFUSAL_TIME < input.duration)
 }
 
-/// Whether a request still gets `fail` after `fail` at the end of the run. Such a storm overflows sockets, so an attempt
-/// without an answer may never have reached its replica.
-fn ends_in_storm(input: &RuleInput<'_>, requests: &[Request]) -> bool {
-    let is_recent = |(time, _)| time + REFUSAL_TIME >= input.duration;
-    requests.iter().any(|it| it.fails >= MIN_FAILS && it.ok.is_none() && it.received.is_some_and(is_recent))
+/// Whether a leader was the first to refuse a request that kept getting `fail`. No election explains that. The retries
+/// also overflow sockets, so an attempt without an answer may never have reached its replica.
+fn has_refusing_leader(reading: &Reading<'_>) -> bool {
+    let failed = reading.requests.iter().filter(|it| keeps_failing(it));
+    failed.filter_map(|it| it.first_fail).any(|(time, by)| reading.is_led(by, time, Duration::ZERO))
+}
+
+fn keeps_failing(request: &Request) -> bool {
+    request.fails >= MIN_FAILS && request.ok.is_none()
 }
 
 /// Reports requests that got `fail` again and again and never `ok`, and what they have in common.
-pub(super) fn repeated_fails(input: &RuleInput<'_>) -> Option<Diagnosis> {
+pub(super) fn repeated_fails(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Diagnosis> {
     let requests = &input.observed.exchange.as_ref()?.requests;
-    let has_storm = ends_in_storm(input, requests);
-    let failed = requests.iter().filter(|it| it.fails >= MIN_FAILS && it.ok.is_none());
-    let refused: Vec<&Request> = failed.filter(|it| has_storm || !is_left_open(input, it)).collect();
+    let leader_refuses = reading.is_some_and(has_refusing_leader);
+    let failed = requests.iter().filter(|it| keeps_failing(it));
+    let refused: Vec<&Request> = failed.filter(|it| leader_refuses || !is_left_open(input, it)).collect();
     let (first, (time, by)) = refused.iter().filter_map(|it| Some((it, it.first_fail?))).min_by_key(|it| it.1)?;
     // If nothing succeeds any more and nobody leads, the fails are only a symptom.
     let goes_on = requests.iter().any(|it| it.ok.is_some_and(|(ok, _)| ok > time));

@@ -439,9 +439,9 @@ impl Script {
 }
 
 #[test]
-fn an_attempt_that_is_lost_in_a_storm_is_not_blamed_on_the_leader() {
-    // All puts got many `fail`s, and no answer to their last attempts, at these times.
-    let causes = |last_attempts: [u64; 4]| {
+fn fails_are_blamed_if_they_come_from_a_leader_and_not_from_an_election() {
+    // All puts got many `fail`s, and no answer to their last attempts. Replica 0 leads from 1.1 s on.
+    let causes = |first_fail: Duration, last_attempts: [u64; 4]| {
         let mut script = Script::default();
         script.elect(1_000, 0, 1, &[1, 2, 3, 4]);
         (11..300).for_each(|tenth| script.append(100 * tenth, 0, &[1, 2, 3, 4], [1, 0, 0], &json!([])));
@@ -449,7 +449,7 @@ fn an_attempt_that_is_lost_in_a_storm_is_not_blamed_on_the_leader() {
             script.put(time, 0, false);
         }
         for put in &mut script.0.requests {
-            (put.time, put.first_fail, put.fails) = (s(5), Some((s(5), Id(0))), 1_000);
+            (put.time, put.first_fail, put.fails) = (first_fail, Some((first_fail, Id(0))), 1_000);
         }
         let found = diagnose(|scene| {
             scene.evidence.any_put_acknowledged = false;
@@ -459,10 +459,14 @@ fn an_attempt_that_is_lost_in_a_storm_is_not_blamed_on_the_leader() {
         });
         found.iter().map(Diagnosis::text).collect::<Vec<_>>().join("\n")
     };
-    let text = causes([6_000; 4]);
+    let text = causes(Duration::from_millis(500), [1_200; 4]);
     assert!(text.contains("a leader must send the key and the value"), "{text}");
-    let text = causes([6_000, 7_000, 8_000, 29_990]);
-    assert!(text.contains("4 requests got `fail` 4000 times") && !text.contains("a leader must send"), "{text}");
+    assert!(!text.contains("got `fail`"), "{text}");
+    // The retries last until the end of the run, or stop before it.
+    for last in [29_990, 9_000] {
+        let text = causes(s(5), [6_000, 7_000, 8_000, last]);
+        assert!(text.contains("4 requests got `fail` 4000 times") && !text.contains("a leader must send"), "{text}");
+    }
 }
 
 #[test]
