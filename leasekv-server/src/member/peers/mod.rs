@@ -685,6 +685,12 @@ impl Peers {
         self.peers.values().filter_map(|peer| peer.time)
     }
 
+    /// Records that a peer has refused the connection without answering the handshake. That is temporary for a new member
+    /// without a configuration: peers do not know it while its removal is uncommitted, and it must learn the outcome.
+    pub(crate) fn note_unrecognised(&mut self, by: Id) {
+        self.peer(by).is_refusal_temporary = self.members.voters().is_empty();
+    }
+
     /// Whether the peer that has just rejected this member will soon accept it, so that the link must be tried again
     /// after the usual backoff. True only once for each such answer.
     pub fn take_temporary_refusal(&mut self, from: Id) -> bool {

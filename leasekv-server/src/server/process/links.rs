@@ -689,7 +689,9 @@ impl Link {
             if let Some(frame) = frames::next(answer, &mut 0, frames::MAX_HELLO_BYTES)? {
                 self.takes_checksums = frames::offers_checksums(frame).map_err(Problem::Invalid)?;
                 let liveness = Outgoing::new(frames::offers_pings(frame), now);
-                let (answer, time) = frames::read_response_with_time(frame).map_err(Problem::Refused)?;
+                let response = frames::read_response_with_time(frame);
+                let (answer, time) =
+                    response.inspect_err(|_| peers.note_unrecognised(self.to)).map_err(Problem::Refused)?;
                 let heard = peers.receive_response(self.to, answer.as_ref());
                 heard.map_err(Problem::Refused)?;
                 time.inspect(|time| peers.note_time(now, self.to, *time));

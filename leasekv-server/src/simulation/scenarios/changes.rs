@@ -72,6 +72,20 @@ fn all_members_are_replaced_whether_lost_or_living() {
 }
 
 #[test]
+fn a_new_member_exits_although_it_first_calls_while_its_removal_is_uncommitted() {
+    let mut world = calm_world_of(1, plan_with_changes(1));
+    world.clients.is_idle = true;
+    let new = join(&mut world);
+    // The leader's handshake waits in the new member's socket until the removal is in the leader's log.
+    world.run_for(SECOND / 500);
+    world.cluster.freeze(usize::from(new.0), SECOND * 7 / 10);
+    world.run_for(SECOND * 6 / 10);
+    world.cluster.set_sync(0, SECOND / 2);
+    reach_goal(&mut world, &Goal::Remove(new));
+    assert_eq!(world.wait_for("its exit", SECOND, |it| it.cluster.machine(new).member().is_none()), Ok(()));
+}
+
+#[test]
 fn an_idle_cluster_obeys_an_operator_who_asks_only_every_two_seconds() {
     let mut world = calm_world_of(1, plan_with_changes(3));
     world.clients.is_idle = true;
