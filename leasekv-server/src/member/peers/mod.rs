@@ -691,7 +691,7 @@ impl Peers {
         self.peer(by).is_refusal_temporary = self.members.voters().is_empty();
     }
 
-    /// Whether the peer that has just rejected this member will soon accept it, so that the link must be tried again
+    /// Whether the peer that has just rejected this member may soon answer otherwise, so that the link must be tried again
     /// after the usual backoff. True only once for each such answer.
     pub fn take_temporary_refusal(&mut self, from: Id) -> bool {
         std::mem::take(&mut self.peer(from).is_refusal_temporary)

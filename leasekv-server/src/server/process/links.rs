@@ -690,8 +690,11 @@ impl Link {
                 self.takes_checksums = frames::offers_checksums(frame).map_err(Problem::Invalid)?;
                 let liveness = Outgoing::new(frames::offers_pings(frame), now);
                 let response = frames::read_response_with_time(frame);
-                let (answer, time) =
-                    response.inspect_err(|_| peers.note_unrecognised(self.to)).map_err(Problem::Refused)?;
+                // The peer logs each refusal, so quick retries must not go on forever.
+                if response.is_err() && now < self.awaited_until {
+                    peers.note_unrecognised(self.to);
+                }
+                let (answer, time) = response.map_err(Problem::Refused)?;
                 let heard = peers.receive_response(self.to, answer.as_ref());
                 heard.map_err(Problem::Refused)?;
                 time.inspect(|time| peers.note_time(now, self.to, *time));
