@@ -42,7 +42,7 @@ pub(super) fn play(world: &mut World) -> Result<(), String> {
     world.wait_for("a write", limit, |it| it.clients.written_at > FAULTS_END)?;
 
     world.clients.longest_pause = CALM_PAUSE;
-    // A member that was refused while its removal was not committed learns of it only with its next attempt.
+    // A member that was rejected for its lost data learns of its removal only with its next attempt.
     let is_uninformed = (0..world.cluster.machines.len()).any(|it| outlives_removal(&world.cluster, it));
     let limit = if is_uninformed { REFUSED_BACKOFF + SECOND } else { REPAIR_TIME };
     world.wait_for("the end of the changes", limit, |it| it.operators.is_done(&it.cluster))?;

@@ -1,9 +1,12 @@
 //! Scenarios of membership changes.
 
+use std::time::Duration;
+
 use super::calm_world_of;
 use crate::member::goal::{Goal, GoalError};
 use crate::simulation::cluster::id;
 use crate::simulation::operators::{RETRY_PAUSE, add_machine};
+use crate::simulation::system::with_network;
 use crate::simulation::world::{Plan, World};
 use crate::simulation::{SECOND, judge};
 use leasekv::id::Id;
@@ -71,8 +74,8 @@ fn all_members_are_replaced_whether_lost_or_living() {
     }
 }
 
-#[test]
-fn a_new_member_exits_although_it_first_calls_while_its_removal_is_uncommitted() {
+/// A server whose syncs take `sync` from now on, and a new member that is about to call it for the first time.
+fn before_first_call(sync: Duration) -> (World, Id) {
     let mut world = calm_world_of(1, plan_with_changes(1));
     world.clients.is_idle = true;
     let new = join(&mut world);
@@ -80,9 +83,31 @@ fn a_new_member_exits_although_it_first_calls_while_its_removal_is_uncommitted()
     world.run_for(SECOND / 500);
     world.cluster.freeze(usize::from(new.0), SECOND * 7 / 10);
     world.run_for(SECOND * 6 / 10);
-    world.cluster.set_sync(0, SECOND / 2);
+    world.cluster.set_sync(0, sync);
+    (world, new)
+}
+
+#[test]
+fn a_new_member_exits_although_it_first_calls_while_its_removal_is_uncommitted() {
+    let (mut world, new) = before_first_call(SECOND / 2);
     reach_goal(&mut world, &Goal::Remove(new));
     assert_eq!(world.wait_for("its exit", SECOND, |it| it.cluster.machine(new).member().is_none()), Ok(()));
+}
+
+#[test]
+fn a_new_member_that_is_refused_for_a_minute_then_calls_only_every_ten_seconds() {
+    let (mut world, new) = before_first_call(100 * SECOND);
+    let removal = world.operators.attempt(&mut world.cluster, &Goal::Remove(new));
+    assert!(matches!(removal, Err(GoalError::Waiting(_))), "{removal:?}");
+    world.run_for(65 * SECOND);
+    let last_call = || with_network(|network| network.last_link(usize::from(new.0), 0));
+    let mut calls = 0;
+    for _ in 0..20 {
+        let before = last_call();
+        world.run_for(SECOND);
+        calls += usize::from(last_call() != before);
+    }
+    assert_eq!(calls, 2);
 }
 
 #[test]

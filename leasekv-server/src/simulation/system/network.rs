@@ -532,7 +532,12 @@ impl Network {
 impl Network {
     /// The opener's end of the present connection from one member to another.
     pub(crate) fn link(&self, from: usize, to: usize) -> Option<SocketId> {
-        self.links.get(&(from, to)).copied().filter(|id| self.is_connected(*id))
+        self.last_link(from, to).filter(|id| self.is_connected(*id))
+    }
+
+    /// Like [`link`](Self::link), even if that connection has ended.
+    pub(crate) fn last_link(&self, from: usize, to: usize) -> Option<SocketId> {
+        self.links.get(&(from, to)).copied()
     }
 
     /// Whether that connection is open at both ends, passes bytes, and is not about to end.
