@@ -44,7 +44,7 @@ fn local(port: u16) -> SocketAddr {
 
 /// Whether no other program uses the address. The probe does not listen: a child that another thread starts may inherit
 /// it, and would then keep the server from binding.
-fn is_free(address: &SocketAddr) -> bool {
+pub(crate) fn is_free(address: &SocketAddr) -> bool {
     let probe = socket(AddressFamily::INET, SocketType::STREAM, None).expect("a socket");
     sockopt::set_socket_reuseaddr(&probe, true).expect("an option");
     bind(&probe, address).is_ok()

@@ -74,6 +74,17 @@ impl Socket {
     }
 }
 
+impl Drop for Socket {
+    /// Ends the connection at once, even if a child that another thread is starting has a copy of the socket. With unread
+    /// replies, only closing ends it, so that the server sees a reset.
+    fn drop(&mut self) {
+        if Arc::strong_count(&self.0) == 1 && rustix::io::ioctl_fionread(&self.0) == Ok(0) {
+            // The server may have reset it already.
+            let _ = self.0.shutdown(Shutdown::Write);
+        }
+    }
+}
+
 pub(crate) struct Client {
     wire: BufReader<Box<dyn Wire>>,
     socket: Socket,

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustls::ClientConfig;
 use tempfile::TempDir;
 
-use crate::addresses::free_addresses;
+use crate::addresses::{free_addresses, is_free};
 use crate::certificates::Authority;
 use crate::child;
 use crate::client::{Client, Value};
@@ -401,6 +401,14 @@ impl Addresses {
 
 fn await_end(mut child: Child) -> ExitStatus {
     wait_until("it ends", || child.try_wait().expect("a child"))
+}
+
+/// Closes a listener, and waits until a server can bind its address. Dropping it is not enough: a child that another
+/// thread is starting keeps a copy of the socket between `fork` and `exec`.
+pub(crate) fn release(listener: TcpListener) {
+    let address = listener.local_addr().expect("an address");
+    drop(listener);
+    wait_until("the address is free", || is_free(&address).then_some(()));
 }
 
 /// Repeats a check until it returns a value. Panics after a timeout.

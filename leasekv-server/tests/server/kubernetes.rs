@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use crate::client::Value;
 use crate::cluster::Transport::{self, Plain};
-use crate::cluster::{wait_until, with_and_without_tls};
+use crate::cluster::{release, wait_until, with_and_without_tls};
 use crate::operator::run_with_status;
 use crate::pods::Pods;
 
@@ -105,7 +105,8 @@ fn founders_wait_for_one_that_still_asks() {
         }
         (0..2).all(|pod| pods.log(pod).contains("listening on")).then_some(())
     });
-    drop((listener, sockets));
+    drop(sockets);
+    release(listener);
     for pod in 0..2 {
         wait_until("it cannot reach pod 2", || pods.log(pod).contains("refused").then_some(()));
         pods.await_reason(pod, "has not reported yet whether it has data");

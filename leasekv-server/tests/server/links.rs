@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 
 use crate::addresses::free_addresses;
 use crate::client::{Value, request};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::cluster::{Cluster, STANDALONE, release, wait_until};
 use crate::proxy::Proxy;
 
 /// Three members, each of which the others reach through a proxy.
@@ -158,7 +158,8 @@ fn a_late_handshake_leaves_the_working_connection_open() {
     let mut handshake = vec![0; 4_096];
     let (mut held, _) = listener.accept().expect("member 1 connects");
     let length = held.read(&mut handshake).expect("a handshake");
-    drop((held, listener));
+    drop(held);
+    release(listener);
     cluster.restart(1);
     write_to_all(&cluster, "first");
 

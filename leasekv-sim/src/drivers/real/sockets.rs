@@ -197,6 +197,7 @@ fn enlarge_buffer(socket: &UdpSocket) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::net::Shutdown;
     use std::os::unix::net::UnixStream;
 
     const LONG: Duration = Duration::from_secs(5);
@@ -227,7 +228,7 @@ mod tests {
         let (bytes, from) = sockets.receive(1).unwrap();
         assert_eq!((bytes, from), (&b"a"[..], replicas[1].local_addr().unwrap()));
         assert!(sockets.receive(1).is_none());
-        drop(far);
+        far.shutdown(Shutdown::Both).unwrap();
         assert!(sockets.wait(other.as_fd(), LONG).unwrap());
         assert_eq!(sockets.receive(0).unwrap().0, b"late");
         assert_eq!(sockets.receive(1).unwrap().0, b"", "an empty one is one");
@@ -278,8 +279,12 @@ mod tests {
         assert!(!sockets.is_readable(0));
         assert_eq!(sockets.receive(1).unwrap().0, b"b");
         sockets.send(0, b"nobody hears it");
-        // Send twice: with UDP, the first `send` to a closed port succeeds, and only the next one returns the error.
-        let refused = (0..2).any(|_| replicas[0].send(b"c").is_err());
+        // With UDP, the first `send` to a closed port succeeds, and only the next one returns the error. Also, a child that
+        // another test is starting keeps the port open between `fork` and `exec`.
+        let refused = (0..1_000).any(|_| {
+            std::thread::sleep(Duration::from_millis(10));
+            replicas[0].send(b"c").is_err()
+        });
         assert!(refused, "nobody is there");
     }
 }
