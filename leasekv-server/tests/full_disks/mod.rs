@@ -228,6 +228,8 @@ fn the_history_gives_way_to_data_and_to_other_files() {
         let _ = file.write_all(&[1; 128 << 10]);
         (history_bytes(&mut client) == 0).then_some(())
     });
+    // This frees the space even if a child that another test is starting has a copy of the file.
+    file.set_len(0).expect("a file");
     drop(file);
     fs::remove_file(other).expect("a file");
     make_history(&mut client);

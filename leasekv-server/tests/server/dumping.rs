@@ -202,7 +202,8 @@ fn a_dump_waits_for_the_server_that_has_locked_its_directory() {
     let address = cluster.address(0).to_string();
     let options = format!("--id 1 --peers 1={address} --listen {address} --data {}", cluster.data_dir(0).display());
     let tool = waiting_for(&format!("--dump --timeout 60 {options}"), &[&address]);
-    drop(lock);
+    // Closing is not enough while a child that another test is starting has a copy of the file.
+    lock.unlock().expect("it is locked");
     cluster.restart(0);
     assert_prints(tool, "kept");
 }
