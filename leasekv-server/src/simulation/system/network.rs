@@ -176,7 +176,7 @@ pub(crate) struct Network {
     heard_links: BTreeMap<(usize, usize), SocketId>,
     /// Whether the first bytes of a connection have arrived after those of a later one.
     pub(crate) has_overtaken_handshake: bool,
-    /// Hashes when how many bytes have arrived where.
+    /// Hashes the bytes of each packet, and when how many of them have arrived where.
     trace: FxHasher,
 }
 
@@ -404,6 +404,7 @@ impl Network {
         let way = &mut self.sockets[to.0].way;
         way.bytes += packet.len();
         if let Packet::Bytes(bytes) = &mut packet {
+            bytes.make_contiguous().hash(&mut self.trace);
             if way.changes_bit_from.take_if(|least| bytes.len() >= *least).is_some() {
                 let position = self.rng.random_range(0..bytes.len());
                 bytes[position] ^= 1_u8 << self.rng.random_range(0..8_u32);
