@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-#[path = "../tests/server/addresses.rs"]
+#[path = "../tests/server/support/addresses.rs"]
 mod addresses;
 
 const ROUNDS: usize = 3;

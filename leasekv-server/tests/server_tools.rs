@@ -7,7 +7,7 @@ mod child;
 #[path = "../../tests/needs/mod.rs"]
 mod needs;
 
-#[path = "server"]
+#[path = "server/support"]
 #[allow(dead_code, unused_imports, unused_macros, reason = "the program `server` uses the rest")]
 mod harness {
     pub(crate) mod addresses;

@@ -29,7 +29,7 @@
 //! Other processes may disturb a measurement. So the systems take turns in several rounds, and the results are medians.
 //! All systems get the same load, on connections to their leader.
 
-#[path = "../../tests/server/addresses.rs"]
+#[path = "../../tests/server/support/addresses.rs"]
 mod addresses;
 mod codec;
 mod collections;

@@ -15,7 +15,7 @@ use crate::codec::{Answer, BlockingClient, key};
 use crate::standalone::{Comparison, take_turns};
 use crate::systems::{Kind, System};
 
-const SLOW_SYNCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/slow_syncs.c");
+const SLOW_SYNCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/support/slow_syncs.c");
 const ARRIVALS_PER_SYNC: u32 = 10;
 /// The connections take the arrivals in turn. There are so many that none is still waiting then.
 const CONNECTIONS: usize = 100;

@@ -135,7 +135,7 @@ def started(command: list[str], directory: Path) -> Iterator[subprocess.Popen[by
 
 @contextlib.contextmanager
 def reserved_port() -> Iterator[int]:
-    """Reserves a port in the same way as tests/server/addresses.rs."""
+    """Reserves a port in the same way as tests/server/support/addresses.rs."""
     for port in range(10_000, 32_000, 100):
         with socket.socket(type=socket.SOCK_DGRAM) as lock:
             try:

@@ -1,6 +1,6 @@
 //! A minimal WebDriver client. It controls a browser: its pages, its mouse and its keyboard.
 
-#[path = "../../../leasekv-server/tests/server/addresses.rs"]
+#[path = "../../../leasekv-server/tests/server/support/addresses.rs"]
 mod addresses;
 
 use std::path::{Path, PathBuf};

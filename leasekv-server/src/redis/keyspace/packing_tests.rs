@@ -1,6 +1,6 @@
 //! Tests that collections are small, and that their form changes no result.
 
-#[path = "../../../tests/server/random_commands.rs"]
+#[path = "../../../tests/server/support/random_commands.rs"]
 mod random_commands;
 
 use std::hash::Hasher;

@@ -1,0 +1,19 @@
+//! Tests of backups, restores and the history.
+
+#[path = "../../import"]
+#[allow(dead_code, reason = "the program `server_tools` uses the rest")]
+mod import {
+    pub(super) mod contents;
+    pub(super) mod programs;
+}
+
+mod dump_and_restore;
+pub(crate) mod dump_at;
+mod field_lifetimes;
+mod history;
+mod import_of_backups;
+mod import_while_in_use;
+mod manual;
+mod mistakes_page;
+mod point_in_time;
+mod removed_files;

@@ -1,0 +1,11 @@
+//! Tests of clients' connections, and of how clients find the leader.
+
+mod cluster_port;
+mod connection_limits;
+mod disconnects;
+mod pipelines;
+mod reply_buffers;
+pub(crate) mod reserved_connections;
+mod sentinel;
+mod standalone;
+mod tracking;

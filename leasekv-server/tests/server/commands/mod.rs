@@ -1,0 +1,14 @@
+//! Tests of Redis commands in a cluster. `tests/redis` compares their replies with those of a real Redis.
+
+mod bitmaps_sort_and_copy;
+mod blocking;
+mod costly_requests;
+mod databases;
+mod functions;
+mod monitor;
+mod notifications;
+mod pubsub;
+mod scripts;
+mod size_limits;
+mod stream_polling;
+mod transactions;

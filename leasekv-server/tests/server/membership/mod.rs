@@ -1,0 +1,12 @@
+//! Tests of who belongs to a cluster: starts, changes of members, recoveries and split brains.
+
+mod address_changes;
+mod first_start;
+mod identities;
+mod joining;
+mod kubernetes;
+mod lost_directories;
+mod members;
+mod recoveries;
+mod second_clusters;
+mod split_brain;

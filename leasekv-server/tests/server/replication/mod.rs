@@ -1,0 +1,11 @@
+//! Tests that members stay equal and available through crashes, bad links and slow disks.
+
+pub(crate) mod crashes;
+mod cut_off;
+mod large_items;
+mod leader_transfer;
+mod links;
+mod long_commands;
+mod member_verify;
+mod skip_entry;
+mod slow_disks;
