@@ -29,21 +29,33 @@
 //! | [`machine`] | a clock and a disk in virtual time, for tests | no |
 //! | [`promises`] | the cluster's invariants, checked after each step of a test | no |
 //!
+//! **To read the replica, begin with [`consensus`]**, which explains the algorithm, and go on to [`kv`] and [`replica`].
+//! The folder `storage` is optional, and the folder `checking` only checks; the course needs neither.
 //! `docs/code/architecture.md` follows a put and an election through the code.
 
 pub mod consensus;
 pub mod course;
-#[cfg(feature = "disk")]
-pub mod disk;
 pub mod id;
 pub mod kv;
-pub mod linearizability;
-#[cfg(feature = "disk")]
-pub mod machine;
 pub mod options;
-pub mod promises;
 pub mod replica;
 pub mod routes;
-#[cfg(feature = "disk")]
-pub mod stored;
 pub mod text;
+
+// These two folders are private, so that each item has one public path. A line of the log names that path as its
+// target, for filters such as `RUST_LOG=leasekv::disk`.
+#[cfg(feature = "disk")]
+mod storage {
+    pub mod disk;
+    pub mod stored;
+}
+mod checking {
+    pub mod linearizability;
+    #[cfg(feature = "disk")]
+    pub mod machine;
+    pub mod promises;
+}
+
+pub use checking::{linearizability, promises};
+#[cfg(feature = "disk")]
+pub use {checking::machine, storage::disk, storage::stored};

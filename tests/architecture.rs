@@ -19,6 +19,9 @@ const IO_NAMES: [&str; 10] = [
     "rand::random",
 ];
 
+/// The folders of `src` that only group modules. Each module in them has its own row in the table.
+const GROUPS: [&str; 2] = ["storage", "checking"];
+
 /// A row in a package's table of modules.
 struct Row {
     module: String,
@@ -46,7 +49,7 @@ fn violations(code: &str, table: &[Row], position: usize) -> Vec<String> {
     let mut violations = Vec::new();
     for (line, number) in code.lines().zip(1..) {
         let line = line.split("//").next().unwrap_or_default();
-        let mut used = line.split("crate::").skip(1).map(first_word);
+        let mut used = line.split("crate::").skip(1).map(module_of);
         if let Some(name) = used.find(|name| !is_above(name)) {
             violations.push(format!("{number}: uses {name}, which is further down"));
         }
@@ -56,6 +59,12 @@ fn violations(code: &str, table: &[Row], position: usize) -> Vec<String> {
         }
     }
     violations
+}
+
+/// The module with which a path of files or of Rust begins: `disk` for `disk::Writer` and for `storage/disk/log.rs`.
+fn module_of(path: &str) -> &str {
+    let inside = GROUPS.iter().find_map(|group| path.strip_prefix(group)?.strip_prefix(['/', ':']));
+    first_word(inside.map_or(path, |it| it.trim_start_matches(':')))
 }
 
 fn first_word(text: &str) -> &str {
@@ -102,7 +111,7 @@ fn modules_use_what_the_tables_allow() {
         assert!(found.len() > 50, "{}: most files are missing", package.display());
         for path in found {
             let inside = path.strip_prefix(&package).expect("below it");
-            let module = first_word(inside.to_str().expect("UTF-8")).to_owned();
+            let module = module_of(inside.to_str().expect("UTF-8")).to_owned();
             // Only the server's unit tests have `simulation`.
             if ["lib", "main", "simulation"].contains(&&*module) {
                 continue;
@@ -114,6 +123,27 @@ fn modules_use_what_the_tables_allow() {
         }
     }
     assert!(all.is_empty(), "\n{}\n", all.join("\n"));
+}
+
+/// By default, the target of a line of the log has the private folder's name, so `RUST_LOG=leasekv::disk` would miss it.
+#[test]
+fn log_targets_in_private_folders_are_public_paths() {
+    let mut checked = 0;
+    for group in GROUPS {
+        let (folder, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(group), Vec::new());
+        collect_files(&folder, &mut files);
+        for file in files {
+            let module = file.strip_prefix(&folder).expect("below it").with_extension("");
+            let module = module.to_str().expect("UTF-8").trim_end_matches("/mod").replace('/', "::");
+            let (code, target) = (non_test_code(&file), format!("target: \"leasekv::{module}\""));
+            let macros = ["error!(", "warn!(", "info!(", "debug!(", "trace!("];
+            for arguments in macros.iter().flat_map(|name| code.split(name).skip(1)) {
+                assert!(arguments.trim_start().starts_with(&target), "{} must log with `{target}`", file.display());
+                checked += 1;
+            }
+        }
+    }
+    assert!(checked > 0, "no line of the log was found");
 }
 
 /// The folders of the server whose files have an order. It holds in their subfolders with a table, too.
@@ -280,4 +310,5 @@ fn uses_from_below_and_words_of_the_machine_are_found() {
     let said = |position| violations(code, &table, position);
     assert_eq!(said(0), ["2: uses high, which is further down", "3: names Instant, but has no I/O"]);
     assert!(said(1).is_empty());
+    assert_eq!(violations("use crate::storage::high::B;", &table, 0), ["1: uses high, which is further down"]);
 }

@@ -136,9 +136,9 @@ const LIMITS: &[[&str; 4]] = &[
     ["monitoring", "last # slow seconds", "server/session/delays", "MAX_SAMPLES"],
     ["locks", "at most # tokens", "redis/keyspace/storage/tokens", "MAX_TOKENS"],
     ["running", "(#, or an eighth", "server/storage/disk_space", "RESERVE_BYTES"],
-    ["running", "pauses while # of writes", "../../src/disk/writer", "MAX_WAITING_BYTES"],
-    ["disk", "While # of batches", "../../src/disk/writer", "MAX_WAITING_BYTES"],
-    ["disk", "one frame, up to #", "../../src/disk/writer", "MAX_GROUP_COMMIT_BYTES"],
+    ["running", "pauses while # of writes", "../../src/storage/disk/writer", "MAX_WAITING_BYTES"],
+    ["disk", "While # of batches", "../../src/storage/disk/writer", "MAX_WAITING_BYTES"],
+    ["disk", "one frame, up to #", "../../src/storage/disk/writer", "MAX_GROUP_COMMIT_BYTES"],
     ["members", "up to # members", "../../src/consensus/members", "MAX_MEMBERS"],
     ["members", "can use # IDs", "../../src/consensus/configuration", "MAX_IDS"],
 ];

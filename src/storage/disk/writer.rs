@@ -178,7 +178,7 @@ impl Writer {
         let is_full = |it: &mut State| it.bytes >= MAX_WAITING_BYTES && it.progress.failure.is_none();
         let mut state = self.shared.state();
         if is_full(&mut state) {
-            log::warn!("pausing: {} MiB are waiting to be written to disk", state.bytes >> 20);
+            log::warn!(target: "leasekv::disk::writer", "pausing: {} MiB are waiting to be written to disk", state.bytes >> 20);
         }
         let state = self.shared.has_room.wait_while(state, is_full);
         let mut state = state.expect("no thread panics while it holds the lock");

@@ -118,7 +118,7 @@ pub fn open_with<C: Storable, S: Recoverable<C>>(
     let files = RealFiles::lock(path).map_err(|error| error.to_string())?;
     let (directory, contents) = read(files, settings, options)?;
     if let Some(torn) = &contents.torn {
-        log::info!("discarding an incomplete write after a crash: {torn}");
+        log::info!(target: "leasekv::stored::opening", "discarding an incomplete write after a crash: {torn}");
     }
     let writer = Writer::try_start(directory, wake).map_err(|error| format!("cannot start a thread: {error}"))?;
     Ok((writer, contents))

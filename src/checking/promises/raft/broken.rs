@@ -19,6 +19,6 @@ impl fmt::Display for Broken {
 
 pub type CheckResult = Result<(), Broken>;
 
-pub(in crate::promises) fn broken(promise: &'static str, what: String) -> CheckResult {
+pub(in crate::checking::promises) fn broken(promise: &'static str, what: String) -> CheckResult {
     Err(Broken { promise, what })
 }

@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn the_page_of_the_format_lists_all_names() {
-        let page = include_str!("../../docs/server/disk.md");
+        let page = include_str!("../../../docs/server/disk.md");
         for name in [LOCK, HEADER, &segment(1), &snapshot(40), &temporary("…")] {
             assert!(page.contains(&format!("\n| `{name}`")), "{name}");
         }
