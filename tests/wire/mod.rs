@@ -307,6 +307,32 @@ fn a_hello_is_written_as_the_course_wants_it() {
     assert_eq!(written, expected);
 }
 
+/// Strings are scanned eight bytes at a time, and then byte by byte. So each byte is tried at each offset, in texts of
+/// up to three such words.
+#[test]
+fn every_ascii_byte_is_escaped_and_read_as_by_serde_json() {
+    let places = (1..=24).flat_map(|length| (0..length).map(move |offset| (length, offset)));
+    for ((length, offset), byte) in places.flat_map(|place| (0..0x80_u8).map(move |byte| (place, byte))) {
+        let text: String = (0..length).map(|it| if it == offset { char::from(byte) } else { 'a' }).collect();
+        let escaped = serde_json::to_string(&text).expect("JSON");
+
+        let answer =
+            Answer { client: Id(1), mid: "m".to_owned(), leader: Id(0), outcome: Outcome::Value(text.clone()) };
+        let mut datagram = Vec::new();
+        encode_answer(&mut datagram, Id(0), &answer);
+        assert!(String::from_utf8_lossy(&datagram).contains(&escaped), "{text:?} must be written as {escaped}");
+
+        for key in [escaped, format!("\"{text}\"")] {
+            let get = format!(r#"{{"src":"0001","dst":"0000","leader":"0000","type":"get","MID":"m","key":{key}}}"#);
+            let expected = serde_json::from_str(&key).ok().map(|key| {
+                let request = Request { client: Id(1), mid: "m".to_owned(), operation: Operation::Get { key } };
+                Incoming::Request { to: Id(0), request }
+            });
+            assert_eq!(without_error_details(decode(get.as_bytes())), expected, "{key:?}");
+        }
+    }
+}
+
 fn allocations(work: impl FnOnce()) -> u64 {
     allocation_counter::measure(work).count_total
 }
