@@ -29,8 +29,8 @@
 //! | [`machine`] | a clock and a disk in virtual time, for tests | no |
 //! | [`promises`] | the cluster's invariants, checked after each step of a test | no |
 //!
-//! **To read the replica, begin with [`consensus`]**, which explains the algorithm, and go on to [`kv`] and [`replica`].
-//! The folder `storage` is optional, and the folder `checking` only checks; the course needs neither.
+//! **To read the replica, begin with [`consensus`]**, which explains the algorithm, and go on to [`kv`] and
+//! [`replica`]. The folder `storage` is optional, and the folder `checking` only checks; the course needs neither.
 //! `docs/code/architecture.md` follows a put and an election through the code.
 
 pub mod consensus;

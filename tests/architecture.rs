@@ -125,7 +125,8 @@ fn modules_use_what_the_tables_allow() {
     assert!(all.is_empty(), "\n{}\n", all.join("\n"));
 }
 
-/// By default, the target of a line of the log has the private folder's name, so `RUST_LOG=leasekv::disk` would miss it.
+/// By default, the target of a line of the log has the private folder's name, so `RUST_LOG=leasekv::disk` would miss
+/// it.
 #[test]
 fn log_targets_in_private_folders_are_public_paths() {
     let mut checked = 0;

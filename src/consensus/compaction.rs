@@ -15,7 +15,7 @@ use std::sync::Arc;
 use ::log::{debug, error};
 
 use super::entry::Command;
-use super::mistakes::Mistake;
+use super::mistakes::{self, Mistake};
 use super::node::Consensus;
 use super::replication::installing;
 use super::role::Role;
@@ -126,7 +126,7 @@ impl<S: Restorable> Compactor<S> {
             }
             log.compact_first();
             if core.options.makes(Mistake::HeldSinceLost) {
-                log.forget_base_time();
+                mistakes::forget_base_time(log);
             }
         }
         // A follower could not continue from a snapshot that ends before the log begins.

@@ -70,7 +70,7 @@ pub(super) struct Core<C> {
 
     /// The leader of this term, if it is known and not suspected to have failed.
     pub leader: Option<Id>,
-    /// Whether entries are sent only once; see `links.rs`.
+    /// Whether links are like TCP connections; see `links.rs`. Each policy that follows has its own predicate below.
     pub has_reliable_links: bool,
     /// The latest commit index received from a leader, with the time at which it was sent (on the leader's clock).
     leader_commit: (Time, Index),
@@ -156,10 +156,9 @@ impl<C: Command> Core<C> {
     pub(super) fn restored(members: Members, options: Options, restored: Restored<C>, seed: u64, now: Time) -> Core<C> {
         let mut core = Core::new(members, options, seed, now);
         let Restored { hard_state, snapshot, entries } = restored;
-        let held_since = match core.options.makes(Mistake::RestoredTooOld) {
-            true => Time::ZERO,
-            false => now,
-        };
+        // Times of arrival are not stored. A later time is safe: it only lengthens the wait for an old lease.
+        let held_since = now;
+        let held_since = if core.options.makes(Mistake::RestoredTooOld) { Time::ZERO } else { held_since };
         core.log = Log::restored(snapshot.as_ref(), entries, held_since);
         core.snapshot = snapshot;
         core.term = hard_state.term;
@@ -218,6 +217,23 @@ impl<C: Command> Core<C> {
         self.term == Term(0) && !self.has_reliable_links
     }
 
+    /// Whether a leader sends each entry only once, unless the follower refuses an append. Refusals of the appends that
+    /// were already on their way are then no news.
+    pub(super) fn sends_entries_once(&self) -> bool {
+        self.has_reliable_links
+    }
+
+    /// Whether a follower keeps only the last of several equal acknowledgements that wait for one sync.
+    pub(super) fn merges_repeated_receipts(&self) -> bool {
+        self.has_reliable_links
+    }
+
+    /// Whether the first commit index from a leader was surely sent after this process started. A connection, unlike a
+    /// datagram, cannot be older than the process that receives on it.
+    fn trusts_first_leader_commit(&self) -> bool {
+        self.has_reliable_links
+    }
+
     pub(super) fn own_id(&self) -> Id {
         self.members.own_id()
     }
@@ -259,8 +275,8 @@ impl<C: Command> Core<C> {
     pub(super) fn vote_for(&mut self, candidate: Id) {
         if self.voted_for != Some(candidate) {
             self.voted_for = Some(candidate);
-            let is_awaited = !self.options.makes(Mistake::VoteBeforeSync);
-            self.vote_write = self.awaited_write().filter(|_| is_awaited);
+            self.vote_write = self.awaited_write();
+            self.vote_write.take_if(|_| self.options.makes(Mistake::VoteBeforeSync));
         }
     }
 
@@ -289,9 +305,9 @@ impl<C: Command> Core<C> {
     /// leader's latest commit index.
     ///
     /// A committed entry of this term follows all that earlier terms have committed. The leader's first commit index
-    /// covers the rest, because a connection, unlike a datagram, cannot be older than the process that receives on it.
+    /// covers the rest.
     pub(super) fn admit_if_caught_up(&mut self) {
-        if self.is_newcomer && self.has_reliable_links {
+        if self.is_newcomer && self.trusts_first_leader_commit() {
             let commit = self.log.commit_index();
             let has_reached = self.first_leader_commit.is_some_and(|it| it <= commit);
             self.is_newcomer = !(has_reached && self.is_of_this_term(commit));
@@ -338,9 +354,10 @@ impl<C: Command> Core<C> {
 
     pub(super) fn send(&mut self, to: Id, body: Body<C>) {
         let envelope = self.envelope(to, body);
-        // Vote requests and vote responses must wait until this replica's term and vote are durable.
-        let is_vote_message = matches!(envelope.message.body, Body::Vote(_) | Body::VoteResponse(_))
-            && !self.options.makes(Mistake::VoteBeforeSync);
+        // Vote requests and vote responses must wait until this replica's term and vote are durable. Otherwise it could
+        // restart, and vote again in the same term (Figure 2).
+        let is_vote_message = matches!(envelope.message.body, Body::Vote(_) | Body::VoteResponse(_));
+        let is_vote_message = is_vote_message && !self.options.makes(Mistake::VoteBeforeSync);
         let awaited = match is_vote_message || !self.write_tracker.is_incarnation_durable() {
             true => self.awaited_write(),
             false => None,

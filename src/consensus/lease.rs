@@ -70,13 +70,10 @@ impl Lease {
 pub(super) fn duration<C: Command>(core: &Core<C>) -> Duration {
     let committed = duration_at(core, core.log.commit_index());
     let latest = duration_at(core, core.log.last_index());
-    if core.options.makes(Mistake::LongerLeaseTooEarly) {
-        latest
-    } else if core.options.makes(Mistake::ShorterLeaseTooLate) {
-        committed
-    } else {
-        committed.min(latest)
-    }
+    // A successor may or may not have the uncommitted change, so it may wait for either duration.
+    let duration = committed.min(latest);
+    let duration = if core.options.makes(Mistake::LongerLeaseTooEarly) { latest } else { duration };
+    if core.options.makes(Mistake::ShorterLeaseTooLate) { committed } else { duration }
 }
 
 fn duration_at<C: Command>(core: &Core<C>, index: Index) -> Duration {

@@ -23,7 +23,7 @@ use crate::id::Id;
 /// The log of one replica. All entries that have not been compacted are in memory.
 #[derive(Clone, Debug)]
 pub struct Log<C> {
-    base: Base,
+    pub(super) base: Base,
     /// The entries that have not been compacted yet.
     entries: Queue<TimedEntry<C>>,
     /// An upper bound for the total encoded size of the entries, in bytes.
@@ -52,12 +52,12 @@ struct TimedEntry<C> {
 
 /// The last compacted entry. The log in memory begins right after it.
 #[derive(Clone, Debug, Default)]
-struct Base {
+pub(super) struct Base {
     /// The term and index of the last compacted entry. Both are 0 before the first compaction.
     id: LogId,
     /// The time at which this replica created or received the last compacted entry. This time is kept because a new
     /// leader uses the age of its last entry to tell when the old leader's lease expires.
-    held_since: Time,
+    pub(super) held_since: Time,
     /// The terms of the compacted entries.
     term_starts: TermStarts,
 }
@@ -409,12 +409,6 @@ impl<C: Command> Log<C> {
                 self.replaced.pop();
             }
         }
-    }
-
-    /// A deliberate bug that the tests must detect: forgets when the last compacted entry arrived. A new leader needs
-    /// that time to wait out the old leader's lease.
-    pub(super) fn forget_base_time(&mut self) {
-        self.base.held_since = Time::ZERO;
     }
 }
 

@@ -1,6 +1,12 @@
 //! Classic Raft bugs that tests can switch on, to prove that the simulation detects each of them. They take effect only
 //! with the `mistakes` feature.
 
+use super::core::Core;
+use super::entry::Command;
+use super::log::Log;
+use super::role::{Role, follower::Follower, leader::Leader};
+use super::time::Time;
+
 /// A deliberate bug in Raft or in leader leases, which a test can switch on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
@@ -63,4 +69,21 @@ pub enum RoundMistake {
     OlderAnswerCounts,
     /// Injected bug: the leader counts a keep-alive, whose time is later than any read.
     KeepAliveCounts,
+}
+
+/// Makes [`Mistake::LeaseSurvivesRestart`].
+pub(super) fn resume_role<C: Command>(core: &mut Core<C>) -> Role {
+    let led = core.voted_for == Some(core.own_id()) && core.log.last().term == core.term;
+    if !led {
+        return Role::Follower(Follower::at_restart(core));
+    }
+    core.log.commit_through(core.log.last_index());
+    let mut leader = Leader::begin(core, &Default::default());
+    leader.lease.renew(core.now);
+    Role::Leader(Box::new(leader))
+}
+
+/// Makes [`Mistake::HeldSinceLost`].
+pub(super) fn forget_base_time<C>(log: &mut Log<C>) {
+    log.base.held_since = Time::ZERO;
 }

@@ -1,8 +1,58 @@
-//! Consensus: a modified Raft as one deterministic state machine. It replicates a log of commands that it does not
-//! interpret.
+//! Consensus: Raft with a leader's lease, as one deterministic state machine. It replicates a log of commands that it
+//! does not interpret. Section numbers (§) are those of the extended Raft paper; "thesis" is Ongaro's.
 //!
 //! A [`Consensus`] is passed messages, each with the current time. It returns messages to send, and the time at which
 //! it must next be called. The agreed commands are in its [`Log`](log::Log).
+//!
+//! # Election
+//!
+//! Time is divided into *terms*. A replica that sees a later term enters it as a follower (§5.1). A follower that hears
+//! no leader for an election timeout first asks for *pre-votes*: would the others elect it (thesis §9.6)? If a
+//! *quorum*, a majority of the voters, would, it starts a new term and asks for votes (`role/candidate.rs`).
+//!
+//! A replica votes once in a term, and only for a log that is at least as up to date as its own (`role/voter.rs`). Any
+//! two quorums overlap. So a term has at most one leader, and that leader has all committed entries (§5.2, §5.4.1).
+//!
+//! # Replication
+//!
+//! The leader adds each command to its log, and sends it to the followers in an *append*, Raft's AppendEntries
+//! (`replication/replicator.rs`). An empty append is a heartbeat. A follower accepts an append only if its log has the
+//! entry before the new ones, and replaces its own entries where they conflict (`replication/storing.rs`). It responds
+//! with a *receipt*. After a refusal the leader goes back until the logs match (§5.3), or sends a snapshot (§7).
+//!
+//! # Commit
+//!
+//! An entry of the leader's term is *committed* once a quorum has it, and all earlier entries with it (§5.4.2;
+//! `role/leader.rs`). So a new leader begins with a no-op. Later appends tell the followers the commit index, and each
+//! replica's caller applies the committed commands in order. With a disk, votes and receipts wait for their sync.
+//!
+//! # The lease
+//!
+//! A leader may have been deposed without knowing it, so the paper's leader asks a quorum before each read (§8). Here,
+//! committing an entry gives the leader a *lease*: until a time Δ after it *created* that entry, it serves reads alone.
+//! Any successor has that entry, and received it after its creation. The successor commits nothing until it has held
+//! its last inherited entry for Δ, plus a margin for the drift of clocks. So while a lease lasts, no later leader has
+//! committed anything that a read could miss. Elections need not wait for a lease. `lease.rs` has the proof.
+//!
+//! Without a lease, a read waits for a new entry to commit (`kv/reads.rs`), or in the server for a round of empty
+//! appends (`rounds.rs`).
+//!
+//! # Other departures from the paper
+//!
+//! | departure | reason | why it is safe |
+//! | --- | --- | --- |
+//! | with [`routes`](crate::routes), followers pass an append on, along a *route* | fewest messages | Raft commits by who holds an entry, however it got there; a receipt counts only in the term of its append |
+//! | the last follower on a route commits first | it can answer the client one hop earlier | it applies the leader's rules to the receipts of a quorum (`replication/forwarding.rs`) |
+//! | a follower can report a higher commit index | receipts get lost | the leader accepts it only for entries that it has sent to a quorum |
+//! | a *suspicion* that the leader has failed makes pre-votes easier to get | failures are noticed sooner | pre-votes bind nobody |
+//! | a pre-candidate waits for replicas with longer logs, and yields to a rival | an entry that only one follower has is kept; votes are not split | it only waits |
+//! | a leader without a quorum does not step down, but is *in doubt* | an election would not help its side | its appends say so, and do not keep followers from voting |
+//! | a replica that starts empty draws a random *incarnation* | it may have lost its votes and entries | peers that knew another incarnation ignore it, so it counts for no quorum |
+//! | a leader that hands over its role gives up its lease | the successor need not wait | it serves no more reads by its lease, and earlier leases ended before its first commit |
+//!
+//! Only the server changes its members: one voter at a time, and as soon as the entry is appended (thesis §4.1).
+//!
+//! # The files
 //!
 //! This module must not depend on what a command does, who requested it or who receives its result. It must not use
 //! sockets, clocks or threads, and all randomness must come from the seed that it is passed. So the same compiled code
@@ -27,7 +77,7 @@
 //! | [`members`] | the members of the cluster, and the size of a quorum |
 //! | [`configuration`] | log entries that set the membership and the lease duration |
 //! | [`options`] | all constants, with their units, reasons and constraints |
-//! | `mistakes` | classic mistakes that tests can switch on, to test the checks |
+//! | `mistakes` | classic bugs that tests can switch on. To read the algorithm, skip each line or branch with `makes(…)` |
 //! | [`fingerprint`] | hashes of the state for the model checker |
 //! | [`entry`], [`message`], [`types`], [`time`] | basic data types |
 //! | [`bytes`] | serialization of byte fields |

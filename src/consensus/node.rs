@@ -10,7 +10,7 @@ use super::durable::{Restored, Write};
 use super::entry::{Command, Payload};
 use super::members::Members;
 use super::message::{Append, AppendResponse, Body, Message, SnapshotPart, VoteRequest};
-use super::mistakes::Mistake;
+use super::mistakes::{self, Mistake};
 use super::options::Options;
 use super::replication::{installing, receipts, storing};
 use super::role::candidate::{Candidate, PreCandidate};
@@ -122,9 +122,8 @@ impl<C: Command> Consensus<C> {
         }
         let mut core = Core::restored(initial_members, options, restored, seed, now);
         info!("restarting in term {} with a log through index {}", core.term, core.log.last_index());
-        let led = core.voted_for == Some(core.own_id()) && core.log.last().term == core.term;
-        let role = match led && core.options.makes(Mistake::LeaseSurvivesRestart) {
-            true => Role::Leader(Box::new(Leader::resume(&mut core))),
+        let role = match core.options.makes(Mistake::LeaseSurvivesRestart) {
+            true => mistakes::resume_role(&mut core),
             false => Role::Follower(Follower::at_restart(&mut core)),
         };
         Ok(Consensus { core, role })
@@ -393,6 +392,8 @@ impl<C: Command> Consensus<C> {
         let origin = origin(from, &message);
         let core = &mut self.core;
         core.note_heard(from);
+        // A later term ends this replica's candidacy or leadership. A message of an earlier term is refused, so a
+        // deposed leader gets no acknowledgement from anyone who has voted for its successor (§5.1).
         if message.term > core.term {
             self.enter_term(message.term);
         }

@@ -168,10 +168,8 @@ impl Options {
     /// How long a new leader must wait for the old lease to expire. The wait includes a margin for clock drift, unless
     /// a test has removed the margin as a deliberate bug.
     pub(super) fn commit_deferral(&self, lease: Duration) -> Duration {
-        match self.makes(Mistake::NoDriftMargin) {
-            true => lease,
-            false => self.timing.commit_deferral(lease),
-        }
+        let deferral = self.timing.commit_deferral(lease);
+        if self.makes(Mistake::NoDriftMargin) { lease } else { deferral }
     }
 
     /// Checks that the settings are consistent.

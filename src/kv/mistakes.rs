@@ -1,6 +1,9 @@
 //! Deliberate bugs that prove that the simulator's checks work: a test switches one on, and expects runs with many
 //! seeds to detect it. The bugs can be switched on only in builds with the `mistakes` feature.
 
+use super::{Answer, Command, Outcome, Service};
+use crate::consensus::Consensus;
+
 /// A deliberate bug that tests can switch on in the key-value service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
@@ -19,4 +22,12 @@ pub enum Mistake {
     GetOverlooksLimbo,
     /// Injected bug: a restarted follower answers puts a second time when it replays its log.
     AnswerAgain,
+}
+
+/// Makes [`Mistake::RedirectInLimbo`].
+pub(super) fn redirect_proposed(service: &mut Service, consensus: &Consensus<Command>) {
+    for put in std::mem::take(&mut service.replies.proposed.0).into_values() {
+        let leader = service.waiting.next_redirect_target(consensus, put.client);
+        service.answers.push(Answer { client: put.client, mid: put.mid.clone(), leader, outcome: Outcome::Redirect });
+    }
 }

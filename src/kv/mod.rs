@@ -1,7 +1,15 @@
 //! The key-value store: it applies the log's commands and serves clients.
 //!
-//! It uses [`consensus`](crate::consensus) and defines the commands in its log. It must not depend on how replicas
-//! agree (terms, votes, routes) and, like consensus, it must not use sockets, clocks or threads.
+//! It defines the commands in the log of [`consensus`](crate::consensus). From there it reads who leads in which term,
+//! what is committed, and whether there is a lease. It must not depend on votes or on Raft's messages and, like
+//! consensus, it must not use sockets, clocks or threads.
+//!
+//! It also depends on [`routes`](crate::routes), because the last follower on a put's route answers the client:
+//! - It asks where the next route ends, who is silent, and whether the leader doubts its quorum or is idle.
+//! - It tells which followers still owe answers, and how many gets wait. It also has a take-over sent to a follower
+//!   that seems dead.
+//!
+//! With `plan=star` there are no routes, and the leader answers all puts, as in plain Raft.
 //!
 //! | file | content |
 //! | --- | --- |

@@ -32,10 +32,9 @@ impl ReadPoint {
         replies: &Replies,
         options: &Options,
     ) -> ReadPoint {
-        ReadPoint {
-            last_put: key(get, options).map_or(Index::ZERO, |key| replies.needed_for_get(key)),
-            barrier: consensus.log().last_index().next(),
-        }
+        let last_put = replies.needed_for_get(key(get));
+        let last_put = if options.makes(Mistake::GetOverlooksLimbo) { Index::ZERO } else { last_put };
+        ReadPoint { last_put, barrier: consensus.log().last_index().next() }
     }
 
     /// Whether the log is applied far enough to answer the get. The get also waits until its client's puts to the same
@@ -48,17 +47,17 @@ impl ReadPoint {
         replies: &Replies,
         options: &Options,
     ) -> bool {
-        (has_lease || self.barrier <= applied)
-            && self.last_put <= applied
-            && !key(get, options).is_some_and(|key| replies.has_unsettled_put(get.client, key))
+        // A read must not miss what a later leader has committed (§8). While the lease lasts, none has. Without a
+        // lease, the barrier shows that a quorum still followed this leader after the get had arrived. Either way an
+        // entry of this term is committed, and with it all that earlier leaders have committed.
+        let is_current = has_lease || self.barrier <= applied;
+        let is_in_order = !replies.has_unsettled_put(get.client, key(get));
+        let is_in_order = is_in_order || options.makes(Mistake::GetOverlooksLimbo);
+        is_current && self.last_put <= applied && is_in_order
     }
 }
 
-/// Returns the key to check for pending puts before a get is answered. Returns `None` if the request is not a get, or
-/// if a test has injected the bug of skipping that check.
-fn key<'r>(get: &'r Request, options: &Options) -> Option<&'r str> {
-    match &get.operation {
-        Operation::Get { key } if !options.makes(Mistake::GetOverlooksLimbo) => Some(key),
-        _ => None,
-    }
+fn key(request: &Request) -> &str {
+    let (Operation::Get { key } | Operation::Put { key, .. }) = &request.operation;
+    key
 }

@@ -10,7 +10,7 @@ use ::log::{debug, info};
 use super::client::{Answer, Operation, Outcome, Request};
 use super::command::{Command, Put, text_size_bound};
 use super::long_waits::LongWaits;
-use super::mistakes::Mistake;
+use super::mistakes::{self, Mistake};
 use super::options::Options;
 use super::reads::ReadPoint;
 use super::redirects::Redirects;
@@ -105,8 +105,9 @@ impl Service {
         service.applied = base;
         service.checked_commit = base;
         let replies = &mut service.replies;
-        if !service.options.makes(Mistake::AnswerAgain) {
-            replies.note_restart(log.last_index(), settled);
+        replies.note_restart(log.last_index(), settled);
+        if service.options.makes(Mistake::AnswerAgain) {
+            *replies = Replies::new(id);
         }
         if base > Index::ZERO {
             replies.on_snapshot_installed(log);
@@ -188,8 +189,8 @@ impl Service {
             self.next_snapshot = Some((self.applied, self.compactor.copy(&self.store)));
         }
         let settled = self.replies.settled_through();
-        let may_cover = |through: Index| through <= settled || self.options.makes(Mistake::SnapshotOfUnsettled);
-        if let Some((through, state)) = self.next_snapshot.take_if(|(through, _)| may_cover(*through)) {
+        let settled = if self.options.makes(Mistake::SnapshotOfUnsettled) { Index(u64::MAX) } else { settled };
+        if let Some((through, state)) = self.next_snapshot.take_if(|(through, _)| *through <= settled) {
             self.compactor.set_snapshot(consensus, through, state);
         }
         self.compactor.compact(consensus, limit);
@@ -228,21 +229,12 @@ impl Service {
             Leadership::Leaderless if self.replies.pending_proposals() > 0 => consensus.hurry_election(),
             Leadership::Following(_) | Leadership::Leaderless => {}
         }
-        if matches!(before, Leadership::Leading(_)) && self.options.makes(Mistake::RedirectInLimbo) {
-            self.redirect_proposed(consensus);
+        if self.options.makes(Mistake::RedirectInLimbo) && matches!(before, Leadership::Leading(_)) {
+            mistakes::redirect_proposed(self, consensus);
         }
         // Handle the waiting requests again as if they had just arrived. That is safe because none is in the log yet.
         for request in self.waiting.take_all() {
             self.handle_request(consensus, routes, request);
-        }
-    }
-
-    /// An injected bug for tests: a deposed leader redirects the clients of its pending puts, although those puts may
-    /// still be committed.
-    fn redirect_proposed(&mut self, consensus: &Consensus<Command>) {
-        for put in self.replies.take_all_proposed() {
-            let leader = self.waiting.next_redirect_target(consensus, put.client);
-            self.answer(put.client, put.mid.clone(), leader, Outcome::Redirect);
         }
     }
 
@@ -273,6 +265,7 @@ impl Service {
                 Some(Command::TakeOver(_)) | None => true,
             };
             self.applied = index;
+            // Only now may a client get its `ok`: a committed entry survives every change of leader (§5.4).
             for put in self.replies.on_applied(log, index) {
                 if took_effect {
                     self.answer_put(consensus, &put);
@@ -435,6 +428,13 @@ impl Service {
         let Request { client, mid, operation: Operation::Put { key, value } } = request else {
             unreachable!("only puts enter the log");
         };
+        // In the paper, the leader answers (§5.3). Here the entry names the one replica that does, so that the client
+        // gets one answer, and all know whose answer may be missing after a failure. The first that applies is chosen:
+        // 1. The replica that still owes this client an answer for this key, or that earlier put would never get one.
+        // 2. The answerer of the latest unanswered put, unless it seems away. That keeps the answers in the log's
+        // order.
+        // 3. The replica that is the first to know of the commit: the last on the route, or with `plan=star` the
+        // leader. The leader also stands in for a follower that has just restarted.
         let last_on_route = self.replies.unless_restarting(routes.end_of_next_route(consensus));
         let answerer = self.replies.answerer_of_key(client, &key).or_else(|| self.replies.answerer(consensus, routes));
         let put = Arc::new(Put { key, value, client, mid, answerer: answerer.unwrap_or(last_on_route) });

@@ -1,6 +1,6 @@
 //! Random tests of replicas: messages are lost, delayed and duplicated, replicas are cut off, stopped and killed, and
-//! clocks drift. The guarantees in `src/checking/promises` are checked after every step. At the end, the clients' history must
-//! be linearizable. Each case is determined by a seed, which a failure reports.
+//! clocks drift. The guarantees in `src/checking/promises` are checked after every step. At the end, the clients'
+//! history must be linearizable. Each case is determined by a seed, which a failure reports.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -33,6 +33,7 @@ pub(super) fn forward<C: Command>(core: &mut Core<C>, leader: Id, outcome: Appen
             };
             receipts::acknowledge(core, pending);
         }
+        // `deferred` means that the leader still waits for an earlier leader's lease. Then nobody may commit.
         AppendOutcome::Matched(matched) if !append.deferred => {
             commit_on_route(core, leader, &append.receipts, matched);
             append.receipts.push(receipts::own_receipt(core, outcome));
@@ -57,7 +58,9 @@ pub(super) fn forward<C: Command>(core: &mut Core<C>, leader: Id, outcome: Appen
 pub(super) fn commit_on_route<C: Command>(core: &mut Core<C>, leader: Id, receipts: &[Receipt], matched: Index) {
     // A follower may commit on its own only if membership is fixed. With an outdated list of voters, it could miscount
     // the quorum.
-    if core.options.members_change && !core.options.makes(Mistake::RouteIsNoQuorum) {
+    let knows_voters = !core.options.members_change;
+    let knows_voters = knows_voters || core.options.makes(Mistake::RouteIsNoQuorum);
+    if !knows_voters {
         return;
     }
     let mut holders = vec![(core.own_id(), matched)];
@@ -72,10 +75,8 @@ pub(super) fn commit_on_route<C: Command>(core: &mut Core<C>, leader: Id, receip
         }
     }
     let leader_holds = core.options.storage == Storage::Memory;
-    let needed = match core.options.makes(Mistake::RouteIsNoQuorum) {
-        true => 1,
-        false => core.members.quorum() - usize::from(leader_holds),
-    };
+    let needed = core.members.quorum() - usize::from(leader_holds);
+    let needed = if core.options.makes(Mistake::RouteIsNoQuorum) { 1 } else { needed };
     let held = nth_largest(needed, holders.iter().map(|(_, index)| *index)).min(matched);
     if core.is_of_this_term(held) {
         core.commit_at_least(held);

@@ -14,7 +14,7 @@ use crate::consensus::core::Core;
 use crate::consensus::durable::PendingReceipt;
 use crate::consensus::entry::Command;
 use crate::consensus::message::{Body, SnapshotPart, SnapshotResponse};
-use crate::consensus::mistakes::Mistake;
+use crate::consensus::mistakes::{self, Mistake};
 use crate::consensus::replication::receipts;
 use crate::consensus::snapshot::{IncomingSnapshot, Snapshot, SnapshotState};
 use crate::consensus::types::{Index, LogId};
@@ -74,7 +74,7 @@ pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn SnapshotSta
             false => core.log.reset_to_snapshot(core.now, &snapshot),
         }
         if core.options.makes(Mistake::HeldSinceLost) {
-            core.log.forget_base_time();
+            mistakes::forget_base_time(&mut core.log);
         }
         core.snapshot = Some(snapshot);
         core.apply_configuration();

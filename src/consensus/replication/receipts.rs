@@ -29,7 +29,7 @@ pub(super) fn respond<C: Command>(core: &mut Core<C>, leader: Id, outcome: Appen
 pub(super) fn acknowledge<C: Command>(core: &mut Core<C>, pending: PendingReceipt) {
     match awaited_write(core) {
         Some(number) => {
-            if core.has_reliable_links && pending.response_wanted {
+            if core.merges_repeated_receipts() && pending.response_wanted {
                 core.write_tracker.drop_repeated_receipt(number, &pending);
             }
             core.write_tracker.hold_receipt(number, pending);
@@ -59,8 +59,9 @@ pub(super) fn report_if_syncing<C: Command>(core: &mut Core<C>, leader: Id, sent
 /// The sequence number of the disk write that must finish before this follower may acknowledge entries; `None` if
 /// everything is durable.
 pub(super) fn awaited_write<C: Command>(core: &Core<C>) -> Option<u64> {
-    let waits = !core.options.makes(Mistake::ReceiptBeforeSync);
-    core.awaited_write().filter(|_| waits)
+    // The leader counts an acknowledgement towards a quorum, so the entries must survive a crash (Figure 2).
+    let awaited = core.awaited_write();
+    awaited.filter(|_| !core.options.makes(Mistake::ReceiptBeforeSync))
 }
 
 pub(super) fn own_receipt<C: Command>(core: &Core<C>, outcome: AppendOutcome) -> Receipt {

@@ -81,8 +81,8 @@ impl Replicator {
 
     /// The progress of each voting follower. Learners are left out.
     fn voters<C: Command>(&self, core: &Core<C>) -> impl Iterator<Item = &Progress> + Clone {
-        let all_count =
-            core.members.voters().len() > self.followers.len() || core.options.makes(Mistake::LearnersCount);
+        let all_count = core.members.voters().len() > self.followers.len();
+        let all_count = all_count || core.options.makes(Mistake::LearnersCount);
         let voters = self.followers().filter(move |(id, _)| all_count || core.members.is_voter(*id));
         voters.map(|(_, progress)| progress)
     }
@@ -121,10 +121,9 @@ impl Replicator {
     /// The index of the last entry that is durable on a quorum. Even the leader's own copy counts only once it is
     /// synced.
     pub(in crate::consensus) fn durable_on_quorum<C: Command>(&self, core: &Core<C>) -> Index {
-        match core.options.makes(Mistake::LeaderCountsUnsynced) {
-            true => self.held_by_quorum(core),
-            false => self.quorum_index(core, core.log.durable_index()),
-        }
+        let own = core.log.durable_index();
+        let own = if core.options.makes(Mistake::LeaderCountsUnsynced) { core.log.last_index() } else { own };
+        self.quorum_index(core, own)
     }
 
     fn quorum_index<C: Command>(&self, core: &Core<C>, own: Index) -> Index {
@@ -219,7 +218,7 @@ impl Replicator {
         for position in 0..self.followers.len() {
             let (id, progress) = &self.followers[position];
             let id = *id;
-            if core.has_reliable_links && progress.is_replicating() {
+            if core.sends_entries_once() && progress.is_replicating() {
                 while self.has_entries_for(core, &self.followers[position].1) {
                     self.send_along(core, &[id], true, in_doubt);
                 }
@@ -320,7 +319,7 @@ impl Replicator {
             return self.send_part(core, first, in_doubt);
         }
         let now = core.now;
-        let (start, entries) = match core.has_reliable_links {
+        let (start, entries) = match core.sends_entries_once() {
             true => self.unsent_entries(core, first, in_doubt),
             false => self.lacking_entries(core, route),
         };
@@ -454,7 +453,7 @@ impl Replicator {
                     error!("ignoring {follower}, which claims to hold index {index}, beyond the last index {last}")
                 }
                 AppendOutcome::Refused { .. }
-                    if core.has_reliable_links && response.sent_at < progress.backed_off_at =>
+                    if core.sends_entries_once() && response.sent_at < progress.backed_off_at =>
                 {
                     progress.contact.note_heard(now);
                 }
@@ -567,11 +566,11 @@ impl Replicator {
 
 /// The time that a response with receipts echoes; zero if it answers no append of this leader.
 fn echo<C: Command>(core: &Core<C>, response: &AppendResponse) -> Time {
+    let echoed = if response.sent_at <= core.now { response.sent_at } else { Time::ZERO };
     match (core.round_mistake, response.is_keep_alive()) {
         (Some(RoundMistake::OlderAnswerCounts), false) => core.now,
         (Some(RoundMistake::KeepAliveCounts), true) => response.sent_at,
-        _ if response.sent_at <= core.now => response.sent_at,
-        _ => Time::ZERO,
+        _ => echoed,
     }
 }
 

@@ -15,6 +15,8 @@ use crate::id::Id;
 pub(crate) fn receive_append<C: Command>(core: &mut Core<C>, leader: Id, append: Append<C>) {
     assert_eq!(core.leader, Some(leader), "only appends of the current leader are stored");
     let (previous, entries) = skip_compacted(&core.log, append.previous, &append.entries);
+    // The consistency check: accept entries only after one that this log has, with the same index and term. By
+    // induction, the two logs are then equal up to there (§5.3). A refusal makes the leader try an earlier entry.
     let outcome = if core.log.holds(previous) {
         let last_before = core.log.last();
         let matched = match store(core, previous, entries) {
@@ -23,7 +25,8 @@ pub(crate) fn receive_append<C: Command>(core: &mut Core<C>, leader: Id, append:
                 return error!("ignoring an invalid append from {leader}: {problem}");
             }
         };
-        // Commit no further than the end of this append. Any later entries in this log may differ from the leader's.
+        // Commit no further than the end of this append. Any later entries in this log may differ from the leader's
+        // (Figure 2).
         core.commit_at_least(append.commit.min(matched));
         // A replica that started with empty storage (a newcomer) gains full voting rights once its log reaches the
         // leader's commit index.
@@ -71,8 +74,9 @@ fn store<C: Command>(core: &mut Core<C>, previous: LogId, entries: &[Entry<C>]) 
             return Err(format!("{id} follows {last} in term {}", core.term));
         }
         // Find the first entry that the log lacks. The log is overwritten only from there, so that a delayed append
-        // cannot remove newer entries.
+        // cannot remove newer entries, which this follower may have acknowledged (Figure 2).
         if first_new.is_none() && !core.log.holds(id) {
+            // Every leader has all committed entries (§5.4.1), so only a damaged append can conflict with one.
             if id.index <= core.log.commit_index() {
                 return Err(format!("{id} would replace a committed entry"));
             }
@@ -84,6 +88,7 @@ fn store<C: Command>(core: &mut Core<C>, previous: LogId, entries: &[Entry<C>]) 
         last = id;
     }
     if let Some(position) = first_new {
+        // The leader's log wins: a conflicting entry is removed, with all that follow it (§5.3).
         let kept = Index(previous.index.0 + position as u64);
         if kept < core.log.last_index() {
             let (from, term) = (kept.next(), core.term);

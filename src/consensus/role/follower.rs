@@ -178,8 +178,10 @@ impl Follower {
             false => timing.leader_stickiness,
         };
         let heard_at = self.heard_at.and(self.heard_at.max(self.receiving_at));
-        let hears_leader = heard_at.is_some_and(|at| core.listened_until().since(at) < stickiness)
-            && !core.options.makes(Mistake::NoPreVoteRefusal);
+        // Refuse while the leader is heard, so that a replica which was cut off cannot depose it (thesis §4.2.3, §9.6).
+        // The lease does not rely on this refusal.
+        let hears_leader = heard_at.is_some_and(|at| core.listened_until().since(at) < stickiness);
+        let hears_leader = hears_leader && !core.options.makes(Mistake::NoPreVoteRefusal);
         let may_vote = voter::may_vote_for(core, request.last);
         if !hears_leader && request.last < core.log.last() {
             // The leader seems to be gone, but the candidate's log is behind this replica's. So this replica is the

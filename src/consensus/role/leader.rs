@@ -25,7 +25,7 @@ use crate::id::Id;
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
     pub replicator: Replicator,
-    pub(super) lease: Lease,
+    pub(in crate::consensus) lease: Lease,
 }
 
 impl Leader {
@@ -34,10 +34,9 @@ impl Leader {
         core.timers.stop_all();
         core.leader = Some(core.own_id());
         core.is_newcomer = false;
-        let earliest_commit_time = match core.options.makes(Mistake::NoDeferral) {
-            true => core.now,
-            false => lease::earliest_commit_time(core),
-        };
+        let earliest_commit_time = lease::earliest_commit_time(core);
+        let earliest_commit_time =
+            if core.options.makes(Mistake::NoDeferral) { core.now } else { earliest_commit_time };
         let replicator = Replicator::new(core, last_log_ids, earliest_commit_time);
         let (last, commit) = (core.log.last_index(), core.log.commit_index());
         let wait = match earliest_commit_time.since(core.now).as_millis() {
@@ -48,17 +47,10 @@ impl Leader {
         if earliest_commit_time > core.now {
             core.timers.start(Timer::Commit, earliest_commit_time);
         }
+        // Inherited entries are committed only together with an entry of this term, so append one at once (§5.4.2, §8).
         core.append(Payload::Noop);
         let mut leader = Leader { replicator, lease: Lease::default() };
         leader.commit(core, Index::ZERO);
-        leader
-    }
-
-    /// A deliberate bug for tests: after a restart, the replica carries on as the leader and assumes it has a lease.
-    pub(crate) fn resume<C: Command>(core: &mut Core<C>) -> Leader {
-        core.log.commit_through(core.log.last_index());
-        let mut leader = Leader::begin(core, &BTreeMap::new());
-        leader.lease.renew(core.now);
         leader
     }
 
@@ -84,10 +76,10 @@ impl Leader {
         let Some(held) = self.committable(core, reported_commit) else {
             return;
         };
-        let created_at = match core.options.makes(Mistake::LeaseFromAnswer) {
-            true => core.now,
-            false => core.log.held_since(held).expect("an entry that a quorum holds is in the leader's log"),
-        };
+        // The lease runs from the entry's creation, not from now. A successor counts its wait from when it received the
+        // entry, which is after the creation, but may be long before this commit (`lease.rs`).
+        let created_at = core.log.held_since(held).expect("an entry that a quorum holds is in the leader's log");
+        let created_at = if core.options.makes(Mistake::LeaseFromAnswer) { core.now } else { created_at };
         if !self.lease.was_held() {
             info!("first commit of term {}: through index {held}", core.term);
         }
@@ -97,8 +89,14 @@ impl Leader {
 
     /// The index through which [`commit`](Self::commit) may commit now; `None` if that would be nothing new.
     fn committable<C: Command>(&self, core: &Core<C>, reported_commit: Index) -> Option<Index> {
+        // A quorum must have the entry, so that every later election has a voter with it (§5.3, §5.4.1).
         let held = self.replicator.durable_on_quorum(core).max(reported_commit);
-        let may_count = core.is_of_this_term(held) || core.options.makes(Mistake::CommitOlderTerms);
+        // An entry of an earlier term can be overwritten even when a quorum has it, because a candidate whose last
+        // entry has a later term can still win. So only entries of this term count; they commit all before them
+        // (§5.4.2).
+        let may_count = core.is_of_this_term(held);
+        let may_count = may_count || core.options.makes(Mistake::CommitOlderTerms);
+        // Until its lease ends, a deposed leader may serve reads, which would miss what is committed here (`lease.rs`).
         let has_waited = core.now >= self.replicator.earliest_commit_time();
         (has_waited && held > core.log.commit_index() && may_count).then_some(held)
     }
@@ -115,9 +113,10 @@ impl Leader {
     /// Without them, two changes could be in progress at once, and their quorums might not overlap.
     pub(crate) fn may_configure<C: Command>(core: &Core<C>) -> bool {
         let (log, options) = (&core.log, &core.options);
-        let has_committed = core.is_of_this_term(log.commit_index()) || options.makes(Mistake::ChangeBeforeOwnCommit);
-        let is_last_change_committed =
-            log.configuration_index() <= log.commit_index() || options.makes(Mistake::OverlappingChanges);
+        let has_committed = core.is_of_this_term(log.commit_index());
+        let has_committed = has_committed || options.makes(Mistake::ChangeBeforeOwnCommit);
+        let is_last_change_committed = log.configuration_index() <= log.commit_index();
+        let is_last_change_committed = is_last_change_committed || options.makes(Mistake::OverlappingChanges);
         options.members_change && has_committed && is_last_change_committed
     }
 

@@ -1,7 +1,4 @@
-//! The basic rules for granting votes and pre-votes, shared by the roles.
-//!
-//! A replica votes once in a term, and only for a candidate whose log is at least as up to date as its own (Raft §5.2,
-//! §5.4.1). A pre-vote is not binding.
+//! The basic rules for granting votes and pre-votes, shared by the roles. A pre-vote is not binding.
 
 use ::log::info;
 
@@ -14,7 +11,11 @@ use crate::id::Id;
 
 /// Whether a candidate whose log ends with `last` may get this replica's vote or pre-vote.
 pub(crate) fn may_vote_for<C: Command>(core: &Core<C>, last: LogId) -> bool {
-    let is_up_to_date = last >= core.log.last() || core.options.makes(Mistake::NoUpToDateCheck);
+    // The candidate's log must be at least as up to date: its last entry has a later term, or the same term and no
+    // lower index. A quorum has each committed entry, and the winner needs a vote from that quorum. So every leader has
+    // all committed entries (§5.4.1).
+    let is_up_to_date = last >= core.log.last();
+    let is_up_to_date = is_up_to_date || core.options.makes(Mistake::NoUpToDateCheck);
     // A replica with an empty log may have lost its data, so two rules are added to standard Raft:
     // - Electing a candidate with an empty log starts a new cluster. Vote for one only if bootstrapping is allowed.
     // - If this replica started empty, it may have forgotten votes and entries. It must catch up before it votes in an
@@ -29,8 +30,11 @@ pub(crate) fn may_vote_for<C: Command>(core: &Core<C>, last: LogId) -> bool {
 /// Decides on a candidate's request for a vote in the current term. If the result is `true`, the vote has been
 /// recorded.
 pub(crate) fn vote<C: Command>(core: &mut Core<C>, candidate: Id, request: VoteRequest) -> bool {
-    let free = core.voted_for.is_none_or(|other| other == candidate) || core.options.makes(Mistake::VoteTwice);
-    let granted = free && may_vote_for(core, request.last);
+    // One vote in a term, so that no two candidates can both get a quorum (§5.2). The same candidate may ask again,
+    // because the response may have been lost.
+    let is_free = core.voted_for.is_none_or(|other| other == candidate);
+    let is_free = is_free || core.options.makes(Mistake::VoteTwice);
+    let granted = is_free && may_vote_for(core, request.last);
     if granted {
         if core.voted_for != Some(candidate) {
             info!("voting for {candidate} in term {}", core.term);

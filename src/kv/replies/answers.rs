@@ -52,7 +52,7 @@ use crate::routes::{Routes, Silence};
 #[derive(Clone, Debug)]
 pub(in crate::kv) struct Replies {
     pub(super) own: Id,
-    pub(super) proposed: ProposedPuts,
+    pub(in crate::kv) proposed: ProposedPuts,
     pub(super) ledger: Ledger,
     /// The highest known applied index of each replica, including this one.
     pub(super) applied: BTreeMap<Id, Index>,
@@ -174,12 +174,6 @@ impl Replies {
     fn take_over_from(&self, from: Id, after: Index) -> TakeOver {
         let by = self.own;
         TakeOver { from, by, after }
-    }
-
-    /// Removes and returns all unfinished puts that this replica appended as leader. Used only for an injected bug, in
-    /// which a deposed leader redirects clients whose puts may still commit.
-    pub(in crate::kv) fn take_all_proposed(&mut self) -> Vec<Arc<Put>> {
-        self.proposed.take_all()
     }
 }
 

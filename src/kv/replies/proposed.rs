@@ -15,7 +15,7 @@ use crate::kv::command::{Command, Put};
 
 /// The puts that this replica has added to the log, by the index and term of their entries.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ProposedPuts(pub(super) BTreeMap<(Index, Term), Arc<Put>>);
+pub(in crate::kv) struct ProposedPuts(pub(in crate::kv) BTreeMap<(Index, Term), Arc<Put>>);
 
 impl ProposedPuts {
     pub(super) fn len(&self) -> usize {
@@ -62,10 +62,5 @@ impl ProposedPuts {
                 put
             })
             .collect()
-    }
-
-    /// Removes and returns all puts, even those that may still commit. Used only to inject a bug in tests.
-    pub(super) fn take_all(&mut self) -> Vec<Arc<Put>> {
-        std::mem::take(&mut self.0).into_values().collect()
     }
 }

@@ -34,7 +34,7 @@ use std::ops::Range;
 /// The size of a sector in bytes. The disk writes a sector completely or not at all.
 pub(super) const SECTOR_BYTES: usize = 512;
 /// The number of bytes in a frame before its body.
-const HEADER_BYTES: usize = 26;
+pub(super) const HEADER_BYTES: usize = 26;
 /// The number of bytes that a frame has besides its body.
 pub(super) const OVERHEAD_BYTES: usize = HEADER_BYTES + 1;
 /// The maximum size of a frame's body, in bytes. The limit keeps a corrupt length field from causing a huge allocation.
@@ -110,9 +110,9 @@ fn blank_sectors(bytes: &[u8], offset: usize) -> u32 {
     count.count() as u32 + u32::from(blank(first))
 }
 
-struct Header {
-    length: usize,
-    number: u64,
+pub(super) struct Header {
+    pub length: usize,
+    pub number: u64,
     blank: u32,
     body_sum: u32,
 }
@@ -120,7 +120,7 @@ struct Header {
 impl Header {
     /// Decodes the frame header at `offset` in a file. `rest` holds the file's bytes from that offset on. Returns
     /// `None` if the header is not intact.
-    fn read(rest: &[u8], owner: FrameOwner, offset: usize) -> Option<Header> {
+    pub(super) fn read(rest: &[u8], owner: FrameOwner, offset: usize) -> Option<Header> {
         let header = rest.get(..HEADER_BYTES)?;
         if header[0] != BEGIN || header[HEADER_BYTES - 1] != BODY_FOLLOWS {
             return None;
@@ -232,16 +232,6 @@ pub(super) fn read_from_rest(
     }
     let number = header.number;
     Ok(Some(Frame { number, body }))
-}
-
-/// A deliberately buggy version of [`read`] that skips the body's checksum. Used to verify that the tests would catch
-/// such a bug.
-pub(super) fn read_without_checksum(bytes: &[u8], owner: FrameOwner, offset: usize) -> Option<Frame> {
-    let header = Header::read(&bytes[offset..], owner, offset)?;
-    let start = offset + HEADER_BYTES;
-    let body = start..start.saturating_add(header.length);
-    let number = header.number;
-    (body.end < bytes.len()).then_some(Frame { number, body })
 }
 
 /// Describes why there is no valid frame header at `offset`.

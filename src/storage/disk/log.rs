@@ -11,7 +11,7 @@ use super::errors::{Damage, OBSOLETE, OpenError, TornTail};
 use super::files::Files;
 use super::frame::{self, Fault, Frame, FrameOwner};
 use super::item::{HardState, Item, Items};
-use super::mistakes::Mistake;
+use super::mistakes::{self, Mistake};
 use super::names;
 use super::recovered::{Entry, RecoveredItem, Visitor};
 
@@ -187,7 +187,7 @@ impl<F: Files> Reader<'_, F> {
         let owner = FrameOwner::Segment(number);
         let read = frame::read(bytes, owner, at, expected);
         if read.is_err() && self.access.settings.injects(Mistake::TornTakenForWhole) {
-            return frame::read_without_checksum(bytes, owner, at).map_or(read, |frame| Ok(Some(frame)));
+            return mistakes::read_without_checksum(bytes, owner, at).map_or(read, |frame| Ok(Some(frame)));
         }
         read
     }

@@ -1,6 +1,8 @@
 //! Classic storage bugs that can be injected, to prove that the disk tests catch them. Injecting a bug requires the
 //! Cargo feature `mistakes`.
 
+use super::frame::{Frame, FrameOwner, HEADER_BYTES, Header};
+
 /// A typical mistake of storage engines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
@@ -16,4 +18,13 @@ pub enum Mistake {
     DamageTakenForEnd,
     /// Relying on the data found at startup without syncing it first. It may exist only in the page cache.
     StartNotSynced,
+}
+
+/// Makes [`Mistake::TornTakenForWhole`].
+pub(super) fn read_without_checksum(bytes: &[u8], owner: FrameOwner, offset: usize) -> Option<Frame> {
+    let header = Header::read(&bytes[offset..], owner, offset)?;
+    let start = offset + HEADER_BYTES;
+    let body = start..start.saturating_add(header.length);
+    let number = header.number;
+    (body.end < bytes.len()).then_some(Frame { number, body })
 }
