@@ -1,4 +1,4 @@
-//! Records the file operations of real processes with `strace`, and checks them against the rules of `disk.md`.
+//! Records the file operations of real processes with `strace`, and checks them against the rules of `disk-format.md`.
 //!
 //! All processes append to one file, and so does the test. `strace` writes a call's line before it lets the caller go on.
 //! So a sync comes before every acknowledgement that has waited for it, and no clock is needed.

@@ -294,7 +294,7 @@ mod tests {
 
     #[test]
     fn the_page_of_the_format_has_the_sizes_and_marks_of_a_frame() {
-        let page = include_str!("../../../docs/server/disk.md");
+        let page = include_str!("../../../docs/code/disk-format.md");
         let table = page.split("\n\n").find(|it| it.starts_with("| bytes |")).expect("the table");
         let sizes = table.lines().filter_map(|it| it.split(' ').nth(1)?.parse::<usize>().ok());
         assert_eq!(sizes.sum::<usize>(), OVERHEAD_BYTES);

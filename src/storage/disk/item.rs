@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn the_page_of_the_format_lists_each_kind_with_its_number() {
-        let page = include_str!("../../../docs/server/disk.md").replace(' ', "");
+        let page = include_str!("../../../docs/code/disk-format.md").replace(' ', "");
         for item in all() {
             let mut bytes = Vec::new();
             item.write(&mut bytes);

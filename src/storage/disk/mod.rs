@@ -1,7 +1,7 @@
 //! A replica's stable storage: a directory with its log, term, vote and snapshots.
 //!
 //! Data that was reported as durable survives any crash. This module does not interpret entries and snapshots, and
-//! must never depend on consensus, keys and values, or sockets. `docs/server/disk.md` describes the file format, the
+//! must never depend on consensus, keys and values, or sockets. `docs/code/disk-format.md` describes the file format, the
 //! guarantees and the assumptions behind them.
 //!
 //! | file | contents |

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::{env, fs};
 
 use leasekv_server::redis::table;
-use leasekv_server::server::config::options::{GivenOptions, SERVER_OPTIONS};
+use leasekv_server::server::config::options::{GivenOptions, OptionSpec, SERVER_OPTIONS};
 use leasekv_server::server::config::settings::{Purpose, Settings};
 
 use crate::child;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/server/commands.md");
-const TABLE_HEADER: &str = "| group | commands |\n| --- | --- |\n";
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 #[test]
 fn the_page_lists_all_commands() {
@@ -26,18 +25,23 @@ fn the_page_lists_all_commands() {
         names.sort();
         rows += &format!("| {group} | {} |\n", names.join(", "));
     }
-    let page = fs::read_to_string(PAGE).expect("the page");
-    let (before, rest) = page.split_once(TABLE_HEADER).expect("the table");
-    let (present, after) = rest.split_at(rest.find("\n\n").expect("its end") + 1);
+    assert_table("docs/server/commands.md", "| group | commands |\n| --- | --- |\n", &rows);
+}
+
+/// Compares the rows below a table's header with `rows`. With `UPDATE_GOLDENFILES`, replaces them instead.
+fn assert_table(path: &str, header: &str, rows: &str) {
+    let page = read(path);
+    let (before, rest) = page.split_once(header).expect("the table");
+    let (present, after) = rest.split_at(rest.find("\n\n").map_or(rest.len(), |end| end + 1));
     match env::var_os("UPDATE_GOLDENFILES") {
-        Some(_) => fs::write(PAGE, [before, TABLE_HEADER, &rows, after].concat()).expect("a writable page"),
-        None => assert_eq!(present, rows, "run this test with UPDATE_GOLDENFILES=1"),
+        Some(_) => fs::write(format!("{ROOT}/{path}"), [before, header, rows, after].concat()).expect(path),
+        None => assert_eq!(present, rows, "{path}: run this test with UPDATE_GOLDENFILES=1"),
     }
 }
 
 /// Reads a file, given by its path in the repository.
 fn read(path: &str) -> String {
-    fs::read_to_string(format!("{}/../{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
+    fs::read_to_string(format!("{ROOT}/{path}")).expect(path)
 }
 
 /// Formats a number as the documentation does, for example "10,000".
@@ -57,29 +61,51 @@ fn format_size(bytes: usize) -> String {
     }
 }
 
-/// Returns the description of an option in `docs/server/running.md`. The option must have exactly one row there.
-fn description(option: &str) -> String {
-    let page = read("docs/server/running.md");
-    let rows = page.lines().filter_map(|it| it.strip_prefix("| ")?.split_once(" | "));
-    let rows: Vec<_> = rows.filter(|it| it.0.split(['`', ' ']).any(|it| it == format!("--{option}"))).collect();
-    assert_eq!(rows.len(), 1, "docs/server/running.md: the rows of --{option}");
-    rows[0].1.to_owned()
+/// Splits an option's text in `--help` into its meaning and its default. A number of bytes becomes megabytes.
+fn meaning_and_default(option: &OptionSpec) -> (&'static str, String) {
+    let Some((meaning, default)) = option.help.strip_suffix(']').and_then(|it| it.split_once(" [default: ")) else {
+        return (option.help, if option.value.is_empty() { "no" } else { "none" }.to_owned());
+    };
+    let number = default.split(',').next().expect("a part");
+    match number.parse::<usize>() {
+        Ok(bytes) if option.value == "BYTES" && bytes > 0 && bytes.trailing_zeros() >= 20 => {
+            (meaning, default.replacen(number, &format!("{}mb", bytes >> 20), 1))
+        }
+        _ => (meaning, default.to_owned()),
+    }
 }
 
 #[test]
-fn the_page_lists_all_options_with_their_defaults() {
-    let described: BTreeMap<_, _> = SERVER_OPTIONS.iter().map(|it| (it.name, description(it.name))).collect();
+fn the_page_lists_all_options_with_their_meanings_and_defaults() {
+    const PAGE: &str = "docs/server/options.md";
+    let page = read(PAGE);
+    let mut options = SERVER_OPTIONS.to_vec();
+    options.sort_by_key(|option| option.name);
+    let mut rows = String::new();
+    for option in &options {
+        let usage = format!("`{}`", format!("--{} {}", option.name, option.value).trim_end().replace('|', "\\|"));
+        // An option keeps the link that the page gives it.
+        let link = page.split_once(&format!("| [{usage}](")).and_then(|(_, rest)| rest.split_once(')'));
+        let usage = link.map_or(usage.clone(), |(target, _)| format!("[{usage}]({target})"));
+        let (meaning, default) = meaning_and_default(option);
+        rows += &format!("| {usage} | {meaning} | {default} |\n");
+    }
+    assert_table(PAGE, "| option | meaning | default |\n| --- | --- | --- |\n", &rows);
+}
+
+#[test]
+fn the_help_states_the_real_defaults() {
     let mut said = GivenOptions::default();
     said.parse_file("config", b"data = d").expect("a valid file");
     let defaults = Settings::read(said, |_| None, Purpose::Serve).expect("enough options");
-    for (option, default) in [
+    for (name, default) in [
         ("listen", defaults.listen.to_string()),
-        ("max-clients", format_count(defaults.max_clients)),
-        ("max-request", format_size(defaults.max_request_bytes)),
-        ("max-buffers", format_size(defaults.max_buffer_bytes)),
+        ("max-clients", defaults.max_clients.to_string()),
+        ("max-request", format!("{}mb", defaults.max_request_bytes >> 20)),
+        ("max-buffers", format!("{}mb", defaults.max_buffer_bytes >> 20)),
     ] {
-        let is_stated = described[option].contains(&format!("({default})"));
-        assert!(is_stated, "docs/server/running.md: --{option} defaults to {default}");
+        let (_, stated) = meaning_and_default(SERVER_OPTIONS.iter().find(|it| it.name == name).expect(name));
+        assert_eq!(stated.split(',').next(), Some(default.as_str()), "--{name}");
     }
 }
 
@@ -137,8 +163,8 @@ const LIMITS: &[[&str; 4]] = &[
     ["locks", "at most # tokens", "redis/keyspace/storage/tokens", "MAX_TOKENS"],
     ["running", "(#, or an eighth", "server/storage/disk_space", "RESERVE_BYTES"],
     ["running", "pauses while # of writes", "../../src/storage/disk/writer", "MAX_WAITING_BYTES"],
-    ["disk", "While # of batches", "../../src/storage/disk/writer", "MAX_WAITING_BYTES"],
-    ["disk", "one frame, up to #", "../../src/storage/disk/writer", "MAX_GROUP_COMMIT_BYTES"],
+    ["../code/disk-format", "While # of batches", "../../src/storage/disk/writer", "MAX_WAITING_BYTES"],
+    ["../code/disk-format", "one frame, up to #", "../../src/storage/disk/writer", "MAX_GROUP_COMMIT_BYTES"],
     ["members", "up to # members", "../../src/consensus/members", "MAX_MEMBERS"],
     ["members", "can use # IDs", "../../src/consensus/configuration", "MAX_IDS"],
 ];
