@@ -299,7 +299,7 @@ fn member(mut arguments: Arguments) -> Result<ExitCode, String> {
         // An outdated config file must not lead a change to another cluster.
         let find = if matches!(command[..], ["list" | "verify"]) { read_all_members } else { read_at };
         let (at, timeout) = (find(&found, &settings)?, read_timeout(&found, "600")?);
-        let report = |reason: &str| drop(writeln!(std::io::stderr(), "waiting: {reason}"));
+        let report = |reason: &str| drop(writeln!(std::io::stderr(), "waiting: {}", printable(reason)));
         if command == ["verify"] {
             return Ok(match members::verifying::verify(at, &settings, timeout, report) {
                 Ok(verdict) => {
@@ -374,13 +374,18 @@ fn member_request<'a>(command: &[&'a str]) -> Result<Vec<&'a str>, String> {
 
 /// Prints a text to stdout. Write errors are ignored, because the reader may have closed the pipe.
 fn print(text: &str) -> ExitCode {
-    let _ = std::io::stdout().lock().write_all(text.as_bytes());
+    let _ = std::io::stdout().lock().write_all(printable_lines(text).as_bytes());
     ExitCode::SUCCESS
 }
 
 /// Prints an error message to stderr, and returns the exit status. Write errors are ignored.
 fn complain(problem: &str, status: u8) -> ExitCode {
-    let lines: Vec<String> = problem.lines().map(printable).collect();
-    logging::write(format!("leasekv-server: {}\n", lines.join("\n")).as_bytes());
+    let problem = printable_lines(problem.strip_suffix('\n').unwrap_or(problem));
+    logging::write(format!("leasekv-server: {problem}\n").as_bytes());
     ExitCode::from(status)
+}
+
+/// Escapes all control characters but line feeds. A tool's output may have text from a server.
+fn printable_lines(text: &str) -> String {
+    Vec::from_iter(text.split('\n').map(printable)).join("\n")
 }

@@ -1,12 +1,15 @@
 //! Reads the status of a server with the command `INFO`.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::time::Duration;
+
+use crate::server::tools::resp::{Client, Limits, Value, info_lines, open_socket};
 
 /// The longest wait for a connection, and for each read of the reply.
 const TIMEOUT: Duration = Duration::from_millis(500);
+const LIMITS: Limits = Limits::text(1 << 20);
 
 /// The fields of a reply to `INFO`, by their names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,22 +22,16 @@ impl ServerInfo {
     ///
     /// If the server cannot be reached, or does not answer in time.
     pub fn fetch(address: SocketAddr) -> io::Result<ServerInfo> {
-        let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.write_all(b"INFO\r\n")?;
-        let mut reader = BufReader::new(stream);
-        let mut head = String::new();
-        reader.read_line(&mut head)?;
-        let length = head.strip_prefix('$').and_then(|length| length.trim().parse().ok());
-        let length: u64 = length.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, head))?;
-        let mut text = String::new();
-        reader.take(length).read_to_string(&mut text)?;
-        Ok(ServerInfo::parse(&text))
+        let mut client = Client::new(open_socket(address, TIMEOUT)?);
+        client.send(&[b"INFO"])?;
+        match client.reply(&LIMITS)? {
+            Value::Text(text) => Ok(ServerInfo::parse(&text)),
+            other => Err(io::Error::new(ErrorKind::InvalidData, other.problem())),
+        }
     }
 
-    fn parse(text: &str) -> ServerInfo {
-        let pairs = text.lines().filter_map(|line| line.split_once(':'));
-        ServerInfo(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    fn parse(text: &[u8]) -> ServerInfo {
+        ServerInfo(info_lines(text).map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 
     /// The value of a field; `-` if there is no such field.
@@ -54,7 +51,7 @@ mod tests {
 
     #[test]
     fn lines_are_names_and_values() {
-        let seen = ServerInfo::parse("# Replication\r\nrole:master\r\nterm:7\r\n");
+        let seen = ServerInfo::parse(b"# Replication\r\nrole:master\r\nterm:7\r\n");
         assert_eq!((seen.text("role"), seen.number("term")), ("master", 7));
         assert_eq!((seen.text("none"), seen.number("role")), ("-", 0));
     }

@@ -158,7 +158,7 @@ fn state(server: &mut Server, info: &ServerInfo) -> String {
     if let Some(status) = server.exit_status() {
         return format!("{begin}  stopped: {status}; {}", printable(&server.last_log_line()));
     }
-    let (role, term) = (info.text("raft_role"), info.text("term"));
+    let (role, term) = (printable(info.text("raft_role")), printable(info.text("term")));
     format!("{begin}  {role:<8}  term {term}")
 }
 

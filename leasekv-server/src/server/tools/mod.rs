@@ -2,7 +2,8 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | [`remote`] | a blocking connection to a server |
+//! | `resp` | the RESP client, and the parser of `INFO` |
+//! | [`remote`] | a connection to a member: TLS, the password, and the meaning of its errors |
 //! | `leaders` | checks that several addresses lead to one cluster |
 //! | [`history`] | `--list-writes`, and the keys of a past moment: reads a member's history |
 //! | [`dump`] | `--dump`: prints all keys as a backup |
@@ -16,4 +17,5 @@ pub mod import;
 mod leaders;
 pub mod members;
 pub mod remote;
+pub(crate) mod resp;
 pub mod status;

@@ -2,16 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use leasekv::text::printable;
+
+use super::resp::{Client, Limits, Value, open_socket};
 use crate::server::config::settings::{Password, Settings};
 use crate::server::process::tls;
 
 /// The maximum size of a reply that is read into memory, in bytes.
-const MAX_BYTES: u64 = 16 << 10;
+const MAX_BYTES: usize = 16 << 10;
 
 /// The error of a connection on which a read or a write has timed out.
 pub(super) const NO_REPLY: &str = "it does not reply";
@@ -34,7 +37,7 @@ impl Reported {
 }
 
 pub(super) fn warn(text: &str) {
-    let _ = writeln!(io::stderr(), "leasekv-server: warning: {text}");
+    let _ = writeln!(io::stderr(), "leasekv-server: warning: {}", printable(text));
 }
 
 /// The reason why a request has failed.
@@ -142,15 +145,6 @@ pub(super) fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
     Ok(found.map_err(|error| error.to_string())?.collect())
 }
 
-/// Connects to `address`. `timeout` holds for connecting, and for each read or write.
-pub(super) fn open_socket(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
-    let socket = TcpStream::connect_timeout(&address, timeout)?;
-    socket.set_read_timeout(Some(timeout))?;
-    socket.set_write_timeout(Some(timeout))?;
-    socket.set_nodelay(true)?;
-    Ok(socket)
-}
-
 /// Runs `ask` for all addresses at once, each on a thread of its own. The channel ends with the last thread.
 pub(crate) fn ask_each<'a, T: Send + 'static>(
     addresses: impl IntoIterator<Item = &'a String>,
@@ -176,15 +170,11 @@ pub(super) fn survey<'a, T: Send + 'static>(
         .collect()
 }
 
-pub(super) trait Wire: Read + Write {}
-
-impl<T: Read + Write> Wire for T {}
-
 /// A connection to a server, after authentication.
 pub(super) struct Server {
     pub address: SocketAddr,
-    wire: BufReader<Box<dyn Wire>>,
-    /// Another handle of the socket in `wire`.
+    pub client: Client,
+    /// Another handle of the socket in `client`.
     socket: TcpStream,
 }
 
@@ -225,11 +215,11 @@ impl Server {
     ) -> Result<Server, RequestError> {
         let socket = open_socket(address, timeout)?;
         let handle = socket.try_clone()?;
-        let wire: Box<dyn Wire> = match &settings.tls {
-            Some(files) => Box::new(tls::connect_blocking(files, socket, name).map_err(RequestError::Connection)?),
-            None => Box::new(socket),
+        let client = match &settings.tls {
+            Some(files) => Client::new(tls::connect_blocking(files, socket, name).map_err(RequestError::Connection)?),
+            None => Client::new(socket),
         };
-        let mut server = Server { address, wire: BufReader::new(wire), socket: handle };
+        let mut server = Server { address, client, socket: handle };
         let reply = match &settings.password {
             Some(password @ Password { user: Some(user), .. }) => server.request(&["AUTH", user, password.text()]),
             Some(password) => server.request(&["AUTH", password.text()]),
@@ -256,11 +246,6 @@ impl Server {
         self.socket.set_read_timeout(Some(timeout))
     }
 
-    /// Gives up the connection. All replies must have been read.
-    pub(super) fn into_wire(self) -> Box<dyn Wire> {
-        self.wire.into_inner()
-    }
-
     /// Sends a request, and returns its reply, which must be a single line or a short bulk string.
     ///
     /// # Errors
@@ -271,59 +256,16 @@ impl Server {
     }
 
     /// Like [`request`](Self::request), for a bulk string of up to `max_bytes`.
-    pub(super) fn request_up_to(&mut self, words: &[&str], max_bytes: u64) -> Result<String, RequestError> {
-        self.send(words)?;
-        let line = self.read_line()?;
-        match line.strip_prefix('-') {
-            Some(problem) => Err(RequestError::Reply(problem.to_owned())),
-            None if line.starts_with('$') => {
-                let mut text = Vec::new();
-                self.copy_bulk(&line, max_bytes, &mut text)?;
-                Ok(printable(&String::from_utf8_lossy(&text)))
-            }
-            None => Ok(line),
+    pub(super) fn request_up_to(&mut self, words: &[&str], max_bytes: usize) -> Result<String, RequestError> {
+        self.client.send(&Vec::from_iter(words.iter().map(|word| word.as_bytes())))?;
+        match self.client.reply(&Limits::text(max_bytes))? {
+            Value::Error(problem) => Err(RequestError::Reply(problem)),
+            Value::Integer(number) => Ok(number.to_string()),
+            reply => Ok(String::from_utf8_lossy(reply.bytes()).into_owned()),
         }
     }
 
     pub(super) fn info(&mut self, sections: &[&str]) -> Result<String, RequestError> {
-        // `request` shows a carriage return as a question mark.
-        Ok(self.request(&[&["INFO"], sections].concat())?.replace("?\n", "\n"))
+        self.request(&[&["INFO"], sections].concat())
     }
-
-    pub(super) fn send(&mut self, words: &[&str]) -> io::Result<()> {
-        let mut request = format!("*{}\r\n", words.len());
-        for word in words {
-            request += &format!("${}\r\n{word}\r\n", word.len());
-        }
-        let wire = self.wire.get_mut();
-        wire.write_all(request.as_bytes())?;
-        wire.flush()
-    }
-
-    pub(super) fn read_line(&mut self) -> io::Result<String> {
-        let mut line = String::new();
-        (&mut self.wire).take(MAX_BYTES).read_line(&mut line)?;
-        match line.strip_suffix("\r\n") {
-            Some(line) => Ok(printable(line)),
-            None => Err(io::Error::new(ErrorKind::UnexpectedEof, "the server has closed the connection")),
-        }
-    }
-
-    /// Reads a bulk string into `to`, and returns its length. `line` is its header, such as `$5`. Fails if the string
-    /// is longer than `max_bytes`.
-    pub(super) fn copy_bulk(&mut self, line: &str, max_bytes: u64, to: &mut impl Write) -> io::Result<u64> {
-        let bytes = line.strip_prefix('$').and_then(|line| line.parse().ok());
-        let bytes = bytes.filter(|bytes| *bytes <= max_bytes).ok_or_else(|| io::Error::other(line))?;
-        let copied = io::copy(&mut (&mut self.wire).take(bytes), to)?;
-        // The string is followed by CRLF.
-        match copied == bytes && self.read_line()?.is_empty() {
-            true => Ok(bytes),
-            false => Err(ErrorKind::UnexpectedEof.into()),
-        }
-    }
-}
-
-/// Replaces the characters that could control a terminal.
-fn printable(text: &str) -> String {
-    text.replace(|it: char| it.is_control() && it != '\n', "?")
 }

@@ -145,9 +145,8 @@ fn search(
             others.retain(|it| !last_copies.contains_key(it) && connect(it, wait).is_ok_and(has_files));
             for other in others {
                 warn(&format!(
-                    "the member at {} still has its files, which may have later writes. Run `leasekv-server --data DIR --dump \
-                     --until now` there, and take the backup with the highest log index",
-                    printable(&other)
+                    "the member at {other} still has its files, which may have later writes. Run `leasekv-server --data DIR --dump \
+                     --until now` there, and take the backup with the highest log index"
                 ));
             }
             Download::begin(server, settings.max_request_bytes).map(Some)
@@ -215,7 +214,7 @@ impl Download {
                 text => return Ok(Download { heading: Some(format!("{beginning}{}", text?)), server }),
             }
         }
-        server.send(&[COMMAND, "KEYS", &max_request_bytes])?;
+        server.client.send(&[COMMAND, "KEYS", &max_request_bytes].map(str::as_bytes))?;
         Ok(Download { server, heading: None })
     }
 
@@ -234,12 +233,8 @@ impl Download {
             ));
         }
         let copied = seal(heading.as_deref(), to, |to| {
-            loop {
-                let line = server.read_line()?;
-                if server.copy_bulk(&line, u64::MAX, to)? == 0 {
-                    return Ok(());
-                }
-            }
+            while server.client.copy_text(to)? > 0 {}
+            Ok(())
         });
         copied.map_err(|error| {
             format!("not all keys of the server at {address} were copied: {}", RequestError::from(error))

@@ -1,8 +1,6 @@
 //! A connection that sends pipelines of requests, and reads replies of any size in bounded memory.
-//!
-//! It speaks RESP2. Of RESP3, it reads what tracking needs: pushes and maps, both as lists, and null.
 
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind};
 use std::sync::LazyLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -11,69 +9,23 @@ use super::report::MAX_SHOWN_BYTES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::backup::requests::request;
 use crate::server::process::tls;
-use crate::server::tools::remote::{ErrorReply, RequestError, Wire};
+use crate::server::tools::remote::{ErrorReply, RequestError};
+pub(super) use crate::server::tools::resp::Value;
+use crate::server::tools::resp::{Client, Limits};
 
-/// The most memory for one reply. A field and a value of the greatest length fit.
-const MAX_REPLY_BYTES: usize = 3 * MAX_VALUE_BYTES;
-const MAX_LINE_BYTES: u64 = 64 << 10;
-const MAX_DEPTH: usize = 8;
+const LIMITS: Limits = Limits {
+    line_bytes: 64 << 10,
+    text_bytes: MAX_VALUE_BYTES,
+    kept_bytes: Some(MAX_SHOWN_BYTES + 1),
+    // A field and a value of the greatest length fit.
+    reply_bytes: 3 * MAX_VALUE_BYTES,
+    depth: 8,
+};
 
 /// Returns the time on the import's own clock, in milliseconds. It starts at the Unix time, and never jumps.
 pub(super) fn now_ms() -> i64 {
     static START: LazyLock<(Instant, SystemTime)> = LazyLock::new(|| (Instant::now(), SystemTime::now()));
     (START.1.duration_since(UNIX_EPOCH).unwrap_or_default() + START.0.elapsed()).as_millis() as i64
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Value {
-    Null,
-    Integer(i64),
-    Text(Vec<u8>),
-    Error(String),
-    List(Vec<Value>),
-    /// The beginning of a string that is too long to be stored.
-    LongText(Vec<u8>),
-    /// A reply that was skipped, because it would take more than [`MAX_REPLY_BYTES`].
-    LongReply,
-}
-
-impl Value {
-    pub(super) fn integer(&self) -> Option<i64> {
-        match self {
-            Value::Integer(number) => Some(*number),
-            Value::Text(text) => str::from_utf8(text).ok()?.parse().ok(),
-            _ => None,
-        }
-    }
-
-    pub(super) fn bytes(&self) -> &[u8] {
-        if let Value::Text(text) = self { text } else { &[] }
-    }
-
-    pub(super) fn items(&self) -> &[Value] {
-        if let Value::List(items) = self { items } else { &[] }
-    }
-
-    /// Looks up a name in a list of names and values.
-    pub(super) fn field(&self, name: &str) -> Option<&Value> {
-        let (pairs, _) = self.items().as_chunks();
-        pairs.iter().find(|[other, _]| other.bytes() == name.as_bytes()).map(|[_, value]| value)
-    }
-
-    /// The names and values in a reply to `INFO`.
-    pub(super) fn info_lines(&self) -> impl Iterator<Item = (&str, &str)> {
-        let lines = self.bytes().split(|byte| *byte == b'\n');
-        lines.filter_map(|line| str::from_utf8(line).ok()?.trim_end().split_once(':'))
-    }
-
-    pub(super) fn info(&self, name: &str) -> Option<&str> {
-        self.info_lines().find(|line| line.0 == name).map(|line| line.1)
-    }
-
-    /// Describes a reply that was not expected.
-    pub(super) fn problem(&self) -> String {
-        if let Value::Error(error) = self { error.clone() } else { "an unexpected reply".to_owned() }
-    }
 }
 
 /// The reason why a server cannot be used now.
@@ -173,43 +125,38 @@ impl Requests {
 }
 
 pub(super) struct Connection {
-    wire: BufReader<Box<dyn Wire>>,
+    client: Client,
     /// The selected database.
     pub database: usize,
     /// How far the server's clock is ahead of [`now_ms`]; `None` if it does not tell.
     pub clock_offset_ms: Option<i64>,
-    /// The memory that the last reply takes, including the parts that were skipped.
-    pub reply_bytes: usize,
-    line: Vec<u8>,
 }
 
 impl Connection {
-    pub(super) fn new(wire: Box<dyn Wire>) -> Connection {
-        let wire = BufReader::with_capacity(1 << 16, wire);
-        Connection { wire, database: 0, clock_offset_ms: None, reply_bytes: 0, line: Vec::new() }
+    pub(super) fn new(client: Client) -> Connection {
+        Connection { client, database: 0, clock_offset_ms: None }
     }
 
     pub(super) fn send(&mut self, bytes: &[u8]) -> Result<(), Trouble> {
-        let wire = self.wire.get_mut();
-        Ok(wire.write_all(bytes).and_then(|()| wire.flush())?)
+        Ok(self.client.send_encoded(bytes)?)
     }
 
     /// Sends one request, and reads its reply.
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Value, Trouble> {
-        let mut requests = Requests::default();
-        requests.push(words);
-        self.send(requests.from(0))?;
+        self.client.send(words)?;
         self.reply()
     }
 
     /// Reads the next reply. An error reply is a [`Value`], unless it stands for [`Trouble`].
     pub(super) fn reply(&mut self) -> Result<Value, Trouble> {
-        self.reply_bytes = 0;
-        match self.read_value(0)? {
+        match self.client.reply(&LIMITS)? {
             Value::Error(error) => Trouble::of(&error).map_or(Ok(Value::Error(error)), Err),
-            _ if self.reply_bytes > MAX_REPLY_BYTES => Ok(Value::LongReply),
             value => Ok(value),
         }
+    }
+
+    pub(super) fn reply_bytes(&self) -> usize {
+        self.client.reply_bytes
     }
 
     /// Selects a database, and returns the server's error if it refuses.
@@ -238,52 +185,6 @@ impl Connection {
         self.clock_offset_ms = samples.into_iter().min().map(|(_, offset)| offset);
         Ok(())
     }
-
-    fn read_value(&mut self, depth: usize) -> io::Result<Value> {
-        let invalid = || io::Error::new(ErrorKind::InvalidData, "its reply is not in Redis' protocol");
-        self.line.clear();
-        if (&mut self.wire).take(MAX_LINE_BYTES).read_until(b'\n', &mut self.line)? == 0 {
-            return Err(ErrorKind::UnexpectedEof.into());
-        }
-        let [mark, text @ .., b'\r', b'\n'] = &self.line[..] else {
-            let is_cut =
-                self.line.last() != Some(&b'\n') && self.line.first().is_some_and(|it| b"+-:$*>%_".contains(it));
-            return Err(if is_cut { ErrorKind::UnexpectedEof.into() } else { invalid() });
-        };
-        self.reply_bytes = self.reply_bytes.saturating_add(size_of::<Value>() + text.len());
-        let number = str::from_utf8(text).ok().and_then(|text| text.parse::<i64>().ok());
-        Ok(match (mark, number) {
-            (b'+', _) => Value::Text(text.to_vec()),
-            (b'-', _) => Value::Error(String::from_utf8_lossy(text).into_owned()),
-            (b':', Some(number)) => Value::Integer(number),
-            (b'$' | b'*', Some(-1)) | (b'_', None) => Value::Null,
-            (b'$', Some(length @ 0..)) => self.read_text(length as u64)?,
-            (b'*' | b'>' | b'%', Some(count @ 0..)) if depth < MAX_DEPTH => {
-                let count = if *mark == b'%' { count.saturating_mul(2) } else { count };
-                let mut items = Vec::with_capacity(count.min(1_024) as usize);
-                for _ in 0..count {
-                    let item = self.read_value(depth + 1)?;
-                    if self.reply_bytes <= MAX_REPLY_BYTES {
-                        items.push(item);
-                    }
-                }
-                Value::List(items)
-            }
-            _ => return Err(invalid()),
-        })
-    }
-
-    fn read_text(&mut self, length: u64) -> io::Result<Value> {
-        let is_long = length > MAX_VALUE_BYTES as u64;
-        let mut text = vec![0; if is_long { MAX_SHOWN_BYTES + 1 } else { length as usize }];
-        self.wire.read_exact(&mut text)?;
-        self.reply_bytes = self.reply_bytes.saturating_add(text.len());
-        if is_long {
-            io::copy(&mut (&mut self.wire).take(length - text.len() as u64), &mut io::sink())?;
-        }
-        self.wire.read_exact(&mut [0; 2])?;
-        Ok(if is_long { Value::LongText(text) } else { Value::Text(text) })
-    }
 }
 
 #[cfg(test)]
@@ -296,7 +197,7 @@ mod tests {
     const REPLY: &[u8] = b"*5\r\n+OK\r\n:-7\r\n$-1\r\n$4\r\n\r\n\0*\r\n*1\r\n-ERR no\r\n";
 
     fn receiving(bytes: &[u8]) -> Connection {
-        Connection::new(Box::new(io::Cursor::new(bytes.to_vec())))
+        Connection::new(Client::new(io::Cursor::new(bytes.to_vec())))
     }
 
     #[test]

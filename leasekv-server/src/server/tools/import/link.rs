@@ -149,7 +149,7 @@ impl<'a, D: Dialer> Link<'a, D> {
                 let reply = connection.reply().inspect_err(&mut note_cut)?;
                 let read_at_ms = now_ms();
                 let at_ms = *first_ms.get_or_insert(read_at_ms);
-                let arrival = Arrival { at_ms, read_at_ms, clock_offset_ms, bytes: connection.reply_bytes };
+                let arrival = Arrival { at_ms, read_at_ms, clock_offset_ms, bytes: connection.reply_bytes() };
                 take(*next, reply, arrival).map_err(Trouble::Lasting)?;
                 *next += 1;
             }

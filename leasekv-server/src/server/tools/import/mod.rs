@@ -34,12 +34,14 @@
 //! | `operator` | the request to finish |
 //! | `following` | `--follow`: passes, rounds and the finish |
 //! | `restoring` | checks and restores a backup |
+//! | `deprecated` | released items that nothing here uses |
 
 mod activity;
 mod comparing;
 mod compatibility;
 mod connection;
 mod copying;
+mod deprecated;
 mod error;
 mod eviction;
 mod extras;
@@ -68,6 +70,8 @@ mod writer;
 
 use std::collections::BTreeMap;
 
+#[allow(deprecated)]
+pub use deprecated::from_file;
 use error::Error;
 use eviction::Doubt;
 use libraries::Libraries;
@@ -76,10 +80,10 @@ use operator::Operator;
 use origin::Origin;
 use report::Report;
 pub use restoring::BackupFile;
+use restoring::restore;
 use selection::Selection;
 use source::Source;
 pub use target::Destination;
-use target::{NO_FIELD_LIFETIMES, Target};
 use tracking::Tracking;
 use writer::Writer;
 
@@ -101,32 +105,6 @@ pub fn run(
             restore(BackupFile::open(source)?, &selection, destination).map_err(|error| error.problem)
         }
     })
-}
-
-/// Restores the backup in `file`. Returns a summary. Progress goes to stderr.
-///
-/// # Errors
-///
-/// An error message: the backup is not whole, the target has other data or fails, or a key was not restored.
-#[deprecated = "run `leasekv-server import` instead"]
-pub fn from_file(file: BackupFile, destination: &Destination) -> Result<String, String> {
-    restore(file, &Selection::default(), destination).map_err(|error| error.problem)
-}
-
-fn restore(file: BackupFile, selection: &Selection, destination: &Destination) -> Result<String, Error> {
-    let report = Report::new();
-    let backup = restoring::Backup::check(file, selection, &report)?;
-    if backup.has_field_lifetimes && !Target::to(destination, 0, &report).check_field_lifetimes()? {
-        return Err(
-            format!("the backup has lifetimes of hash fields, {NO_FIELD_LIFETIMES}. Nothing was imported").into()
-        );
-    }
-    let mut writer = Writer::begin(destination, backup.name(), selection, Some(&backup), &report)?;
-    let restored = backup.restore(&mut writer, &report).and_then(|summary| {
-        report.verdict()?;
-        writer.finish().map(|()| summary)
-    });
-    restored.map_err(|error: Error| error.unfinished(selection))
 }
 
 /// Copies the keys of a running server, and compares both sides. Returns a summary. Progress goes to stderr.

@@ -8,6 +8,7 @@ use super::error::Error;
 use super::ownership::{Fingerprint, Listing};
 use super::report::{Report, counted};
 use super::selection::Selection;
+use super::target::{Destination, NO_FIELD_LIFETIMES, Target};
 use super::writer::{End, Writer};
 use super::{extras, libraries, staging};
 use crate::redis::database::DATABASES;
@@ -36,8 +37,25 @@ impl BackupFile {
     }
 }
 
+/// Checks and restores a backup. Returns a summary.
+pub(super) fn restore(file: BackupFile, selection: &Selection, destination: &Destination) -> Result<String, Error> {
+    let report = Report::new();
+    let backup = Backup::check(file, selection, &report)?;
+    if backup.has_field_lifetimes && !Target::to(destination, 0, &report).check_field_lifetimes()? {
+        return Err(
+            format!("the backup has lifetimes of hash fields, {NO_FIELD_LIFETIMES}. Nothing was imported").into()
+        );
+    }
+    let mut writer = Writer::begin(destination, backup.name(), selection, Some(&backup), &report)?;
+    let restored = backup.restore(&mut writer, &report).and_then(|summary| {
+        report.verdict()?;
+        writer.finish().map(|()| summary)
+    });
+    restored.map_err(|error: Error| error.unfinished(selection))
+}
+
 /// A backup that was checked.
-pub(super) struct Backup<'a> {
+struct Backup<'a> {
     file: File,
     /// The file's name in messages.
     shown: String,
@@ -46,7 +64,7 @@ pub(super) struct Backup<'a> {
     /// The number of its keys that are selected.
     selected: u64,
     /// Whether one of those has fields that expire.
-    pub has_field_lifetimes: bool,
+    has_field_lifetimes: bool,
 }
 
 #[derive(PartialEq, Eq)]
@@ -121,7 +139,7 @@ impl Expired {
 }
 
 impl<'a> Backup<'a> {
-    pub(super) fn check(
+    fn check(
         BackupFile { file, shown }: BackupFile,
         selection: &'a Selection,
         report: &Report,
@@ -167,14 +185,14 @@ impl<'a> Backup<'a> {
     }
 
     /// Identifies the backup when an import is continued.
-    pub(super) fn name(&self) -> String {
+    fn name(&self) -> String {
         let database = self.selection.database.map_or(String::new(), |number| format!("database {number} of "));
         self.selection.name(format!("{database}the backup whose SHA-256 begins with {}", &self.contents.checksum[..16]))
     }
 
     /// Writes the selected keys, and returns a summary. The first request for each key replaces it, so this can be
     /// repeated.
-    pub(super) fn restore(&self, writer: &mut Writer, report: &Report) -> Result<String, Error> {
+    fn restore(&self, writer: &mut Writer, report: &Report) -> Result<String, Error> {
         report.begin("copied", Some(self.selected));
         let earlier = writer.staging().map_or(0, |staging| staging.earlier);
         let (mut begun, mut expired) = (0, Expired::default());

@@ -25,7 +25,8 @@ use super::selection::Selection;
 use super::url::Url;
 use crate::redis::slot::SLOTS;
 use crate::server::process::tls;
-use crate::server::tools::remote::{self, ErrorReply, Wire};
+use crate::server::tools::remote::{self, ErrorReply};
+use crate::server::tools::resp::{Client, open_socket};
 
 /// The longest wait for a connection, and for each read or write.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -72,20 +73,20 @@ impl<'a> SourceDialer<'a> {
         &self.origin.selection
     }
 
-    fn open(&self) -> Result<Box<dyn Wire>, Trouble> {
+    fn open(&self) -> Result<Client, Trouble> {
         let address = &self.origin.url.address;
         let unknown = |problem| Trouble::Passing(Cause::UnknownHost, problem);
         let failed = |error| Trouble::Passing(Cause::of(&error), error.to_string());
         let mut socket = Err(unknown("the host name does not resolve".to_owned()));
         for resolved in remote::resolve(address).map_err(unknown)? {
-            socket = socket.or_else(|_| remote::open_socket(resolved, self.timeout).map_err(failed));
+            socket = socket.or_else(|_| open_socket(resolved, self.timeout).map_err(failed));
         }
         Ok(match &self.origin.tls {
             Some(config) => {
                 let stream = tls::connect_with(Arc::clone(config), socket?, address);
-                Box::new(stream.map_err(|problem| Trouble::Passing(Cause::Connection, problem))?)
+                Client::new(stream.map_err(|problem| Trouble::Passing(Cause::Connection, problem))?)
             }
-            None => Box::new(socket?),
+            None => Client::new(socket?),
         })
     }
 

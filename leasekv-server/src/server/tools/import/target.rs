@@ -64,7 +64,7 @@ impl TargetDialer<'_> {
     fn connect(&self, address: &str) -> Result<Connection, Trouble> {
         let Destination { settings, timeout, .. } = self.destination;
         match Server::resolve_and_connect(address, settings, TIMEOUT.min(*timeout)) {
-            Ok(server) => Ok(Connection::new(server.into_wire())),
+            Ok(server) => Ok(Connection::new(server.client)),
             Err(RequestError::Reply(error)) => Err(Trouble::of(&error)
                 .filter(|trouble| !matches!(trouble, Trouble::Passing(Cause::NeedsPassword, _)))
                 .unwrap_or_else(|| Trouble::Lasting(explained(&error, address).into()))),

@@ -13,9 +13,11 @@ use crate::server::process::bootstrap_risk;
 use crate::server::process::node::Node;
 use crate::server::session::commands::members::COMMAND;
 use crate::server::tools::remote::{self, ErrorReply, Reported, RequestError, Server, survey};
+use crate::server::tools::resp::info_field;
 use leasekv::disk::header::SEEDED_FORMAT;
 use leasekv::disk::real::RealFiles;
 use leasekv::disk::{self, Directory, DirectoryOwner};
+use leasekv::text::printable;
 
 /// The pause before a membership request is retried.
 const PAUSE: Duration = Duration::from_millis(40);
@@ -73,7 +75,7 @@ pub fn submit(
 /// Asks a member for its [`bootstrap_risk::warning`]. Only that member knows its options.
 fn bootstrap_warning(address: &str, settings: &Settings) -> Option<String> {
     let info = Server::resolve_and_connect(address, settings, TIMEOUT).ok()?.info(&["replication"]).ok()?;
-    info.lines().find_map(|line| Some(line.strip_prefix(bootstrap_risk::FIELD)?.strip_prefix(':')?.to_owned()))
+    info_field(info.as_bytes(), bootstrap_risk::FIELD).map(str::to_owned)
 }
 
 /// Tells the cluster in `--join` the address of a learner that has received nothing yet. The address with which it has
@@ -89,9 +91,9 @@ pub fn announce(settings: &Settings, node: &Node) -> std::io::Result<()> {
     let announce = move || {
         let mut cluster = Cluster::patient(settings.join.clone(), &settings, Instant::now() + ANNOUNCE_TIMEOUT);
         let request = ["MOVE", &id, &address, &expected];
-        let report = |reason: &str| info!("waiting to join: {reason}");
+        let report = |reason: &str| info!("waiting to join: {}", printable(reason));
         if let Err(problem) = cluster.submit_with_retries(&request, report) {
-            warn!("--join: the cluster has not accepted the address {address}: {problem}");
+            warn!("--join: the cluster has not accepted the address {address}: {}", printable(&problem));
         }
     };
     let thread = std::thread::Builder::new().name("join".to_owned());
@@ -113,7 +115,7 @@ pub fn join(settings: &Settings) -> Result<(), String> {
         return Err(format!("--join {address}: expected the address of another member"));
     }
     let mut cluster = Cluster::patient(others, settings, Instant::now() + JOIN_TIMEOUT);
-    let owner = cluster.join(rand::random(), |reason| info!("waiting to join: {reason}"));
+    let owner = cluster.join(rand::random(), |reason| info!("waiting to join: {}", printable(reason)));
     let owner = owner.map_err(|problem| format!("--join: {problem}"))?;
     create_directory(files, owner)?;
     let id = owner.replica;

@@ -25,6 +25,7 @@ use crate::server::session::commands::members::{COMMAND, State};
 use crate::server::storage::identity;
 use crate::server::tools::remote::{ErrorReply, RequestError, Server};
 use leasekv::disk::DirectoryOwner;
+use leasekv::text::printable;
 
 /// The pause between two rounds.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -41,7 +42,7 @@ pub(crate) fn find_identity(settings: &Settings, refusal: Option<&str>, report: 
     loop {
         match round(settings, refusal, ticket) {
             Ok(owner) => return owner,
-            Err(reason) => report(format!("this directory is empty, and {reason}")),
+            Err(reason) => report(format!("this directory is empty, and {}", printable(&reason))),
         }
         thread::sleep(PAUSE);
     }
@@ -157,9 +158,9 @@ pub(crate) fn claim_vote(settings: &Settings, node: &Node) -> io::Result<()> {
             let mut leader = Cluster::patient(members.clone(), &settings, Instant::now() + ROUND);
             match leader.submit_with_retries(&["CLAIM", &id, &address, &cluster], |_| ()) {
                 Ok(_) if is_voter => return,
-                Ok(text) => return info!("{}", text.trim_end()),
+                Ok(text) => return info!("{}", printable(text.trim_end())),
                 Err(reason) if !is_voter && reason != reported => {
-                    info!("waiting for a vote: {}", reason.trim_start_matches(TIMED_OUT));
+                    info!("waiting for a vote: {}", printable(reason.trim_start_matches(TIMED_OUT)));
                     reported = reason;
                 }
                 Err(_) => {}

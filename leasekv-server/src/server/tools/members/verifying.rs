@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the checkpoint may take to reach any member, and the least time for a question after the comparison.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The longest reply of a member.
-const MAX_REPLY_BYTES: u64 = 32 << 20;
+const MAX_REPLY_BYTES: usize = 32 << 20;
 
 /// The result of a comparison.
 #[derive(Debug)]

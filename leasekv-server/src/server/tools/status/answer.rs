@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use leasekv::consensus::members::MAX_MEMBERS;
 
+use crate::server::tools::resp::info_field;
+
 /// The latest result from each address.
 pub(super) type Answers = BTreeMap<String, Result<Answer, Failure>>;
 
@@ -34,7 +36,7 @@ pub(super) struct Listed<'a> {
 
 impl Answer {
     pub(super) fn field(&self, name: &str) -> Option<&str> {
-        self.info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+        info_field(self.info.as_bytes(), name)
     }
 
     pub(super) fn number(&self, name: &str) -> Option<u64> {

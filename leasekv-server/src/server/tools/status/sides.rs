@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::answer::{Answer, Answers, Failure};
 use crate::member::peers::OF_ANOTHER_CLUSTER;
 use crate::member::peers::split_brain::REMEMBERS_ANOTHER;
+use crate::server::tools::resp::info_lines;
 
 /// Returns the answers once for each cluster, with the other clusters' servers as unreachable.
 pub(super) fn split(answers: &Answers) -> Vec<Answers> {
@@ -56,7 +57,8 @@ pub(super) fn describe(side: &Answers) -> String {
     let mut addresses: Vec<&str> = by_process.into_values().collect();
     addresses.sort_unstable();
     let view = side.values().flatten().max_by_key(|it| it.number("applied_index")).expect("a side has a server");
-    let counts = view.info.lines().filter_map(|line| line.split_once(":keys=")?.1.split(',').next()?.parse().ok());
+    let counts = info_lines(view.info.as_bytes())
+        .filter_map(|(_, line)| line.strip_prefix("keys=")?.split(',').next()?.parse().ok());
     let keys = match counts.fold(0, u64::saturating_add) {
         // After a restart without a leader, a member with all the data may count no key.
         _ if view.field("state_age_ms") == Some("-1") => {

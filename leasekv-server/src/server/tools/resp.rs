@@ -1,0 +1,217 @@
+//! The tools' blocking RESP client, and their parser of `INFO`.
+//!
+//! It speaks RESP2. Of RESP3, it reads what tracking needs: pushes and maps, both as lists, and null. A server's text is
+//! returned unchanged, so whoever prints it must escape it.
+
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use crate::server::backup::requests::request;
+
+/// The names and values in a reply to `INFO`.
+pub(crate) fn info_lines(info: &[u8]) -> impl Iterator<Item = (&str, &str)> {
+    info.split(|byte| *byte == b'\n').filter_map(|line| str::from_utf8(line).ok()?.trim_end().split_once(':'))
+}
+
+pub(super) fn info_field<'a>(info: &'a [u8], name: &str) -> Option<&'a str> {
+    info_lines(info).find(|line| line.0 == name).map(|line| line.1)
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Value {
+    Null,
+    Integer(i64),
+    Text(Vec<u8>),
+    Error(String),
+    List(Vec<Value>),
+    /// The beginning of a string that is longer than [`Limits::text_bytes`].
+    LongText(Vec<u8>),
+    /// A reply that was skipped, because it would take more than [`Limits::reply_bytes`].
+    LongReply,
+}
+
+impl Value {
+    pub(super) fn integer(&self) -> Option<i64> {
+        match self {
+            Value::Integer(number) => Some(*number),
+            Value::Text(text) => str::from_utf8(text).ok()?.parse().ok(),
+            _ => None,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        if let Value::Text(text) = self { text } else { &[] }
+    }
+
+    pub(super) fn items(&self) -> &[Value] {
+        if let Value::List(items) = self { items } else { &[] }
+    }
+
+    /// Looks up a name in a list of names and values.
+    pub(super) fn field(&self, name: &str) -> Option<&Value> {
+        let (pairs, _) = self.items().as_chunks();
+        pairs.iter().find(|[other, _]| other.bytes() == name.as_bytes()).map(|[_, value]| value)
+    }
+
+    pub(super) fn info_lines(&self) -> impl Iterator<Item = (&str, &str)> {
+        info_lines(self.bytes())
+    }
+
+    pub(super) fn info(&self, name: &str) -> Option<&str> {
+        info_field(self.bytes(), name)
+    }
+
+    /// Describes a reply that was not expected.
+    pub(crate) fn problem(&self) -> String {
+        if let Value::Error(error) = self { error.clone() } else { "an unexpected reply".to_owned() }
+    }
+}
+
+/// The largest reply that a caller takes.
+pub(crate) struct Limits {
+    pub line_bytes: u64,
+    pub text_bytes: usize,
+    /// How much of a longer string is kept, while its rest is skipped. With `None`, such a string is an error.
+    pub kept_bytes: Option<usize>,
+    pub reply_bytes: usize,
+    /// How deeply lists may be nested.
+    pub depth: usize,
+}
+
+impl Limits {
+    /// Allows a line, or a string of up to `text_bytes`.
+    pub(crate) const fn text(text_bytes: usize) -> Limits {
+        Limits { line_bytes: 16 << 10, text_bytes, kept_bytes: None, reply_bytes: usize::MAX, depth: 0 }
+    }
+}
+
+/// Connects to `address`. `timeout` holds for connecting, and for each read or write.
+pub(crate) fn open_socket(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+    let socket = TcpStream::connect_timeout(&address, timeout)?;
+    socket.set_read_timeout(Some(timeout))?;
+    socket.set_write_timeout(Some(timeout))?;
+    socket.set_nodelay(true)?;
+    Ok(socket)
+}
+
+pub(crate) trait Wire: Read + Write {}
+
+impl<T: Read + Write> Wire for T {}
+
+pub(crate) struct Client {
+    wire: BufReader<Box<dyn Wire>>,
+    line: Vec<u8>,
+    /// The memory that the last reply takes, including the parts that were skipped.
+    pub reply_bytes: usize,
+}
+
+impl Client {
+    pub(crate) fn new(wire: impl Wire + 'static) -> Client {
+        Client { wire: BufReader::with_capacity(1 << 16, Box::new(wire)), line: Vec::new(), reply_bytes: 0 }
+    }
+
+    pub(crate) fn send(&mut self, words: &[&[u8]]) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        request(words, &mut bytes)?;
+        self.send_encoded(&bytes)
+    }
+
+    pub(super) fn send_encoded(&mut self, requests: &[u8]) -> io::Result<()> {
+        let wire = self.wire.get_mut();
+        wire.write_all(requests).and_then(|()| wire.flush())
+    }
+
+    pub(crate) fn reply(&mut self, limits: &Limits) -> io::Result<Value> {
+        self.reply_bytes = 0;
+        let value = self.read_value(limits, 0)?;
+        Ok(if self.reply_bytes > limits.reply_bytes { Value::LongReply } else { value })
+    }
+
+    /// Copies a reply that is a bulk string of any size into `to`, and returns its length.
+    pub(super) fn copy_text(&mut self, to: &mut impl Write) -> io::Result<u64> {
+        let (b'$', _, Some(length @ 0..)) = self.read_line(&Limits::text(0))? else {
+            return Err(io::Error::other(String::from_utf8_lossy(self.line.trim_ascii_end())));
+        };
+        self.copy_rest(length as u64, to).map(|()| length as u64)
+    }
+
+    /// Returns a line's first byte, its text after that, and the number that this text is.
+    fn read_line(&mut self, limits: &Limits) -> io::Result<(u8, &[u8], Option<i64>)> {
+        self.line.clear();
+        (&mut self.wire).take(limits.line_bytes).read_until(b'\n', &mut self.line)?;
+        let [mark, text @ .., b'\r', b'\n'] = &self.line[..] else {
+            let is_cut =
+                self.line.last() != Some(&b'\n') && self.line.first().is_none_or(|it| b"+-:$*>%_".contains(it));
+            return Err(if is_cut { closed() } else { invalid() });
+        };
+        self.reply_bytes = self.reply_bytes.saturating_add(size_of::<Value>() + text.len());
+        Ok((*mark, text, str::from_utf8(text).ok().and_then(|text| text.parse().ok())))
+    }
+
+    fn read_value(&mut self, limits: &Limits, depth: usize) -> io::Result<Value> {
+        Ok(match self.read_line(limits)? {
+            (b'+', text, _) => Value::Text(text.to_vec()),
+            (b'-', text, _) => Value::Error(String::from_utf8_lossy(text).into_owned()),
+            (b':', _, Some(number)) => Value::Integer(number),
+            (b'$' | b'*', _, Some(-1)) | (b'_', _, None) => Value::Null,
+            (b'$', _, Some(length @ 0..)) => self.read_text(limits, length as u64)?,
+            (mark @ (b'*' | b'>' | b'%'), _, Some(count @ 0..)) if depth < limits.depth => {
+                let count = if mark == b'%' { count.saturating_mul(2) } else { count };
+                let mut items = Vec::with_capacity(count.min(1_024) as usize);
+                for _ in 0..count {
+                    let item = self.read_value(limits, depth + 1)?;
+                    if self.reply_bytes <= limits.reply_bytes {
+                        items.push(item);
+                    }
+                }
+                Value::List(items)
+            }
+            _ => return Err(invalid()),
+        })
+    }
+
+    fn read_text(&mut self, limits: &Limits, length: u64) -> io::Result<Value> {
+        let is_long = length > limits.text_bytes as u64;
+        let too_long = || io::Error::new(ErrorKind::InvalidData, "its reply is too long");
+        let mut text = vec![0; if is_long { limits.kept_bytes.ok_or_else(too_long)? } else { length as usize }];
+        self.wire
+            .read_exact(&mut text)
+            .map_err(|it| if it.kind() == ErrorKind::UnexpectedEof { closed() } else { it })?;
+        self.reply_bytes = self.reply_bytes.saturating_add(text.len());
+        self.copy_rest(length - text.len() as u64, &mut io::sink())?;
+        Ok(if is_long { Value::LongText(text) } else { Value::Text(text) })
+    }
+
+    /// Copies the last `bytes` of a bulk string, and reads the CRLF after them.
+    fn copy_rest(&mut self, bytes: u64, to: &mut impl Write) -> io::Result<()> {
+        if bytes > 0 {
+            io::copy(&mut (&mut self.wire).take(bytes), to)?;
+        }
+        self.line.clear();
+        (&mut self.wire).take(2).read_until(b'\n', &mut self.line)?;
+        if self.line == b"\r\n" { Ok(()) } else { Err(closed()) }
+    }
+}
+
+fn closed() -> io::Error {
+    io::Error::new(ErrorKind::UnexpectedEof, "the server has closed the connection")
+}
+
+fn invalid() -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, "its reply is not in Redis' protocol")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_for_text_refuse_lists_and_long_strings_without_reading_them() {
+        let reply = |bytes: &[u8]| Client::new(io::Cursor::new(bytes.to_vec())).reply(&Limits::text(2));
+        assert_eq!(reply(b"$2\r\n\x1b\r\r\n").expect("it fits"), Value::Text(b"\x1b\r".to_vec()));
+        for start in [&b"$3\r\n"[..], b"*1\r\n"] {
+            assert_eq!(reply(start).expect_err("it is refused").kind(), ErrorKind::InvalidData);
+        }
+    }
+}
