@@ -6,9 +6,10 @@ use super::calm_world_of;
 use super::slow_disks::{await_write, term};
 use crate::server::process::node::Node;
 use crate::simulation::SECOND;
+use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::cluster::id;
 use crate::simulation::system::network::Speed;
-use crate::simulation::system::with_network;
+use crate::simulation::system::{enter, with_network};
 use crate::simulation::world::{Plan, World};
 
 fn cluster(seed: u64) -> World {
@@ -36,6 +37,23 @@ fn writes_are_back_soon_after_a_leaders_crash() {
     outages.sort_unstable();
     println!("outages in ms: {outages:?}");
     assert!(outages[10] <= 120 && outages[19] < 350, "{outages:?}");
+}
+
+#[test]
+fn a_one_way_link_to_one_voter_leaves_the_others_ready_after_a_failover() {
+    let mut world = quiet_world(1, Plan { members: 5, ..Plan::default() });
+    let leader = world.cluster.leader();
+    let [blocked, others @ ..] = [1, 2, 3, 4].map(|step| (leader + step) % 5);
+    with_network(|network| network.defects.blocked_port = Some(blocked));
+    world.run_for(4 * SECOND);
+    world.cluster.crash(leader);
+    world.run_for(3 * SECOND);
+    for index in others {
+        let machine = &world.cluster.machines[index];
+        let node = machine.node().expect("it runs");
+        assert_eq!(node.peers.half_linked_voter(), Some(id(blocked)));
+        assert_eq!(enter(machine.host, || node.problem()).0, None);
+    }
 }
 
 #[test]

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use super::calm_world_of;
+use crate::member::peers::Problem;
+use crate::member::peers::handshake::Refusal;
 use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::cluster::id;
 use crate::simulation::copies::{UNNOTICED_SYNCS, UNNOTICED_TIME, UNSTORED_TIME};
@@ -68,6 +70,31 @@ fn a_copy_of_a_running_member_is_refused_after_100_ms_or_after_ten_syncs_of_a_di
         write_for(&mut world, UNNOTICED_TIME);
         assert_backup_is_refused(world, leader);
     }
+}
+
+#[test]
+fn a_leader_refuses_a_copy_that_lacks_only_the_last_acknowledged_entry() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let follower = (leader + 1) % 3;
+    // Each reply then shows that the follower has acknowledged the write.
+    world.cluster.crash((leader + 2) % 3);
+    (0..3).for_each(|index| world.cluster.set_sync(index, SECOND / 1_000));
+    world.run_for(SECOND);
+    let client = world.connect(leader);
+    // The first write raises the write counter. The second comes too soon to raise it again.
+    world.send(client, "INCR n");
+    world.run_for(SECOND / 50);
+    world.cluster.back_up(follower);
+    world.send(client, "INCR n");
+    world.run_for(SECOND / 50);
+    assert_eq!(world.replies(client), [":1\r\n", ":2\r\n"]);
+    world.cluster.crash(follower);
+    world.cluster.restore(follower);
+    world.cluster.start(follower);
+    world.run_for(SECOND);
+    let refused = world.cluster.machines[follower].node().expect("it runs").peers.refused();
+    assert_eq!(refused, Some(Problem::Refused(id(leader), Refusal::OldCopy)));
 }
 
 #[test]
