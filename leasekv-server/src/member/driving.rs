@@ -29,9 +29,8 @@ impl Member {
     pub fn receive_forwarded(&mut self, now: Time, from: Id, message: forwarding::Message) {
         self.core.set_clock(now);
         // A learner could keep the only voter from ever finishing. It sends its requests again after the restart.
-        if !(message.is_for_leader() && self.succession.is_stopping_alone(&self.core)) {
-            self.forwarding.receive(from, message, &self.core, &mut self.clients);
-        }
+        let serves_origins = !self.succession.is_stopping_alone(&self.core);
+        self.forwarding.receive(from, message, serves_origins, &self.core, &mut self.clients);
     }
 
     /// Records that another member is busy with a long command, which may delay commits.

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::mem::replace;
 use std::time::Duration;
 
-use super::message::{Message, Signal};
+use super::message::{Meaning, Message};
 use super::probes::Link;
 use crate::member::log::LONGEST_STEP;
 use leasekv::consensus::{Members, Term, Time};
@@ -243,7 +243,7 @@ impl Health {
             self.testify_at = now + TESTIMONY_INTERVAL;
             let others = members.peers().iter().filter(|id| **id != link.leader && members.is_voter(**id));
             let has_queue = link.queue_time > WITNESS_QUEUE_TIME;
-            outbox.extend(others.map(|id| (*id, Signal::Testimony { has_queue }.encode(link.term))));
+            outbox.extend(others.map(|id| (*id, Meaning::Testimony { has_queue }.encode(link.term))));
         }
     }
 }
@@ -481,12 +481,12 @@ mod tests {
                 for (_, message) in outbox {
                     match message {
                         Message::Probe { run, .. } => echoes.push((ms + round_trips.next().expect("a cycle"), run)),
-                        Message::Parcel(parcel) => last = Signal::decode(&parcel),
+                        Message::Parcel(parcel) => last = Some(Meaning::of(parcel)),
                         _ => {}
                     }
                 }
             }
-            last.expect("a testimony") == Signal::Testimony { has_queue: true }
+            last.expect("a testimony") == Meaning::Testimony { has_queue: true }
         };
         assert!(!has_queue(&[300, 340]));
         assert!(!has_queue(&[10, 10, 10, 10, 10, 10, 10, 200]));

@@ -46,19 +46,6 @@ pub enum Message {
     Copies(Vec<(Id, Index)>),
 }
 
-impl Message {
-    /// Whether it is an origin's message, which only a leader takes.
-    pub(crate) fn is_for_leader(&self) -> bool {
-        match self {
-            Message::Parcel(parcel) => match Signal::decode(parcel) {
-                Some(signal) => matches!(signal, Signal::PaddedProbe { .. }),
-                None => !matches!(parcel.appendix, Some(Appendix::Accesses(_))),
-            },
-            _ => matches!(self, Message::Probe { .. } | Message::Question { .. }),
-        }
-    }
-}
-
 /// Consecutive requests of one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parcel {
@@ -76,18 +63,15 @@ pub struct Parcel {
     pub(crate) appendix: Option<Appendix>,
 }
 
-impl Parcel {
-    /// The leader's answer to [`Appendix::Tracked`].
-    pub(super) fn with_accesses(term: Term, accesses: Vec<(u64, u64, Accesses)>) -> Parcel {
-        let appendix = Some(Appendix::Accesses(accesses));
-        Parcel { term, run: 0, first: 0, items: Vec::new(), writes: Vec::new(), appendix }
-    }
-}
-
-/// A message about [health](super::health). It travels as a parcel without requests, which releases up to 0.6.0 ignore.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Signal {
-    /// To the other followers: the sender serves its clients.
+/// What a [`Parcel`] means. [`Message`] is public and cannot grow, so newer messages travel as parcels without requests,
+/// which earlier releases ignore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Meaning {
+    /// To the leader: requests for the log.
+    Requests(Parcel),
+    /// From the leader: the answer to [`Appendix::Tracked`].
+    Accesses(Vec<(u64, u64, Accesses)>),
+    /// To the other followers: the sender serves its clients. See [`health`](super::health).
     Testimony { has_queue: bool },
     /// To the leader: a probe that needs large packets.
     PaddedProbe { number: u64 },
@@ -95,23 +79,26 @@ pub(super) enum Signal {
     PaddedEcho { number: u64 },
 }
 
-impl Signal {
-    pub(super) fn decode(parcel: &Parcel) -> Option<Signal> {
-        match (&parcel.items[..], parcel.first) {
-            ([], 1) => Some(Signal::Testimony { has_queue: parcel.run != 0 }),
-            ([], 2) => Some(Signal::PaddedProbe { number: parcel.run }),
-            ([], 3) => Some(Signal::PaddedEcho { number: parcel.run }),
-            _ => None,
+impl Meaning {
+    pub(super) fn of(parcel: Parcel) -> Meaning {
+        match (parcel.items.is_empty(), parcel) {
+            (_, Parcel { appendix: Some(Appendix::Accesses(all)), .. }) => Meaning::Accesses(all),
+            (true, Parcel { first: 1, run, .. }) => Meaning::Testimony { has_queue: run != 0 },
+            (true, Parcel { first: 2, run, .. }) => Meaning::PaddedProbe { number: run },
+            (true, Parcel { first: 3, run, .. }) => Meaning::PaddedEcho { number: run },
+            (_, parcel) => Meaning::Requests(parcel),
         }
     }
 
     pub(super) fn encode(self, term: Term) -> Message {
-        let (first, run, padding) = match self {
-            Signal::Testimony { has_queue } => (1, has_queue.into(), 0),
-            Signal::PaddedProbe { number } => (2, number, PADDING_BYTES),
-            Signal::PaddedEcho { number } => (3, number, PADDING_BYTES),
+        let (first, run, padding, appendix) = match self {
+            Meaning::Requests(parcel) => return Message::Parcel(Parcel { term, ..parcel }),
+            Meaning::Accesses(all) => (0, 0, 0, Some(Appendix::Accesses(all))),
+            Meaning::Testimony { has_queue } => (1, has_queue.into(), 0, None),
+            Meaning::PaddedProbe { number } => (2, number, PADDING_BYTES, None),
+            Meaning::PaddedEcho { number } => (3, number, PADDING_BYTES, None),
         };
-        Message::Parcel(Parcel { term, run, first, items: Vec::new(), writes: vec![0; padding], appendix: None })
+        Message::Parcel(Parcel { term, run, first, items: Vec::new(), writes: vec![0; padding], appendix })
     }
 }
 
@@ -196,16 +183,25 @@ mod tests {
 
     #[test]
     fn signals_are_the_parcels_of_release_0_7_0() {
-        for (signal, first, run, padding) in [
-            (Signal::Testimony { has_queue: false }, 1, 0, 0),
-            (Signal::Testimony { has_queue: true }, 1, 1, 0),
-            (Signal::PaddedProbe { number: 77 }, 2, 77, 16_384),
-            (Signal::PaddedEcho { number: 77 }, 3, 77, 16_384),
+        for (meaning, first, run, padding) in [
+            (Meaning::Testimony { has_queue: false }, 1, 0, 0),
+            (Meaning::Testimony { has_queue: true }, 1, 1, 0),
+            (Meaning::PaddedProbe { number: 77 }, 2, 77, 16_384),
+            (Meaning::PaddedEcho { number: 77 }, 3, 77, 16_384),
         ] {
             let parcel = Parcel { term: Term(5), run, first, items: vec![], writes: vec![0; padding], appendix: None };
-            assert_eq!(Signal::decode(&parcel), Some(signal));
-            assert_eq!(Signal::decode(&Parcel { items: vec![Item::Place], ..parcel.clone() }), None);
-            assert_eq!(signal.encode(Term(5)), Message::Parcel(parcel));
+            assert_eq!(Meaning::of(parcel.clone()), meaning);
+            let requests = Parcel { items: vec![Item::Place], ..parcel.clone() };
+            assert_eq!(Meaning::of(requests.clone()), Meaning::Requests(requests));
+            assert_eq!(meaning.encode(Term(5)), Message::Parcel(parcel));
         }
+    }
+
+    #[test]
+    fn accesses_are_the_appendix_of_an_empty_parcel() {
+        let appendix = Some(Appendix::Accesses(Vec::new()));
+        let parcel = Parcel { term: Term(5), run: 0, first: 0, items: vec![], writes: vec![], appendix };
+        assert_eq!(Meaning::of(parcel.clone()), Meaning::Accesses(Vec::new()));
+        assert_eq!(Meaning::Accesses(Vec::new()).encode(Term(5)), Message::Parcel(parcel));
     }
 }

@@ -54,7 +54,7 @@ use copies::Copies;
 use health::{Health, Turn};
 use leasekv::consensus::{LogId, Term, Time};
 use leasekv::id::Id;
-use message::{Appendix, Signal};
+use message::Meaning;
 
 pub use super::clients::{Claim, NOBODY};
 pub use availability::Availability;
@@ -163,24 +163,30 @@ impl Forwarding {
         self.patience.availability
     }
 
-    pub(super) fn receive(&mut self, from: Id, message: Message, core: &Core, clients: &mut Clients) {
+    /// Only a leader takes the messages of origins, and only if it `serves_origins`.
+    pub(super) fn receive(
+        &mut self,
+        from: Id,
+        message: Message,
+        serves_origins: bool,
+        core: &Core,
+        clients: &mut Clients,
+    ) {
         self.update_inbox(core);
         let Forwarding { origin, inbox, health, reported, .. } = self;
-        if message.is_for_leader() && inbox.term.is_none() {
-            return;
-        }
+        let serves_origins = serves_origins && inbox.term.is_some();
         match message {
-            Message::Parcel(Parcel { appendix: Some(Appendix::Accesses(all)), .. }) => origin.note_accesses(all),
-            Message::Parcel(parcel) => match Signal::decode(&parcel) {
-                None => inbox.accept(from, parcel),
-                Some(Signal::Testimony { has_queue }) => {
-                    health.note_testimony(from, parcel.term, has_queue, core.now())
+            Message::Parcel(parcel @ Parcel { term, .. }) => match Meaning::of(parcel) {
+                Meaning::Requests(_) | Meaning::PaddedProbe { .. } if !serves_origins => {}
+                Meaning::Requests(parcel) => inbox.accept(from, parcel),
+                Meaning::Accesses(all) => origin.note_accesses(all),
+                Meaning::Testimony { has_queue } => health.note_testimony(from, term, has_queue, core.now()),
+                Meaning::PaddedProbe { number } => {
+                    self.outbox.push((from, Meaning::PaddedEcho { number }.encode(term)))
                 }
-                Some(Signal::PaddedProbe { number }) => {
-                    self.outbox.push((from, Signal::PaddedEcho { number }.encode(parcel.term)))
-                }
-                Some(Signal::PaddedEcho { number }) => health.note_echo(from, number, core.now()),
+                Meaning::PaddedEcho { number } => health.note_echo(from, number, core.now()),
             },
+            Message::Probe { .. } | Message::Question { .. } if !serves_origins => {}
             Message::Probe { run, sent } => {
                 let expected = inbox.expected(run);
                 if expected < sent {
@@ -213,7 +219,7 @@ impl Forwarding {
 
     fn send(&mut self, to: Id, message: Message, core: &Core, clients: &mut Clients) {
         match to == core.id() {
-            true => self.receive(to, message, core, clients),
+            true => self.receive(to, message, true, core, clients),
             false => self.outbox.push((to, message)),
         }
     }
@@ -346,7 +352,7 @@ impl Forwarding {
         }
         // These arrive before the news that their entry is committed, unless they are lost.
         for (member, accesses) in std::mem::take(&mut self.inbox.accesses) {
-            self.send(member, Message::Parcel(Parcel::with_accesses(core.consensus.term(), accesses)), core, clients);
+            self.send(member, Meaning::Accesses(accesses).encode(core.consensus.term()), core, clients);
         }
         self.inbox.calls.drain(..).for_each(|(ticket, calls)| self.origin.note_calls(ticket, calls));
         let (Forwarding { inbox, outbox, .. }, commit) = (&mut *self, core.last_committed());

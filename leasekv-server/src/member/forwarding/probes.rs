@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::mem::replace;
 use std::time::Duration;
 
-use super::message::{Message, Signal};
+use super::message::{Meaning, Message};
 use leasekv::consensus::{Term, Time};
 use leasekv::id::Id;
 
@@ -107,7 +107,7 @@ impl Link {
         let number = self.seed.wrapping_add(now.since_epoch().as_millis() as u64);
         if is_padded {
             self.probe_at = now + PADDED_INTERVAL;
-            outbox.push((self.leader, Signal::PaddedProbe { number }.encode(self.term)));
+            outbox.push((self.leader, Meaning::PaddedProbe { number }.encode(self.term)));
         }
         // Every release answers a probe of an unknown run with `Resend`.
         outbox.push((self.leader, Message::Probe { run: number, sent: 1 }));
