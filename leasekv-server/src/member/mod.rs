@@ -20,6 +20,8 @@
 //! | [`peers`] | what is known about the other members: their versions, their directories, and whether they have data |
 //! | `log` | the log, the keys that it gives, and when they may be read |
 //! | `clients` | requests that wait, replies, blocked clients, and caches |
+//! | `message` | the messages between members, besides those of Raft |
+//! | `health` | decides whether a follower's link to its leader is too poor to serve clients |
 //! | [`forwarding`] | serves clients at any member, and across a change of the leader |
 //! | `proposing` | how the leader turns requests into log entries |
 //! | `cluster` | changes of the members and of the leader |
@@ -37,7 +39,9 @@ mod clients;
 mod cluster;
 mod driving;
 pub mod forwarding;
+mod health;
 mod log;
+mod message;
 pub mod options;
 pub mod peers;
 mod proposing;

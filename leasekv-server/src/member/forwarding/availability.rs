@@ -33,7 +33,7 @@ pub(super) struct Situation {
     pub is_held_back: bool,
     /// A request has waited too long for a commit.
     pub is_stuck: bool,
-    /// See [`health`](super::health).
+    /// See [`health`](crate::member::health).
     pub is_sick: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Tells how many members have a committed entry on their disks. Only the leader knows that, so the others ask it.
 
-use super::message::Message;
 use crate::member::log::Core;
+use crate::member::message::Message;
 use leasekv::consensus::Index;
 use leasekv::id::Id;
 

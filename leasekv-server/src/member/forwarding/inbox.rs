@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use ::log::warn;
 
-use super::message::{Appendix, Item, Parcel};
 use super::mistakes::{Mistake, makes};
 use super::questions::Questions;
 use crate::budget::Budget;
 use crate::member::clients::Load;
 use crate::member::clients::tracking::Accesses;
 use crate::member::log::batch::unpack_all;
+use crate::member::message::{Appendix, Item, Parcel};
 use crate::member::options::WORK_PER_TURN;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::PREFETCHED_REQUESTS;
@@ -81,7 +81,7 @@ pub(crate) struct Inbox {
     had_turn: bool,
     /// Whether a slow origin has had a turn since the last slow requests on the direct route.
     had_slow_turn: bool,
-    /// The contents of the next [`Message::Durations`](super::message::Message::Durations) for each member.
+    /// The contents of the next [`Message::Durations`](crate::member::message::Message::Durations) for each member.
     pub(super) durations: BTreeMap<Id, Vec<(u64, u64, Duration)>>,
     /// The contents of the next [`Appendix::Accesses`] for each member.
     pub(super) accesses: BTreeMap<Id, Vec<(u64, u64, Accesses)>>,

@@ -19,25 +19,19 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `mistakes` | deliberate bugs, which the simulation must find |
-//! | `message` | the messages between members |
 //! | `origin` | the requests of this member's clients |
 //! | `questions` | the questions that wait until the leader may tell its commit index |
 //! | `inbox` | the requests that the leader has received |
 //! | `subscribers` | tells the other members how many clients are subscribed here |
 //! | `copies` | tells how many members have an entry on their disks |
-//! | `probes` | measures a follower's link to its leader |
-//! | `health` | decides whether that link is too poor to serve clients |
 //! | `availability` | decides when a member takes clients, and when it gives up on them |
 //! | this one | connects the others, and takes part in the turns of a [`Member`](super::Member) |
 
 mod availability;
 mod copies;
-mod health;
 mod inbox;
-mod message;
 mod mistakes;
 mod origin;
-mod probes;
 mod questions;
 mod subscribers;
 
@@ -46,20 +40,20 @@ use std::time::Duration;
 use ::log::{info, warn};
 
 use super::clients::{Clients, ConnectionId, Requests};
+use super::health::{Health, Turn};
 use super::log::{Core, Format, Freshness, Leadership, Reads, is_confirmed};
+use super::message::Meaning;
 use super::peers::Peers;
 use super::peers::handshake::DiskState;
 use availability::{Closing, Patience, Situation};
 use copies::Copies;
-use health::{Health, Turn};
 use leasekv::consensus::{LogId, Term, Time};
 use leasekv::id::Id;
-use message::Meaning;
 
 pub use super::clients::{Claim, NOBODY};
+pub use super::message::{Message, Parcel};
 pub use availability::Availability;
 pub(super) use inbox::Inbox;
-pub use message::{Message, Parcel};
 #[cfg(test)]
 pub(crate) use mistakes::MISTAKE;
 pub(crate) use mistakes::{Mistake, makes};
@@ -68,7 +62,7 @@ pub(super) use origin::Origin;
 /// How often an origin sends a probe, and repeats an unanswered question.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Whether followers probe the [`health`] of their links.
+/// Whether followers probe the [`health`](super::health) of their links.
 pub(super) fn has_probes(core: &Core) -> bool {
     core.version().has_forwarding() && !makes(Mistake::TrustsSignsOfLife)
 }

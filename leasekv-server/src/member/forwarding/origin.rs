@@ -7,11 +7,11 @@ use std::time::Duration;
 use ::log::error;
 use siphasher::sip::SipHasher13;
 
-use super::message::{Appendix, Item, Message, Parcel, Restrictions};
 use super::mistakes::{Mistake, makes};
 use crate::budget::Budget;
 use crate::member::clients::tracking::{Accesses, Scripts};
 use crate::member::clients::{Clients, ConnectionId, Interest, NOBODY, Submitted, may_wait};
+use crate::member::message::{Appendix, Item, Message, Parcel, Restrictions};
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::observing::Calls;

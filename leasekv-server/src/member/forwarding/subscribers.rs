@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::mem::take;
 use std::time::Duration;
 
-use super::message::Message;
+use crate::member::message::Message;
 use crate::redis::channels::{Channels, MAX_CHANGED, Topic};
 use leasekv::consensus::Time;
 use leasekv::id::Id;

@@ -1,4 +1,4 @@
-//! Measures a follower's link to its leader. [`health`](super::health) draws the conclusions.
+//! Measures a follower's link to its leader. [`health`](super) draws the conclusions.
 //!
 //! The follower sends probes, and the leader echoes them. Both queue behind requests and entries, but wait for no disk
 //! and no quorum.
@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::mem::replace;
 use std::time::Duration;
 
-use super::message::{Meaning, Message};
+use crate::member::message::{Meaning, Message};
 use leasekv::consensus::{Term, Time};
 use leasekv::id::Id;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::member::clients::Claim;
-use crate::member::clients::tracking::Accesses;
+use super::clients::Claim;
+use super::clients::tracking::Accesses;
 use crate::redis::Protocol;
 use crate::redis::channels::Topic;
 use crate::redis::rights::{MAX_LINE_BYTES, Requester, Rights};
