@@ -1,0 +1,164 @@
+//! Decides whether this member accepts a caller's handshake.
+//!
+//! The answer concerns that connection alone. Closing a rejected one changes nothing that is known
+//! about the peer. An accepted handshake may be a late one, too, so the peer's earlier connection stays until the new
+//! one is used.
+//!
+//! A member that restarts with an empty or outdated directory has forgotten votes and log entries, so it is rejected:
+//!
+//! - Each directory has a version stamp that changes with restarts and writes (see [`history`](super::history)).
+//! - A member stores the last stamp that each peer has reported. If the peer comes back with an older or unrelated
+//!   stamp, the member rejects it.
+//! - A leader also rejects a follower that has lost entries after acknowledging them.
+//!
+//! A member of another cluster is rejected, too (see [`lineage`](super::lineage)).
+
+use super::handshake::{DiskState, Handshake, HandshakeResponse, Refusal};
+use super::lineage::Relation;
+use super::peer::Process;
+use super::state::Peers;
+use leasekv::consensus::Time;
+use leasekv::consensus::members::MAX_MEMBERS;
+use leasekv::id::Id;
+
+impl Peers {
+    /// Whether the sender `from` could be a current or former member. Check this before calling
+    /// [`receive_handshake`](Self::receive_handshake).
+    ///
+    /// A sender that is not in this member's configuration may have just joined. It counts as a possible member if its
+    /// handshake has an address, because only a server whose log contains a cluster configuration sends one. Once
+    /// `2 * MAX_MEMBERS` peers are known, no more such senders are admitted.
+    pub fn may_be_member(&self, from: Id, handshake: Option<&Handshake>) -> bool {
+        let is_other = from != self.members.own_id() && !from.is_unknown();
+        let has_room = self.peers.len() < 2 * MAX_MEMBERS;
+        self.knows(from)
+            || handshake.is_some_and(|it| self.removed.contains(&from) || is_other && has_room && it.address.is_some())
+    }
+
+    /// Accepts or rejects a peer's handshake, and returns the answer to send.
+    ///
+    /// A peer that runs an old release sends no handshake. If it is accepted, it gets no answer.
+    pub fn receive_handshake(&mut self, from: Id, handshake: Option<&Handshake>) -> Option<HandshakeResponse> {
+        let refusal = self.refusal_reason(from, handshake);
+        let is_overtaken = handshake.is_some_and(|handshake| self.is_overtaken(from, handshake));
+        match (refusal, self.peers.get_mut(&from)) {
+            (None, _) => self.accept(from, handshake),
+            (Some(_), None) => {}
+            // A record would shut the peer out when its working connection ends.
+            (Some(_), Some(peer)) if is_overtaken && peer.is_connected => {}
+            (Some(_), Some(peer)) => {
+                peer.rejected = refusal;
+                if peer.answer.is_unproven && peer.shut_out() == Some(Refusal::Stranger) {
+                    peer.answer.refusal = None;
+                }
+            }
+        }
+        if refusal != Some(Refusal::Removed) {
+            self.note_log(handshake.is_some_and(|it| it.state.has_log));
+        }
+        (handshake.is_some() || refusal.is_some()).then(|| HandshakeResponse { refusal, lineage: Some(self.lineage()) })
+    }
+
+    /// Returns the reason to refuse a member; `None` if it is accepted.
+    fn refusal_reason(&self, from: Id, handshake: Option<&Handshake>) -> Option<Refusal> {
+        let relation = handshake.map_or(Relation::Unknown, |it| self.relation(from, &it.caller_lineage()));
+        let is_foreign = match relation {
+            Relation::Strangers => return Some(Refusal::Stranger),
+            Relation::Forked => !self.is_single(),
+            _ if self.removed.contains(&from) => return Some(Refusal::Removed),
+            Relation::Unknown => self.committed_id.is_some() && !self.may_lag(from, handshake),
+            Relation::SameCluster => false,
+        };
+        let lost = handshake.and_then(|it| self.lost_data(from, it));
+        lost.or(is_foreign.then_some(Refusal::Stranger))
+    }
+
+    /// Whether this server's log names no other member. It may be an older copy from before its cluster grew, with an ID
+    /// of its own by now. So it must listen to those who know its directory.
+    pub(super) fn is_single(&self) -> bool {
+        self.members.is_sole_voter() && self.members.peers().is_empty()
+    }
+
+    /// Whether a sender without this cluster's committed ID may be a member that has not received it yet.
+    fn may_lag(&self, from: Id, handshake: Option<&Handshake>) -> bool {
+        // An earlier release cannot read a log with an ID.
+        let Some(handshake) = handshake.filter(|it| it.lineage.is_some()) else {
+            return false;
+        };
+        let has_stamp = self.peers.get(&from).is_some_and(|it| it.directory.stamp.is_some());
+        let is_behind = self.members.is_peer(from) && handshake.log.term <= self.log.term;
+        !handshake.state.has_log || has_stamp || is_behind
+    }
+
+    /// Returns how a member has lost data; `None` if there is no sign of that.
+    fn lost_data(&self, from: Id, handshake: &Handshake) -> Option<Refusal> {
+        let peer = self.peers.get(&from)?;
+        // Both logs are empty, so there is no sign that the cluster ever had data that the peer could have lost.
+        if !self.state.has_log && !handshake.state.has_log {
+            return None;
+        }
+        let lacks_stamp = peer.directory.stamp.is_some_and(|it| !handshake.history.includes(&it));
+        // The peer has lost data if its log lacks entries that it has acknowledged. The exception is a peer that has
+        // seen a later term: a new leader may have truncated its log.
+        let lacks_entries = handshake.log.term <= peer.directory.acknowledged.term
+            && handshake.log.index < peer.directory.acknowledged.index;
+        (lacks_stamp || lacks_entries).then_some(match handshake.state.has_log {
+            true => Refusal::OldCopy,
+            false => Refusal::Emptied,
+        })
+    }
+
+    /// Whether a handshake lacks data only compared with what the same process has reported on another connection.
+    ///
+    /// Its sender has usually given up on it. It is still rejected, because a machine may be rolled back with its memory.
+    pub(crate) fn is_overtaken(&self, from: Id, handshake: &Handshake) -> bool {
+        let stamps = self.peers.get(&from).and_then(|peer| peer.directory.stamp).zip(handshake.history.stamp());
+        stamps.is_some_and(|(known, sent)| known.is_of_same_start(&sent))
+            && matches!(self.refusal_reason(from, Some(handshake)), Some(Refusal::OldCopy | Refusal::Emptied))
+    }
+
+    /// Whether this handshake would be accepted in place of another process of `from` that is still connected.
+    pub fn would_displace(&self, from: Id, handshake: &Handshake) -> bool {
+        let connected = self.peers.get(&from).filter(|peer| peer.is_connected && peer.process.start.is_some());
+        connected.is_some_and(|peer| handshake.history.stamp().is_some_and(|stamp| !peer.process.has_sent(&stamp)))
+            && self.refusal_reason(from, Some(handshake)).is_none()
+    }
+
+    fn accept(&mut self, from: Id, handshake: Option<&Handshake>) {
+        let peer = self.peers.entry(from).or_default();
+        (peer.rejected, peer.stranger_called_at) = (None, None);
+        let was_connected = std::mem::replace(&mut peer.is_connected, true);
+        let process = handshake.map_or_else(Process::default, |it| Process {
+            start: it.history.stamp(),
+            address: it.address.clone(),
+            version: Some(it.version),
+            has_lineage: it.lineage.is_some(),
+        });
+        if was_connected && process.start.is_some_and(|it| peer.process.has_sent(&it)) {
+            // The handshake may be a late one. If it is not, a status update follows.
+            peer.process.address = process.address.or(peer.process.address.take());
+            return;
+        }
+        let before = std::mem::replace(&mut peer.process, process);
+        peer.displaced = was_connected.then_some(before);
+        (peer.state, peer.disk) = (handshake.map(|it| it.state), DiskState::Works);
+        let origin = handshake.and_then(|it| it.history.origin());
+        if origin.is_some() && origin != peer.directory.origin {
+            // An accepted peer has another directory only if it was emptied before there was a log.
+            if peer.directory.origin.is_some() {
+                peer.directory.stamp = None;
+                let is_new_cluster = !self.state.has_log && peer.state.is_some_and(|it| !it.has_log);
+                self.emptied.extend(is_new_cluster.then_some(from));
+            }
+            peer.directory.origin = origin;
+            self.save_schedule.schedule_stamps(Time::ZERO);
+        }
+    }
+
+    /// Records that no accepted connection from a peer is left.
+    pub fn note_disconnected(&mut self, from: Id) {
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.is_connected = false;
+        }
+    }
+}

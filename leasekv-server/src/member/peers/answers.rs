@@ -1,0 +1,86 @@
+//! This member's own handshake, and what its peers answer. A stranger's answers count for nothing.
+
+use super::former;
+use super::handshake::{Handshake, HandshakeResponse, Refusal};
+use super::lineage::Relation;
+use super::problem::{Problem, refusal_message};
+use super::state::Peers;
+use leasekv::id::Id;
+
+impl Peers {
+    /// Returns the handshake message that this member sends on a new connection.
+    pub fn handshake(&self) -> Handshake {
+        Handshake {
+            version: self.version,
+            history: self.history.clone(),
+            state: self.state,
+            log: self.log,
+            address: self.is_configured.then(|| self.address.clone()),
+            lineage: Some(self.lineage()),
+        }
+    }
+
+    /// Handles a peer's answer to this member's handshake. `None` counts as acceptance, because an old release sends no
+    /// answer.
+    ///
+    /// # Errors
+    ///
+    /// The reason, if the peer has rejected this member or is a stranger.
+    pub fn receive_response(&mut self, from: Id, answer: Option<&HandshakeResponse>) -> Result<(), String> {
+        let refusal = answer.and_then(|answer| answer.refusal);
+        let theirs = answer.and_then(|answer| answer.lineage.as_ref());
+        let relation = theirs.map(|theirs| self.relation(from, theirs));
+        // A new member gets its first entries before the one with the cluster's ID. In between, it is a stranger to a
+        // peer that has not heard of it yet.
+        let is_joining = !self.members.is_voter(self.members.own_id());
+        self.peer(from).answer.is_refusal_temporary = refusal == Some(Refusal::Stranger)
+            && (relation == Some(Relation::SameCluster) || relation == Some(Relation::Unknown) && is_joining);
+        let is_stranger = match relation {
+            Some(Relation::Strangers) => true,
+            Some(Relation::Forked) => !self.is_single(),
+            Some(Relation::SameCluster | Relation::Unknown) => false,
+            None => self.committed_id.is_some() || self.peer(from).shut_out() == Some(Refusal::Stranger),
+        };
+        let peer = self.peer(from);
+        peer.answer.is_from_stranger = is_stranger || refusal == Some(Refusal::Stranger);
+        if peer.answer.is_from_stranger {
+            return Err(match theirs {
+                Some(_) => Problem::Stranger(from).to_string(),
+                None => refusal_message(from, Refusal::Stranger),
+            });
+        }
+        peer.answer.refusal = refusal;
+        peer.answer.is_unproven = theirs.is_none();
+        peer.answer.is_recovered = answer == Some(&former::dismissal());
+        if let Some(refusal) = refusal {
+            return Err(Problem::Refused(from, refusal).to_string());
+        }
+        // The peer has just connected, so it has missed the last status update. Force a resend.
+        self.last_sent_status = None;
+        Ok(())
+    }
+
+    /// Records that a peer has refused the connection without answering the handshake. That is temporary for a new member
+    /// without a configuration: peers do not know it while its removal is uncommitted, and it must learn the outcome.
+    pub(crate) fn note_unrecognised(&mut self, by: Id) {
+        self.peer(by).answer.is_refusal_temporary = self.members.voters().is_empty();
+    }
+
+    /// Whether the peer that has just rejected this member may soon answer otherwise, so that the link must be tried again
+    /// after the usual backoff. True only once for each such answer.
+    pub fn take_temporary_refusal(&mut self, from: Id) -> bool {
+        std::mem::take(&mut self.peer(from).answer.is_refusal_temporary)
+    }
+
+    /// If a peer has rejected this member's handshake, returns that peer and its reason.
+    pub fn refused(&self) -> Option<Problem> {
+        let mut peers = self.peers.iter();
+        peers.find_map(|(id, peer)| Some(Problem::Refused(*id, peer.answer.refusal?)))
+    }
+
+    /// Whether this member was removed from the cluster. If so, the process must exit.
+    pub fn is_removed(&self) -> bool {
+        self.removed.contains(&self.members.own_id())
+            || self.peers.values().any(|peer| peer.answer.refusal == Some(Refusal::Removed))
+    }
+}

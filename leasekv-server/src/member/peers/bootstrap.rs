@@ -1,0 +1,60 @@
+//! A member with an empty log may be new, or may have lost its data directory. So it may bootstrap a new cluster only if
+//! no other member has data.
+
+use super::handshake::Status;
+use super::peer::{LinkState, Peer};
+use super::state::Peers;
+use leasekv::consensus::Time;
+use leasekv::id::Id;
+
+impl Peers {
+    /// Whether members with empty logs may bootstrap a new cluster. That is safe only if no peer has data.
+    ///
+    /// So every reachable peer must have reported an empty log. Unreachable peers are assumed to be empty, unless this
+    /// member has ever seen a peer with data, or [awaits all](Self::await_all).
+    pub fn may_bootstrap(&self, now: Time) -> bool {
+        self.peer_with_possible_data(now).is_none()
+    }
+
+    /// Returns a peer that may have data. While there is one, this member must not bootstrap a new cluster.
+    pub(super) fn peer_with_possible_data(&self, now: Time) -> Option<(Id, &Peer)> {
+        let is_in_startup_wait = self.is_in_startup_wait(now);
+        let awaits_all = self.awaits_all || self.is_bootstrapped;
+        let peers = self.peers.iter().map(|(id, peer)| (*id, peer));
+        let mut awaited = peers.filter(|(_, peer)| match peer.link.state {
+            LinkState::Open => peer.state.is_none_or(|state| state.has_log),
+            LinkState::Unaccepted => true,
+            LinkState::Connecting => awaits_all || is_in_startup_wait,
+            LinkState::Unreachable => awaits_all,
+        });
+        awaited.next()
+    }
+
+    /// Forbids bootstrapping a cluster until every peer has reported an empty log.
+    pub fn await_all(&mut self) {
+        self.awaits_all = true;
+    }
+
+    pub(super) fn note_log(&mut self, has_log: bool) {
+        if has_log && !self.is_bootstrapped {
+            self.is_bootstrapped = true;
+            self.save_schedule.has_new_history = true;
+        }
+    }
+
+    /// Records whether a peer's Raft message shows that the peer has log entries. Has an effect only if the peer runs
+    /// an old release, which sends no status updates.
+    pub fn note_message(&mut self, from: Id, has_log: bool) {
+        let peer = self.peer(from);
+        if peer.process.version.is_none() {
+            peer.state = Some(Status { has_log, lacks_room: false });
+            self.note_log(has_log);
+        }
+    }
+
+    /// The voters that have not said whether they have data since this member has started.
+    pub(crate) fn unheard_voters(&self) -> impl Iterator<Item = Id> {
+        let unheard = self.peers.iter().filter(|(_, peer)| peer.state.is_none());
+        unheard.map(|(id, _)| *id).filter(|id| self.members.is_voter(*id))
+    }
+}

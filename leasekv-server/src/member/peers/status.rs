@@ -1,0 +1,118 @@
+//! What the members report to each other: their stamps, their disks, the time, and requests for a failover.
+//!
+//! A rejected member reports no stamp in its status updates, so its peers keep the stamp that they had. An operator who
+//! has restored an old copy by mistake can therefore put the right directory back.
+
+use std::time::Duration;
+
+use super::handshake::{DiskState, Status, StatusUpdate, TimeReport};
+use super::state::Peers;
+use leasekv::consensus::Time;
+use leasekv::id::Id;
+
+/// How long this member may put off saving the version stamp that a peer reports for its data directory. The first
+/// stamp after a peer's restart is saved at once.
+const STORING_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Peers {
+    /// Returns a status update to send to all peers, if this member's status has changed or a connection has opened
+    /// since the last call.
+    pub fn take_status_update(&mut self, now: Time) -> Option<StatusUpdate> {
+        let update = StatusUpdate {
+            moment: self.history.stamp().filter(|_| self.takes_part(now)),
+            state: self.state,
+            failover_term: self.failover_to_send.take(),
+        };
+        let is_news = self.last_sent_status != Some(update);
+        self.last_sent_status = Some(update);
+        is_news.then_some(update)
+    }
+
+    /// Handles a status update from another member.
+    pub fn receive_status(&mut self, now: Time, from: Id, update: StatusUpdate) {
+        self.peer(from).state = Some(update.state);
+        self.note_log(update.state.has_log);
+        self.failover_received = self.failover_received.max(update.failover_term);
+        // Before the first election, a peer has nothing to forget.
+        let has_stake = self.log.term > 0 || self.state.has_log || update.state.has_log;
+        let Some(stamp) = update.moment.filter(|_| has_stake) else {
+            return;
+        };
+        let peer = self.peer(from);
+        if let Some(process) = peer.displaced.take_if(|it| it.has_sent(&stamp)) {
+            peer.displaced = Some(std::mem::replace(&mut peer.process, process));
+        }
+        let before = peer.directory.stamp.replace(stamp);
+        if before.is_none_or(|before| !before.is_of_same_start(&stamp)) {
+            self.save_schedule.schedule_stamps(now);
+        } else if before != Some(stamp) {
+            self.save_schedule.schedule_stamps(now + STORING_INTERVAL);
+        }
+    }
+
+    /// Sets the status that this member reports to its peers.
+    pub fn set_state(&mut self, state: Status) {
+        self.state = state;
+    }
+
+    /// Whether writes must be refused because disks are nearly full: the reachable voters with enough space are not a
+    /// majority, and at least one reachable voter is short of space. Without the second condition, a mere loss of
+    /// connections would be reported as full disks.
+    pub fn lacks_disk_space(&self) -> bool {
+        let is_short = |id: Id| match self.peers.get(&id) {
+            Some(peer) => peer.is_reachable().then(|| peer.state.is_some_and(|state| state.lacks_room)),
+            None => Some(self.state.lacks_room),
+        };
+        self.members.voters().iter().any(|id| is_short(*id) == Some(true))
+            && !self.members.is_quorum(|id| is_short(id) == Some(false))
+    }
+
+    /// Sets the state of this member's disk, which the next status update reports.
+    pub(crate) fn set_disk(&mut self, disk: DiskState) {
+        if std::mem::replace(&mut self.disk, disk) != disk {
+            self.last_sent_status = None;
+        }
+    }
+
+    /// Records the state of a peer's disk, which has come with a status update.
+    pub(crate) fn note_disk(&mut self, from: Id, disk: DiskState) {
+        self.peer(from).disk = disk;
+    }
+
+    /// The state of the disk of any member, this one included.
+    pub(crate) fn disk(&self, id: Id) -> DiskState {
+        match id == self.members.own_id() {
+            true => self.disk,
+            false => self.peers.get(&id).map_or(DiskState::Works, |peer| peer.disk),
+        }
+    }
+
+    /// Whether the other voters could go on without this member: a majority is linked to it, and has a log on working disks.
+    pub(crate) fn are_others_a_majority(&self) -> bool {
+        let has_log = |id| self.peers[&id].state.is_some_and(|it| it.has_log);
+        self.members.is_quorum(|id| self.is_linked(id) && has_log(id) && self.disk(id) == DiskState::Works)
+    }
+
+    /// Records the report with which a peer has accepted this member's handshake. A count stays valid when the peer
+    /// restarts.
+    pub(crate) fn note_time(&mut self, now: Time, from: Id, report: TimeReport) {
+        let known = &mut self.peer(from).time;
+        if !matches!((*known, report), (Some((TimeReport::Counted { .. }, _)), TimeReport::TimeOfDay { .. })) {
+            *known = Some((report, now));
+        }
+    }
+
+    pub(crate) fn time_reports(&self) -> impl Iterator<Item = (TimeReport, Time)> {
+        self.peers.values().filter_map(|peer| peer.time)
+    }
+
+    /// Asks the leader of the present term to hand over. Returns `false` if such a request is about to be sent already.
+    pub fn request_failover(&mut self) -> bool {
+        self.failover_to_send.replace(self.log.term).is_none()
+    }
+
+    /// Takes the term whose leader a peer has asked to hand over.
+    pub(in crate::member) fn take_failover_request(&mut self) -> Option<u64> {
+        self.failover_received.take()
+    }
+}

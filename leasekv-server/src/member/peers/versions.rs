@@ -1,0 +1,33 @@
+//! The log may use the latest format version that all members can read.
+
+use super::peer::Peer;
+use super::state::Peers;
+use crate::redis::LogVersion;
+use crate::redis::keyspace::clock::FIRST_VERSION;
+use leasekv::id::Id;
+
+impl Peers {
+    /// The latest version of the log format that all members are known to support.
+    pub fn version(&self) -> u32 {
+        let others = self.peers.values();
+        let others = others.map(|peer| peer.process.version.unwrap_or(FIRST_VERSION));
+        others.fold(self.version, u32::min)
+    }
+
+    pub(crate) fn log_version(&self) -> LogVersion {
+        LogVersion::new(self.version())
+    }
+
+    /// Returns a member that is known not to support `version` of the log format.
+    pub(in crate::member) fn below_version(&self, version: LogVersion) -> Option<Id> {
+        let version = version.number();
+        let is_below = |peer: &Peer| peer.process.version.map_or(peer.is_reachable(), |supported| supported < version);
+        let other = self.peers.iter().find_map(|(id, peer)| is_below(peer).then_some(*id));
+        other.or((self.version < version).then_some(self.members.own_id()))
+    }
+
+    /// Whether a peer's release understands [`request_failover`](Self::request_failover).
+    pub fn takes_failover_requests(&self, peer: Id) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.process.has_lineage)
+    }
+}
