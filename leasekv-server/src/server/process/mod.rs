@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`node`] | the member with its data directory and clocks |
 //! | [`problem`] | the reasons why a member is not ready |
+//! | `readiness` | decides which of them holds |
 //! | `bootstrap_risk` | warns of options that can lead to a split brain |
 //! | [`clock`] | the member's clock, which counts suspended time |
 //! | `system` | sockets, clocks, threads and the directory: the real ones, or in unit tests simulated ones |
@@ -39,6 +40,7 @@ pub mod machine;
 mod mistakes;
 pub mod node;
 pub mod problem;
+mod readiness;
 pub mod service;
 pub mod signals;
 pub mod stream;

@@ -14,6 +14,7 @@ use super::frames::{self, Frame, Supplement};
 use super::keep_alive::lock;
 use super::links::Links;
 use super::problem::{DISK_HANGS_AFTER, Problem, Unready};
+use super::readiness::{Facts, Role, level_of};
 use super::system::{self, Directory};
 use crate::member::peers::handshake::{DiskState, Status};
 use crate::member::peers::split_brain::Standing;
@@ -579,22 +580,39 @@ impl Node {
 
     /// The reason why this member is not ready, as a message for the operator. `None` if it is ready.
     pub fn problem(&self) -> Option<String> {
-        self.unready(self.present_problem()).map(|reason| reason.to_string())
+        self.readiness().1.map(|reason| reason.to_string())
     }
 
-    /// Causes come before the `problem` that may follow from them.
-    fn unready(&self, problem: Option<Problem>) -> Option<Unready> {
-        match (self.peers.disk(self.identity.id), &self.standing) {
-            (DiskState::Hangs, _) => Some(Unready::DiskHangs),
-            (DiskState::LostFiles, _) => Some(Unready::LostFiles),
-            (DiskState::Works, Standing::Starting) => Some(Unready::Starting),
-            (DiskState::Works, Standing::Stopped(stop)) => Some(Unready::Stopped(stop.clone())),
-            (DiskState::Works, Standing::Serving) => {
-                let problem = problem.or(self.is_storing_received_snapshot().then_some(Problem::Behind));
-                let sick = self.member.sick_link().filter(|_| self.peers.refused().is_none()).map(Unready::Sick);
-                self.peers.rival(self.now()).map(Unready::SecondCluster).or(sick).or(problem.map(Unready::Problem))
-            }
-        }
+    /// Gathers the facts, and returns what follows from them.
+    fn readiness(&self) -> (Option<Problem>, Option<Unready>) {
+        let (Node { member, peers, .. }, consensus, now) = (self, self.member.consensus(), self.now());
+        let role = match member.leader() {
+            None => Role::Leaderless,
+            Some(_) if member.is_leader() => Role::Leader {
+                reaches_majority: peers.reaches_majority(),
+                awaits_quorum: consensus.doubts_quorum_at().is_some(),
+                doubts_quorum: consensus.doubts_quorum(),
+                was_cut_off: matches!(self.problem, Some(Problem::NoMajority(_))),
+            },
+            Some(_) => Role::Follower { is_current: member.is_fresh(now) || self.is_catching_up(now) },
+        };
+        let facts = Facts {
+            role,
+            disk: peers.disk(self.identity.id),
+            standing: &self.standing,
+            admission: peers.problem(now),
+            has_log: member.has_log(),
+            has_cluster_id: peers.committed_id().is_some(),
+            is_voter: member.is_voter(),
+            may_be_learner: self.may_be_learner,
+            was_ready: self.was_ready,
+            is_storing_received_snapshot: self.is_storing_received_snapshot(),
+            refused_peer: peers.refused_peer_without_majority(),
+            unlinked_leader: member.leader().filter(|id| *id != member.id() && !peers.is_linked(*id)),
+            half_linked_voter: peers.half_linked_voter(),
+            sick_link: member.sick_link(),
+        };
+        (facts.problem(), facts.unready(|| peers.rival(self.now())))
     }
 
     /// Until a leader's snapshot is stored, no entry counts as durable, and so this member acknowledges none.
@@ -602,68 +620,19 @@ impl Node {
         self.member.durable_index() == Index::ZERO && self.member.consensus().log().base().index > Index::ZERO
     }
 
-    fn present_problem(&self) -> Option<Problem> {
-        self.serving_problem().or_else(|| self.quorum_problem())
-    }
-
-    /// The reason why a member that serves clients could not stand in for another one, as in a rolling update.
-    fn quorum_problem(&self) -> Option<Problem> {
-        if !self.member.is_voter() {
-            return (!self.may_be_learner).then_some(Problem::Learner);
-        }
-        let leader = self.member.leader().filter(|id| *id != self.member.id() && !self.peers.is_linked(*id));
-        // Other voters matter only after a start. Later, the failure of one must not make the rest unready.
-        let voter = self.peers.half_linked_voter().filter(|_| !self.was_ready);
-        leader.or(voter).map(Problem::Unlinked)
-    }
-
-    fn serving_problem(&self) -> Option<Problem> {
-        let (consensus, now) = (self.member.consensus(), self.now());
-        let admission = self.peers.problem(now);
-        // A new member may be taken for a stranger until it has the cluster's ID.
-        let lacks_data = !consensus.has_log() || admission.is_some() && self.peers.committed_id().is_none();
-        let is_new = lacks_data && !self.member.is_voter();
-        if is_new && self.peers.refused().is_none() {
-            return Some(Problem::Joining);
-        }
-        if let Some(problem) = admission {
-            return Some(Problem::NotAdmitted(problem));
-        }
-        if consensus.leader().is_none() {
-            return Some(Problem::NoLeader(self.peers.refused_peer_without_majority()));
-        }
-        if !consensus.is_leader() {
-            let is_current = self.member.is_fresh(now) || self.is_catching_up(now);
-            return (!is_current).then_some(Problem::Behind);
-        }
-        // A leader that counts as cut off stays so until a majority responds, even if its connections are back.
-        // `doubts_quorum_at` is `Some` during the whole wait for responses; `doubts_quorum` is true only after a
-        // timeout.
-        let was_cut_off = matches!(self.problem, Some(Problem::NoMajority(_)));
-        let is_cut_off = consensus.doubts_quorum()
-            || !self.peers.reaches_majority()
-            || was_cut_off && consensus.doubts_quorum_at().is_some();
-        is_cut_off.then(|| Problem::NoMajority(self.peers.refused_peer_without_majority()))
-    }
-
     /// Logs a line if this member's readiness to serve clients has changed.
     fn note_problem(&mut self) {
-        self.problem = self.present_problem();
-        let unready = self.unready(self.problem);
+        let (problem, unready) = self.readiness();
+        self.problem = problem;
         self.was_ready |= unready.is_none();
-        let unready = unready.map(|reason| (self.level_of(&reason), reason));
+        let is_starting = !self.was_ready && self.now() < self.starts_until;
+        let unready = unready.map(|reason| (level_of(&reason, is_starting), reason));
         match &unready {
             _ if unready == self.logged => {}
             Some((level, reason)) => log!(*level, "not ready: {reason}"),
             None => info!("ready: member {} leads", self.last_leader),
         }
         self.logged = unready;
-    }
-
-    fn level_of(&self, reason: &Unready) -> Level {
-        let is_starting = !self.was_ready && self.now() < self.starts_until;
-        let is_new = matches!(reason, Unready::Problem(Problem::Joining | Problem::Learner));
-        if is_new || is_starting && reason.is_usual_at_start() { Level::Info } else { Level::Warn }
     }
 
     /// Warns once if this member has helped to found a cluster without knowing that all founders are empty.

@@ -1,0 +1,217 @@
+//! Decides whether a member is ready, and if not, which reason it gives.
+
+use log::Level;
+
+use super::problem::{Problem, Unready};
+use crate::member::peers;
+use crate::member::peers::handshake::DiskState;
+use crate::member::peers::split_brain::Standing;
+use leasekv::id::Id;
+
+/// What a member knows at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Facts<'a> {
+    pub role: Role,
+    pub disk: DiskState,
+    pub standing: &'a Standing,
+    /// See [`Peers::problem`](peers::Peers::problem).
+    pub admission: Option<peers::Problem>,
+    pub has_log: bool,
+    /// Whether the cluster's ID is committed.
+    pub has_cluster_id: bool,
+    pub is_voter: bool,
+    /// Whether it may be ready without a vote.
+    pub may_be_learner: bool,
+    /// Whether it has been ready since it started.
+    pub was_ready: bool,
+    pub is_storing_received_snapshot: bool,
+    /// A peer that is missing from the quorum because it has lost its data.
+    pub refused_peer: Option<Id>,
+    /// The leader, if a connection to or from it is missing.
+    pub unlinked_leader: Option<Id>,
+    pub half_linked_voter: Option<Id>,
+    /// The leader, if the link to it is too poor to serve clients.
+    pub sick_link: Option<Id>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Role {
+    Leaderless,
+    Follower {
+        /// Its keys are fresh, or stale only because it has been busy.
+        is_current: bool,
+    },
+    Leader {
+        reaches_majority: bool,
+        /// It waits for a majority to respond.
+        awaits_quorum: bool,
+        /// That wait has timed out.
+        doubts_quorum: bool,
+        /// It had no majority at the end of the last step.
+        was_cut_off: bool,
+    },
+}
+
+impl Facts<'_> {
+    /// Causes come before the [`problem`](Self::problem) that may follow from them. Only a member that serves asks for its
+    /// [`rival`](peers::Peers::rival).
+    pub(super) fn unready(&self, rival: impl FnOnce() -> Option<Id>) -> Option<Unready> {
+        match (self.disk, self.standing) {
+            (DiskState::Hangs, _) => Some(Unready::DiskHangs),
+            (DiskState::LostFiles, _) => Some(Unready::LostFiles),
+            (DiskState::Works, Standing::Starting) => Some(Unready::Starting),
+            (DiskState::Works, Standing::Stopped(stop)) => Some(Unready::Stopped(stop.clone())),
+            (DiskState::Works, Standing::Serving) => {
+                let problem = self.problem().or(self.is_storing_received_snapshot.then_some(Problem::Behind));
+                let sick = self.sick_link.filter(|_| !self.is_refused()).map(Unready::Sick);
+                rival().map(Unready::SecondCluster).or(sick).or(problem.map(Unready::Problem))
+            }
+        }
+    }
+
+    pub(super) fn problem(&self) -> Option<Problem> {
+        self.serving_problem().or_else(|| self.quorum_problem())
+    }
+
+    fn is_refused(&self) -> bool {
+        matches!(self.admission, Some(peers::Problem::Refused(..)))
+    }
+
+    fn serving_problem(&self) -> Option<Problem> {
+        // A new member may be taken for a stranger until it has the cluster's ID.
+        let lacks_data = !self.has_log || self.admission.is_some() && !self.has_cluster_id;
+        if lacks_data && !self.is_voter && !self.is_refused() {
+            return Some(Problem::Joining);
+        }
+        if let Some(problem) = self.admission {
+            return Some(Problem::NotAdmitted(problem));
+        }
+        match self.role {
+            Role::Leaderless => Some(Problem::NoLeader(self.refused_peer)),
+            Role::Follower { is_current } => (!is_current).then_some(Problem::Behind),
+            Role::Leader { reaches_majority, awaits_quorum, doubts_quorum, was_cut_off } => {
+                // A leader that counts as cut off stays so until a majority responds, even if its connections are back.
+                let is_cut_off = doubts_quorum || !reaches_majority || was_cut_off && awaits_quorum;
+                is_cut_off.then_some(Problem::NoMajority(self.refused_peer))
+            }
+        }
+    }
+
+    /// The reason why a member that serves clients could not stand in for another one, as in a rolling update.
+    fn quorum_problem(&self) -> Option<Problem> {
+        if !self.is_voter {
+            return (!self.may_be_learner).then_some(Problem::Learner);
+        }
+        // Other voters matter only after a start. Later, the failure of one must not make the rest unready.
+        let voter = self.half_linked_voter.filter(|_| !self.was_ready);
+        self.unlinked_leader.or(voter).map(Problem::Unlinked)
+    }
+}
+
+/// The level at which a reason is logged.
+pub(super) fn level_of(reason: &Unready, is_starting: bool) -> Level {
+    let is_new = matches!(reason, Unready::Problem(Problem::Joining | Problem::Learner));
+    if is_new || is_starting && reason.is_usual_at_start() { Level::Info } else { Level::Warn }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::peers::handshake::Refusal;
+    use crate::member::peers::split_brain::Stop;
+
+    const PEER: Id = Id(2);
+    const REFUSED: peers::Problem = peers::Problem::Refused(PEER, Refusal::Emptied);
+    const READY: Facts<'_> = Facts {
+        role: Role::Follower { is_current: true },
+        disk: DiskState::Works,
+        standing: &Standing::Serving,
+        admission: None,
+        has_log: true,
+        has_cluster_id: true,
+        is_voter: true,
+        may_be_learner: false,
+        was_ready: true,
+        is_storing_received_snapshot: false,
+        refused_peer: None,
+        unlinked_leader: None,
+        half_linked_voter: None,
+        sick_link: None,
+    };
+
+    fn reason(facts: Facts<'_>) -> Option<Unready> {
+        facts.unready(|| None)
+    }
+
+    #[test]
+    fn a_follower_is_ready_with_a_leader_and_current_keys() {
+        assert_eq!(reason(READY), None);
+        assert_eq!(Facts { role: Role::Follower { is_current: false }, ..READY }.problem(), Some(Problem::Behind));
+        let leaderless = Facts { role: Role::Leaderless, refused_peer: Some(PEER), ..READY };
+        assert_eq!(leaderless.problem(), Some(Problem::NoLeader(Some(PEER))));
+        let storing = Facts { is_storing_received_snapshot: true, ..READY };
+        assert_eq!((storing.problem(), reason(storing)), (None, Some(Unready::Problem(Problem::Behind))));
+    }
+
+    #[test]
+    fn a_leader_that_was_cut_off_is_ready_only_once_a_majority_has_responded() {
+        for (reaches_majority, awaits_quorum, doubts_quorum, was_cut_off, is_ready) in [
+            (true, true, false, false, true),
+            (true, true, true, false, false),
+            (false, false, false, false, false),
+            (true, true, false, true, false),
+            (true, false, false, true, true),
+        ] {
+            let role = Role::Leader { reaches_majority, awaits_quorum, doubts_quorum, was_cut_off };
+            assert_eq!(Facts { role, ..READY }.problem(), (!is_ready).then_some(Problem::NoMajority(None)), "{role:?}");
+        }
+    }
+
+    #[test]
+    fn a_one_way_link_matters_to_the_leader_always_and_to_another_voter_only_after_a_start() {
+        assert_eq!(Facts { unlinked_leader: Some(PEER), ..READY }.problem(), Some(Problem::Unlinked(PEER)));
+        let half_linked = Facts { half_linked_voter: Some(PEER), ..READY };
+        assert_eq!(half_linked.problem(), None);
+        assert_eq!(Facts { was_ready: false, ..half_linked }.problem(), Some(Problem::Unlinked(PEER)));
+    }
+
+    #[test]
+    fn a_learner_is_ready_only_if_it_is_meant_to_stay_one() {
+        let learner = Facts { is_voter: false, ..READY };
+        assert_eq!(learner.problem(), Some(Problem::Learner));
+        assert_eq!(Facts { may_be_learner: true, ..learner }.problem(), None);
+    }
+
+    #[test]
+    fn a_new_member_is_joining_until_it_has_the_cluster_id_unless_it_is_refused() {
+        let empty = Facts { is_voter: false, has_log: false, has_cluster_id: false, ..READY };
+        assert_eq!(empty.problem(), Some(Problem::Joining));
+        assert_eq!(Facts { admission: Some(REFUSED), ..empty }.problem(), Some(Problem::NotAdmitted(REFUSED)));
+        let stranger = peers::Problem::Stranger(PEER);
+        let begun = Facts { has_log: true, admission: Some(stranger), ..empty };
+        assert_eq!(begun.problem(), Some(Problem::Joining));
+        assert_eq!(Facts { has_cluster_id: true, ..begun }.problem(), Some(Problem::NotAdmitted(stranger)));
+    }
+
+    #[test]
+    fn a_cause_is_named_before_what_follows_from_it() {
+        let sick = Facts { role: Role::Follower { is_current: false }, sick_link: Some(PEER), ..READY };
+        assert_eq!(reason(sick), Some(Unready::Sick(PEER)));
+        let refused = Facts { admission: Some(REFUSED), ..sick };
+        assert_eq!(reason(refused), Some(Unready::Problem(Problem::NotAdmitted(REFUSED))));
+        assert_eq!(sick.unready(|| Some(PEER)), Some(Unready::SecondCluster(PEER)));
+        assert_eq!(reason(Facts { standing: &Standing::Starting, ..sick }), Some(Unready::Starting));
+        let stopped = Facts { standing: &Standing::Stopped(Stop::ForgotPeer(PEER)), ..sick };
+        assert_eq!(stopped.unready(|| Some(PEER)), Some(Unready::Stopped(Stop::ForgotPeer(PEER))));
+        assert_eq!(reason(Facts { disk: DiskState::Hangs, ..stopped }), Some(Unready::DiskHangs));
+        assert_eq!(reason(Facts { disk: DiskState::LostFiles, ..stopped }), Some(Unready::LostFiles));
+    }
+
+    #[test]
+    fn the_usual_waits_of_a_start_are_no_warnings() {
+        let levels = |reason| [true, false].map(|is_starting| level_of(&reason, is_starting));
+        assert_eq!(levels(Unready::Problem(Problem::NoLeader(None))), [Level::Info, Level::Warn]);
+        assert_eq!(levels(Unready::Problem(Problem::Joining)), [Level::Info; 2]);
+        assert_eq!(levels(Unready::DiskHangs), [Level::Warn; 2]);
+    }
+}
