@@ -1,28 +1,32 @@
 //! The process and its network: one member with real clocks, a directory, and links to the other members.
 //!
+//! A file may use only those above it in this table.
+//!
 //! | file | contents |
 //! | --- | --- |
-//! | [`node`] | the member with its data directory and clocks |
-//! | [`problem`] | the reasons why a member is not ready |
-//! | `readiness` | decides which of them holds |
-//! | `bootstrap_risk` | warns of options that can lead to a split brain |
-//! | [`clock`] | the member's clock, which counts suspended time |
+//! | `kernel` | TCP timeouts, and the figures for memory |
+//! | [`signals`] | receives signals as events |
 //! | `system` | sockets, clocks, threads and the directory: the real ones, or in unit tests simulated ones |
+//! | [`clock`] | the member's clock, which counts suspended time |
 //! | [`machine`] | further services of the operating system |
 //! | [`logging`] | writes the log without blocking |
 //! | [`service`] | tells systemd the result of the start |
-//! | [`signals`] | receives signals as events |
 //! | [`stream`] | a socket with or without TLS, and the buffer for its output |
-//! | [`tls`] | certificates and keys |
-//! | `expiry` | reads when certificates expire |
-//! | [`frames`] | the protocol between members |
 //! | `checksums` | detects frames that have changed on their way |
-//! | [`links`] | the connections that this member opens to the others |
+//! | [`frames`] | the protocol between members |
 //! | [`liveness`] | decides when a connection between members is dead |
-//! | [`keep_alive`] | signs of life for the other members during a long command |
-//! | [`checkpoints`] | keeps the keys of one moment for `member verify` |
 //! | `digest` | digests those keys |
+//! | [`checkpoints`] | keeps the keys of one moment for `member verify` |
 //! | `mistakes` | deliberate bugs for the fault test; not in ordinary builds |
+//! | [`problem`] | the reasons why a member is not ready |
+//! | `readiness` | decides which of them holds |
+//! | [`node`] | the member with its data directory and clocks |
+//! | `bootstrap_risk` | warns of options that can lead to a split brain |
+//! | `expiry` | reads when certificates expire |
+//! | [`tls`] | certificates and keys |
+//! | [`links`] | the connections that this member opens to the others |
+//! | [`keep_alive`] | signs of life for the other members during a long command |
+//! | `messages` | passes messages between the node and its connections |
 
 pub(super) mod bootstrap_risk;
 pub mod checkpoints;
@@ -32,10 +36,12 @@ pub(super) mod digest;
 mod expiry;
 pub mod frames;
 pub mod keep_alive;
+mod kernel;
 pub mod links;
 pub mod liveness;
 pub mod logging;
 pub mod machine;
+mod messages;
 #[cfg(feature = "mistakes")]
 mod mistakes;
 pub mod node;

@@ -1,24 +1,20 @@
 //! Connects a Raft member to the real clocks and to its data directory.
 
-use std::borrow::BorrowMut;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use log::{Level, error, info, log, warn};
 
 use super::checkpoints::Checkpoints;
 use super::clock::Clock;
-use super::frames::{self, Frame, Supplement};
-use super::keep_alive::lock;
-use super::links::Links;
 use super::problem::{DISK_HANGS_AFTER, Problem, Unready};
 use super::readiness::{Facts, Role, level_of};
 use super::system::{self, Directory};
+use crate::member::peers::INITIAL_MEMBERS;
 use crate::member::peers::handshake::{DiskState, Status};
 use crate::member::peers::split_brain::Standing;
-use crate::member::peers::{INITIAL_MEMBERS, LinkState};
 use crate::member::{Batch, Member, Options, Peers, Recovered};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::redis::{RequestLimits, Stopwatch};
@@ -27,7 +23,6 @@ use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::{NEEDS_AUTHORITIES, Settings};
 use crate::server::storage::directory::Ticket;
 use crate::server::storage::identity::{self, Identity};
-use leasekv::consensus::message::Body;
 use leasekv::consensus::{Envelope, Index, LogId, Message, Term, Time};
 use leasekv::disk::Failure;
 use leasekv::id::Id;
@@ -100,7 +95,7 @@ pub struct Node {
     /// The same, with the network's delay.
     was_readable: bool,
     /// The buffer in which a message is encoded.
-    frame: Vec<u8>,
+    pub(super) frame: Vec<u8>,
 }
 
 impl Node {
@@ -411,69 +406,6 @@ impl Node {
         }
     }
 
-    #[deprecated = "the server's event loop passes the frames on; with a `Member` alone, use `Member::receive`"]
-    pub fn receive(&mut self, now: Time, from: Id, frame: Frame) {
-        self.receive_with(now, from, frame, Supplement::None);
-    }
-
-    /// Processes a frame from another member. `now` must not be earlier than the frame's arrival.
-    pub(crate) fn receive_with(&mut self, now: Time, from: Id, frame: Frame, supplement: Supplement) {
-        match supplement {
-            Supplement::None => {}
-            Supplement::Disk(disk) => self.peers.note_disk(from, disk),
-        }
-        match frame {
-            Frame::StatusUpdate(notice) => self.peers.receive_status(now, from, notice),
-            Frame::Ping => {}
-            Frame::Busy => self.member.note_peer_busy(),
-            Frame::Forwarded(message) => self.member.receive_forwarded(now, from, message),
-            Frame::Message(message) => {
-                if let Some(has_log) = has_log(&message) {
-                    self.peers.note_message(from, has_log);
-                }
-                if self.peers.takes_part(now) {
-                    self.member.receive(now, from, message);
-                }
-            }
-        }
-    }
-
-    /// Sends Raft messages and status updates to the other members.
-    #[deprecated(note = "the server's event loop sends them; with a `Member` alone, use `Member::take_messages`")]
-    pub fn send_messages(&mut self, links: &mut Links) {
-        self.send_messages_shared(&Mutex::new(links));
-    }
-
-    /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
-    pub(crate) fn send_messages_shared(&mut self, links: &Mutex<impl BorrowMut<Links>>) {
-        let now = self.now();
-        // Send the status update before any vote. It tells the peers how recent this data directory is. If an older
-        // backup is restored later, they can refuse it: it lacks the vote, and would let this member vote twice.
-        if let Some(notice) = self.peers.take_status_update(now) {
-            (*lock(links)).borrow_mut().broadcast_status_with(&notice, self.peers.disk(self.identity.id));
-        }
-        let takes_part = self.peers.takes_part(now);
-        let mut send = |to: Id, write: &dyn Fn(&mut Vec<u8>)| {
-            let is_sent = takes_part && self.peers.is_reachable(to) && (*lock(links)).borrow().has_room(to);
-            if is_sent {
-                // Encode without the lock, so that a long message does not hold up the keep-alives.
-                write(&mut self.frame);
-                (*lock(links)).borrow_mut().send_frame(to, &mut self.frame);
-            }
-            is_sent
-        };
-        for envelope in self.member.take_messages() {
-            send(envelope.to, &|frame| frames::write_message(&envelope.message, frame));
-        }
-        let mut dropped = Vec::new();
-        for (to, message) in self.member.take_forwarded() {
-            if !send(to, &|frame| frames::write_forwarded(&message, frame)) && self.peers.link(to) == LinkState::Open {
-                dropped.push((to, message));
-            }
-        }
-        dropped.iter().for_each(|(to, message)| self.member.note_dropped(*to, message));
-    }
-
     /// The message that tests the links to and from a peer of an older release; `None` if none may be sent now.
     pub fn echo_request(&self, to: Id, now: Time) -> Option<Message<Batch>> {
         let is_allowed = self.peers.takes_part(now) && self.peers.is_reachable(to);
@@ -686,16 +618,4 @@ fn check_options(settings: &Settings, member: &Member) -> Result<(), String> {
         true => Err(NEEDS_AUTHORITIES.to_owned()),
         false => Ok(()),
     }
-}
-
-/// Whether the sender of a message has entries in its log. `None` if the message does not show it.
-fn has_log(message: &Message<Batch>) -> Option<bool> {
-    let last = match &message.body {
-        // The log of a leader is never empty, because each leader first appends an entry of its own.
-        Body::Append(_) | Body::Snapshot(_) => return Some(true),
-        Body::PreVote(request) | Body::Vote(request) => request.last,
-        Body::PreVoteResponse(response) | Body::VoteResponse(response) => response.last,
-        Body::AppendResponse(_) | Body::SnapshotResponse(_) | Body::TimeoutNow => return None,
-    };
-    Some(last != LogId::default())
 }

@@ -1,0 +1,60 @@
+//! Sets the kernel's TCP timeouts, and reads its figures for memory.
+
+use std::io::{self, Read};
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use log::warn;
+use rustix::net::sockopt;
+
+/// The idle time after which the system probes a connection, and the time between probes. Some balancers drop a connection
+/// that is idle for four minutes. The connection fails if three probes in a row are not answered.
+const KEEPALIVE: Duration = Duration::from_secs(60);
+
+/// Turns on TCP keepalive, so that a connection fails if the other side has disappeared without closing it.
+///
+/// # Errors
+///
+/// If the system refuses.
+pub fn keep_alive(socket: impl AsFd) -> io::Result<()> {
+    sockopt::set_socket_keepalive(&socket, true)?;
+    sockopt::set_tcp_keepidle(&socket, KEEPALIVE)?;
+    sockopt::set_tcp_keepintvl(&socket, KEEPALIVE)?;
+    sockopt::set_tcp_keepcnt(&socket, 3)?;
+    Ok(())
+}
+
+/// Makes a connection fail if sent bytes stay unacknowledged for `timeout`. Works only on Linux.
+pub fn limit_retransmission(socket: impl AsFd, timeout: Duration) {
+    let ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+    #[cfg(target_os = "linux")]
+    if let Err(error) = sockopt::set_tcp_user_timeout(socket, ms) {
+        warn!("cannot set the TCP timeout: {error}");
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = (socket, ms);
+}
+
+/// Reads a short file in `/proc`. These have no size, so `fs::read_to_string` would take many small steps.
+pub(super) fn read_status(path: &str) -> Option<String> {
+    let mut text = String::with_capacity(4_096);
+    std::fs::File::open(path).ok()?.take(1 << 20).read_to_string(&mut text).ok()?;
+    Some(text)
+}
+
+/// The memory of this process that is in RAM, in bytes. `None` if the system does not tell, as only Linux does.
+pub fn resident_bytes() -> Option<u64> {
+    read_size("/proc/self/status", "VmRSS:")
+}
+
+/// Likewise, the machine's memory.
+pub(crate) fn total_bytes() -> Option<u64> {
+    read_size("/proc/meminfo", "MemTotal:")
+}
+
+fn read_size(path: &str, name: &str) -> Option<u64> {
+    let status = read_status(path)?;
+    let size = status.lines().find_map(|line| line.strip_prefix(name))?;
+    let kibibytes: u64 = size.trim().strip_suffix(" kB")?.parse().ok()?;
+    Some(kibibytes << 10)
+}
