@@ -16,6 +16,8 @@
 //! Members that run the previous release (commit 3f83848) ignore the `Handshake` and do not support `StatusUpdate`. In
 //! step 2, they use only plain text, and an empty frame means "accepted".
 
+mod released;
+
 use serde::{Deserialize, Serialize};
 
 use super::checksums::{self, DAMAGED};
@@ -24,6 +26,9 @@ use crate::member::{Batch, forwarding};
 use crate::server::config::settings::read_address;
 use leasekv::consensus::{Body, Message};
 use leasekv::id::Id;
+
+#[expect(deprecated, reason = "released under these paths")]
+pub use released::{next_frame, read_response, write_status};
 
 /// The first bytes of a connection from another member.
 pub const MAGIC: [u8; 8] = *b"\0leasekv";
@@ -159,11 +164,6 @@ pub fn write_message(message: &Message<Batch>, to: &mut Vec<u8>) {
     });
 }
 
-#[deprecated = "it always reports a working disk"]
-pub fn write_status(update: &StatusUpdate, to: &mut Vec<u8>) {
-    write_status_with(update, DiskState::Works, to);
-}
-
 /// Writes a frame with a status update.
 pub(crate) fn write_status_with(update: &StatusUpdate, disk: DiskState, to: &mut Vec<u8>) {
     let start = to.len();
@@ -234,11 +234,6 @@ pub(crate) fn offers_checksums(frame: &[u8]) -> Result<bool, String> {
     Ok(checksums::strip_offer(frame.strip_suffix(PING_OFFER).unwrap_or(frame))?.is_some())
 }
 
-#[deprecated = "it drops the peer's time"]
-pub fn read_response(frame: &[u8]) -> Result<Option<HandshakeResponse>, String> {
-    read_response_with_time(frame).map(|(answer, _)| answer)
-}
-
 /// Decodes the peer's answer to the handshake. Returns `None` for an empty frame, which is how the previous release
 /// accepts a connection. Releases up to 0.3.0 send no time.
 ///
@@ -259,11 +254,6 @@ pub(crate) fn read_response_with_time(frame: &[u8]) -> Result<(Option<HandshakeR
         }
         Some(_) => Err(format!("refused: {}", String::from_utf8_lossy(frame))),
     }
-}
-
-#[deprecated = "it drops the state of the peer's disk"]
-pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String> {
-    Ok(next_with_supplement(bytes, at, false)?.map(|(frame, _)| frame))
 }
 
 /// Decodes the frame that begins at `at`, a Raft message or a status update, and moves `at` to its end. Returns `None`

@@ -30,7 +30,7 @@ use crate::member::peers::handshake::{DiskState, StatusUpdate};
 use crate::member::{Batch, Peers};
 use crate::server::config::settings::Settings;
 use crate::server::storage::identity::Identity;
-use leasekv::consensus::{Envelope, Message, Time};
+use leasekv::consensus::{Envelope, Time};
 use leasekv::id::Id;
 
 /// The limit for a link's send buffer. While it is exceeded, new messages are dropped.
@@ -263,16 +263,6 @@ impl Links {
         (self.links.iter()).any(|link| link.to == to && link.has_room(self.max_waiting_bytes))
     }
 
-    /// Sends a message to a member, unless its link has no room.
-    #[deprecated = "the server's event loop sends the messages"]
-    pub fn send(&mut self, to: Id, message: &Message<Batch>) {
-        if self.has_room(to) {
-            let mut frame = Vec::new();
-            frames::write_message(message, &mut frame);
-            self.send_frame(to, &mut frame);
-        }
-    }
-
     /// Sends an encoded frame to a member whose link [has room](Self::has_room). Leaves `frame` empty.
     pub(crate) fn send_frame(&mut self, to: Id, frame: &mut Vec<u8>) {
         if let Some(link) = self.links.iter_mut().find(|link| link.to == to) {
@@ -372,22 +362,12 @@ impl Links {
         }
     }
 
-    #[deprecated = "it always reports a working disk"]
-    pub fn broadcast_status(&mut self, update: &StatusUpdate) {
-        self.broadcast_status_with(update, DiskState::Works);
-    }
-
     /// Sends a status update to the other members. Skips members whose release is too old to understand it.
     pub(crate) fn broadcast_status_with(&mut self, update: &StatusUpdate, disk: DiskState) {
         let links = self.links.iter_mut();
         for link in links.filter(|link| link.takes_status_updates && link.has_room(self.max_waiting_bytes)) {
             push(&mut link.output, link.takes_checksums, |to| frames::write_status_with(update, disk, to));
         }
-    }
-
-    #[deprecated = "it does not report that a link has opened"]
-    pub fn handle_event(&mut self, token: Token, now: Time, peers: &mut Peers) {
-        self.receive(token, now, peers);
     }
 
     /// Handles a mio readiness event for a link's socket: reads from the socket, and closes the link if that fails.
@@ -428,11 +408,6 @@ impl Links {
             link.output = Output::with_idle_capacity(KEPT_BYTES);
             peers.note_link(link.to, Contact::Connecting);
         }
-    }
-
-    #[deprecated = "it counts a long turn as the peers' silence"]
-    pub fn advance(&mut self, now: Time, peers: &mut Peers) {
-        self.advance_as_of(now, now, peers);
     }
 
     /// Flushes the send buffers of all links, and reconnects broken links once their backoff has elapsed.

@@ -14,11 +14,6 @@ use leasekv::consensus::{LogId, Message, Time};
 use leasekv::id::Id;
 
 impl Node {
-    #[deprecated = "the server's event loop passes the frames on; with a `Member` alone, use `Member::receive`"]
-    pub fn receive(&mut self, now: Time, from: Id, frame: Frame) {
-        self.receive_with(now, from, frame, Supplement::None);
-    }
-
     /// Processes a frame from another member. `now` must not be earlier than the frame's arrival.
     pub(crate) fn receive_with(&mut self, now: Time, from: Id, frame: Frame, supplement: Supplement) {
         match supplement {
@@ -39,12 +34,6 @@ impl Node {
                 }
             }
         }
-    }
-
-    /// Sends Raft messages and status updates to the other members.
-    #[deprecated(note = "the server's event loop sends them; with a `Member` alone, use `Member::take_messages`")]
-    pub fn send_messages(&mut self, links: &mut Links) {
-        self.send_messages_shared(&Mutex::new(links));
     }
 
     /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).

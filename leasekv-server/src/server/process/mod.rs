@@ -27,6 +27,7 @@
 //! | [`links`] | the connections that this member opens to the others |
 //! | [`keep_alive`] | signs of life for the other members during a long command |
 //! | `messages` | passes messages between the node and its connections |
+//! | `released` | the methods that remain only because they were released |
 
 pub(super) mod bootstrap_risk;
 pub mod checkpoints;
@@ -47,6 +48,7 @@ mod mistakes;
 pub mod node;
 pub mod problem;
 mod readiness;
+mod released;
 pub mod service;
 pub mod signals;
 pub mod stream;

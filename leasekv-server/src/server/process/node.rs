@@ -99,12 +99,6 @@ pub struct Node {
 }
 
 impl Node {
-    #[deprecated = "use `event_loop::run_server` for a whole server, or `Member::start`"]
-    pub fn start(settings: &Settings, wake: impl Fn() + Send + 'static) -> Result<Node, String> {
-        Node::start_with(settings, Safeguards::default(), |_| Ok(()), wake)
-            .map_err(|error| identity::with_remedy(error, &settings.data).into())
-    }
-
     /// Opens the data directory, and starts the member from the recovered state.
     ///
     /// Each startup adds a record to the directory, and the peers remember that record. They can thus recognize an

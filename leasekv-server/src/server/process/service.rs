@@ -3,13 +3,17 @@
 //! A failed start has the exit status 2, at which the unit gives up. If systemd waits for a notification and the cause
 //! may pass, the status is `EX_TEMPFAIL` instead.
 
+mod released;
+
 use std::sync::Once;
 
 use log::warn;
-use rustix::io::Errno;
 use sd_notify::NotifyState;
 
 use crate::server::config::fatal::{Cause, Fatal};
+
+#[expect(deprecated, reason = "released under these paths")]
+pub use released::{status_of_options, status_of_start};
 
 const UNUSABLE: u8 = 2;
 const EX_TEMPFAIL: u8 = 75;
@@ -32,18 +36,6 @@ pub fn exit_status(fatal: &Fatal) -> u8 {
         Cause::Lasting | Cause::Damaged => status(false),
         Cause::Passing | Cause::File(_) => status(true),
     }
-}
-
-/// The exit status if the options cannot be read.
-#[deprecated = "it guesses the cause from the text; use `exit_status`"]
-pub fn status_of_options(problem: &str) -> u8 {
-    status(problem.contains("(os error "))
-}
-
-/// The exit status if the start fails later.
-#[deprecated = "it guesses the cause from the text; use `exit_status`"]
-pub fn status_of_start(problem: &str) -> u8 {
-    status(!problem.ends_with(&Errno::ADDRINUSE.to_string()))
 }
 
 fn status(may_pass: bool) -> u8 {

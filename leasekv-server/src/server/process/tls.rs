@@ -172,26 +172,6 @@ impl Tls {
         Ok(Tls(Arc::new(Mutex::new(configs))))
     }
 
-    /// Reads the certificates and keys again. Only new connections use them.
-    ///
-    /// # Errors
-    ///
-    /// As for [`read`](Self::read). The previous certificates and keys then stay in use.
-    #[deprecated = "it blocks while it reads; send the server SIGHUP"]
-    pub fn reload(&self, files: &TlsFiles) -> Result<(), String> {
-        self.adopt(Tls::read(files)?, None)
-    }
-
-    /// Like [`reload`](Self::reload), but first checks the certificate as [`check_member`](Self::check_member) does.
-    ///
-    /// # Errors
-    ///
-    /// Also if the server has peers, and these would certainly refuse the certificate.
-    #[deprecated = "it blocks while it reads; send the server SIGHUP"]
-    pub fn reload_for(&self, files: &TlsFiles, usage: &Usage<'_>) -> Result<(), String> {
-        self.adopt(Tls::read(files)?, Some(usage))
-    }
-
     /// The part of a reload that reads no file. `new` must not be a clone of this handle.
     #[expect(clippy::needless_pass_by_value, reason = "`new` is left with the previous certificates")]
     pub(crate) fn adopt(&self, new: Tls, usage: Option<&Usage<'_>>) -> Result<(), String> {

@@ -1,0 +1,132 @@
+//! The start, the loop, and the end of the process.
+
+use std::sync::Arc;
+
+use log::{info, warn};
+
+use super::ports::Ports;
+use super::tokens::SIGNALS;
+use super::turn::{Phase, Server};
+use super::waiting::{self, EarlySignals};
+use crate::server::config::fatal::{Cause, Fatal};
+use crate::server::config::safeguards::Safeguards;
+use crate::server::config::settings::{PASSWORD_VARIABLE, Settings};
+use crate::server::config::users::UsersFile;
+use crate::server::process::node::Node;
+use crate::server::process::signals::Requested;
+use crate::server::process::system::{Events, Signals};
+use crate::server::process::tls::Usage;
+use crate::server::process::{machine, service};
+use crate::server::storage::identity;
+use crate::server::storage::replay::marker;
+use crate::server::tools::members::{asking, enrolling};
+use leasekv::disk::Failure;
+
+/// Runs a server on this thread, until it is stopped by a signal or by `SHUTDOWN`, or is removed from its cluster.
+///
+/// The server shares the process with its caller:
+/// - SIGINT and SIGTERM stop it, and SIGHUP makes it read passwords, users and certificates again. These signals no
+///   longer end the process, even after this function has returned.
+/// - It logs through the crate `log`, raises the limit of open files, and reports to systemd when it is ready.
+/// - It works with any allocator. The manual's figures for speed and memory hold for that of `src/main.rs`.
+///
+/// # Examples
+///
+/// ```no_run
+#[cfg_attr(doc, doc = include_str!("../../../examples/embedded.rs"))]
+/// ```
+///
+/// # Errors
+///
+/// If the server cannot start, or its disk fails.
+pub fn run_server(settings: Settings, safeguards: Safeguards, users: Option<UsersFile>) -> Result<(), Fatal> {
+    marker::warning(&settings).iter().for_each(|warning| warn!("{warning}"));
+    if users.is_some() && settings.password.is_none() {
+        return Err(format!(
+            "--users-file needs the members' password, from --password-file FILE or {PASSWORD_VARIABLE}: without one, \
+             anyone can connect as a member"
+        )
+        .into());
+    }
+    users.iter().flat_map(|file| &file.warnings).for_each(|warning| warn!("{warning}"));
+    let signals = EarlySignals::catch().map_err(Fatal::passing)?;
+    settings.password_warnings().for_each(|warning| warn!("{warning}"));
+    let data = settings.data.clone();
+    let Some(mut server) =
+        start(settings, safeguards, users, &signals).map_err(|error| identity::with_remedy(error, &data))?
+    else {
+        info!("ending");
+        return Ok(());
+    };
+    service::report_ready();
+    server.obey_signals(Requested { shutdown: signals.wants_stop(), reload: signals.wants_reload() });
+    let served = run(&mut server);
+    let (node, mut ending) = server.end();
+    node.close();
+    while let Some(pause) = ending.advance() {
+        std::thread::sleep(pause);
+    }
+    served.map_err(|failure| Fatal { cause: Cause::Failed, text: failure.to_string() })
+}
+
+fn run(server: &mut Server) -> Result<(), Failure> {
+    let (mut phase, mut events) = (Phase::FIRST, Events::with_capacity(1_024));
+    while let Some(next) = server.run(phase, &mut events)? {
+        phase = next;
+    }
+    Ok(())
+}
+
+/// Starts the server. `None` if a stop is requested before it has an identity.
+fn start(
+    mut settings: Settings,
+    safeguards: Safeguards,
+    users: Option<UsersFile>,
+    early: &EarlySignals,
+) -> Result<Option<Server>, Fatal> {
+    if settings.ends_with_parent {
+        machine::end_with_parent()?;
+    }
+    waiting::wait_for_identity(&settings, early)?;
+    if early.wants_stop() {
+        return Ok(None);
+    }
+    settings.max_clients = machine::raise_file_limit(settings.max_clients);
+    if let Some(bytes) = machine::memory_limit() {
+        settings.fit_buffers_into(bytes);
+        if settings.max_memory.is_none() {
+            warn!(
+                "this process ends if it needs more than {bytes} bytes of memory: set --max-memory to refuse writes before that"
+            );
+        }
+    }
+    let tls = waiting::read_tls(&settings, early)?;
+    if early.wants_stop() {
+        return Ok(None);
+    }
+    let ports = Ports::bind(&mut settings)?;
+    let has_joined = identity::exists(&settings);
+    if !settings.join.is_empty() && !has_joined {
+        if let Some(tls) = &tls {
+            let address = settings.advertise.clone();
+            tls.check_joiner(&address.unwrap_or_else(|| settings.listen.to_string())).map_err(Fatal::passing)?;
+        }
+        waiting::wait_to_join(&settings, ports.http.as_ref(), early)?;
+        if early.wants_stop() {
+            return Ok(None);
+        }
+    }
+    let signals = Signals::listen(ports.poll.registry(), SIGNALS).map_err(Fatal::passing)?;
+    let disk_waker = Arc::clone(&ports.waker);
+    let check = |node: &Node| tls.iter().try_for_each(|tls| tls.check_member(&Usage::of(node))).map_err(Fatal::passing);
+    let node = Node::start_with(&settings, safeguards, check, move || {
+        if let Err(error) = disk_waker.wake() {
+            warn!("cannot wake the event loop: {error}");
+        }
+    })?;
+    if has_joined && !settings.join.is_empty() && node.awaits_first_entry() {
+        asking::announce(&settings, &node).map_err(Fatal::no_thread)?;
+    }
+    enrolling::claim_vote(&settings, &node).map_err(Fatal::no_thread)?;
+    Server::new(settings, ports, signals, tls, users, node).map(Some)
+}

@@ -1,0 +1,17 @@
+//! The functions that remain only because they were released.
+
+use rustix::io::Errno;
+
+use super::status;
+
+/// The exit status if the options cannot be read.
+#[deprecated = "it guesses the cause from the text; use `exit_status`"]
+pub fn status_of_options(problem: &str) -> u8 {
+    status(problem.contains("(os error "))
+}
+
+/// The exit status if the start fails later.
+#[deprecated = "it guesses the cause from the text; use `exit_status`"]
+pub fn status_of_start(problem: &str) -> u8 {
+    status(!problem.ends_with(&Errno::ADDRINUSE.to_string()))
+}
