@@ -27,7 +27,7 @@ const FIXES: &[Change] = &[
     ("llex.c", "ls->decpoint = '.';", "@ ls->t.token = 0;"),
 ];
 
-/// The changes for the meter. None of them has an effect on a state without one, such as that of the frozen interpreter.
+/// The changes for the meter. None of them has an effect on a state without one, such as that of the legacy interpreter.
 #[rustfmt::skip]
 const CHANGES: &[Change] = &[
     // The meter itself.

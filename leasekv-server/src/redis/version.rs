@@ -13,7 +13,7 @@
 //!
 //! A cluster switches to a later version by a log entry, and never goes back. Each entry keeps the meaning that it had
 //! in its version, mistakes included, because a script may have stored what it saw. The table of commands has the first
-//! version of each command. The frozen interpreter of scripts is not edited, so it compares the numbers itself.
+//! version of each command. The legacy interpreter of scripts is not edited, so it compares the numbers itself.
 
 use std::fmt;
 

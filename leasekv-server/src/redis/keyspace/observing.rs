@@ -134,7 +134,7 @@ impl Keyspace {
         self.local.calls.is_on.store(true, Relaxed);
     }
 
-    /// Ends the recording of calls. `None` if there was none, as with the frozen interpreter.
+    /// Ends the recording of calls. `None` if there was none, as with the legacy interpreter.
     pub(crate) fn take_calls(&self) -> Option<Calls> {
         let recorder = &self.local.calls;
         let calls = recorder.is_on.swap(false, Relaxed).then(|| std::mem::take(&mut *lock(&recorder.calls)));

@@ -19,7 +19,7 @@ use crate::redis::table::{Command, Kind, Spec, Tag, find, look_up};
 const MAX_LOGGED_BYTES: usize = 1024;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
-    // A frozen script may run all commands. The other interpreter replaces this function.
+    // A legacy script may run all commands. The other interpreter replaces this function.
     ("acl_check_cmd", |args, host| command_to_check(args, host).and_then(|_| true.into_lua_multi(args.lua))),
     ("breakpoint", |args, _| false.into_lua_multi(args.lua)),
     ("debug", |_, _| Ok(MultiValue::new())),
@@ -46,7 +46,7 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     }),
 ];
 
-/// Adds constants such as `redis.LOG_DEBUG` to the Lua table `to`, as a frozen script sees them.
+/// Adds constants such as `redis.LOG_DEBUG` to the Lua table `to`, as a legacy script sees them.
 pub(super) fn add_constants(to: &Table) -> Result<()> {
     let numbers = [
         ("LOG_DEBUG", 0),
@@ -105,7 +105,7 @@ fn trimmed(mut text: &[u8]) -> &[u8] {
     text
 }
 
-/// `redis.log(level, word, ...)`. A frozen script logs nothing, because it runs on all members and at every start.
+/// `redis.log(level, word, ...)`. A legacy script logs nothing, because it runs on all members and at every start.
 fn log(args: &Arguments, host: &Host) -> Result<MultiValue> {
     if args.count() < 2 {
         return raise("ERR redis.log() requires two arguments or more.");
@@ -118,7 +118,7 @@ fn log(args: &Arguments, host: &Host) -> Result<MultiValue> {
         Some(3) => Level::Warn,
         Some(_) => return raise("ERR Invalid debug level."),
     };
-    if !host.is_frozen() && log::log_enabled!(level) {
+    if !host.is_legacy() && log::log_enabled!(level) {
         let mut message = Vec::new();
         for word in (2..=args.count()).filter_map(|position| text(args.get(position))) {
             let room = MAX_LOGGED_BYTES.saturating_sub(message.len());
@@ -180,7 +180,7 @@ fn exists_for(host: &Host, spec: &Spec) -> bool {
         || spec.tag.is_about_tracking()
         || matches!(spec.tag, Tag::ClientReply | Tag::Monitor)
         || matches!(spec.tag, Tag::Acl | Tag::AclCat | Tag::AclDryrun | Tag::AclUsers | Tag::AclWhoami);
-    !(is_newer && host.is_frozen())
+    !(is_newer && host.is_legacy())
 }
 
 /// Looks up the command that a script calls. Fails if the call is invalid, or not allowed for this script.
@@ -200,7 +200,7 @@ fn allowed_command(args: &[&[u8]], is_readonly: bool, host: &Host) -> std::resul
     let is_allowed = match spec.kind {
         Kind::Connection => match spec.command {
             Command::Ping | Command::Echo | Command::Time => true,
-            Command::Select | Command::Info | Command::Help | Command::Slowlog => !host.is_frozen(),
+            Command::Select | Command::Info | Command::Help | Command::Slowlog => !host.is_legacy(),
             _ => false,
         },
         // As in a transaction, it does not wait.

@@ -33,7 +33,7 @@ pub(super) trait Account {
 pub(super) struct Host {
     /// The log format version whose results the script must have. `None` for a script that runs once, which behaves
     /// as in Redis.
-    pub(super) frozen_version: Option<u32>,
+    pub(super) legacy_version: Option<u32>,
     /// For a script that runs once: the version of the cluster's log.
     pub(super) log_version: Cell<u32>,
     pub(super) budget: Rc<dyn Account>,
@@ -41,14 +41,14 @@ pub(super) struct Host {
     /// The RESP version in which the script gets replies from `redis.call`.
     pub(super) protocol: Cell<Protocol>,
     pub(super) json: Cell<json::Settings>,
-    /// For the frozen interpreter: the `b` of an `a .. b` or `a ^ b` that is being evaluated.
+    /// For the legacy interpreter: the `b` of an `a .. b` or `a ^ b` that is being evaluated.
     pub(super) operand: Cell<Option<Value>>,
 }
 
 impl Host {
-    pub(super) fn new(frozen_version: Option<u32>, budget: Rc<dyn Account>) -> Host {
+    pub(super) fn new(legacy_version: Option<u32>, budget: Rc<dyn Account>) -> Host {
         Host {
-            frozen_version,
+            legacy_version,
             log_version: Cell::new(OUTCOME_VERSION),
             budget,
             random: Random::default(),
@@ -58,20 +58,20 @@ impl Host {
         }
     }
 
-    pub(super) fn is_frozen(&self) -> bool {
-        self.frozen_version.is_some()
+    pub(super) fn is_legacy(&self) -> bool {
+        self.legacy_version.is_some()
     }
 
     /// The log format version whose features the script has.
     pub(super) fn version(&self) -> u32 {
-        self.frozen_version.unwrap_or(self.log_version.get())
+        self.legacy_version.unwrap_or(self.log_version.get())
     }
 }
 
 /// Returns `text` as a Lua string. Its length counts towards the limit on how much work a script may do.
 pub(super) fn return_string(args: &Arguments, host: &Host, text: &[u8]) -> Result<MultiValue> {
     host.budget.spend_on_string(text.len())?;
-    if !host.is_frozen() {
+    if !host.is_legacy() {
         // The text and Lua's copy exist at the same time.
         host.budget.hold(2 * text.len())?;
     }

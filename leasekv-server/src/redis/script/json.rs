@@ -19,7 +19,7 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("encode_sparse_array", set_sparse),
 ];
 
-/// The functions that frozen scripts lack.
+/// The functions that legacy scripts lack.
 pub(super) const MORE_FUNCTIONS: &[(&str, Function)] = &[
     ("decode_invalid_numbers", |args, host| set_switch(args, host, |settings| &mut settings.decodes_invalid)),
     ("decode_max_depth", |args, host| set_depth(args, host, |settings| &mut settings.decoded_depth)),
@@ -98,7 +98,7 @@ fn update_switch(args: &Arguments, host: &Host, setting: &mut bool) -> Result<()
         Value::Nil => {}
         Value::Boolean(is_on) => *setting = *is_on,
         _ => match &*args.text(1)? {
-            option @ (b"on" | b"off") if !host.is_frozen() => *setting = option == b"on",
+            option @ (b"on" | b"off") if !host.is_legacy() => *setting = option == b"on",
             option => {
                 let option = String::from_utf8_lossy(option);
                 return Err(args.bad_argument(1, &format!("invalid option '{option}'")));
@@ -205,7 +205,7 @@ fn write(args: &Arguments, host: &Host, value: &Value, depth: usize, to: &mut Ve
 
 fn write_table(args: &Arguments, host: &Host, table: &Table, depth: usize, to: &mut Vec<u8>) -> Result<()> {
     if depth > host.json.get().encoded_depth.min(MAX_DEPTH) {
-        let what = if host.is_frozen() { "depth" } else { "nesting" };
+        let what = if host.is_legacy() { "depth" } else { "nesting" };
         let text = format!("Cannot serialise, excessive {what} ({depth})");
         return Err(args.error(&text));
     }
@@ -315,7 +315,7 @@ fn decode(args: &Arguments, host: &Host) -> Result<MultiValue> {
         budget: &*host.budget,
         depth: 0,
         settings: host.json.get(),
-        is_frozen: host.is_frozen(),
+        is_legacy: host.is_legacy(),
     };
     let found = reader.next();
     let value = reader.value(found).and_then(|value| {
@@ -389,7 +389,7 @@ struct Reader<'a> {
     budget: &'a dyn Account,
     depth: usize,
     settings: Settings,
-    is_frozen: bool,
+    is_legacy: bool,
 }
 
 impl Reader<'_> {
@@ -408,7 +408,7 @@ impl Reader<'_> {
             }
             [b'"', ..] => return self.string(start),
             [b'-' | b'0'..=b'9', ..] => self.number(),
-            [b'+', ..] if self.settings.decodes_invalid && !self.is_frozen => self.number(),
+            [b'+', ..] if self.settings.decodes_invalid && !self.is_legacy => self.number(),
             _ => {
                 let words =
                     [(&b"true"[..], Token::Boolean(true)), (b"false", Token::Boolean(false)), (b"null", Token::Null)];
@@ -441,7 +441,7 @@ impl Reader<'_> {
                 return Token::Invalid("invalid number");
             }
             [b'0', b'x' | b'X', digits @ ..]
-                if !self.is_frozen && digits.first().is_some_and(u8::is_ascii_hexdigit) =>
+                if !self.is_legacy && digits.first().is_some_and(u8::is_ascii_hexdigit) =>
             {
                 let digits = digits.iter().map_while(|&digit| char::from(digit).to_digit(16));
                 let (len, size) = digits.fold((0, 0.0), |(len, size), digit| (len + 1, size * 16.0 + f64::from(digit)));

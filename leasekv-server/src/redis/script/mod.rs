@@ -1,15 +1,15 @@
 //! Scripts in Lua 5.1.
 //!
 //! A script runs once, at the leader, and behaves as in Redis 7: see [`run`]. Log entries up to version 4 hold the
-//! script itself, and every member runs it with a frozen interpreter: see [`eval`].
+//! script itself, and every member runs it with the legacy interpreter: see [`eval`].
 //!
-//! Both use the library functions in this directory. What these return to a frozen script, and what they charge it,
+//! Both use the library functions in this directory. What these return to a legacy script, and what they charge it,
 //! must never change.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `engine` | the interpreter for scripts that run once |
-//! | `frozen` | the interpreter for old log entries, with its [`budget`] |
+//! | `legacy` | the interpreter for old log entries, with its [`budget`] |
 //! | [`cache`] | the texts of scripts by their SHA-1 |
 //! | `header` | the first line of a script: `#!lua flags=…` |
 //! | `functions` | libraries of functions |
@@ -25,11 +25,11 @@ mod commands;
 mod engine;
 mod error;
 pub(super) mod format;
-mod frozen;
 mod functions;
 mod header;
 mod host;
 mod json;
+mod legacy;
 mod msgpack;
 mod numbers;
 mod replies;
@@ -46,8 +46,8 @@ use super::reply::Reply;
 use super::table::Spec;
 use super::version::LogVersion;
 use commands::Rules;
-pub use frozen::{RunCommand, budget, eval};
 pub(crate) use functions::{Declaration, Library};
+pub use legacy::{RunCommand, budget, eval};
 
 /// A slice of a request's arguments.
 type Words<'a> = &'a [&'a [u8]];

@@ -45,7 +45,7 @@ fn pack(args: &Arguments, host: &Host) -> Result<MultiValue> {
         return Err(args.bad_argument(0, "MessagePack pack needs input."));
     }
     let mut writer =
-        Writer { args, budget: &*host.budget, needs_order: host.is_frozen(), bytes: Vec::with_capacity(256) };
+        Writer { args, budget: &*host.budget, needs_order: host.is_legacy(), bytes: Vec::with_capacity(256) };
     (1..=args.count()).try_for_each(|position| writer.value(args.get(position), 0))?;
     return_string(args, host, &writer.bytes)
 }

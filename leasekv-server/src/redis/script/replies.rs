@@ -13,8 +13,8 @@ use crate::redis::reply::{Protocol, Reply};
 
 /// The maximum nesting depth of tables in a script's result.
 const MAX_DEPTH: usize = 500;
-/// The same for a frozen script.
-const MAX_FROZEN_DEPTH: usize = 100;
+/// The same for a legacy script.
+const MAX_LEGACY_DEPTH: usize = 100;
 /// The number of steps charged to a script's execution budget for converting one value between RESP and Lua.
 const VALUE_STEPS: usize = 10;
 
@@ -131,7 +131,7 @@ impl<'a, 'b> Writer<'a, 'b> {
     /// Encodes a script's return value as a RESP reply.
     ///
     /// # Errors
-    /// If the value is too large or too deeply nested. In a frozen script also if a map key or set member is a table or
+    /// If the value is too large or too deeply nested. In a legacy script also if a map key or set member is a table or
     /// a function.
     pub(super) fn write(&mut self, value: &Value) -> Result<()> {
         self.host.budget.spend(VALUE_STEPS)?;
@@ -150,7 +150,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             },
             Value::Table(table) => {
                 self.depth += 1;
-                let most = if self.host.is_frozen() { MAX_FROZEN_DEPTH } else { MAX_DEPTH };
+                let most = if self.host.is_legacy() { MAX_LEGACY_DEPTH } else { MAX_DEPTH };
                 if self.depth > most {
                     let text = format!("the result has more than {most} levels");
                     return Err(ScriptError::Text(text.into_bytes()).into());
@@ -223,14 +223,14 @@ impl<'a, 'b> Writer<'a, 'b> {
         (1..=len).try_for_each(|index| self.write(&value(index)?))
     }
 
-    /// Returns the number of keys in a map or a set. A frozen script fails if a key is a table or a function: Lua
+    /// Returns the number of keys in a map or a set. A legacy script fails if a key is a table or a function: Lua
     /// orders such keys by memory address, so the order would differ between servers.
     fn count(&self, table: &Table) -> Result<usize> {
         let mut count = 0;
         for pair in table.pairs::<Value, Value>() {
             self.host.budget.spend(VALUE_STEPS)?;
             let (key, _) = pair?;
-            if self.host.is_frozen() && text(&key).is_none() && !key.is_boolean() {
+            if self.host.is_legacy() && text(&key).is_none() && !key.is_boolean() {
                 let text = "a map or set can only have strings, numbers and booleans";
                 return Err(ScriptError::Text(text.into()).into());
             }

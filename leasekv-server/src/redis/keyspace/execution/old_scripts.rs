@@ -1,6 +1,6 @@
 //! Runs scripts as log versions up to 4 do, where every member runs each script.
 //!
-//! This code is frozen: stored entries depend on each of its results, and on each step that it counts.
+//! This code must not change: stored entries depend on each of its results, and on each step that it counts.
 
 use std::sync::atomic::Ordering;
 

@@ -1,6 +1,6 @@
-//! The interpreter for scripts in log entries up to version 4. **It is frozen**: stored logs must give the results that
-//! they first gave, down to the step at which a script was stopped. So nothing here may change in effect, faults
-//! included, and the versions of Lua and `mlua` are pinned.
+//! The interpreter for scripts in log entries up to version 4. Stored logs must give the results that they first gave,
+//! down to the step at which a script was stopped. So **nothing here may change in effect**, faults included,
+//! and the versions of Lua and `mlua` are pinned.
 //!
 //! Every member runs each of these scripts, so they must be deterministic:
 //! - A result may depend only on the keyspace, the arguments, and the time recorded in the Raft log.
