@@ -12,8 +12,9 @@ use super::clients::{
 use super::log::{Leadership, is_confirmed};
 use super::state::Member;
 use crate::redis::keyspace::observing::Calls;
+use crate::redis::op::Op;
 use crate::redis::rights::Requester;
-use crate::redis::{Command, Error, unpack};
+use crate::redis::{Error, unpack};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
@@ -125,7 +126,7 @@ impl Member {
         let core = &self.core;
         let (route, is_next_read) = self.clients.route(request, core.version());
         // A leader passes `SCRIPT` on to the other members by a log entry.
-        let is_logged = request.spec.command == Command::Script && core.has_trials();
+        let is_logged = request.spec.op == Op::Script && core.has_trials();
         let as_leader = if !is_next_read || is_logged {
             Way::JoinEntry { needs_later_time: false }
         } else if !is_confirmed(request.arrived_at, core) || is_new && core.is_behind() {

@@ -12,8 +12,9 @@ use super::peers::Peers;
 use super::peers::handshake::TimeReport;
 use super::proposing::has_queued;
 use super::state::Member;
+use crate::redis::op::Op;
 use crate::redis::transaction::commands;
-use crate::redis::{Command, Error, Keyspace, LogVersion, Spec, slot};
+use crate::redis::{Error, Keyspace, LogVersion, Spec, slot};
 use leasekv::consensus::{Configuration, Consensus, Index, Members, Term, Time};
 use leasekv::id::Id;
 
@@ -198,8 +199,8 @@ impl Member {
 
     pub(super) fn moved(&self, leader: Id, spec: &Spec, args: &[&[u8]]) -> Error {
         let slot_of = |spec: &Spec, args: &[&[u8]]| spec.keys(args).next().map(slot);
-        let slot = match spec.command {
-            Command::Exec => commands(args).find_map(|(spec, args)| slot_of(spec, &args)),
+        let slot = match spec.op {
+            Op::Exec => commands(args).find_map(|(spec, args)| slot_of(spec, &args)),
             _ => slot_of(spec, args),
         };
         let address = self.address(leader);
@@ -236,7 +237,7 @@ impl Member {
     pub fn untried_transactions(&self) -> impl Iterator<Item = ConnectionId> {
         let requests =
             self.requests.gathered().iter().filter(|group| group.is_costly).flat_map(|group| &group.requests);
-        requests.filter(|request| request.spec.command == Command::Exec).map(|request| request.connection)
+        requests.filter(|request| request.spec.op == Op::Exec).map(|request| request.connection)
     }
 
     /// How stale this member's data may be at `now`; `None` after a start, until it has caught up with the leader.

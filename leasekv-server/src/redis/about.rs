@@ -2,16 +2,17 @@
 
 use super::errors::Error;
 use super::glob::matches;
+use super::op::Op;
 use super::reply::Reply;
 use super::specs::SPECS;
-use super::table::{Command, Spec, find, look_up};
+use super::table::{Spec, find, look_up};
 
 /// Answers COMMAND or a subcommand such as COMMAND INFO, or any command's HELP. `spec` says which one was requested.
 pub fn answer_command(spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
     let names = args.get(2..).unwrap_or_default();
-    match spec.command {
-        Command::CommandCount => reply.count(commands().count()),
-        Command::CommandInfo if !names.is_empty() => {
+    match spec.op {
+        Op::CommandCount => reply.count(commands().count()),
+        Op::CommandInfo if !names.is_empty() => {
             reply.array(names.len());
             for name in names {
                 match find(name) {
@@ -20,10 +21,10 @@ pub fn answer_command(spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
                 }
             }
         }
-        Command::Help => help(spec, reply),
-        Command::CommandDocs => docs(names, reply),
-        Command::CommandList => list(names, reply),
-        Command::CommandGetkeys => match keys(names) {
+        Op::Help => help(spec, reply),
+        Op::CommandDocs => docs(names, reply),
+        Op::CommandList => list(names, reply),
+        Op::CommandGetkeys => match keys(names) {
             Ok(keys) => {
                 reply.array(keys.len());
                 keys.into_iter().for_each(|key| reply.bulk(key));
@@ -41,7 +42,7 @@ pub fn answer_command(spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
 fn help(spec: &Spec, reply: &mut Reply) {
     let name = spec.name.trim_end_matches("|help");
     let mut all: Vec<&Spec> = find(name.as_bytes()).into_iter().flat_map(Spec::subcommands).collect();
-    all.sort_by_key(|it| (it.command == Command::Help, it.name));
+    all.sort_by_key(|it| (it.op == Op::Help, it.name));
     reply.array(1 + 2 * all.len());
     reply.simple(&format!("{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:", name.to_uppercase()));
     for it in all {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::glob::try_match;
-use super::table::Command;
+use super::op::Op;
 
 /// The most work for matching a pattern, for each byte of the pattern and the channel's name. Only a pattern with more
 /// bytes than this behind a `*` can need more.
@@ -51,9 +51,9 @@ pub enum ChannelKind {
 
 impl ChannelKind {
     /// The kind of the channels that a Pub/Sub command names.
-    pub fn of(command: Command) -> ChannelKind {
-        use Command::{PubsubShardchannels, PubsubShardnumsub, Spublish, Ssubscribe, Sunsubscribe};
-        match command {
+    pub(crate) fn named_by(op: Op) -> ChannelKind {
+        use Op::{PubsubShardchannels, PubsubShardnumsub, Spublish, Ssubscribe, Sunsubscribe};
+        match op {
             Spublish | Ssubscribe | Sunsubscribe | PubsubShardchannels | PubsubShardnumsub => ChannelKind::Shard,
             _ => ChannelKind::Ordinary,
         }

@@ -6,7 +6,8 @@
 
 use super::database::split_prefix;
 use super::errors::Error;
-use super::table::{Command, Spec, Tag, look_up};
+use super::op::Op;
+use super::table::{Spec, look_up};
 use super::transaction::commands;
 use super::version::LogVersion;
 
@@ -22,7 +23,7 @@ impl Spec {
     }
 
     fn check_old_version(&self, args: &[&[u8]], version: LogVersion) -> Result<(), Error> {
-        if self.command == Command::Exec {
+        if self.op == Op::Exec {
             return commands(args).try_for_each(|(spec, args)| spec.check_command(split_prefix(&args).1, version));
         }
         self.check_command(args, version)
@@ -41,6 +42,20 @@ impl Spec {
 
     /// Whether a request fits the command's arity only in a later version than `version`.
     pub(super) fn has_too_many_words(&self, args: &[&[u8]], version: LogVersion) -> bool {
-        self.tag == Tag::Zrank && args.len() > 3 && !version.has_options_of_7_4()
+        self.op == Op::Zrank && args.len() > 3 && !version.has_options_of_7_4()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::table::all;
+
+    #[test]
+    fn a_version_that_skips_the_gate_has_all_commands() {
+        for version in (1..=LogVersion::LATEST.number()).map(LogVersion::new).filter(|it| it.has_all_commands()) {
+            let missing = all().iter().find(|spec| !spec.exists_in(version)).map(|spec| spec.name);
+            assert_eq!(missing, None, "`LogVersion::has_all_commands` must be false for version {version}");
+        }
     }
 }

@@ -2,8 +2,9 @@
 //!
 //! They are encoded like internal writes, so any reader of the log can skip them.
 
+use super::op::Op;
 use super::specs::{MARK_PLACE, MARK_REPLY};
-use super::table::{Spec, Tag};
+use super::table::Spec;
 
 /// Identifies a forwarded request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,13 +36,13 @@ impl<'a> Mark<'a> {
 
     /// Returns the mark that a write from the log encodes; `None` for any other write.
     pub fn decode(spec: &Spec, args: &[&'a [u8]]) -> Option<Mark<'a>> {
-        let (Tag::MarkPlace | Tag::MarkReply, [_, ticket, last]) = (spec.tag, args) else {
+        let (Op::MarkPlace | Op::MarkReply, [_, ticket, last]) = (spec.op, args) else {
             return None;
         };
         let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
         let (run, position) = ticket.split_at_checked(8)?;
         let ticket = Ticket { run: number(run)?, number: number(position)? };
-        Some(if spec.tag == Tag::MarkPlace { Mark::Place(ticket, number(last)?) } else { Mark::Reply(ticket, last) })
+        Some(if spec.op == Op::MarkPlace { Mark::Place(ticket, number(last)?) } else { Mark::Reply(ticket, last) })
     }
 
     /// Whether a write from the log has the name of a mark.

@@ -10,6 +10,7 @@
 //! | `version` | what each version of the log's contents can do |
 //! | [`database`] | the databases, and the encoding of a request's database |
 //! | [`transaction`] | the encoding of a transaction |
+//! | `op` | the commands that need special handling |
 //! | [`table`], `specs` | the description of a command, and the table of all commands |
 //! | `gate` | finds the requests that need a later version of the log |
 //! | [`marks`] | the encoding of the places and replies of forwarded requests in the log |
@@ -26,6 +27,7 @@
 //! | [`keyspace`] | the keyspace, and the commands that read and write it |
 //! | `number`, [`glob`] | parses numbers and patterns |
 //! | `decimal` | adds decimal numbers |
+//! | `released` | what remains only because it was released |
 
 pub mod about;
 pub mod channels;
@@ -38,8 +40,10 @@ mod inline;
 pub mod keyspace;
 pub mod marks;
 pub(crate) mod number;
+pub(crate) mod op;
 pub mod packed;
 pub mod parse;
+mod released;
 pub mod reply;
 pub mod request_limits;
 pub(crate) mod rights;

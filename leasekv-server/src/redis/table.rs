@@ -9,6 +9,7 @@ use super::keyspace::commands::{bitmaps, field_lifetimes, sorting};
 use super::keyspace::streams::reading::XreadArgs;
 use super::keyspace::{ReadHandler, WriteHandler};
 use super::number::integer;
+use super::op::{Op, internal_ops};
 use super::specs::{
     EXEC_WRITES, FORGET_LIBRARIES, FORGET_SCRIPTS, Group, KEEP_LIBRARY, KEEP_SCRIPT, KEEP_TOKEN, MARK_PLACE,
     MARK_REPLY, Properties, SET_EVENTS, SPECS, WATCH_WRITE,
@@ -16,206 +17,14 @@ use super::specs::{
 use super::transaction::commands;
 use super::version::LogVersion;
 
+pub use super::released::Command;
+
 /// A SETBIT or BITFIELD that writes beyond this many bytes is [costly](Spec::is_costly).
 pub(super) const MAX_UNTRIED_PADDING: usize = 4096;
 /// A PFADD with more words than this is costly.
 pub(super) const MAX_UNTRIED_WORDS: usize = 1024;
 /// A transaction of more reads than this is costly, even if none of them is.
 const MAX_CHEAP_READS: usize = 64;
-
-/// The commands and subcommands that need special handling. All others are `Plain`.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Command {
-    /// A command that needs no special handling, and so has no variant of its own.
-    Plain,
-    /// A command whose subcommands read or write keys, such as XGROUP.
-    Container,
-    Append,
-    Get,
-    Getdel,
-    Getex,
-    Getrange,
-    Getset,
-    Mget,
-    Set,
-    Setrange,
-    Substr,
-    Setbit,
-    Bitfield,
-    Pfadd,
-    Pfcount,
-    Copy,
-    Move,
-    /// SORT or SORT_RO.
-    Sort,
-    Lrange,
-    Rpush,
-    Dbsize,
-    Expire,
-    Expireat,
-    Expiretime,
-    Flushall,
-    Flushdb,
-    Keys,
-    Once,
-    Pexpire,
-    Pexpireat,
-    Pexpiretime,
-    Pttl,
-    Randomkey,
-    Rename,
-    Renamenx,
-    Scan,
-    Ttl,
-    Asking,
-    Auth,
-    Client,
-    ClientGetname,
-    ClientId,
-    ClientInfo,
-    ClientList,
-    ClientNoevict,
-    ClientNotouch,
-    ClientSetinfo,
-    ClientSetname,
-    Cluster,
-    ClusterInfo,
-    ClusterKeyslot,
-    ClusterMyid,
-    ClusterNodes,
-    ClusterShards,
-    ClusterSlots,
-    Commands,
-    CommandCount,
-    CommandDocs,
-    CommandGetkeys,
-    CommandInfo,
-    CommandList,
-    Config,
-    ConfigGet,
-    ConfigResetstat,
-    ConfigSet,
-    Discard,
-    Echo,
-    Eval,
-    EvalRo,
-    Evalsha,
-    EvalshaRo,
-    Exec,
-    Function,
-    FunctionFlush,
-    Hello,
-    Info,
-    Multi,
-    Ping,
-    Psubscribe,
-    Publish,
-    Pubsub,
-    PubsubChannels,
-    PubsubNumpat,
-    PubsubNumsub,
-    Punsubscribe,
-    Quit,
-    Readonly,
-    Readwrite,
-    Reset,
-    Role,
-    Script,
-    ScriptExists,
-    ScriptFlush,
-    ScriptKill,
-    ScriptLoad,
-    Select,
-    Sentinel,
-    SentinelFailover,
-    SentinelGetmasteraddrbyname,
-    SentinelMaster,
-    SentinelMasters,
-    SentinelReplicas,
-    SentinelSentinels,
-    SentinelSlaves,
-    Shutdown,
-    Subscribe,
-    Time,
-    Unsubscribe,
-    Unwatch,
-    Watch,
-    ForgetScripts,
-    KeepScript,
-    KeepToken,
-    LeasekvDump,
-    LeasekvMember,
-    /// The subcommand HELP of any command.
-    Help,
-    ClientKill,
-    Wait,
-    Waitaof,
-    /// SLOWLOG, or one of its subcommands.
-    Slowlog,
-    /// LATENCY, or one of its subcommands.
-    Latency,
-    Spublish,
-    Ssubscribe,
-    Sunsubscribe,
-    PubsubShardchannels,
-    PubsubShardnumsub,
-    SetEvents,
-}
-
-/// Tells apart commands that have the same [`Command`]. That enum is public and exhaustive, so it cannot gain variants.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Tag {
-    None,
-    Acl,
-    AclCat,
-    AclDryrun,
-    AclUsers,
-    AclWhoami,
-    Bitop,
-    ClientCaching,
-    ClientGetredir,
-    ClientReply,
-    ClientTracking,
-    ClientTrackinginfo,
-    /// HSCAN, SSCAN or ZSCAN.
-    CollectionScan,
-    Delifeq,
-    /// A read of only the fields that follow its key, such as HGET.
-    FieldRead,
-    /// HTTL, HPTTL, HEXPIRETIME or HPEXPIRETIME.
-    FieldTtl,
-    /// FCALL or FCALL_RO.
-    Fcall,
-    ForgetLibraries,
-    FunctionDelete,
-    FunctionList,
-    FunctionLoad,
-    Hgetex,
-    KeepLibrary,
-    /// LMOVE or RPOPLPUSH.
-    Lmove,
-    MarkPlace,
-    MarkReply,
-    Monitor,
-    SentinelCkquorum,
-    SlowlogLen,
-    SlowlogReset,
-    Smove,
-    Spop,
-    Xadd,
-    XinfoConsumers,
-    Xpending,
-    Xtrim,
-    /// ZRANK or ZREVRANK.
-    Zrank,
-}
-
-impl Tag {
-    /// Whether this is `CLIENT TRACKING` or one of its relatives.
-    pub(crate) fn is_about_tracking(self) -> bool {
-        matches!(self, Tag::ClientCaching | Tag::ClientGetredir | Tag::ClientTracking | Tag::ClientTrackinginfo)
-    }
-}
 
 /// A command's class, which decides where in the server the command is handled.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -232,7 +41,7 @@ pub enum Kind {
 pub(super) enum Handler {
     Read(ReadHandler),
     Write(WriteHandler),
-    /// No handler in the table. The command is dispatched by a `match` on `Command`, as PUBLISH and EVAL are.
+    /// No handler in the table. The command is dispatched by a `match` on `Op`, as PUBLISH and EVAL are.
     Special,
 }
 
@@ -240,14 +49,14 @@ pub(super) enum Handler {
 pub struct Spec {
     /// The name in lower case. The name of a subcommand has the form `client|id`.
     pub name: &'static str,
-    /// The command as an enum variant, if it needs special handling; otherwise `Plain`.
+    pub(crate) op: Op,
+    /// The command as an enum variant, if it has one; otherwise `Plain`. The server does not decide by it.
     pub command: Command,
     /// The command's class: a read, a write, or a command about the connection or the server.
     pub kind: Kind,
     pub(super) handler: Handler,
     /// The command's position in [`all`], under which its statistics are kept. Out of range for the server's own requests.
     pub number: u16,
-    pub(crate) tag: Tag,
     /// Whether the command is [costly](Self::is_costly), whatever its arguments.
     pub(super) is_always_costly: bool,
     /// What the texts below say. Code decides by this, and only shows the texts.
@@ -322,10 +131,10 @@ pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
         let internal = [&MARK_PLACE, &MARK_REPLY, &KEEP_TOKEN, &KEEP_SCRIPT, &FORGET_SCRIPTS, &SET_EVENTS];
         return internal.into_iter().chain([&KEEP_LIBRARY, &FORGET_LIBRARIES]).find(|it| it.name.as_bytes() == name);
     };
-    match (spec.kind, spec.command) {
+    match (spec.kind, spec.op) {
         (Kind::Write, _) => Some(spec),
-        (_, Command::Exec) => Some(&EXEC_WRITES),
-        (_, Command::Watch) => Some(&WATCH_WRITE),
+        (_, Op::Exec) => Some(&EXEC_WRITES),
+        (_, Op::Watch) => Some(&WATCH_WRITE),
         _ => None,
     }
 }
@@ -367,9 +176,9 @@ impl Spec {
     /// The form of this command that runs a request. It differs only for SORT without `STORE`, and for FUNCTION, whose
     /// subcommands are of different kinds.
     pub(super) fn for_request(&'static self, args: &[&[u8]]) -> &'static Spec {
-        match (self.command, self.kind) {
-            (Command::Sort, Kind::Write) if sorting::destination(args).is_none() => &SORT_READ,
-            (Command::Function, Kind::Connection) if args.len() > 1 => look_up(args).unwrap_or(self),
+        match (self.op, self.kind) {
+            (Op::Sort, Kind::Write) if sorting::destination(args).is_none() => &SORT_READ,
+            (Op::Function, Kind::Connection) if args.len() > 1 => look_up(args).unwrap_or(self),
             _ => self,
         }
     }
@@ -393,8 +202,8 @@ impl Spec {
     /// Unwraps `ONCE token command …`, the at-most-once wrapper, to the inner command and its arguments. Other requests
     /// are returned unchanged.
     pub fn inner<'a, 'b>(&'b self, args: &'a [&'a [u8]]) -> (&'b Spec, &'a [&'a [u8]]) {
-        let inner = match self.command {
-            Command::Once => args.get(2).and_then(|name| find(name)),
+        let inner = match self.op {
+            Op::Once => args.get(2).and_then(|name| find(name)),
             _ => None,
         };
         match inner {
@@ -421,7 +230,7 @@ impl Spec {
 
     /// Returns the keys of a command like EVAL or XREAD, where the keys' positions depend on other arguments.
     fn movable_keys<'a>(&self, args: &'a [&'a [u8]]) -> Option<&'a [&'a [u8]]> {
-        if (self.command, self.kind) == (Command::Sort, Kind::Write) {
+        if (self.op, self.kind) == (Op::Sort, Kind::Write) {
             return sorting::destination(args);
         }
         if !self.has_movable_keys() {
@@ -437,18 +246,17 @@ impl Spec {
     /// Whether the reply to this write may contain stored values, and so may be much longer than the request.
     pub fn returns_values(&self, args: &[&[u8]]) -> bool {
         let (spec, args) = self.inner(args);
-        match spec.command {
-            Command::Set => args.iter().skip(3).any(|it| it.eq_ignore_ascii_case(b"get")),
-            Command::Getdel | Command::Getex | Command::Getset => true,
-            Command::Exec | Command::Eval | Command::Evalsha => true,
+        match spec.op {
+            Op::Set => args.iter().skip(3).any(|it| it.eq_ignore_ascii_case(b"get")),
+            Op::Getdel | Op::Getex | Op::Getset => true,
+            Op::Exec | Op::Eval | Op::Evalsha | Op::Fcall => true,
             _ => spec.needs_types_version() && !spec.returns_only_numbers(),
         }
     }
 
     /// Whether the reply is short although the command accesses whole values.
     pub(super) fn returns_only_numbers(&self) -> bool {
-        matches!(self.properties.group, Group::Bitmap | Group::HyperLogLog)
-            || matches!(self.command, Command::Copy | Command::Move)
+        matches!(self.properties.group, Group::Bitmap | Group::HyperLogLog) || matches!(self.op, Op::Copy | Op::Move)
     }
 
     /// Whether this is a blocking command, such as BLPOP.
@@ -459,62 +267,60 @@ impl Spec {
     /// Whether the positions of the keys depend on other arguments, as in EVAL and XREAD. SORT does not count:
     /// it has Redis' flag, but no key specification can describe its other keys.
     pub fn has_movable_keys(&self) -> bool {
-        self.properties.has_movable_keys && self.command != Command::Sort
+        self.properties.has_movable_keys && self.op != Op::Sort
     }
 
     pub(crate) fn needs_no_login(&self) -> bool {
-        matches!(self.command, Command::Auth | Command::Hello | Command::Quit | Command::Reset)
+        matches!(self.op, Op::Auth | Op::Hello | Op::Quit | Op::Reset)
     }
 
     /// Whether a request runs a script or a function, itself or in its `ONCE`. `args` may have the prefix of a database.
     #[inline]
     pub(crate) fn is_script(&self, args: &[&[u8]]) -> bool {
-        let spec = if self.command == Command::Once { self.inner(split_prefix(args).1).0 } else { self };
-        matches!(spec.command, Command::Eval | Command::EvalRo | Command::Evalsha | Command::EvalshaRo)
+        let spec = if self.op == Op::Once { self.inner(split_prefix(args).1).0 } else { self };
+        matches!(spec.op, Op::Eval | Op::EvalRo | Op::Evalsha | Op::EvalshaRo | Op::Fcall | Op::FcallRo)
     }
 
     /// Like [`is_script`](Self::is_script), but also looks into a transaction.
     #[inline]
     pub(crate) fn has_script(&self, args: &[&[u8]]) -> bool {
-        match self.command {
-            Command::Exec => commands(split_prefix(args).1).any(|(spec, args)| spec.is_script(&args)),
+        match self.op {
+            Op::Exec => commands(split_prefix(args).1).any(|(spec, args)| spec.is_script(&args)),
             _ => self.is_script(args),
         }
     }
 
     pub(crate) fn is_flush(&self) -> bool {
-        matches!(self.command, Command::Flushdb | Command::Flushall)
+        matches!(self.op, Op::Flushdb | Op::Flushall)
     }
 
     /// Whether this is FUNCTION LOAD, DELETE or FLUSH. The log gets internal writes in their place.
     pub(super) fn changes_libraries(&self) -> bool {
-        matches!(self.command, Command::Function | Command::FunctionFlush) && self.kind == Kind::Write
+        matches!(self.op, Op::FunctionDelete | Op::FunctionFlush | Op::FunctionLoad) && self.kind == Kind::Write
     }
 
     /// Whether this request can take far more time or memory than its size shows. The leader logs such a request only
     /// after a [trial](super::keyspace::trial). `args` may have the prefix of a database.
     pub fn is_costly(&self, args: &[&[u8]]) -> bool {
         let (spec, args) = self.inner(split_prefix(args).1);
-        match spec.command {
-            Command::Eval | Command::EvalRo | Command::Evalsha | Command::EvalshaRo => true,
+        match spec.op {
+            Op::Eval | Op::EvalRo | Op::Evalsha | Op::EvalshaRo | Op::Fcall | Op::FcallRo => true,
             // SCRIPT takes little, but only a trial can log what it changes.
-            Command::Script | Command::Keys => true,
-            Command::Function | Command::FunctionFlush if spec.kind != Kind::Read => true,
-            Command::Exec if spec.kind == Kind::Read => commands(args)
+            Op::Script | Op::Keys => true,
+            Op::Function | Op::FunctionDelete | Op::FunctionFlush | Op::FunctionLoad => true,
+            Op::Exec if spec.kind == Kind::Read => commands(args)
                 .enumerate()
                 .any(|(count, (spec, args))| count == MAX_CHEAP_READS || spec.is_costly(&args)),
-            Command::Exec => args.get(1).is_some_and(|commands| !commands.is_empty()),
+            Op::Exec => args.get(1).is_some_and(|commands| !commands.is_empty()),
             // Only a trial can store the number of receivers with the token.
-            Command::Publish | Command::Spublish => self.command == Command::Once,
-            Command::Copy | Command::Sort => true,
-            Command::Setbit | Command::Bitfield => bitmaps::padded_len(spec, args) > MAX_UNTRIED_PADDING,
-            Command::Pfadd => args.len() > MAX_UNTRIED_WORDS,
-            Command::Pfcount => args.len() > 2,
+            Op::Publish | Op::Spublish => self.op == Op::Once,
+            Op::Copy | Op::Sort => true,
+            Op::Setbit | Op::Bitfield => bitmaps::padded_len(spec, args) > MAX_UNTRIED_PADDING,
+            Op::Pfadd => args.len() > MAX_UNTRIED_WORDS,
+            Op::Pfcount => args.len() > 2,
             // Only a trial can shorten such a time.
-            Command::Set | Command::Getex | Command::Expireat | Command::Pexpireat => {
-                FarExpiry::of(spec, args).is_some()
-            }
-            _ if spec.tag == Tag::Hgetex => field_lifetimes::may_repeat_values(args),
+            Op::Set | Op::Getex | Op::Expireat | Op::Pexpireat => FarExpiry::of(spec, args).is_some(),
+            Op::Hgetex => field_lifetimes::may_repeat_values(args),
             _ => spec.is_always_costly,
         }
     }
@@ -522,8 +328,8 @@ impl Spec {
     /// Whether Redis refuses this command when memory is full. `args` may have the prefix of a database.
     pub fn may_add(&self, args: &[&[u8]]) -> bool {
         let (spec, args) = self.inner(split_prefix(args).1);
-        let spec = match spec.command {
-            Command::Container => look_up(args).unwrap_or(spec),
+        let spec = match spec.op {
+            Op::Container => look_up(args).unwrap_or(spec),
             _ => spec,
         };
         spec.properties.may_add
@@ -532,14 +338,14 @@ impl Spec {
     /// Whether this command can create a key of any length, although Redis allows it when memory is full.
     pub(super) fn may_name_key(&self, args: &[&[u8]]) -> bool {
         let (spec, _) = self.inner(split_prefix(args).1);
-        matches!(spec.command, Command::Rename | Command::Renamenx) || spec.tag == Tag::Smove
+        matches!(spec.op, Op::Rename | Op::Renamenx | Op::Smove)
     }
 
     /// Whether the command may grow the keyspace, for log versions without trials. For a script this is a guess: `true`
     /// if the name of such a command occurs in its source or in `ARGV`.
     pub fn needs_memory(&self, args: &[&[u8]]) -> bool {
-        match (self.command, args) {
-            (Command::Eval, [_, script, _, rest @ ..]) => {
+        match (self.op, args) {
+            (Op::Eval, [_, script, _, rest @ ..]) => {
                 may_need_memory(script, &rest[self.keys(args).count().min(rest.len())..])
             }
             _ => self.properties.may_add,
@@ -549,8 +355,8 @@ impl Spec {
     /// The lowest log format version that this request needs. A transaction needs a version that supports every command
     /// in it.
     pub fn version_for(&self, args: &[&[u8]]) -> u32 {
-        match self.command {
-            Command::Exec => commands(split_prefix(args).1).map(|(spec, _)| spec.version).fold(self.version, u32::max),
+        match self.op {
+            Op::Exec => commands(split_prefix(args).1).map(|(spec, _)| spec.version).fold(self.version, u32::max),
             _ => self.version,
         }
     }
@@ -577,8 +383,7 @@ impl Spec {
 
     /// Whether this is one of the writes that only the server can put into the log.
     pub(super) fn is_internal(&self) -> bool {
-        matches!(self.command, Command::KeepToken | Command::KeepScript | Command::ForgetScripts | Command::SetEvents)
-            || matches!(self.tag, Tag::MarkPlace | Tag::MarkReply | Tag::KeepLibrary | Tag::ForgetLibraries)
+        matches!(self.op, internal_ops!())
     }
 
     pub(super) fn subcommands(&self) -> impl Iterator<Item = &'static Spec> {
@@ -591,7 +396,7 @@ impl Spec {
     }
 
     fn has_subcommands(&self) -> bool {
-        self.command == Command::Container || self.kind == Kind::Connection && self.subcommands().next().is_some()
+        self.op == Op::Container || self.kind == Kind::Connection && self.subcommands().next().is_some()
     }
 
     pub(super) fn is_subcommand(&self) -> bool {

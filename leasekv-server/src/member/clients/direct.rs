@@ -28,8 +28,9 @@ use super::unconfirmed::Unconfirmed;
 use crate::member::log::{Batch, Core, Progress, is_confirmed};
 use crate::member::options::Options;
 use crate::redis::database::split_prefix;
+use crate::redis::op::Op;
 use crate::redis::transaction::commands;
-use crate::redis::{Command, Error, LogVersion, find};
+use crate::redis::{Error, LogVersion, find};
 use leasekv::consensus::{LogId, Time};
 
 /// A group whose first entry is in the log.
@@ -188,13 +189,13 @@ impl Requests {
                 true => {
                     // A transaction that is too new for the log format never runs. Keep only the command for its error.
                     let args = split_prefix(&args).1;
-                    let newer = match request.spec.command {
-                        Command::Exec => commands(args).find(|(spec, args)| spec.check_version(args, version).is_err()),
+                    let newer = match request.spec.op {
+                        Op::Exec => commands(args).find(|(spec, args)| spec.check_version(args, version).is_err()),
                         _ => None,
                     };
-                    let args = match (&newer, request.spec.command) {
+                    let args = match (&newer, request.spec.op) {
                         (Some((_, args)), _) => split_prefix(args).1,
-                        (None, Command::Exec) => &args[..1],
+                        (None, Op::Exec) => &args[..1],
                         (None, _) => args,
                     };
                     request.spec = find(once[0]).expect("the request begins with a known command");

@@ -24,9 +24,10 @@ use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::trial::Trial;
 use crate::redis::marks::{Mark, Ticket};
+use crate::redis::op::Op;
 use crate::redis::rights::Requester;
 use crate::redis::transaction::{self, SCRIPT_READ};
-use crate::redis::{Command, Kind, Spec, find_write, look_up, pack, unpack};
+use crate::redis::{Kind, Spec, find_write, look_up, pack, unpack};
 use leasekv::consensus::{Index, Term};
 use leasekv::id::Id;
 
@@ -332,8 +333,8 @@ fn measure(items: &[Item], mut writes: &[u8]) -> Option<Load> {
         let (args, rest) = unpack(writes).ok()?;
         let (spec, mut bytes) = (spec_of(&args)?, writes.len() - rest.len());
         let mut add_padding = |spec: &Spec, args: &[&[u8]]| bytes += padding_bytes(spec, args);
-        match spec.command {
-            Command::Exec => transaction::check_with(split_prefix(&args).1, add_padding).ok()?,
+        match spec.op {
+            Op::Exec => transaction::check_with(split_prefix(&args).1, add_padding).ok()?,
             _ => add_padding(spec, &args),
         }
         load = load + Load::of_padded_write(spec, &args, bytes);
@@ -346,10 +347,10 @@ fn measure(items: &[Item], mut writes: &[u8]) -> Option<Load> {
 fn spec_of(args: &[&[u8]]) -> Option<&'static Spec> {
     let args = split_prefix(args).1;
     let logged = find_write(args[0]);
-    match logged.map(|spec| spec.command) {
-        Some(Command::Exec | Command::Watch | Command::SetEvents) => logged,
-        _ => look_up(args).ok().and_then(|spec| match spec.command {
-            Command::ScriptExists | Command::ScriptFlush | Command::ScriptLoad => Some(&SCRIPT_READ),
+    match logged.map(|spec| spec.op) {
+        Some(Op::Exec | Op::Watch | Op::SetEvents) => logged,
+        _ => look_up(args).ok().and_then(|spec| match spec.op {
+            Op::ScriptExists | Op::ScriptFlush | Op::ScriptLoad => Some(&SCRIPT_READ),
             _ => Some(spec).filter(|spec| spec.kind == Kind::Write),
         }),
     }

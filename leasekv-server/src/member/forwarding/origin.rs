@@ -18,8 +18,9 @@ use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::waiting::KeyId;
 use crate::redis::keyspace::{PREFETCHED_REQUESTS, padding_bytes};
 use crate::redis::marks::{Mark, Ticket};
+use crate::redis::op::Op;
 use crate::redis::packed::unpack_with;
-use crate::redis::{Args, Command, Keyspace, Protocol, Reply, Spec, pack};
+use crate::redis::{Args, Keyspace, Protocol, Reply, Spec, pack};
 use leasekv::consensus::{Index, Term, Time};
 use leasekv::id::Id;
 
@@ -540,18 +541,18 @@ impl Origin {
 
 /// Runs a write of this member. The reply to `PUBLISH` counts the subscribers at all members.
 fn run_write(keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]], reply: &mut Reply<'_>) {
-    let (Command::Publish | Command::Spublish, [_, channel, _]) = (spec.command, split_prefix(args).1) else {
+    let (Op::Publish | Op::Spublish, [_, channel, _]) = (spec.op, split_prefix(args).1) else {
         return keyspace.write(spec, args, reply);
     };
     let mut own = Vec::new();
     keyspace.write(spec, args, &mut Reply::new(Protocol::Resp2, &mut own));
     match own.first() {
-        Some(b':') => reply.count(keyspace.channels().receivers_anywhere(ChannelKind::of(spec.command), channel)),
+        Some(b':') => reply.count(keyspace.channels().receivers_anywhere(ChannelKind::named_by(spec.op), channel)),
         _ => reply.encoded(&own),
     }
 }
 
 /// Whether only the leader can run a request. It has to log what `SCRIPT` changes, and its scripts decide `EVALSHA`.
 fn needs_leader(request: &Submitted) -> bool {
-    request.is_write() || request.spec.command == Command::Script
+    request.is_write() || request.spec.op == Op::Script
 }

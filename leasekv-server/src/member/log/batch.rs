@@ -18,7 +18,8 @@ use crate::redis::database::split_prefix;
 use crate::redis::keyspace::clock::{Clock, unknown_version};
 use crate::redis::keyspace::outcome::Part;
 use crate::redis::marks::Mark;
-use crate::redis::{Args, Command, LogVersion, find_write, pack, transaction, unpack};
+use crate::redis::op::Op;
+use crate::redis::{Args, LogVersion, find_write, pack, transaction, unpack};
 use leasekv::consensus::{self, Index, Members, bytes};
 use leasekv::stored::codec::Storable;
 
@@ -244,7 +245,7 @@ impl consensus::Command for Batch {
             let (_, args) = split_prefix(&args);
             let spec = find_write(args[0])
                 .ok_or_else(|| format!("{:?} is not a write command", String::from_utf8_lossy(args[0])))?;
-            if spec.command == Command::Exec {
+            if spec.op == Op::Exec {
                 transaction::check(args)?;
             }
             rest = after;

@@ -3,8 +3,9 @@
 use crate::member::clients::{Load, Requests};
 use crate::member::log::Core;
 use crate::redis::database::split_prefix;
+use crate::redis::op::Op;
 use crate::redis::transaction::commands;
-use crate::redis::{Command, DiskRoom, Error, Keyspace, Kind, Spec};
+use crate::redis::{DiskRoom, Error, Keyspace, Kind, Spec};
 
 #[derive(Debug)]
 pub(crate) struct Space {
@@ -46,7 +47,7 @@ impl Space {
     /// The error for a request that need not even be tried.
     pub(crate) fn refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
         // `ONCE` passes, because a repeated request must get its first reply.
-        (self.lacks_disk && spec.command != Command::Once && spec.may_add(args)).then_some(Error::DISK_FULL)
+        (self.lacks_disk && spec.op != Op::Once && spec.may_add(args)).then_some(Error::DISK_FULL)
     }
 
     /// The leader's error for a request that may find no room, if the log's version has no trials.
@@ -81,5 +82,5 @@ fn needs_room(spec: &Spec, args: &[&[u8]]) -> bool {
         spec.needs_memory(args)
     };
     needs_memory(spec, args)
-        || spec.command == Command::Exec && commands(args).any(|(spec, args)| needs_memory(spec, split_prefix(&args).1))
+        || spec.op == Op::Exec && commands(args).any(|(spec, args)| needs_memory(spec, split_prefix(&args).1))
 }

@@ -21,7 +21,8 @@ use serde::{Deserialize, Serialize};
 
 use super::glob;
 use super::keyspace::commands::sorting;
-use super::table::{Command, Spec, Tag, look_up};
+use super::op::Op;
+use super::table::{Spec, look_up};
 
 pub(crate) use super::specs::{Access, CATEGORIES};
 pub(crate) use denial::Denial;
@@ -81,23 +82,23 @@ impl Rights {
         if !self.may_run(spec) {
             return Err(Denial::Command(spec.name));
         }
-        match (spec.command, args) {
-            (Command::Once, [_, token, ..]) if self.user == DEFAULT_USER && token.starts_with(TOKEN_PREFIX) => {
+        match (spec.op, args) {
+            (Op::Once, [_, token, ..]) if self.user == DEFAULT_USER && token.starts_with(TOKEN_PREFIX) => {
                 Err(Denial::Key(token))
             }
             // The leader may run a later release, and know a command that this member cannot check.
-            (Command::Once, [_, _, _, ..]) => match look_up(&args[2..]) {
-                Ok(inner) if inner.command != Command::Once => self.check(inner, &args[2..]),
+            (Op::Once, [_, _, _, ..]) => match look_up(&args[2..]) {
+                Ok(inner) if inner.op != Op::Once => self.check(inner, &args[2..]),
                 _ => Err(Denial::Command(spec.name)),
             },
             // An added member would be sent the members' password.
-            (Command::LeasekvMember, [_, request, ..]) if request != b"LIST" => Err(Denial::Command(spec.name)),
-            (Command::LeasekvDump, _) if !self.has_all_keys(Access::READ) => Err(Denial::Key(b"*")),
-            (Command::Publish | Command::Spublish, [_, _, ..]) => self.check_channels(&args[1..2], matches),
-            (Command::Subscribe | Command::Ssubscribe, _) => self.check_channels(&args[1..], matches),
-            (Command::Psubscribe, _) => self.check_channels(&args[1..], |own, wanted| own.as_bytes() == wanted),
-            (Command::Sunsubscribe, _) => Ok(()),
-            (Command::Sort, _) if !self.has_all_keys(Access::READ) => {
+            (Op::LeasekvMember, [_, request, ..]) if request != b"LIST" => Err(Denial::Command(spec.name)),
+            (Op::LeasekvDump, _) if !self.has_all_keys(Access::READ) => Err(Denial::Key(b"*")),
+            (Op::Publish | Op::Spublish, [_, _, ..]) => self.check_channels(&args[1..2], matches),
+            (Op::Subscribe | Op::Ssubscribe, _) => self.check_channels(&args[1..], matches),
+            (Op::Psubscribe, _) => self.check_channels(&args[1..], |own, wanted| own.as_bytes() == wanted),
+            (Op::Sunsubscribe, _) => Ok(()),
+            (Op::Sort, _) if !self.has_all_keys(Access::READ) => {
                 self.check_keys(spec, args)?;
                 sorting::option_with_pattern(args).map_or(Ok(()), |option| Err(Denial::SortOption(option)))
             }
@@ -147,12 +148,12 @@ fn needed_access(spec: &Spec, args: &[&[u8]]) -> [Access; 2] {
     let has_option = |first: usize, options: [&str; 2]| {
         args.iter().skip(first).any(|word| options.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes())))
     };
-    match spec.command {
-        Command::Set if !has_option(3, ["get", "ifeq"]) => [Access::WRITE; 2],
-        Command::Bitfield if !has_option(2, ["set", "incrby"]) => [Access::READ; 2],
-        Command::Sort => [Access::READ, Access::WRITE],
+    match spec.op {
+        Op::Set if !has_option(3, ["get", "ifeq"]) => [Access::WRITE; 2],
+        Op::Bitfield if !has_option(2, ["set", "incrby"]) => [Access::READ; 2],
+        Op::Sort => [Access::READ, Access::WRITE],
         // Its reply confirms a guess of the value.
-        _ if spec.tag == Tag::Delifeq => [Access::ALL; 2],
+        Op::Delifeq => [Access::ALL; 2],
         _ => spec.properties.key_access,
     }
 }

@@ -12,8 +12,9 @@ use super::sha1;
 use crate::redis::LogVersion;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::streams::reading::XreadArgs;
+use crate::redis::op::Op;
 use crate::redis::reply::{Protocol, Reply};
-use crate::redis::table::{Command, Kind, Spec, Tag, find, look_up};
+use crate::redis::table::{Kind, Spec, find, look_up};
 
 /// `redis.log` cuts longer messages, as Redis does.
 const MAX_LOGGED_BYTES: usize = 1024;
@@ -173,14 +174,22 @@ fn find_for(host: &Host, name: &[u8]) -> Option<&'static Spec> {
 /// Whether a script can see a command. Those in old log entries see only the commands of their time, because they may
 /// have stored the error for an unknown one.
 fn exists_for(host: &Host, spec: &Spec) -> bool {
-    use Command::*;
-    let is_newer = !spec.predates_trials() && spec.command != FunctionFlush
-        || matches!(spec.command, LeasekvDump | LeasekvMember | Help | ClientKill | Wait | Waitaof | Slowlog | Latency)
-        || matches!(spec.command, Ssubscribe | Sunsubscribe | PubsubShardchannels | PubsubShardnumsub)
-        || spec.tag.is_about_tracking()
-        || matches!(spec.tag, Tag::ClientReply | Tag::Monitor)
-        || matches!(spec.tag, Tag::Acl | Tag::AclCat | Tag::AclDryrun | Tag::AclUsers | Tag::AclWhoami);
-    !(is_newer && host.is_legacy())
+    !(is_newer_than_legacy(spec) && host.is_legacy())
+}
+
+/// Whether a command came after the legacy interpreter. Most commands about the server have the first log version,
+/// whatever their age, so they are listed here.
+fn is_newer_than_legacy(spec: &Spec) -> bool {
+    use Op::*;
+    match spec.op {
+        FunctionFlush => false,
+        Acl | AclCat | AclDryrun | AclUsers | AclWhoami => true,
+        ClientCaching | ClientGetredir | ClientKill | ClientReply | ClientTracking | ClientTrackinginfo => true,
+        Help | Latency | LeasekvDump | LeasekvMember | Monitor | Wait | Waitaof => true,
+        PubsubShardchannels | PubsubShardnumsub | Ssubscribe | Sunsubscribe => true,
+        Slowlog | SlowlogGet | SlowlogLen | SlowlogReset => true,
+        _ => !spec.predates_trials(),
+    }
 }
 
 /// Looks up the command that a script calls. Fails if the call is invalid, or not allowed for this script.
@@ -198,14 +207,15 @@ fn allowed_command(args: &[&[u8]], is_readonly: bool, host: &Host) -> std::resul
         }
     })?;
     let is_allowed = match spec.kind {
-        Kind::Connection => match spec.command {
-            Command::Ping | Command::Echo | Command::Time => true,
-            Command::Select | Command::Info | Command::Help | Command::Slowlog => !host.is_legacy(),
+        Kind::Connection => match spec.op {
+            Op::Ping | Op::Echo | Op::Time => true,
+            Op::Select | Op::Info | Op::Help => !host.is_legacy(),
+            Op::SlowlogGet | Op::SlowlogLen | Op::SlowlogReset => !host.is_legacy(),
             _ => false,
         },
         // As in a transaction, it does not wait.
         _ if spec.may_block() && version.has_options_of_7_4() => true,
-        Kind::Read | Kind::Write => spec.command != Command::Once && !spec.properties.is_barred_from_scripts,
+        Kind::Read | Kind::Write => spec.op != Op::Once && !spec.properties.is_barred_from_scripts,
     };
     match is_allowed {
         false => Err("ERR This Redis command is not allowed from script"),
@@ -289,13 +299,13 @@ impl Rules {
                 let problem = b" command is not allowed with BLOCK option from scripts";
                 reply.error(&Error::new([b"ERR ", words[0], problem].concat()));
             }
-            Ok(spec) => match (spec.command, words) {
-                (Command::Ping, [_]) => reply.simple("PONG"),
-                (Command::Ping | Command::Echo, [_, text]) => reply.bulk(text),
-                (Command::Ping, _) => {
+            Ok(spec) => match (spec.op, words) {
+                (Op::Ping, [_]) => reply.simple("PONG"),
+                (Op::Ping | Op::Echo, [_, text]) => reply.bulk(text),
+                (Op::Ping, _) => {
                     reply.error(&Error::constant("ERR Wrong number of args calling Redis command from script"))
                 }
-                (Command::Time, _) => {
+                (Op::Time, _) => {
                     reply.array(2);
                     reply.bulk((self.unix_ms / 1000).to_string().as_bytes());
                     reply.bulk((self.unix_ms % 1000 * 1000).to_string().as_bytes());
@@ -304,5 +314,17 @@ impl Rules {
             },
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::table::all;
+
+    #[test]
+    fn legacy_scripts_see_no_new_command() {
+        let seen = all().iter().filter(|spec| !is_newer_than_legacy(spec)).count();
+        assert_eq!(seen, 233, "give a new command a log version, or list it in `is_newer_than_legacy`");
     }
 }

@@ -2,7 +2,7 @@
 
 use super::special;
 use crate::redis::keyspace::clock::OUTCOME_VERSION;
-use crate::redis::table::Command::*;
+use crate::redis::op::Op::*;
 use crate::redis::table::Kind::{Connection, Write};
 use crate::redis::table::Spec;
 

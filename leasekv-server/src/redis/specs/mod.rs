@@ -12,9 +12,9 @@ use properties::derived;
 
 use super::keyspace::clock::{FIRST_VERSION, OUTCOME_VERSION, TYPES_VERSION};
 use super::keyspace::{ReadHandler, WriteHandler};
-use super::table::Command::*;
+use super::op::Op::{self, *};
 use super::table::Kind::{Connection, Read, Write};
-use super::table::{Command, Handler, Kind, Spec, Tag};
+use super::table::{Command, Handler, Kind, Spec};
 
 /// The [number](Spec::number) of a command that is not in the table.
 pub(super) const UNCOUNTED: u16 = u16::MAX;
@@ -23,13 +23,13 @@ pub(super) const UNCOUNTED: u16 = u16::MAX;
 const REDIS_7_4_VERSION: u32 = super::LogVersion::REDIS_7_4.number();
 
 /// A template for the `Spec` of a command without a handler function. The keyspace or the server runs such a command in
-/// a `match` on `Command`.
-const fn special(command: Command, kind: Kind) -> Spec {
+/// a `match` on `Op`.
+const fn special(op: Op, kind: Kind) -> Spec {
     let version = match kind {
         Connection => FIRST_VERSION,
         Read | Write => TYPES_VERSION,
     };
-    Spec { command, kind, version, tips: "", ..EXEC }
+    Spec { op, kind, version, tips: "", ..EXEC }
 }
 
 /// A template for the `Spec` of a read command. `function` implements the command.
@@ -45,11 +45,11 @@ const fn write(function: WriteHandler) -> Spec {
 /// The `EXEC` command that a client sends to run its transaction.
 const EXEC: Spec = Spec {
     name: "exec",
-    command: Exec,
+    op: Exec,
+    command: Command::Plain,
     kind: Connection,
     handler: Handler::Special,
     number: UNCOUNTED,
-    tag: Tag::None,
     is_always_costly: false,
     properties: Properties::NONE,
     version: 2,
@@ -68,11 +68,11 @@ const EXEC: Spec = Spec {
 /// The `WATCH` command that a client sends before a transaction.
 const WATCH: Spec = Spec {
     name: "watch",
-    command: Watch,
+    op: Watch,
+    command: Command::Plain,
     kind: Connection,
     handler: Handler::Special,
     number: UNCOUNTED,
-    tag: Tag::None,
     is_always_costly: false,
     properties: Properties::NONE,
     version: 2,
@@ -115,8 +115,8 @@ pub(crate) static EMPTY_FUNCTION_FLUSH: Spec =
 
 /// A template for a write that only the server can put into the log. It is not in [`SPECS`], so no client or script can
 /// name it.
-const fn internal(name: &'static str, command: Command, arity: i8) -> Spec {
-    derived(Spec { name, arity, version: OUTCOME_VERSION, ..special(command, Write) })
+const fn internal(name: &'static str, op: Op, arity: i8) -> Spec {
+    derived(Spec { name, arity, version: OUTCOME_VERSION, ..special(op, Write) })
 }
 
 /// `!token TOKEN REPLY` stores the reply to a `ONCE` request.
@@ -126,16 +126,15 @@ pub(super) static KEEP_SCRIPT: Spec = internal("!script", KeepScript, 3);
 /// `!noscripts` makes all members forget all scripts.
 pub(super) static FORGET_SCRIPTS: Spec = internal("!noscripts", ForgetScripts, 1);
 /// `!library NAME TEXT …` adds or replaces a [library](super::script::Library::encode).
-pub(super) static KEEP_LIBRARY: Spec =
-    Spec { tag: Tag::KeepLibrary, version: REDIS_7_4_VERSION, ..internal("!library", Plain, -3) };
+pub(super) static KEEP_LIBRARY: Spec = Spec { version: REDIS_7_4_VERSION, ..internal("!library", KeepLibrary, -3) };
 /// `!nolibrary [NAME]` deletes one library, or all.
 pub(super) static FORGET_LIBRARIES: Spec =
-    Spec { tag: Tag::ForgetLibraries, version: REDIS_7_4_VERSION, ..internal("!nolibrary", Plain, -1) };
+    Spec { version: REDIS_7_4_VERSION, ..internal("!nolibrary", ForgetLibraries, -1) };
 /// `!events LETTERS` is what `CONFIG SET notify-keyspace-events LETTERS` becomes in the log.
 pub static SET_EVENTS: Spec = internal("!events", SetEvents, 2);
 /// `!place TICKET COUNT` and `!reply TICKET REPLY` are [marks](super::marks).
-pub(super) static MARK_PLACE: Spec = Spec { tag: Tag::MarkPlace, ..internal("!place", Plain, 3) };
-pub(super) static MARK_REPLY: Spec = Spec { tag: Tag::MarkReply, ..internal("!reply", Plain, 3) };
+pub(super) static MARK_PLACE: Spec = internal("!place", MarkPlace, 3);
+pub(super) static MARK_REPLY: Spec = internal("!reply", MarkReply, 3);
 
 /// All commands and subcommands. Subcommands have names such as `client|list`.
 pub(super) static SPECS: &[Spec] = ALL;

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::redis::op::Op;
 use crate::redis::table::{Command, Spec};
 
 /// Redis' categories of commands. Members send each other positions in this list, so new ones go at its end.
@@ -114,14 +115,14 @@ impl Properties {
     }
 }
 
-/// Returns `spec` with the properties that its texts state.
+/// Returns `spec` with the properties that its texts state, and with the public `command` for its `op`.
 pub(super) const fn derived(spec: Spec) -> Spec {
     let mut properties = Properties::of(spec.flags, spec.categories, spec.key_flags, spec.group, spec.syntax);
     // The texts are those of Redis 7.0, but rights follow 7.4.
-    if matches!(spec.command, Command::Wait | Command::Waitaof) {
+    if matches!(spec.op, Op::Wait | Op::Waitaof) {
         properties.categories |= category_bits("blocking");
     }
-    Spec { properties, ..spec }
+    Spec { properties, command: Command::of(spec.op), ..spec }
 }
 
 const fn key_access(key_flags: &str) -> [Access; 2] {

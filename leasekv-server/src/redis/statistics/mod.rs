@@ -18,9 +18,10 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use super::database::split_prefix;
+use super::op::Op;
 use super::request_limits::Stopwatch;
 use super::specs::SPECS;
-use super::table::{Command, Spec, find, look_up};
+use super::table::{Spec, find, look_up};
 use audit::Audit;
 
 pub use histogram::Histogram;
@@ -277,7 +278,7 @@ impl Statistics {
         longest.set(longest.get().max(ns));
         let mut slow_log = self.slow_log();
         // The work of these commands does not depend on the size of a collection.
-        let is_cheap = spec.properties.is_fast && spec.arity > 0 || spec.command == Command::Set;
+        let is_cheap = spec.properties.is_fast && spec.arity > 0 || spec.op == Op::Set;
         let may_sample = is_cheap
             && histogram.count() >= TIMED_CALLS
             && slow_log.threshold.is_none_or(|it| it >= MIN_SAMPLING_THRESHOLD);
@@ -294,8 +295,8 @@ impl Statistics {
 
 /// Replaces a command such as `XINFO` by the subcommand in `args`, which has no prefix.
 pub(crate) fn resolved<'s>(spec: &'s Spec, args: &[&[u8]]) -> &'s Spec {
-    match spec.command {
-        Command::Container | Command::Script => look_up(args).unwrap_or(spec),
+    match spec.op {
+        Op::Container | Op::Script => look_up(args).unwrap_or(spec),
         _ => spec,
     }
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::number::integer;
+use crate::redis::op::Op;
 use crate::redis::reply::Reply;
-use crate::redis::table::{Command, Kind, Spec, Tag, find};
+use crate::redis::table::{Kind, Spec, find};
 use crate::redis::transaction::commands;
 
 /// An entry has at most this many words of a request, and this many bytes of each word, as in Redis.
@@ -104,9 +105,9 @@ impl SlowLog {
     pub(crate) fn answer_for(&mut self, is_operator: bool, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         let is_visible = |entry: &&Entry| is_operator || entry.is_public;
         let visible = self.entries.iter().filter(is_visible);
-        match (spec.tag, &args[2..]) {
-            (Tag::SlowlogLen, _) => reply.count(visible.count()),
-            (Tag::SlowlogReset, _) => {
+        match (spec.op, &args[2..]) {
+            (Op::SlowlogLen, _) => reply.count(visible.count()),
+            (Op::SlowlogReset, _) => {
                 self.entries.retain(|entry| !is_visible(&entry));
                 reply.ok();
             }
@@ -137,15 +138,15 @@ impl SlowLog {
 
 /// The words to show for a request. For a transaction, these are `exec` and the words of its commands.
 fn words(spec: &Spec, args: &[&[u8]]) -> Vec<Vec<u8>> {
-    match spec.command {
-        Command::Exec => {
+    match spec.op {
+        Op::Exec => {
             // Leave out the commands that the server has replaced by their replies.
-            let sent = commands(args).filter(|(spec, args)| spec.command != Command::Echo || args.len() == 2);
+            let sent = commands(args).filter(|(spec, args)| spec.op != Op::Echo || args.len() == 2);
             let inner = sent.flat_map(|(_, args)| split_prefix(&args).1.to_vec());
             shortened(args[..1].iter().copied().chain(inner))
         }
         // The last word is the watch's ID.
-        Command::Watch => shortened(args[..args.len() - 1].iter().copied()),
+        Op::Watch => shortened(args[..args.len() - 1].iter().copied()),
         _ => shortened((0..args.len()).map(|at| if is_secret(spec, args, at) { b"(redacted)" } else { args[at] })),
     }
 }
@@ -154,12 +155,12 @@ fn words(spec: &Spec, args: &[&[u8]]) -> Vec<Vec<u8>> {
 pub(crate) fn is_secret(spec: &Spec, args: &[&[u8]], at: usize) -> bool {
     let follows =
         |distance: usize, word: &str| at > distance && args[at - distance].eq_ignore_ascii_case(word.as_bytes());
-    match spec.command {
-        Command::Auth => at > 0,
+    match spec.op {
+        Op::Auth => at > 0,
         // What `ONCE` refuses may be anything.
-        Command::Once => at > 2 && find(args[2]).is_none_or(|it| it.kind != Kind::Write || it.command == Command::Once),
-        Command::Hello => follows(1, "auth") || follows(2, "auth"),
-        Command::ConfigSet => SECRET_SETTINGS.iter().any(|name| follows(1, name)),
+        Op::Once => at > 2 && find(args[2]).is_none_or(|it| it.kind != Kind::Write || it.op == Op::Once),
+        Op::Hello => follows(1, "auth") || follows(2, "auth"),
+        Op::ConfigSet => SECRET_SETTINGS.iter().any(|name| follows(1, name)),
         _ => false,
     }
 }

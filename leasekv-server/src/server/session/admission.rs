@@ -16,9 +16,9 @@ use crate::member::forwarding::Availability;
 use crate::member::peers::split_brain::Standing;
 use crate::member::{ConnectionId, REPLY_BYTES_PER_TURN, SHORT_REPLY_BYTES};
 use crate::redis::database::with_prefix;
+use crate::redis::op::Op;
 use crate::redis::rights::Denial;
-use crate::redis::table::Tag;
-use crate::redis::{self, Command, Error, Kind, Spec};
+use crate::redis::{self, Error, Kind, Spec};
 use leasekv::consensus::Time;
 
 /// The server pauses reading from a client that has this many requests in flight. Requests from all clients are batched
@@ -137,7 +137,7 @@ pub(super) fn decide<'a>(
         // The right to `EVALSHA` is not that to `EVAL`, which may have replaced it.
         let spec = if std::ptr::eq(sent, request.args) { spec } else { redis::look_up(sent).unwrap_or(spec) };
         if let Err(denial) = user.rights.check(spec, sent) {
-            let mistake = if spec.command == Command::Once { redis::look_up(&sent[2..]).err() } else { None };
+            let mistake = if spec.op == Op::Once { redis::look_up(&sent[2..]).err() } else { None };
             return Decision::Refuse(
                 mistake.map_or_else(|| Refusal::Denied(denial, denial.error(&user.rights)), Refusal::Invalid),
             );
@@ -207,7 +207,7 @@ fn long_reply_bytes(client: &Client, args: &[&[u8]], shared: &Shared) -> Option<
     let spec = redis::look_up(args).ok().filter(|_| client.is_authenticated)?;
     let keyspace = shared.keyspace();
     let bytes = match &client.transaction {
-        Some(transaction) if spec.command == Command::Exec => {
+        Some(transaction) if spec.op == Op::Exec => {
             let (spec, args) = transaction.request(&[]).ok()?;
             keyspace.reply_bytes(spec, &args)
         }
@@ -222,11 +222,12 @@ fn long_reply_bytes(client: &Client, args: &[&[u8]], shared: &Shared) -> Option<
 /// Whether this command about the server or the connection must wait for the connection's earlier reads and writes.
 /// Either it must see their effects, or they and the messages that they publish must not see its own.
 fn follows_earlier_requests(spec: &Spec, client: &Client) -> bool {
-    use Command::{Auth, ClientKill, ConfigResetstat, ConfigSet, Hello, Info, Latency, Ping, Reset, Shutdown, Slowlog};
-    match spec.command {
-        Auth | ClientKill | ConfigResetstat | ConfigSet | Hello | Info | Latency | Reset | Shutdown | Slowlog => true,
+    use Op::*;
+    match spec.op {
+        Auth | ClientKill | ClientTracking | ConfigResetstat | ConfigSet | Hello | Info | Latency => true,
+        Monitor | Reset | Shutdown | SlowlogGet | SlowlogLen | SlowlogReset => true,
         Ping => client.subscriptions.count() > 0,
-        command => channels::changes_subscriptions(command) || matches!(spec.tag, Tag::ClientTracking | Tag::Monitor),
+        op => channels::changes_subscriptions(op),
     }
 }
 

@@ -9,7 +9,8 @@ use std::time::Duration;
 use super::client::Client;
 use super::connections::{Connection, Place, Remote};
 use super::shared::Shared;
-use crate::redis::{self, Command};
+use crate::redis;
+use crate::redis::op::Op;
 use leasekv::consensus::Time;
 
 /// How long a connection keeps a place that another one needs: if it has sent nothing, if it has sent something, and
@@ -47,14 +48,12 @@ pub(super) fn count_as_client(id: u64, shared: &mut Shared) -> bool {
 
 /// Whether a client in an operator's place may send this request. Any other needs a client's place.
 pub(super) fn is_for_operators(args: &[&[u8]]) -> bool {
-    use Command::{Auth, ClientKill, ClientList, Info, Latency, Ping, Quit, SentinelFailover, Shutdown, Slowlog};
+    use Op::*;
     // The tools begin with `AUTH` or `PING`.
-    redis::look_up(args).is_ok_and(|spec| {
-        is_of_tool(spec.name)
-            || matches!(
-                spec.command,
-                Auth | ClientKill | ClientList | Info | Latency | Ping | Quit | SentinelFailover | Shutdown | Slowlog
-            )
+    redis::look_up(args).is_ok_and(|spec| match spec.op {
+        Auth | ClientKill | ClientList | Info | Latency | Ping | Quit | SentinelFailover | Shutdown => true,
+        SlowlogGet | SlowlogLen | SlowlogReset => true,
+        _ => is_of_tool(spec.name),
     })
 }
 

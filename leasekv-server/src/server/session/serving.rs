@@ -11,7 +11,7 @@ use super::connections::{Connection, Remote};
 use super::shared::Shared;
 use super::{greeting, look_ahead, places};
 use crate::member::ConnectionId;
-use crate::redis::table::Tag;
+use crate::redis::op::Op;
 use crate::redis::{self, Error, Limits};
 use leasekv::consensus::Time;
 
@@ -185,8 +185,7 @@ fn refuse(
             shared.statistics().note_rejected(request.sent, NO_ROOM.text());
             let limit = shared.settings.max_buffer_bytes;
             // A client that has switched its replies off would miscount all later ones.
-            match caller.client.reply_mode.is_silent()
-                || request.spec.as_ref().is_ok_and(|it| it.tag == Tag::ClientReply)
+            match caller.client.reply_mode.is_silent() || request.spec.as_ref().is_ok_and(|it| it.op == Op::ClientReply)
             {
                 true => caller.client.note_unseen_refusal(no_room(limit).to_string().as_bytes()),
                 false => caller.client.refuse_at(limit),

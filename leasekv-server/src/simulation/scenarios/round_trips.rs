@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::reads::set_round_trip;
-use crate::redis::table::{Tag, all};
-use crate::redis::{Command, Kind, look_up};
+use crate::redis::op::Op;
+use crate::redis::table::all;
+use crate::redis::{Kind, look_up};
 use crate::simulation::SECOND;
 use crate::simulation::clients::connection::{ConnectionId, Request, request, words};
 use crate::simulation::clients::direct::quiet_world;
@@ -111,7 +112,7 @@ fn a_pipeline_of_20_takes_as_long_as_its_slowest_request() {
         for line in lines {
             let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
             let spec = look_up(&args).expect("a command");
-            let is_read = spec.kind == Kind::Read && spec.command != Command::Script;
+            let is_read = spec.kind == Kind::Read && spec.op != Op::Script;
             let (sample, write) = (words(&line), words("set other 1"));
             for (hops, client) in (0..).zip(clients) {
                 let alone = (vec![sample.clone(); 20], hops + u8::from(!is_read || has_quorum_reads));
@@ -123,7 +124,7 @@ fn a_pipeline_of_20_takes_as_long_as_its_slowest_request() {
                     round_trips(&mut world, client, std::slice::from_ref(&write));
                     let took = round_trips(&mut world, client, &requests);
                     // The times in these replies need a new entry, also for a single request.
-                    let needs_entry = requests.len() == 20 && matches!(spec.tag, Tag::Xpending | Tag::XinfoConsumers);
+                    let needs_entry = requests.len() == 20 && matches!(spec.op, Op::Xpending | Op::XinfoConsumers);
                     if took > f64::from(wanted + u8::from(needs_entry) * (hops + 1)) + 0.7 {
                         let count = requests.len();
                         failures.push(format!("{line}: {took:.1} for {count}, {hops} hops, quorum {has_quorum_reads}"));

@@ -7,17 +7,18 @@ use serde::{Deserialize, Serialize};
 use crate::member::clients::replies::Key;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::observing::Calls;
+use crate::redis::op::Op;
 use crate::redis::reply::Shape;
 use crate::redis::statistics::resolved;
 use crate::redis::transaction::commands;
-use crate::redis::{Args, Command, Kind, Spec};
+use crate::redis::{Args, Kind, Spec};
 use leasekv::consensus::bytes;
 
 /// Whether a request with this reply may have read anything.
 pub(super) fn has_run(spec: &Spec, reply: &[u8]) -> bool {
-    match spec.command {
-        Command::Exec => Shape::of(reply) == Shape::Array,
-        Command::Evalsha | Command::EvalshaRo => !reply.starts_with(b"-NOSCRIPT"),
+    match spec.op {
+        Op::Exec => Shape::of(reply) == Shape::Array,
+        Op::Evalsha | Op::EvalshaRo | Op::Fcall | Op::FcallRo => !reply.starts_with(b"-NOSCRIPT"),
         _ => true,
     }
 }
@@ -89,8 +90,8 @@ impl Footprint {
         accesses: Option<&Accesses>,
         is_changed: impl Fn(&[u8]) -> bool,
     ) -> Footprint {
-        let all: Vec<(&Spec, Args<'_>)> = match spec.command {
-            Command::Exec => commands(split_prefix(args).1).collect(),
+        let all: Vec<(&Spec, Args<'_>)> = match spec.op {
+            Op::Exec => commands(split_prefix(args).1).collect(),
             _ => vec![(spec, args.into())],
         };
         let scripts: Vec<usize> = (0..all.len()).filter(|at| all[*at].0.is_script(&all[*at].1)).collect();

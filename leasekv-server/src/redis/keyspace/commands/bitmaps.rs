@@ -11,8 +11,9 @@ use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::item::Item;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number;
+use crate::redis::op::Op;
 use crate::redis::reply::Reply;
-use crate::redis::table::{Command, Spec};
+use crate::redis::table::Spec;
 use crate::trie::Position;
 
 /// An integer inside a string.
@@ -124,9 +125,9 @@ fn pad(items: &mut Items, key: &[u8], len: usize) -> Result<(Position, bool), Er
 
 /// The length to which SETBIT or BITFIELD pads its string, in bytes; 0 for all other requests.
 pub(crate) fn padded_len(spec: &Spec, args: &[&[u8]]) -> usize {
-    match (spec.command, args) {
-        (Command::Setbit, [_, _, offset, _]) => Field::single_bit(offset).map_or(0, |field| field.bytes().end),
-        (Command::Bitfield, [_, _, words @ ..]) => steps(words).map_or(0, |steps| written_len(&steps)),
+    match (spec.op, args) {
+        (Op::Setbit, [_, _, offset, _]) => Field::single_bit(offset).map_or(0, |field| field.bytes().end),
+        (Op::Bitfield, [_, _, words @ ..]) => steps(words).map_or(0, |steps| written_len(&steps)),
         _ => 0,
     }
 }

@@ -7,8 +7,9 @@ use crate::redis::keyspace::storage::clock::Clock;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::integer;
+use crate::redis::op::Op;
 use crate::redis::reply::Reply;
-use crate::redis::table::{Command, Spec};
+use crate::redis::table::Spec;
 use crate::trie::Position;
 
 /// The unit of an expiry time in a request.
@@ -72,11 +73,11 @@ impl FarExpiry {
     pub(crate) fn of(spec: &Spec, args: &[&[u8]]) -> Option<FarExpiry> {
         let unit_ms = |word: &[u8]| if is(word, "pxat") { Some(1) } else { is(word, "exat").then_some(1000) };
         let last_option_from = |first| (first..args.len()).rev().find_map(|at| Some((at + 1, unit_ms(args[at])?)));
-        let (at, unit_ms) = match spec.command {
-            Command::Pexpireat => (2, 1),
-            Command::Expireat => (2, 1000),
-            Command::Set => last_option_from(3)?,
-            Command::Getex => last_option_from(2)?,
+        let (at, unit_ms) = match spec.op {
+            Op::Pexpireat => (2, 1),
+            Op::Expireat => (2, 1000),
+            Op::Set => last_option_from(3)?,
+            Op::Getex => last_option_from(2)?,
             _ => return None,
         };
         let number = integer(args.get(at)?)?;
@@ -137,10 +138,10 @@ impl Conditions {
 /// Runs EXPIRE, PEXPIRE, EXPIREAT or PEXPIREAT. If the new expiry time is in the past, the key is deleted.
 pub(in crate::redis::keyspace) fn expire(items: &mut Items, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let conditions = conditions(&args[3..])?;
-    let unit = match spec.command {
-        Command::Expire => Unit::Seconds,
-        Command::Pexpire => Unit::Ms,
-        Command::Expireat => Unit::UnixSeconds,
+    let unit = match spec.op {
+        Op::Expire => Unit::Seconds,
+        Op::Pexpire => Unit::Ms,
+        Op::Expireat => Unit::UnixSeconds,
         _ => Unit::UnixMs,
     };
     let expiry_ms = Expiry { unit, number: args[2] }.ms(items.clock, spec.name)?;
@@ -195,14 +196,14 @@ pub(in crate::redis::keyspace) fn ttl(
         None => -2,
         Some(None) => -1,
         Some(Some(expiry_ms)) => {
-            let ms = match spec.command {
-                Command::Ttl | Command::Pttl => expiry_ms.saturating_sub(now_ms) as i64,
+            let ms = match spec.op {
+                Op::Ttl | Op::Pttl => expiry_ms.saturating_sub(now_ms) as i64,
                 // Scripts in earlier entries may have stored the overflowed number.
                 _ if !items.clock.log_version().has_capped_expiry_times() => items.clock.to_unix_ms(expiry_ms) as i64,
                 _ => i64::try_from(items.clock.to_unix_ms(expiry_ms)).unwrap_or(i64::MAX),
             };
-            match spec.command {
-                Command::Ttl | Command::Expiretime => ms.saturating_add(500) / 1000,
+            match spec.op {
+                Op::Ttl | Op::Expiretime => ms.saturating_add(500) / 1000,
                 _ => ms,
             }
         }

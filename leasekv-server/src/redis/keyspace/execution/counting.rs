@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::storage::items::Items;
+use crate::redis::op::Op;
 use crate::redis::specs::UNCOUNTED;
 use crate::redis::statistics::Statistics;
-use crate::redis::table::{Command, Spec};
+use crate::redis::table::Spec;
 
 impl Keyspace {
     pub fn statistics(&self) -> &Arc<Statistics> {
@@ -30,10 +31,10 @@ impl Keyspace {
     #[inline]
     pub(super) fn count_lookups(&self, items: &Items, spec: &Spec, args: &[&[u8]], missed_before: u64) {
         let missed = items.activity.missed.get().wrapping_sub(missed_before);
-        let (keys, misses) = match (spec.keys, spec.command) {
+        let (keys, misses) = match (spec.keys, spec.op) {
             _ if spec.number == UNCOUNTED => return,
             ((1, 1, _), _) => (1, missed.min(1)),
-            (_, Command::Mget) => (args.len() as u64 - 1, missed),
+            (_, Op::Mget) => (args.len() as u64 - 1, missed),
             _ => (spec.keys(args))
                 .fold((0, 0), |(keys, misses), key| (keys + 1, misses + u64::from(items.get(key).is_none()))),
         };

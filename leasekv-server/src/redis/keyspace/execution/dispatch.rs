@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use siphasher::sip::SipHasher13;
 
 use super::scripts::NO_SCRIPT;
-use super::transactions;
+use super::{functions, transactions};
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
@@ -15,11 +15,14 @@ use crate::redis::keyspace::limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES, Outcome, 
 use crate::redis::keyspace::observing::Flush;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::keyspace::storage::known_scripts::{KnownScripts, Origin};
+use crate::redis::keyspace::storage::libraries::Libraries;
 use crate::redis::keyspace::storage::{events, watched};
+use crate::redis::op::{Op, handler_ops, internal_ops, mixed_ops, read_ops, server_ops, write_ops};
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::request_limits::Guard;
 use crate::redis::rights::Requester;
-use crate::redis::table::{Command, Handler, Kind, Spec, Tag, look_up};
+use crate::redis::script::Library;
+use crate::redis::table::{Handler, Kind, Spec, look_up};
 use crate::redis::transaction::commands;
 
 /// Before each write command, up to this many expired keys are removed, so that cleanup keeps pace with the writes.
@@ -38,14 +41,12 @@ impl Keyspace {
     /// From log version 5 on, entries have no scripts and no transactions with commands. A caller without a log can
     /// still pass them. They then run under the [limits](Self::set_limits).
     pub fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
-        let has_inner = matches!(spec.command, Command::Eval | Command::Evalsha | Command::Exec | Command::Once);
+        let has_inner = matches!(spec.op, Op::Eval | Op::Evalsha | Op::Fcall | Op::Exec | Op::Once);
         let is_script_or_transaction = || {
             let (inner, _) = spec.inner(split_prefix(args).1);
             // An earlier release may have logged a `ONCE` with a command that it does not know.
             let is_known = inner.exists_in(self.clock().log_version());
-            matches!(inner.command, Command::Eval | Command::Evalsha | Command::Exec)
-                && is_known
-                && spec.is_costly(args)
+            matches!(inner.op, Op::Eval | Op::Evalsha | Op::Fcall | Op::Exec) && is_known && spec.is_costly(args)
         };
         let is_unlogged = has_inner && self.clock().log_version().has_trials() && is_script_or_transaction();
         match is_unlogged || spec.changes_libraries() {
@@ -65,8 +66,8 @@ impl Keyspace {
             Kind::Write => self.change(|keyspace| {
                 let (database, args) = split_prefix(args);
                 keyspace.begin_write(database);
-                let outcome = |reply: &mut Reply| match spec.command {
-                    Command::Once => keyspace.once(database, args, reply),
+                let outcome = |reply: &mut Reply| match spec.op {
+                    Op::Once => keyspace.once(database, args, reply),
                     _ => keyspace.run_write(database, spec, args, reply),
                 };
                 run_or_reply_error(outcome, reply);
@@ -90,28 +91,34 @@ impl Keyspace {
 
     /// Runs one of the writes that no client can name. Those that a trial adds have no reply.
     fn write_internal(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
-        match (spec.command, args) {
-            (Command::SetEvents, [_, letters]) => match events::Setting::parse(letters) {
+        match (spec.op, args) {
+            (Op::SetEvents, [_, letters]) => match events::Setting::parse(letters) {
                 Ok(setting) => {
                     self.replicated.databases.set_event_setting(setting);
                     reply.ok();
                 }
                 Err(error) => reply.error(&error),
             },
-            (Command::KeepToken, [_, token, reply]) if self.replicated.tokens.reply(token).is_none() => {
+            (Op::KeepToken, [_, token, reply]) if self.replicated.tokens.reply(token).is_none() => {
                 self.replicated.tokens.add(token, reply);
             }
-            (Command::KeepScript, [_, origin, text]) => {
+            (Op::KeepScript, [_, origin, text]) => {
                 if let Some(origin) = Origin::from_name(origin) {
                     self.replicated.scripts.add(text, origin);
                 }
             }
-            _ if matches!(spec.tag, Tag::KeepLibrary | Tag::ForgetLibraries) => self.apply_to_libraries(spec, args),
-            (Command::ForgetScripts, _) => {
+            // The words are malformed, or the token is known.
+            (Op::SetEvents | Op::KeepToken | Op::KeepScript, _) => {}
+            (Op::ForgetScripts, _) => {
                 self.replicated.scripts = KnownScripts::default();
                 self.script_cache().clear();
             }
-            _ => {}
+            (Op::KeepLibrary, _) => Library::decode(args).into_iter().for_each(|it| self.replicated.libraries.add(it)),
+            (Op::ForgetLibraries, [_, name]) => self.replicated.libraries.remove(name),
+            (Op::ForgetLibraries, _) => self.replicated.libraries = Libraries::default(),
+            // Marks are for the member, and change no data.
+            (Op::MarkPlace | Op::MarkReply, _) => {}
+            (handler_ops!() | read_ops!() | write_ops!() | server_ops!() | mixed_ops!(), _) => {}
         }
     }
 
@@ -120,27 +127,25 @@ impl Keyspace {
         if args.iter().any(|arg| arg.len() > MAX_VALUE_BYTES) {
             return Err(TOO_LONG);
         }
-        if spec.is_flush() {
-            return self.flush(database, spec, args, reply);
-        }
         let items = self.replicated.databases.get_mut(database);
         if let Handler::Write(run) = spec.handler {
             return run(items, args, reply);
         }
-        match spec.command {
-            Command::Container => self.run_write(database, look_up(args)?, args, reply),
-            Command::Publish => {
+        match spec.op {
+            Op::Container => self.run_write(database, look_up(args)?, args, reply),
+            Op::Publish => {
                 reply.count(self.channels().publish(args[1], args[2]));
                 Ok(())
             }
-            Command::Spublish => {
+            Op::Spublish => {
                 reply.count(self.channels().publish_sharded(args[1], args[2]));
                 Ok(())
             }
-            Command::Copy => copying::copy(&mut self.replicated.databases, database, args, reply),
-            Command::Move => copying::move_key(self, database, args, reply),
-            Command::Watch => watched::watch(items, args, reply),
-            Command::Exec => {
+            Op::Flushall | Op::Flushdb => self.flush(database, spec, args, reply),
+            Op::Copy => copying::copy(&mut self.replicated.databases, database, args, reply),
+            Op::Move => copying::move_key(self, database, args, reply),
+            Op::Watch => watched::watch(items, args, reply),
+            Op::Exec => {
                 if !watched::check_and_unwatch(&mut self.replicated.databases, args) {
                     reply.null_array();
                     return Ok(());
@@ -148,17 +153,19 @@ impl Keyspace {
                 let statistics = Arc::clone(&self.local.statistics);
                 transactions::run(args, &statistics, reply, |spec, args, reply| self.write_as_logged(spec, args, reply))
             }
-            Command::Eval => self.eval(database, args, reply),
-            Command::Evalsha => Err(NO_SCRIPT),
-            Command::Expire | Command::Expireat | Command::Pexpire | Command::Pexpireat => {
-                expiry::expire(items, spec, args, reply)
+            Op::Eval => self.eval(database, args, reply),
+            Op::Evalsha | Op::Fcall => Err(NO_SCRIPT),
+            Op::Expire | Op::Expireat | Op::Pexpire | Op::Pexpireat => expiry::expire(items, spec, args, reply),
+            // `write` and `write_as_logged` do not pass these on.
+            Op::Once | Op::Script | Op::Function | Op::FunctionDelete | Op::FunctionFlush | Op::FunctionLoad => {
+                Err(not_a_data_command(spec))
             }
-            _ => Err(not_a_data_command(spec)),
+            handler_ops!() | read_ops!() | internal_ops!() | server_ops!() => Err(not_a_data_command(spec)),
         }
     }
 
     fn flush(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-        let (databases, is_all) = (&mut self.replicated.databases, spec.command == Command::Flushall);
+        let (databases, is_all) = (&mut self.replicated.databases, spec.op == Op::Flushall);
         let before = databases.len();
         scans::flush(databases.get_mut(database), args, reply)?;
         databases.all_mut().filter(|items| is_all && items.len() > 0).for_each(Items::clear);
@@ -184,7 +191,7 @@ impl Keyspace {
         if !spec.exists_in(self.clock().log_version()) {
             return Err(spec.too_new_error());
         }
-        if spec.kind != Kind::Write || spec.command == Command::Once {
+        if spec.kind != Kind::Write || spec.op == Op::Once {
             return Err(Error::new(format!("ERR ONCE runs writes, and '{}' is none", spec.name)));
         }
         Ok((token, spec, args))
@@ -200,7 +207,7 @@ impl Keyspace {
         }
         // `ONCE token EVALSHA …` fails with `NOSCRIPT`, and the client retries with `ONCE token EVAL …`. Do not record
         // the token, or that retry would be taken for a duplicate.
-        if spec.command == Command::Evalsha {
+        if matches!(spec.op, Op::Evalsha | Op::Fcall) {
             return Err(NO_SCRIPT);
         }
         let mut bytes = Vec::new();
@@ -222,7 +229,7 @@ impl Keyspace {
     /// The real count differs from member to member. Call this wherever the reply could end up in replicated data, for
     /// example when a script receives it.
     pub(super) fn hide_subscriber_count(&self, spec: &Spec, start: usize, reply: &mut Reply) {
-        if spec.command == Command::Publish && spec.exists_in(self.clock().log_version()) {
+        if spec.op == Op::Publish && spec.exists_in(self.clock().log_version()) {
             reply.truncate(start);
             reply.count(0);
         }
@@ -263,41 +270,47 @@ impl Keyspace {
         let outcome = |reply: &mut Reply| {
             spec.check_arity(args)?;
             spec.check_version(args, self.clock().log_version())?;
-            let spec = if spec.command == Command::Container { look_up(args)? } else { spec };
+            let spec = if spec.op == Op::Container { look_up(args)? } else { spec };
             let missed = items.activity.missed.get();
             if let Handler::Read(run) = spec.handler {
                 let outcome = run(items, args, reply);
                 self.count_lookups(items, spec, args, missed);
                 return outcome;
             }
-            match spec.command {
-                Command::Ttl | Command::Pttl | Command::Expiretime | Command::Pexpiretime => {
+            match spec.op {
+                Op::Ttl | Op::Pttl | Op::Expiretime | Op::Pexpiretime => {
                     expiry::ttl(items, spec, args, now_ms, reply)?;
                     self.count_lookups(items, spec, args, missed);
                     Ok(())
                 }
-                _ if spec.tag == Tag::FieldTtl => {
+                Op::FieldTtl => {
                     field_lifetimes::ttl(items, spec, args, now_ms, reply)?;
                     self.count_lookups(items, spec, args, missed);
                     Ok(())
                 }
-                Command::Randomkey => {
+                Op::Randomkey => {
                     let number = self.randomkey_counter.fetch_add(1, Ordering::Relaxed);
                     let numbers = [number, now_ms].map(u64::to_le_bytes);
                     let random = SipHasher13::new().hash(numbers.as_flattened());
                     scans::random_key(items, random, reply)
                 }
-                Command::Exec => transactions::run(args, &self.local.statistics, reply, |spec, args, reply| {
+                Op::Exec => transactions::run(args, &self.local.statistics, reply, |spec, args, reply| {
                     self.run_read(requester, spec, args, now_ms, reply);
                 }),
-                Command::Script => self.answer_script(args, reply),
-                Command::Function => self.describe_libraries(spec, args, reply),
-                Command::EvalRo | Command::EvalshaRo if self.clock().log_version().has_trials() => {
+                Op::Script => self.answer_script(args, reply),
+                Op::FunctionList => functions::list(&self.replicated.libraries, &args[2..], reply),
+                // Of these, only FUNCTION STATS is a read, so no valid request brings the others here.
+                Op::FunctionStats | Op::Function | Op::FunctionDelete | Op::FunctionLoad => {
+                    functions::stats(&self.replicated.libraries, reply);
+                    Ok(())
+                }
+                Op::EvalRo | Op::EvalshaRo | Op::FcallRo if self.clock().log_version().has_trials() => {
                     self.read_by_script(requester, database, spec, args, now_ms, reply)
                 }
-                Command::EvalRo => self.eval_ro(database, args, now_ms, reply),
-                Command::EvalshaRo => Err(NO_SCRIPT),
-                _ => Err(not_a_data_command(spec)),
+                Op::EvalRo => self.eval_ro(database, args, now_ms, reply),
+                Op::EvalshaRo | Op::FcallRo => Err(NO_SCRIPT),
+                Op::Container | Op::FunctionFlush | Op::Watch => Err(not_a_data_command(spec)),
+                handler_ops!() | write_ops!() | internal_ops!() | server_ops!() => Err(not_a_data_command(spec)),
             }
         };
         run_or_reply_error(outcome, reply);
@@ -313,18 +326,18 @@ impl Keyspace {
         let (database, args) = split_prefix(args);
         let items = self.replicated.databases.get(database);
         let has_expired_key = || self.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms);
-        match spec.command {
-            Command::EvalRo | Command::EvalshaRo => return has_expired_key(),
-            Command::Exec => return commands(args).any(|(spec, args)| self.read_needs_entry(spec, &args, now_ms)),
+        match spec.op {
+            Op::EvalRo | Op::EvalshaRo | Op::FcallRo => return has_expired_key(),
+            Op::Exec => return commands(args).any(|(spec, args)| self.read_needs_entry(spec, &args, now_ms)),
             _ => {}
         }
-        let spec = if spec.command == Command::Container { look_up(args).unwrap_or(spec) } else { spec };
-        if matches!(spec.tag, Tag::Xpending | Tag::XinfoConsumers) && now_ms > self.time_ms() {
+        let spec = if spec.op == Op::Container { look_up(args).unwrap_or(spec) } else { spec };
+        if matches!(spec.op, Op::Xpending | Op::XinfoConsumers) && now_ms > self.time_ms() {
             return true;
         }
         let is_any = items.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms);
-        let reads_all = spec.keys.0 == 0 || spec.command == Command::Sort;
-        let fields = args.get(2..).filter(|_| matches!(spec.tag, Tag::FieldRead | Tag::FieldTtl));
+        let reads_all = spec.keys.0 == 0 || spec.op == Op::Sort;
+        let fields = args.get(2..).filter(|_| matches!(spec.op, Op::FieldRead | Op::FieldTtl));
         is_any && (reads_all || spec.keys(args).any(|key| items.expires_by(key, fields, now_ms)))
     }
 }

@@ -9,10 +9,11 @@ use crate::redis::glob::try_match;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::limits::{Outcome, Work};
 use crate::redis::keyspace::storage::libraries::Libraries;
+use crate::redis::op::Op;
 use crate::redis::reply::Reply;
 use crate::redis::script::Library;
 use crate::redis::specs::{FORGET_LIBRARIES, KEEP_LIBRARY};
-use crate::redis::table::{Spec, Tag};
+use crate::redis::table::Spec;
 
 impl Trial<'_> {
     /// Runs `FUNCTION LOAD`, `DELETE` or `FLUSH`.
@@ -20,9 +21,9 @@ impl Trial<'_> {
         spec.check_arity(args)?;
         let (libraries, forget) = (&self.keyspace().replicated.libraries, FORGET_LIBRARIES.name.as_bytes());
         let is_mode = |how: &[u8]| how.eq_ignore_ascii_case(b"async") || how.eq_ignore_ascii_case(b"sync");
-        match (spec.tag, &args[2..]) {
-            (Tag::FunctionLoad, &[ref options @ .., text]) => return self.load_library(options, text, reply),
-            (Tag::FunctionDelete, &[name]) => {
+        match (spec.op, &args[2..]) {
+            (Op::FunctionLoad, &[ref options @ .., text]) => return self.load_library(options, text, reply),
+            (Op::FunctionDelete, &[name]) => {
                 libraries.get(name).ok_or(Error::constant("ERR Library not found"))?;
                 self.log_quietly(&FORGET_LIBRARIES, &[forget, name]);
             }
@@ -64,28 +65,9 @@ impl Keyspace {
     pub(crate) fn has_libraries(&self) -> bool {
         self.replicated.libraries.len() > 0
     }
-
-    /// Runs `!library` or `!nolibrary`.
-    pub(super) fn apply_to_libraries(&mut self, spec: &Spec, args: &[&[u8]]) {
-        let libraries = &mut self.replicated.libraries;
-        match (spec.tag, args) {
-            (Tag::KeepLibrary, _) => Library::decode(args).into_iter().for_each(|library| libraries.add(library)),
-            (_, [_, name]) => libraries.remove(name),
-            _ => *libraries = Libraries::default(),
-        }
-    }
-
-    /// Runs `FUNCTION LIST` or `FUNCTION STATS`.
-    pub(super) fn describe_libraries(&self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-        match spec.tag {
-            Tag::FunctionList => list(&self.replicated.libraries, &args[2..], reply)?,
-            _ => stats(&self.replicated.libraries, reply),
-        }
-        Ok(())
-    }
 }
 
-fn list(libraries: &Libraries, mut options: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(super) fn list(libraries: &Libraries, mut options: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (mut has_code, mut pattern) = (false, None);
     while let [option, rest @ ..] = options {
         options = rest;
@@ -131,7 +113,7 @@ fn describe(library: &Library, has_code: bool, reply: &mut Reply) {
     }
 }
 
-fn stats(libraries: &Libraries, reply: &mut Reply) {
+pub(super) fn stats(libraries: &Libraries, reply: &mut Reply) {
     reply.map(2);
     // A function ends before the next request is read.
     reply.bulk(b"running_script");

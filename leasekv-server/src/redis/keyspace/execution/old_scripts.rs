@@ -9,10 +9,11 @@ use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::commands::lists::legacy_bytes;
 use crate::redis::keyspace::limits::Outcome;
 use crate::redis::keyspace::storage::clock::TYPES_VERSION;
+use crate::redis::op::Op;
 use crate::redis::reply::Reply;
 use crate::redis::script;
 use crate::redis::script::budget::BYTES_PER_STEP;
-use crate::redis::table::{Command, Spec};
+use crate::redis::table::Spec;
 
 impl Keyspace {
     pub(super) fn eval(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {
@@ -51,9 +52,9 @@ impl Keyspace {
     /// cost is in steps, of which a script may use only a limited number.
     fn steps(&self, database: usize, spec: &Spec, args: &[&[u8]]) -> usize {
         let items = self.replicated.databases.get(database);
-        match spec.command {
-            Command::Keys | Command::Scan | Command::Flushdb | Command::Flushall => self.len(),
-            Command::Append | Command::Setrange | Command::Rpush | Command::Rename => {
+        match spec.op {
+            Op::Keys | Op::Scan | Op::Flushdb | Op::Flushall => self.len(),
+            Op::Append | Op::Setrange | Op::Rpush | Op::Rename => {
                 let values = spec.keys(args).filter_map(|key| items.get(key));
                 let bytes: usize = values
                     .map(|item| match item.collection() {

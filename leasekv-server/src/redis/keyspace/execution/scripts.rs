@@ -9,11 +9,12 @@ use crate::redis::database::{self, with_prefix};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::limits::Outcome;
+use crate::redis::op::Op;
 use crate::redis::reply::Reply;
 use crate::redis::request_limits::{Guard, Limit};
 use crate::redis::rights::Requester;
 use crate::redis::script::{self, Failure, Library, Runner, Script};
-use crate::redis::table::{Command, Spec, Tag, look_up};
+use crate::redis::table::{Spec, look_up};
 
 /// The error for an `EVALSHA` with an unknown SHA-1. The client then sends the script's source.
 pub(super) const NO_SCRIPT: Error = Error::constant("NOSCRIPT No matching script. Please use EVAL.");
@@ -79,18 +80,20 @@ impl Runner for Run<'_> {
         let statistics = &self.host.keyspace().local.statistics;
         self.error.take().inspect(|text| statistics.note_error(text));
         let (timer, start) = (statistics.start(spec), reply.position());
-        match spec.command {
-            Command::Help => answer_command(spec, args, reply),
+        match spec.op {
+            Op::Help => answer_command(spec, args, reply),
             // The leader does not know whether an operator has sent a forwarded script.
-            Command::Slowlog => statistics.slow_log().answer_for(false, spec, args, reply),
-            Command::Select => match database::parse_number(args[1]) {
+            Op::SlowlogGet | Op::SlowlogLen | Op::SlowlogReset => {
+                statistics.slow_log().answer_for(false, spec, args, reply)
+            }
+            Op::Select => match database::parse_number(args[1]) {
                 Ok(database) => {
                     self.database = database;
                     reply.ok();
                 }
                 Err(error) => reply.error(&error),
             },
-            Command::Info => reply.verbatim(&self.host.keyspace().info(&args[1..])),
+            Op::Info => reply.verbatim(&self.host.keyspace().info(&args[1..])),
             _ => {
                 reply.is_for_script = true;
                 reply.guard = self.guard.take();
@@ -206,13 +209,13 @@ impl Keyspace {
 
     /// Returns what EVAL, EVALSHA, FCALL or a relative names by the argument `arg`.
     pub(super) fn program_named(&self, spec: &Spec, arg: &[u8]) -> Result<Program, Error> {
-        if spec.tag == Tag::Fcall {
+        if matches!(spec.op, Op::Fcall | Op::FcallRo) {
             let found = self.replicated.libraries.function(arg).cloned();
             let (library, position) = found.ok_or(Error::constant("ERR Function not found"))?;
             return Ok(Program::Function(library, position));
         }
-        let sha1 = match spec.command {
-            Command::Eval | Command::EvalRo => self.script_cache().add(arg),
+        let sha1 = match spec.op {
+            Op::Eval | Op::EvalRo => self.script_cache().add(arg),
             _ => lower_case(arg),
         };
         let text = self.script_text(&sha1).ok_or(NO_SCRIPT)?;
@@ -250,15 +253,15 @@ impl Keyspace {
 
     /// Runs a subcommand of `SCRIPT`. It changes only this member's own cache.
     pub(super) fn answer_script(&self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-        match look_up(args)?.command {
-            Command::ScriptExists => {
+        match look_up(args)?.op {
+            Op::ScriptExists => {
                 reply.array(args.len() - 2);
                 for sha1 in args[2..].iter().map(|arg| lower_case(arg)) {
                     let is_known = self.replicated.scripts.get(&sha1).is_some() || self.script_cache().has(&sha1);
                     reply.integer(is_known.into());
                 }
             }
-            Command::ScriptFlush => {
+            Op::ScriptFlush => {
                 let is_mode = |how: &[u8]| how.eq_ignore_ascii_case(b"async") || how.eq_ignore_ascii_case(b"sync");
                 if args.len() > 3 || args.get(2).is_some_and(|how| !is_mode(how)) {
                     return Err(Error::constant("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
@@ -266,7 +269,7 @@ impl Keyspace {
                 self.script_cache().clear();
                 reply.ok();
             }
-            Command::ScriptLoad => {
+            Op::ScriptLoad => {
                 script::check(args[2])?;
                 reply.bulk(self.script_cache().add(args[2]).as_bytes());
             }

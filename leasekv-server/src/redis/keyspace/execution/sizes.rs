@@ -6,9 +6,10 @@ use crate::redis::keyspace::commands::{bitmaps, strings};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::keyspace::{Keyspace, MAX_VALUE_BYTES};
 use crate::redis::number::integer;
+use crate::redis::op::Op;
 use crate::redis::request_limits::MAX_REPLY_BYTES;
 use crate::redis::sketch;
-use crate::redis::table::{Command, Kind, MAX_UNTRIED_PADDING, MAX_UNTRIED_WORDS, Spec, Tag};
+use crate::redis::table::{Kind, MAX_UNTRIED_PADDING, MAX_UNTRIED_WORDS, Spec};
 use crate::redis::transaction::Reader;
 use crate::redis::types::{List, Stored};
 use crate::rope::ELEMENT_BYTES;
@@ -55,7 +56,7 @@ pub(crate) struct Estimate {
 /// counting them would give each write to a large bitmap a log entry of its own.
 pub fn padding_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
     match spec.inner(split_prefix(args).1) {
-        (spec, [_, _, offset, _]) if spec.command == Command::Setrange => {
+        (spec, [_, _, offset, _]) if spec.op == Op::Setrange => {
             let offset = integer(offset).and_then(|offset| usize::try_from(offset).ok());
             offset.filter(|it| *it <= MAX_VALUE_BYTES).unwrap_or(0)
         }
@@ -63,7 +64,7 @@ pub fn padding_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
             let mut reader = Reader::new(args.get(1));
             std::iter::from_fn(|| reader.read().map(|(spec, args)| padding_bytes(spec, args))).sum()
         }
-        (spec, [_, _, elements @ ..]) if spec.command == Command::Pfadd => {
+        (spec, [_, _, elements @ ..]) if spec.op == Op::Pfadd => {
             let becomes_dense = elements.iter().any(|it| sketch::needs_dense(it));
             usize::from(becomes_dense) * sketch::DENSE_BYTES
                 + elements.len().min(MAX_UNTRIED_WORDS) * SKETCH_ELEMENT_BYTES
@@ -74,14 +75,14 @@ pub fn padding_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
 
 /// Whether this is an EXEC that a server has encoded. One inside `ONCE` is a client's text, and may nest to any depth.
 fn is_transaction(spec: &Spec) -> bool {
-    spec.command == Command::Exec && spec.kind != Kind::Connection
+    spec.op == Op::Exec && spec.kind != Kind::Connection
 }
 
 /// Whether a command may store what is at its first key under another key.
 fn stores_first_key(spec: &Spec) -> bool {
-    match spec.command {
-        Command::Rename | Command::Renamenx | Command::Copy | Command::Move => true,
-        Command::Sort => spec.properties.may_write,
+    match spec.op {
+        Op::Rename | Op::Renamenx | Op::Copy | Op::Move => true,
+        Op::Sort => spec.properties.may_write,
         _ => false,
     }
 }
@@ -109,7 +110,7 @@ impl Keyspace {
     pub fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         let (database, args) = split_prefix(args);
         let items = self.replicated.databases.get(database);
-        if let (Command::Once, [_, token, ..]) = (spec.command, args)
+        if let (Op::Once, [_, token, ..]) = (spec.op, args)
             && let Some(answered) = self.replicated.tokens.reply(token)
         {
             return answered.len();
@@ -118,7 +119,7 @@ impl Keyspace {
         // Estimate the total size of the values that the request accesses. `elements` limits how many elements of each
         // collection are included.
         let values = |elements: Option<usize>| {
-            if spec.command == Command::Mget {
+            if spec.op == Op::Mget {
                 items.prefetch(spec.keys(args));
             }
             let found = spec.keys(args).filter_map(|key| items.at(&items.locate(key)));
@@ -138,15 +139,15 @@ impl Keyspace {
                 _ => bytes.sum(),
             }
         };
-        match spec.command {
-            Command::Getrange | Command::Substr => strings::range(items, args).map_or(0, <[u8]>::len),
+        match spec.op {
+            Op::Getrange | Op::Substr => strings::range(items, args).map_or(0, <[u8]>::len),
             // For a script, assume that it returns the values of its keys. Few scripts return more.
-            Command::Eval | Command::EvalRo | Command::Evalsha | Command::EvalshaRo => values(Some(args.len())),
-            Command::Get | Command::Getex | Command::Mget => values(Some(args.len())),
-            Command::Set | Command::Getset | Command::Getdel if spec.returns_values(args) => values(Some(1)),
-            Command::Lrange => values(None),
-            _ if spec.tag == Tag::Lmove => args.get(1).map_or(0, |key| moved_bytes(items, key)),
-            _ if spec.tag == Tag::FunctionList => self.replicated.libraries.bytes(),
+            Op::Eval | Op::EvalRo | Op::Evalsha | Op::EvalshaRo | Op::Fcall | Op::FcallRo => values(Some(args.len())),
+            Op::Get | Op::Getex | Op::Mget => values(Some(args.len())),
+            Op::Set | Op::Getset | Op::Getdel if spec.returns_values(args) => values(Some(1)),
+            Op::Lrange => values(None),
+            Op::Lmove => args.get(1).map_or(0, |key| moved_bytes(items, key)),
+            Op::FunctionList => self.replicated.libraries.bytes(),
             _ if spec.returns_only_numbers() => 0,
             // Assume that a command on a collection returns all that it selects. If the command is blocking or in
             // Redis's `@fast` category (such as HMGET), assume only one element per argument.
@@ -186,11 +187,11 @@ impl Keyspace {
         };
         match spec.inner(args) {
             (spec, [_, key, ..]) if stores_first_key(spec) => stored_bytes(key),
-            (spec, [_, key, ..]) if spec.tag == Tag::Lmove => moved_bytes(self.replicated.databases.get(database), key),
-            (spec, [_, _, _, sources @ ..]) if spec.tag == Tag::Bitop => {
+            (spec, [_, key, ..]) if spec.op == Op::Lmove => moved_bytes(self.replicated.databases.get(database), key),
+            (spec, [_, _, _, sources @ ..]) if spec.op == Op::Bitop => {
                 sources.iter().map(|key| stored_bytes(key)).max().unwrap_or(0)
             }
-            (spec, args @ [_, key, ..]) if matches!(spec.command, Command::Setbit | Command::Bitfield) => {
+            (spec, args @ [_, key, ..]) if matches!(spec.op, Op::Setbit | Op::Bitfield) => {
                 Some(bitmaps::padded_len(spec, args)).filter(|len| *len > stored_bytes(key)).unwrap_or(0)
             }
             (spec, args) if is_transaction(spec) => self.estimate_transaction(args).value_bytes,

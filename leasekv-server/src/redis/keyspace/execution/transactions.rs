@@ -4,9 +4,10 @@ use super::dispatch::run_or_reply_error;
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{Outcome, check_reply};
+use crate::redis::op::Op;
 use crate::redis::reply::Reply;
 use crate::redis::statistics::{Statistics, resolved};
-use crate::redis::table::{Command, Spec};
+use crate::redis::table::Spec;
 use crate::redis::transaction::{Reader, count};
 
 /// Runs the commands of a transaction, and writes their replies as an array. If one command fails, the others still
@@ -25,7 +26,7 @@ pub(super) fn run(
     let mut reader = Reader::new(args.get(1));
     while let Some((spec, args)) = reader.read() {
         reply.check_time()?;
-        if let (Command::Echo, [_, _, answered]) = (spec.command, args) {
+        if let (Op::Echo, [_, _, answered]) = (spec.op, args) {
             let outcome = |reply: &mut Reply| {
                 reply.encoded(answered);
                 check_reply(start, reply)
@@ -35,14 +36,14 @@ pub(super) fn run(
         }
         let (timer, own_start) = (statistics.start(spec), reply.position());
         let outcome = |reply: &mut Reply| {
-            match (spec.command, args) {
-                (Command::Ping, [_]) => reply.simple("PONG"),
-                (Command::Ping | Command::Echo, [_, text]) => reply.bulk(text),
-                (Command::Ping, _) => return Err(Error::wrong_arity(spec.name)),
+            match (spec.op, args) {
+                (Op::Ping, [_]) => reply.simple("PONG"),
+                (Op::Ping | Op::Echo, [_, text]) => reply.bulk(text),
+                (Op::Ping, _) => return Err(Error::wrong_arity(spec.name)),
                 // Both commands are no-ops here:
                 // - `SELECT`, because each queued command is already tagged with its database.
                 // - `UNWATCH`, because `EXEC` has already cleared all watches.
-                (Command::Select | Command::Unwatch, _) => reply.ok(),
+                (Op::Select | Op::Unwatch, _) => reply.ok(),
                 _ => run(spec, args, reply),
             }
             check_reply(start, reply)

@@ -26,12 +26,13 @@ use crate::redis::keyspace::storage::known_scripts::{KnownScripts, Origin};
 use crate::redis::keyspace::storage::libraries::Libraries;
 use crate::redis::keyspace::storage::tokens;
 use crate::redis::marks::{Mark, Ticket};
+use crate::redis::op::Op;
 use crate::redis::reply::{Protocol, Reply, Shape};
 use crate::redis::request_limits::{DiskRoom, Guard, Limit};
 use crate::redis::rights::Requester;
 use crate::redis::script;
 use crate::redis::specs::{FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN};
-use crate::redis::table::{Command, Kind, Spec, look_up};
+use crate::redis::table::{Kind, Spec, look_up};
 
 /// The memory that a request which moves data may add although memory is full. A job that leaves its queue needs a new
 /// key, or a few fields.
@@ -192,7 +193,7 @@ impl Trial<'_> {
         args: &[&[u8]],
         protocol: Protocol,
     ) {
-        let is_rewritten = spec.is_costly(args) || matches!(spec.command, Command::Exec | Command::Once);
+        let is_rewritten = spec.is_costly(args) || matches!(spec.op, Op::Exec | Op::Once);
         let start = self.outcome.len();
         self.mark(Mark::Place(ticket, u64::from(!is_rewritten)));
         let (marked, mut reply) = (self.outcome.len(), Vec::new());
@@ -255,7 +256,7 @@ impl Trial<'_> {
         self.keyspace.restore(savepoint);
         self.outcome.truncate(self.usage.outcome_before);
         // A transaction ends its watches, whatever its result.
-        if let (Command::Exec, [_, _, watches]) = (spec.command, split_prefix(args).1) {
+        if let (Op::Exec, [_, _, watches]) = (spec.op, split_prefix(args).1) {
             self.log_quietly(spec, &[b"exec", b"", watches]);
         }
         reply.truncate(start);
@@ -304,16 +305,16 @@ impl Trial<'_> {
     fn run(&mut self, spec: &Spec, prefixed: &[&[u8]], reply: &mut Reply) {
         let (database, args) = split_prefix(prefixed);
         // A transaction must first end its watches.
-        if spec.command != Command::Exec
+        if spec.op != Op::Exec
             && let Err(error) = spec.check_version(args, self.keyspace.clock().log_version())
         {
             return reply.error(&error);
         }
-        let outcome = |reply: &mut Reply| match spec.command {
-            Command::Eval | Command::Evalsha => self.eval(database, spec, args, reply),
-            Command::Once => self.once(database, args, reply),
-            Command::Exec if spec.kind == Kind::Write => self.exec(spec, args, reply),
-            Command::Script => self.script(args, reply),
+        let outcome = |reply: &mut Reply| match spec.op {
+            Op::Eval | Op::Evalsha | Op::Fcall => self.eval(database, spec, args, reply),
+            Op::Once => self.once(database, args, reply),
+            Op::Exec if spec.kind == Kind::Write => self.exec(spec, args, reply),
+            Op::Script => self.script(args, reply),
             _ if spec.changes_libraries() => self.change_libraries(spec, args, reply),
             _ if spec.kind == Kind::Write => self.write(spec, prefixed, reply),
             _ => {
@@ -373,14 +374,12 @@ impl Trial<'_> {
     /// Runs a write, and adds it to the outcome.
     fn log(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         self.outcome.push(args);
-        match (spec.command, split_prefix(args).1) {
+        match (spec.op, split_prefix(args).1) {
             // Subscribers get the message when the entry is applied.
-            (Command::Publish | Command::Spublish, [_, channel, text])
-                if channel.len().max(text.len()) <= MAX_VALUE_BYTES =>
-            {
+            (Op::Publish | Op::Spublish, [_, channel, text]) if channel.len().max(text.len()) <= MAX_VALUE_BYTES => {
                 self.usage.published_bytes += args.iter().map(|arg| arg.len()).sum::<usize>();
                 self.keyspace.begin_write(split_prefix(args).0);
-                let (channels, kind) = (self.keyspace.channels(), ChannelKind::of(spec.command));
+                let (channels, kind) = (self.keyspace.channels(), ChannelKind::named_by(spec.op));
                 reply.count(match self.logs_reply {
                     true => channels.receivers_anywhere(kind, channel),
                     false => channels.receivers_of(kind, channel).count(),
@@ -418,7 +417,7 @@ impl Trial<'_> {
         }
         // After `NOSCRIPT`, the client sends the text with the same token. That must not count as a repetition.
         // Nor must an `FCALL` after the client has loaded a missing function.
-        if spec.command == Command::Evalsha {
+        if matches!(spec.op, Op::Evalsha | Op::Fcall) {
             self.keyspace.program_named(spec, args[1])?;
         }
         let mut bytes = Vec::new();
@@ -449,12 +448,12 @@ impl Trial<'_> {
     /// Runs `SCRIPT LOAD`, `FLUSH` or `EXISTS`, and lets the other members know of the change.
     fn script(&mut self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         self.keyspace.answer_script(args, reply)?;
-        match look_up(args)?.command {
-            Command::ScriptLoad => {
+        match look_up(args)?.op {
+            Op::ScriptLoad => {
                 let sha1 = script::sha1(args[2]);
                 self.keep_script(&sha1, args[2], Origin::Load);
             }
-            Command::ScriptFlush => {
+            Op::ScriptFlush => {
                 self.log_quietly(&FORGET_SCRIPTS, &[FORGET_SCRIPTS.name.as_bytes()]);
             }
             _ => {}

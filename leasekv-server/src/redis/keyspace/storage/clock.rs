@@ -5,12 +5,12 @@
 
 use crate::redis::LogVersion;
 
+#[expect(deprecated, reason = "released under this path")]
+pub use crate::redis::released::MEMBERSHIP_VERSION;
+
 /// The oldest version of the log format. In this version, key expiry follows the leader's wall clock. In later
 /// versions, it is independent of wall clocks.
 pub const FIRST_VERSION: u32 = LogVersion::FIRST.number();
-/// The first log format version that stores the cluster's configuration in the log.
-#[deprecated(note = "use `Log::configuration` to see whether a log has one")]
-pub const MEMBERSHIP_VERSION: u32 = LogVersion::MEMBERSHIP.number();
 /// The log format version that adds hashes, sets, sorted sets, streams and channels. It also lifts the size limit on
 /// lists.
 pub const TYPES_VERSION: u32 = LogVersion::TYPES.number();

@@ -8,6 +8,7 @@ use mlua::{Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
 use smallvec::SmallVec;
 
 use super::meter::{Meter, MeteredLua};
+use crate::redis::op::Op;
 use crate::redis::reply::Reply;
 use crate::redis::script::arguments::Arguments;
 use crate::redis::script::commands::{self, Rules, refused, returned, words};
@@ -15,7 +16,7 @@ use crate::redis::script::error::{LIBRARY, SCRIPT, ScriptError, Uncaught, from_m
 use crate::redis::script::host::{Account, Function, Host, return_string};
 use crate::redis::script::replies::{error_table, until_nul};
 use crate::redis::script::{json, msgpack, numbers, structs};
-use crate::redis::table::{Command, Spec, Tag, look_up};
+use crate::redis::table::{Spec, look_up};
 
 /// The longest text that is compiled. Lua's lexer counts in 32 bits.
 const MAX_SOURCE_BYTES: usize = 512 << 20;
@@ -153,9 +154,9 @@ fn call(args: &Arguments, context: &Context, raises: bool) -> Result<MultiValue>
     // Without a runner, no command runs.
     let authorize = |spec: &Spec| meter.with_runner(|runner| runner.authorize(spec, &words)).unwrap_or(Ok(()));
     if let Some(spec) = context.rules.get().admit_if(&words, host, &mut reply, authorize) {
-        let position = match (spec.command, spec.tag) {
-            (Command::Scan, _) => Some(1),
-            (_, Tag::CollectionScan) => Some(2),
+        let position = match spec.op {
+            Op::Scan => Some(1),
+            Op::CollectionScan => Some(2),
             _ => None,
         };
         if let Some(position) = position

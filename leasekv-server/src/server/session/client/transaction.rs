@@ -4,9 +4,10 @@ use std::mem::take;
 
 use crate::redis::database::with_prefix;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
+use crate::redis::op::Op;
 use crate::redis::packed::unpack_next;
 use crate::redis::transaction::{EXEC_READS, EXEC_WRITES};
-use crate::redis::{Args, Command, Error, Kind, Spec, look_up, pack};
+use crate::redis::{Args, Error, Kind, Spec, look_up, pack};
 
 /// The maximum total size of a transaction's commands, in bytes. A transaction must fit into one Raft message, so it
 /// has the same limit as a single value.
@@ -43,9 +44,9 @@ pub struct Transaction {
 
 /// Whether this is a command about the server or the connection that the keyspace cannot answer in a transaction.
 fn is_own(spec: &Spec) -> bool {
-    use Command::{Echo, Ping, ScriptExists, ScriptFlush, ScriptLoad, Select, Unwatch};
+    use Op::{Echo, Ping, ScriptExists, ScriptFlush, ScriptLoad, Select, Unwatch};
     spec.kind == Kind::Connection
-        && !matches!(spec.command, Ping | Echo | Select | Unwatch | ScriptExists | ScriptFlush | ScriptLoad)
+        && !matches!(spec.op, Ping | Echo | Select | Unwatch | ScriptExists | ScriptFlush | ScriptLoad)
 }
 
 impl Transaction {
@@ -138,16 +139,16 @@ impl Transaction {
             Kind::Connection => 0,
             Kind::Read | Kind::Write => self.database,
         };
-        match (spec.command, spec.kind) {
+        match (spec.op, spec.kind) {
             // Its words would name the write that it is in later log versions.
-            (Command::FunctionFlush, Kind::Connection) => pack(&[b"echo", b"", b"+OK\r\n"], &mut self.packed),
+            (Op::FunctionFlush, Kind::Connection) => pack(&[b"echo", b"", b"+OK\r\n"], &mut self.packed),
             _ if database == 0 => pack(args, &mut self.packed),
             _ => pack(&with_prefix(database, args), &mut self.packed),
         }
         self.count += 1;
         self.has_own |= is_own(spec);
-        self.needs_entry |= spec.kind == Kind::Write
-            || matches!(spec.command, Command::Select | Command::ScriptFlush | Command::ScriptLoad);
+        self.needs_entry |=
+            spec.kind == Kind::Write || matches!(spec.op, Op::Select | Op::ScriptFlush | Op::ScriptLoad);
         match self.packed.len() > MAX_BYTES {
             true => {
                 Err(Error::new(format!("ERR a transaction can have up to {MAX_BYTES} bytes (no option raises that)")))

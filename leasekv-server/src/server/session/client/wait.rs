@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::redis::number::integer;
-use crate::redis::{Command, Error, Reply, Spec};
+use crate::redis::op::Op;
+use crate::redis::{Error, Reply, Spec};
 use crate::server::process::node::Node;
 use leasekv::consensus::{Index, Time};
 
@@ -38,8 +39,8 @@ impl Copies {
 
 impl Wait {
     pub(crate) fn parse(spec: &Spec, args: &[&[u8]], now: Time) -> Result<Wait, Error> {
-        let (local, replicas) = match spec.command {
-            Command::Wait => (None, integer(args[1]).ok_or(Error::NOT_INTEGER)?),
+        let (local, replicas) = match spec.op {
+            Op::Wait => (None, integer(args[1]).ok_or(Error::NOT_INTEGER)?),
             _ => {
                 let local @ (0 | 1) = integer(args[1]).ok_or(Error::NOT_INTEGER)? else {
                     return Err(Error::constant("ERR value is out of range, value must between 0 and 1"));

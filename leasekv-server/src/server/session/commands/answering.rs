@@ -5,8 +5,8 @@ use super::{
     channels, cluster, config, databases, export, info, kill, latency, members, monitor, own, scripts, sentinel,
 };
 use super::{standalone, tracking, transactions, users, wait};
-use crate::redis::table::Tag;
-use crate::redis::{self, Command, Error, Protocol, Reply, Spec};
+use crate::redis::op::{Op, handler_ops, internal_ops, read_ops, write_ops};
+use crate::redis::{self, Error, Protocol, Reply, Spec};
 use crate::server::process::machine;
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
@@ -14,27 +14,27 @@ use leasekv::consensus::Time;
 /// Runs a command that does not use keys, and writes its reply. Returns whether the connection must be closed after the
 /// reply.
 pub fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Shared, now: Time) -> bool {
-    let answered = match spec.command {
-        Command::SentinelFailover => {
+    let answered = match spec.op {
+        Op::SentinelFailover => {
             sentinel::failover(args[2], &mut shared.node).map(|()| caller.reply(|reply| reply.ok()))
         }
-        Command::LeasekvMember => members::run(&mut caller, args, shared),
-        Command::LeasekvDump => export::run(&mut caller, args, shared),
-        Command::Wait | Command::Waitaof => wait::begin(caller.client, spec, args, shared, now),
+        Op::LeasekvMember => members::run(&mut caller, args, shared),
+        Op::LeasekvDump => export::run(&mut caller, args, shared),
+        Op::Wait | Op::Waitaof => wait::begin(caller.client, spec, args, shared, now),
         _ => answer(&mut caller, spec, args, shared, now),
     };
     match answered {
         Ok(()) => {
-            shared.is_shutdown_requested |= spec.command == Command::Shutdown;
+            shared.is_shutdown_requested |= spec.op == Op::Shutdown;
             tracking::update_member(&mut caller, shared);
-            if spec.tag == Tag::Monitor || spec.command == Command::Reset {
-                monitor::switch(spec.tag == Tag::Monitor, &mut caller, shared);
+            if matches!(spec.op, Op::Monitor | Op::Reset) {
+                monitor::switch(spec.op == Op::Monitor, &mut caller, shared);
             }
-            if matches!(spec.command, Command::Discard | Command::Reset | Command::Unwatch) {
+            if matches!(spec.op, Op::Discard | Op::Reset | Op::Unwatch) {
                 let watches = caller.client.take_watches();
                 transactions::unwatch_for(caller.client, &watches, &mut shared.node.member, now);
             }
-            matches!(spec.command, Command::Quit | Command::Shutdown) || caller.client.export.is_some()
+            matches!(spec.op, Op::Quit | Op::Shutdown) || caller.client.export.is_some()
         }
         Err(error) => {
             caller.reply(|reply| reply.error(&error));
@@ -57,99 +57,132 @@ pub(super) fn answer(
     now: Time,
 ) -> Result<(), Error> {
     sentinel::note_command(caller.client, spec);
-    match spec.command {
-        Command::Auth => return users::auth(caller, args, shared),
-        _ if matches!(spec.tag, Tag::AclCat | Tag::AclDryrun | Tag::AclUsers | Tag::AclWhoami) => {
-            return users::acl(caller, spec, args, shared);
+    let (is_standalone, is_counted) = (caller.client.is_standalone, caller.client.is_counted);
+    let ok = |caller: &mut Caller<'_>| caller.reply(|reply| reply.ok());
+    match spec.op {
+        Op::Auth => users::auth(caller, args, shared)?,
+        Op::AclCat => users::categories(caller, args)?,
+        Op::AclDryrun => users::dry_run(caller, args[2], &args[3..], shared)?,
+        Op::AclUsers => users::list(caller, shared),
+        Op::AclWhoami => users::who_am_i(caller),
+
+        Op::Hello => own::hello(caller, args, shared)?,
+        Op::Select => databases::select(caller, args, shared)?,
+        Op::Ping if args.len() > 2 => return Err(Error::wrong_arity(spec.name)),
+        Op::Ping => ping(caller, args.get(1).copied()),
+        Op::Echo => caller.reply(|reply| reply.bulk(args[1])),
+        Op::Readonly | Op::Readwrite => {
+            caller.client.is_readonly = spec.op == Op::Readonly;
+            ok(caller);
         }
-        Command::Hello => return own::hello(caller, args, shared),
-        Command::Select => return databases::select(caller, args, shared),
-        Command::ClientSetinfo => return own::set_info(caller, args),
-        Command::ClientSetname => return own::set_name(caller, args),
-        Command::Readonly => caller.client.is_readonly = true,
-        Command::Readwrite => caller.client.is_readonly = false,
-        _ if spec.tag.is_about_tracking() => return tracking::run(caller, spec, args, shared),
-        _ if spec.tag == Tag::ClientReply => caller.client.reply_mode.set(args[2])?,
-        Command::ClientList => return own::list(caller, args, shared, now),
-        Command::ClientKill => return kill::run(caller, args, shared, now),
-        Command::Wait | Command::Waitaof => return wait::answer(caller, spec, args, shared, now),
-        Command::Slowlog => {
-            latency::slow_log(caller, spec, args, shared);
-            return Ok(());
-        }
-        Command::ClientId | Command::ClientGetname | Command::ClientInfo => {
-            own::describe_client(caller, spec.command, args, now);
-            return Ok(());
-        }
-        Command::Reset => {
+        Op::Reset => {
             caller.client.subscriptions.unsubscribe_all(caller.connection_id, shared.member());
             latency::complete_slow_log(shared, Some(caller));
             own::reset(caller.client, shared);
+            caller.reply(|reply| reply.simple("RESET"));
         }
-        command if channels::changes_subscriptions(command) => return channels::run(caller, spec, &args[1..], shared),
-        Command::Multi => transactions::begin(caller.client)?,
-        Command::Discard => transactions::discard(caller.client)?,
-        Command::ClientNoevict | Command::ClientNotouch if !is_on_or_off(args[2]) => return Err(Error::SYNTAX),
-        Command::Ping if args.len() > 2 => return Err(Error::wrong_arity(spec.name)),
-        Command::ScriptExists | Command::ScriptFlush | Command::ScriptKill | Command::ScriptLoad => {
-            scripts::answer(caller, args, shared);
-            return Ok(());
+        Op::Multi => transactions::begin(caller.client).map(|()| ok(caller))?,
+        Op::Discard => transactions::discard(caller.client).map(|()| ok(caller))?,
+        Op::Wait | Op::Waitaof => wait::answer(caller, spec, args, shared, now)?,
+        Op::Asking | Op::FunctionFlush | Op::Monitor | Op::Quit | Op::Unwatch => ok(caller),
+
+        Op::ClientId => {
+            let number = i64::try_from(caller.connection_id).unwrap_or(i64::MAX);
+            caller.reply(|reply| reply.integer(number));
         }
-        Command::ConfigResetstat => shared.metrics.reset_all(&shared.node, &shared.connections),
-        Command::ConfigSet => config::set(&args[2..], caller.client.is_standalone, shared)?,
-        Command::Shutdown => check_shutdown(&args[1..], shared)?,
-        Command::SentinelMaster | Command::SentinelReplicas | Command::SentinelSlaves
-        | Command::SentinelSentinels => sentinel::check_name(args[2])?,
-        _ => {}
-    }
-    let mode = sentinel::mode(caller.client, shared);
-    let (is_standalone, is_counted) = (caller.client.is_standalone, caller.client.is_counted);
-    let is_subscribed = caller.client.subscriptions.count() > 0;
-    caller.reply(|reply| match spec.command {
-        // In RESP2, subscribed clients expect only arrays.
-        Command::Ping if is_subscribed && reply.protocol() == Protocol::Resp2 => {
-            reply.array(2);
-            reply.bulk(b"pong");
-            reply.bulk(args.get(1).copied().unwrap_or_default());
+        Op::ClientGetname => own::get_name(caller),
+        Op::ClientInfo => own::describe_client(caller, args, now),
+        Op::ClientSetinfo => own::set_info(caller, args)?,
+        Op::ClientSetname => own::set_name(caller, args)?,
+        Op::ClientList => own::list(caller, args, shared, now)?,
+        Op::ClientKill => kill::run(caller, args, shared, now)?,
+        Op::ClientNoevict | Op::ClientNotouch if is_on_or_off(args[2]) => ok(caller),
+        Op::ClientNoevict | Op::ClientNotouch => return Err(Error::SYNTAX),
+        Op::ClientReply => caller.client.reply_mode.set(args[2]).map(|()| ok(caller))?,
+        Op::ClientTracking => tracking::switch(caller, args, shared).map(|()| ok(caller))?,
+        Op::ClientCaching => tracking::make_exception(caller.client, args[2]).map(|()| ok(caller))?,
+        Op::ClientTrackinginfo => tracking::info(caller),
+        Op::ClientGetredir => {
+            let redirect = tracking::redirect_number(caller.client);
+            caller.reply(|reply| reply.integer(redirect));
         }
-        Command::Ping => match args.get(1) {
-            Some(text) => reply.bulk(text),
-            None => reply.simple("PONG"),
-        },
-        Command::Echo => reply.bulk(args[1]),
-        Command::Time => reply_time(reply),
-        Command::Reset => reply.simple("RESET"),
-        Command::Readonly | Command::Readwrite | Command::Asking | Command::Quit | Command::Multi | Command::Discard
-        | Command::Unwatch | Command::ClientNoevict | Command::ClientNotouch | Command::ConfigResetstat
-        | Command::ConfigSet | Command::FunctionFlush => reply.ok(),
-        _ if matches!(spec.tag, Tag::ClientReply | Tag::Monitor) => reply.ok(),
+
+        Op::Subscribe | Op::Psubscribe | Op::Ssubscribe | Op::Unsubscribe | Op::Punsubscribe | Op::Sunsubscribe => {
+            channels::run(caller, spec, &args[1..], shared)?;
+        }
+        Op::PubsubChannels | Op::PubsubNumpat | Op::PubsubNumsub | Op::PubsubShardchannels | Op::PubsubShardnumsub => {
+            caller.reply(|reply| channels::describe(spec, args, is_standalone, shared, reply));
+        }
+        Op::ScriptExists | Op::ScriptFlush | Op::ScriptKill | Op::ScriptLoad => scripts::answer(caller, args, shared),
+
+        Op::Time => caller.reply(reply_time),
+        Op::Info => {
+            let mode = sentinel::mode(caller.client, shared);
+            caller.reply(|reply| reply.verbatim(&info::text(args, mode, is_standalone, is_counted, shared)));
+        }
+        Op::SlowlogGet | Op::SlowlogLen | Op::SlowlogReset => latency::slow_log(caller, spec, args, shared),
+        Op::Latency => caller.reply(|reply| latency::answer(spec, args, shared, reply)),
+        Op::ConfigGet => caller.reply(|reply| config::get(&args[2..], is_standalone, shared, reply)),
+        Op::ConfigSet => config::set(&args[2..], is_standalone, shared).map(|()| ok(caller))?,
+        Op::ConfigResetstat => {
+            shared.metrics.reset_all(&shared.node, &shared.connections);
+            ok(caller);
+        }
         // As in Redis, the connection is closed without a reply.
-        Command::Shutdown => {}
-        Command::Info => reply.verbatim(&info::text(args, mode, is_standalone, is_counted, shared)),
-        Command::Latency => latency::answer(spec, args, shared, reply),
-        Command::ConfigGet => config::get(&args[2..], is_standalone, shared, reply),
-        Command::ClusterSlots => cluster::slots(shared, reply),
-        Command::ClusterShards => cluster::shards(shared, reply),
-        Command::ClusterNodes => reply.verbatim(&cluster::nodes(shared)),
-        Command::ClusterInfo => reply.verbatim(&cluster::info(shared, now)),
-        Command::ClusterMyid => reply.bulk(cluster::own_id(shared).as_bytes()),
-        Command::ClusterKeyslot => reply.integer(redis::slot(args[2]).into()),
-        Command::PubsubChannels | Command::PubsubNumpat | Command::PubsubNumsub | Command::PubsubShardchannels
-        | Command::PubsubShardnumsub => channels::describe(spec, args, is_standalone, shared, reply),
-        Command::Role if is_standalone => standalone::role(shared, reply),
-        Command::Role => sentinel::role(shared, reply),
-        Command::SentinelGetmasteraddrbyname => sentinel::address(args[2], shared, reply),
-        Command::SentinelMaster if spec.tag == Tag::SentinelCkquorum => sentinel::check_quorum(&shared.node, reply),
-        Command::SentinelMaster => sentinel::master(shared, reply),
-        Command::SentinelMasters => {
+        Op::Shutdown => check_shutdown(&args[1..], shared)?,
+
+        Op::ClusterSlots => caller.reply(|reply| cluster::slots(shared, reply)),
+        Op::ClusterShards => caller.reply(|reply| cluster::shards(shared, reply)),
+        Op::ClusterNodes => caller.reply(|reply| reply.verbatim(&cluster::nodes(shared))),
+        Op::ClusterInfo => caller.reply(|reply| reply.verbatim(&cluster::info(shared, now))),
+        Op::ClusterMyid => caller.reply(|reply| reply.bulk(cluster::own_id(shared).as_bytes())),
+        Op::ClusterKeyslot => caller.reply(|reply| reply.integer(redis::slot(args[2]).into())),
+
+        Op::Role if is_standalone => caller.reply(|reply| standalone::role(shared, reply)),
+        Op::Role => caller.reply(|reply| sentinel::role(shared, reply)),
+        Op::SentinelGetmasteraddrbyname => caller.reply(|reply| sentinel::address(args[2], shared, reply)),
+        Op::SentinelMasters => caller.reply(|reply| {
             reply.array(1);
             sentinel::master(shared, reply);
+        }),
+        Op::SentinelCkquorum => for_master(caller, args[2], |reply| sentinel::check_quorum(&shared.node, reply))?,
+        Op::SentinelMaster => for_master(caller, args[2], |reply| sentinel::master(shared, reply))?,
+        Op::SentinelReplicas | Op::SentinelSlaves => for_master(caller, args[2], |reply| reply.array(0))?,
+        Op::SentinelSentinels => for_master(caller, args[2], |reply| sentinel::sentinels(shared, reply))?,
+
+        Op::Commands | Op::CommandCount | Op::CommandDocs | Op::CommandGetkeys | Op::CommandInfo | Op::CommandList
+        | Op::Help
+        // No request gets here with the rest. These need a subcommand,
+        | Op::Acl | Op::Client | Op::Cluster | Op::Config | Op::Container | Op::Function | Op::Pubsub | Op::Script
+        | Op::Sentinel | Op::Slowlog
+        // `run` answers these,
+        | Op::LeasekvDump | Op::LeasekvMember | Op::SentinelFailover
+        // and the member gets these.
+        | Op::Exec | Op::Watch | Op::FunctionDelete | Op::FunctionLoad
+        | handler_ops!() | read_ops!() | write_ops!() | internal_ops!() => {
+            caller.reply(|reply| redis::answer_command(spec, args, reply));
         }
-        Command::SentinelReplicas | Command::SentinelSlaves => reply.array(0),
-        Command::SentinelSentinels => sentinel::sentinels(shared, reply),
-        _ => redis::answer_command(spec, args, reply),
-    });
+    }
     Ok(())
+}
+
+fn ping(caller: &mut Caller<'_>, text: Option<&[u8]>) {
+    let is_subscribed = caller.client.subscriptions.count() > 0;
+    caller.reply(|reply| match text {
+        // In RESP2, subscribed clients expect only arrays.
+        _ if is_subscribed && reply.protocol() == Protocol::Resp2 => {
+            reply.array(2);
+            reply.bulk(b"pong");
+            reply.bulk(text.unwrap_or_default());
+        }
+        Some(text) => reply.bulk(text),
+        None => reply.simple("PONG"),
+    });
+}
+
+/// Replies to a subcommand of `SENTINEL`, if `name` is that of this cluster.
+fn for_master(caller: &mut Caller<'_>, name: &[u8], write: impl FnOnce(&mut Reply<'_>)) -> Result<(), Error> {
+    sentinel::check_name(name).map(|()| caller.reply(write))
 }
 
 /// Replies with this machine's time of day: the seconds since 1970, and the microseconds of the present second.

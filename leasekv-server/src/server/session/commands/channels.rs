@@ -10,7 +10,8 @@ use super::caller::Caller;
 use super::sentinel;
 use crate::redis::channels::{ChannelKind, Topic};
 use crate::redis::glob::matches;
-use crate::redis::{Command, Error, Protocol, Reply, Spec};
+use crate::redis::op::Op;
+use crate::redis::{Error, Protocol, Reply, Spec};
 use crate::server::config::settings::Settings;
 use crate::server::process::stream::Output;
 use crate::server::session::client::Client;
@@ -33,13 +34,13 @@ const BURST_STEP_BYTES: usize = 64 << 10;
 const MIN_SHARED_BYTES: usize = 16 << 10;
 
 /// Whether this is `SUBSCRIBE`, `PSUBSCRIBE` or `SSUBSCRIBE`.
-pub(super) fn subscribes(command: Command) -> bool {
-    matches!(command, Command::Subscribe | Command::Psubscribe | Command::Ssubscribe)
+pub(super) fn subscribes(op: Op) -> bool {
+    matches!(op, Op::Subscribe | Op::Psubscribe | Op::Ssubscribe)
 }
 
 /// Whether this command begins or ends subscriptions.
-pub(crate) fn changes_subscriptions(command: Command) -> bool {
-    subscribes(command) || matches!(command, Command::Unsubscribe | Command::Punsubscribe | Command::Sunsubscribe)
+pub(crate) fn changes_subscriptions(op: Op) -> bool {
+    subscribes(op) || matches!(op, Op::Unsubscribe | Op::Punsubscribe | Op::Sunsubscribe)
 }
 
 /// Returns an error if the client may not run this command while it is subscribed. Only RESP2 clients are restricted,
@@ -48,8 +49,7 @@ pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
     if client.subscriptions.count() == 0 || client.protocol == Protocol::Resp3 {
         return None;
     }
-    let is_allowed =
-        changes_subscriptions(spec.command) || matches!(spec.command, Command::Ping | Command::Quit | Command::Reset);
+    let is_allowed = changes_subscriptions(spec.op) || matches!(spec.op, Op::Ping | Op::Quit | Op::Reset);
     (!is_allowed).then(|| {
         Error::new(format!(
             "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this \
@@ -64,13 +64,13 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
     let Subscriptions { channels, patterns, shard_channels, bytes } = &mut caller.client.subscriptions;
     let mut all = shared.keyspace().channels();
     // The replies count channels and patterns together, and shard channels by themselves.
-    let (others, changed, subscribers, topic): (_, _, _, fn(_) -> _) = match spec.command {
-        Command::Subscribe | Command::Unsubscribe => (patterns.len(), channels, &mut all.by_name, Topic::Channel),
-        Command::Psubscribe | Command::Punsubscribe => (channels.len(), patterns, &mut all.by_pattern, Topic::Pattern),
+    let (others, changed, subscribers, topic): (_, _, _, fn(_) -> _) = match spec.op {
+        Op::Subscribe | Op::Unsubscribe => (patterns.len(), channels, &mut all.by_name, Topic::Channel),
+        Op::Psubscribe | Op::Punsubscribe => (channels.len(), patterns, &mut all.by_pattern, Topic::Pattern),
         _ => (0, shard_channels, &mut all.by_shard_name, Topic::Shard),
     };
     let mut replies = Vec::new();
-    if subscribes(spec.command) {
+    if subscribes(spec.op) {
         let new = names.iter().filter(|name| !changed.contains(**name));
         let added: usize = new.map(|name| name.len() + OVERHEAD_BYTES).sum();
         let limit = shared.settings.max_buffer_bytes;
@@ -118,14 +118,14 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
 
 /// Runs the subcommands of `PUBSUB`. At the standalone port, they count the subscribers at all members.
 pub(super) fn describe(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared: &Shared, reply: &mut Reply<'_>) {
-    let (all, kind) = (shared.keyspace().channels(), ChannelKind::of(spec.command));
-    match (spec.command, &args[2..]) {
-        (Command::PubsubNumpat, _) => {
+    let (all, kind) = (shared.keyspace().channels(), ChannelKind::named_by(spec.op));
+    match (spec.op, &args[2..]) {
+        (Op::PubsubNumpat, _) => {
             let others = all.patterns_elsewhere().take_while(|_| is_standalone).map(|(pattern, _)| pattern);
             let others: BTreeSet<&[u8]> = others.filter(|pattern| !all.by_pattern.contains_key(*pattern)).collect();
             reply.count(all.by_pattern.len() + others.len());
         }
-        (Command::PubsubNumsub | Command::PubsubShardnumsub, names) => {
+        (Op::PubsubNumsub | Op::PubsubShardnumsub, names) => {
             reply.array(2 * names.len());
             for name in names {
                 let topic = kind.topic(name);

@@ -7,7 +7,8 @@ use super::{databases, standalone};
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::redis::keyspace::events;
 use crate::redis::number::integer;
-use crate::redis::{self, Command, Error, Reply, Spec};
+use crate::redis::op::Op;
+use crate::redis::{self, Error, Reply, Spec};
 use crate::server::session::shared::Shared;
 
 /// Redis' settings for the encoding of collections, with their defaults. They have no effect in this server, which has
@@ -123,7 +124,7 @@ pub(super) fn can_change(name: &[u8]) -> bool {
 
 /// The value for `notify-keyspace-events`, if this is a `CONFIG SET` with one. That setting is the whole cluster's.
 pub(crate) fn new_event_setting<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
-    let (pairs, _) = args.get(2..).filter(|_| spec.command == Command::ConfigSet)?.as_chunks();
+    let (pairs, _) = args.get(2..).filter(|_| spec.op == Op::ConfigSet)?.as_chunks();
     let [_, letters] = pairs.iter().rfind(|[name, _]| name.eq_ignore_ascii_case(events::SETTING_NAME.as_bytes()))?;
     Some(letters)
 }

@@ -3,7 +3,8 @@
 use super::caller::Caller;
 use crate::redis::database::{DATABASES, parse_number};
 use crate::redis::keyspace::events::SETTING_NAME;
-use crate::redis::{Command, Error, LogVersion, Spec};
+use crate::redis::op::Op;
+use crate::redis::{Error, LogVersion, Spec};
 use crate::server::session::client::Client;
 use crate::server::session::shared::Shared;
 
@@ -83,7 +84,7 @@ pub fn flush_refusal(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<Err
         return None;
     }
     let (spec, args) = spec.inner(args);
-    let may_flush = spec.is_flush() || spec.command == Command::Eval && names_flush(args);
+    let may_flush = spec.is_flush() || spec.op == Op::Eval && names_flush(args);
     may_flush.then_some(Error::constant(
         "ERR this connection's SELECT was refused, so a flush would empty database 0. Send SELECT 0 first if that is meant",
     ))
@@ -94,7 +95,7 @@ pub fn flush_refusal(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<Err
 pub(in crate::server::session) fn is_forbidden_flush(spec: &Spec, args: &[&[u8]], shared: &Shared) -> bool {
     shared.member().keyspace().refuses_flushes() && {
         let (spec, args) = spec.inner(args);
-        spec.is_flush() || spec.command == Command::Eval && !supports_version_5(shared) && names_flush(args)
+        spec.is_flush() || spec.op == Op::Eval && !supports_version_5(shared) && names_flush(args)
     }
 }
 

@@ -3,8 +3,9 @@
 use super::caller::Caller;
 use super::submitting::submit;
 use super::{answering, auditing, config, exec, monitor, scripts, transactions};
+use crate::redis::op::Op;
 use crate::redis::transaction::{SCRIPT_READ, SET_EVENTS};
-use crate::redis::{Command, Error, Kind, Spec};
+use crate::redis::{Error, Kind, Spec};
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
@@ -35,10 +36,10 @@ pub(crate) fn run(
         return false;
     }
     let (waiting, mut ends) = (caller.client.waiting(), false);
-    let submitted = match (spec.kind, spec.command) {
+    let submitted = match (spec.kind, spec.op) {
         (Kind::Read | Kind::Write, _) => submit(caller, spec, args, shared, now),
-        (_, Command::Exec) => exec::run(caller, shared, now),
-        (_, Command::Watch) => transactions::watch(caller, spec, args, shared, now),
+        (_, Op::Exec) => exec::run(caller, shared, now),
+        (_, Op::Watch) => transactions::watch(caller, spec, args, shared, now),
         _ if scripts::is_for_member(spec, caller, shared) => submit(caller, &SCRIPT_READ, args, shared, now),
         _ => match config::new_event_setting(spec, args) {
             Some(letters) => set_events(caller, args, letters, shared, now),

@@ -6,8 +6,9 @@ use super::caller::Caller;
 use super::submitting::submit_with;
 use super::{answering, config, monitor, scripts, tracking, transactions, versions};
 use crate::redis::database::split_prefix;
+use crate::redis::op::Op;
 use crate::redis::transaction::SET_EVENTS;
-use crate::redis::{Args, Command, Error, look_up, pack};
+use crate::redis::{Args, Error, look_up, pack};
 use crate::server::process::stream::Output;
 use crate::server::session::client::transaction::Transaction;
 use crate::server::session::shared::Shared;
@@ -65,7 +66,7 @@ impl Transaction {
             let denial = user.rights.check(spec, &sent).err()?;
             shared.statistics().audit().note_denial(caller.label(), spec.name, denial);
             // Without `SELECT`, later commands would change the wrong database. Old log versions cannot hold a reply.
-            must_abort |= spec.command == Command::Select || !shared.member().has_trials();
+            must_abort |= spec.op == Op::Select || !shared.member().has_trials();
             pack(&[b"echo", b"", format!("-{}\r\n", denial.error_at_exec(&user.rights)).as_bytes()], packed);
             Some(false)
         });

@@ -13,9 +13,10 @@ use super::caller::Caller;
 use super::channels::Allowance;
 use crate::member::Viewers;
 use crate::redis::database::{parse_number, split_prefix};
+use crate::redis::op::Op;
 use crate::redis::statistics::is_secret;
 use crate::redis::transaction::commands;
-use crate::redis::{Command, Error, Spec, look_up};
+use crate::redis::{Error, Spec, look_up};
 use crate::server::process::system::unix_time;
 use crate::server::session::client::transaction::Transaction;
 use crate::server::session::client::{Client, HasRun};
@@ -56,7 +57,7 @@ pub(crate) fn queued_lines(caller: &Caller<'_>, transaction: &Transaction) -> Ve
     for (_, args) in commands(&request) {
         let args = split_prefix(&args).1;
         if let Ok(spec) = look_up(args) {
-            if spec.command == Command::Select {
+            if spec.op == Op::Select {
                 database = parse_number(args[1]).unwrap_or(database);
             }
             lines.extend(line(database, caller.from, spec, args));

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use super::caller::{Caller, text};
 use super::{databases, standalone, tracking, users, versions};
-use crate::redis::{Command, Error, Protocol};
+use crate::redis::{Error, Protocol};
 use crate::server::session::client::Client;
 use crate::server::session::client::subscriptions::Subscriptions;
 use crate::server::session::connections::{BufferUsage, Connections};
@@ -122,17 +122,16 @@ fn client_name(arg: &[u8]) -> Result<String, Error> {
     }
 }
 
-/// Replies to `CLIENT ID`, `CLIENT GETNAME` or `CLIENT INFO`.
-pub(super) fn describe_client(caller: &mut Caller<'_>, command: Command, args: &[&[u8]], now: Time) {
-    let (number, name) = (caller.connection_id, caller.client.name.clone());
+/// Replies to `CLIENT GETNAME`.
+pub(super) fn get_name(caller: &mut Caller<'_>) {
+    let name = caller.client.name.clone();
+    caller.reply(|reply| reply.bulk_or_null(Some(name.as_bytes()).filter(|name| !name.is_empty())));
+}
+
+/// Replies to `CLIENT INFO`.
+pub(super) fn describe_client(caller: &mut Caller<'_>, args: &[&[u8]], now: Time) {
     let own = own_line(caller, args, now);
-    caller.reply(|reply| match command {
-        Command::ClientId => reply.integer(i64::try_from(number).unwrap_or(i64::MAX)),
-        Command::ClientGetname => {
-            reply.bulk_or_null(Some(name.as_bytes()).filter(|name| !name.is_empty()));
-        }
-        _ => reply.verbatim(&own),
-    });
+    caller.reply(|reply| reply.verbatim(&own));
 }
 
 /// Replies to `CLIENT LIST [TYPE type] [ID id ...]`.

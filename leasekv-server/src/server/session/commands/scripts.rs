@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use super::caller::{Caller, text};
-use crate::redis::table::Tag;
+use crate::redis::op::Op;
 use crate::redis::transaction::SCRIPT_READ;
-use crate::redis::{Args, Command, Spec, find};
+use crate::redis::{Args, Spec, find};
 use crate::server::session::shared::Shared;
 
 /// The index of the command name in a request: 0, or 2 if the command is wrapped as `ONCE token command …`.
@@ -38,12 +38,12 @@ pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Op
         return None;
     }
     let keyspace = shared.keyspace();
-    match find(name).filter(|spec| spec.tag != Tag::Fcall)?.command {
+    match find(name)?.op {
         // The leader does not know a script that `EVAL_RO` has run here.
-        Command::Evalsha if has_trials => keyspace.own_script_text(&sha1(script)),
+        Op::Evalsha if has_trials => keyspace.own_script_text(&sha1(script)),
         _ if has_trials => None,
-        Command::Evalsha | Command::EvalshaRo => keyspace.script_cache().get(&sha1(script)),
-        Command::Eval | Command::EvalRo => {
+        Op::Evalsha | Op::EvalshaRo => keyspace.script_cache().get(&sha1(script)),
+        Op::Eval | Op::EvalRo => {
             keyspace.script_cache().add(script);
             None
         }
@@ -82,9 +82,9 @@ fn sha1(arg: &[u8]) -> String {
 /// LOAD` and `SCRIPT FLUSH`, so that all members learn of them.
 pub fn is_for_member(spec: &Spec, caller: &Caller<'_>, shared: &Shared) -> bool {
     let member = shared.member();
-    let is_ordered = match spec.command {
-        Command::ScriptLoad | Command::ScriptFlush => true,
-        Command::ScriptExists => caller.client.waiting() > 0 || caller.client.is_standalone,
+    let is_ordered = match spec.op {
+        Op::ScriptLoad | Op::ScriptFlush => true,
+        Op::ScriptExists => caller.client.waiting() > 0 || caller.client.is_standalone,
         _ => false,
     };
     is_ordered && (member.is_leader() || caller.client.is_standalone) && member.has_trials()

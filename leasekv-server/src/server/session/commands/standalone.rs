@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use super::channels::{changes_subscriptions, subscribes};
 use crate::budget::Budget;
 use crate::redis::keyspace::events::SETTING_NAME;
-use crate::redis::{Command, Error, Kind, Reply, Spec, find};
+use crate::redis::op::Op;
+use crate::redis::{Error, Kind, Reply, Spec, find};
 use crate::server::session::client::Client;
 use crate::server::session::shared::Shared;
 
@@ -26,9 +27,9 @@ pub(crate) fn check(client: &Client, spec: &'static Spec, args: &[&[u8]]) -> Res
     if !client.is_standalone || !client.is_authenticated {
         return Ok(spec);
     }
-    match spec.command {
-        Command::Shutdown | Command::LeasekvDump | Command::LeasekvMember => Err(FOR_OPERATORS),
-        Command::Readonly | Command::Readwrite | Command::Asking => Err(NO_CLUSTER),
+    match spec.op {
+        Op::Shutdown | Op::LeasekvDump | Op::LeasekvMember => Err(FOR_OPERATORS),
+        Op::Readonly | Op::Readwrite | Op::Asking => Err(NO_CLUSTER),
         _ if spec.name.starts_with("cluster") => Err(NO_CLUSTER),
         _ if spec.name.starts_with("sentinel") => Err(Error::unknown_command(args)),
         _ => Ok(spec),
@@ -56,12 +57,12 @@ pub(crate) fn must_catch_up(client: &Client, args: &[&[u8]], shared: &Shared) ->
         let writes = || transaction.request(&client.watches).is_ok_and(|(spec, _)| spec.kind == Kind::Write);
         return follows_many_reads && args[0].eq_ignore_ascii_case(b"exec") && writes();
     }
-    find(args[0]).is_some_and(|spec| match spec.command {
-        command if subscribes(command) => true,
-        command if changes_subscriptions(command) || command == Command::Ping => client.subscriptions.count() > 0,
-        command if spec.kind == Kind::Read || command == Command::Multi => false,
+    find(args[0]).is_some_and(|spec| match spec.op {
+        op if subscribes(op) => true,
+        op if changes_subscriptions(op) || op == Op::Ping => client.subscriptions.count() > 0,
+        op if spec.kind == Kind::Read || op == Op::Multi => false,
         _ if follows_many_reads => true,
-        Command::Config => args.len() == 3 && args[2].eq_ignore_ascii_case(SETTING_NAME.as_bytes()),
+        Op::Config => args.len() == 3 && args[2].eq_ignore_ascii_case(SETTING_NAME.as_bytes()),
         // The wait also lets the other members' news of their subscribers arrive.
         _ => spec.name == "pubsub",
     })

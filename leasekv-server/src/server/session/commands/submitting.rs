@@ -8,8 +8,9 @@ use crate::member::tracking::Interest;
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::keyspace::Estimate;
+use crate::redis::op::Op;
 use crate::redis::transaction::CATCH_UP;
-use crate::redis::{Command, Error, Kind, Spec};
+use crate::redis::{Error, Kind, Spec};
 use crate::server::session::client::transaction::discarded;
 use crate::server::session::client::{Client, PendingRequest};
 use crate::server::session::shared::Shared;
@@ -51,8 +52,8 @@ fn obstacle(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: 
         databases::flush_refusal(client, spec, args)
     };
     let refusal = refusal.or_else(|| member.refusal_at(client.port(), spec, args));
-    refusal.map(|error| match spec.command {
-        Command::Exec => discarded(&error),
+    refusal.map(|error| match spec.op {
+        Op::Exec => discarded(&error),
         _ => error,
     })
 }
@@ -123,8 +124,8 @@ fn pass_on(
         true => returns_values,
         false => client.longest_write() > 0 || !shared.member().reads_at_once(),
     };
-    let Estimate { reply_bytes, value_bytes, has_script } = match spec.command {
-        Command::Exec if is_write => keyspace.estimate_transaction(split_prefix(args).1),
+    let Estimate { reply_bytes, value_bytes, has_script } = match spec.op {
+        Op::Exec if is_write => keyspace.estimate_transaction(split_prefix(args).1),
         _ => Estimate {
             reply_bytes: if has_long_reply { keyspace.reply_bytes(spec, args) } else { 0 },
             value_bytes: if is_write { keyspace.value_bytes(spec, args) } else { 0 },
@@ -149,16 +150,17 @@ fn pass_on(
     let requester = has_script.then(|| client.requester(caller.from));
     shared.node.member.submit_with(request, interest, requester, args);
     // A `CONFIG GET` behind the new setting would not wait by itself.
-    client.must_drain = spec.command == Command::SetEvents;
+    client.must_drain = spec.op == Op::SetEvents;
     if client.is_standalone && is_costly_read(spec, args) && shared.member().has_waiting(request.connection) {
         client.note_costly_read();
     }
-    if let (Command::Publish | Command::Spublish, [.., channel, _]) = (spec.command, args) {
-        client.note_deliveries(shared.keyspace().channels().receivers_anywhere(ChannelKind::of(spec.command), channel));
+    if let (Op::Publish | Op::Spublish, [.., channel, _]) = (spec.op, args) {
+        client
+            .note_deliveries(shared.keyspace().channels().receivers_anywhere(ChannelKind::named_by(spec.op), channel));
     }
 }
 
 /// Whether a request from the standalone port joins the member's queue of costly reads.
 pub(crate) fn is_costly_read(spec: &Spec, args: &[&[u8]]) -> bool {
-    spec.kind == Kind::Read && spec.command != Command::Script && spec.is_costly(args)
+    spec.kind == Kind::Read && spec.op != Op::Script && spec.is_costly(args)
 }

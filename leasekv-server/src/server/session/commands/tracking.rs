@@ -6,8 +6,7 @@ use super::standalone;
 use crate::member::ConnectionId;
 use crate::member::tracking::{Interest, Invalidation, Key};
 use crate::redis::number::integer;
-use crate::redis::table::Tag;
-use crate::redis::{Error, Protocol, Reply, Spec};
+use crate::redis::{Error, Protocol, Reply};
 use crate::server::session::client::Client;
 use crate::server::session::client::tracking::Tracking;
 use crate::server::session::connections::{Connections, Remote, mark_dirty};
@@ -45,22 +44,12 @@ pub(super) fn switch_off(client: &mut Client) {
     client.has_changed_tracking |= client.tracking.take().is_some();
 }
 
-/// Runs `CLIENT TRACKING`, `CACHING`, `GETREDIR` or `TRACKINGINFO`.
-pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
-    match spec.tag {
-        Tag::ClientTracking => switch(caller, args, shared)?,
-        Tag::ClientCaching => make_exception(caller.client, args[2])?,
-        _ => {}
-    }
+/// Replies to `CLIENT TRACKINGINFO`.
+pub(super) fn info(caller: &mut Caller<'_>) {
     let redirect = redirect_number(caller.client);
     let tracking = caller.client.tracking.take();
-    caller.reply(|reply| match spec.tag {
-        Tag::ClientGetredir => reply.integer(redirect),
-        Tag::ClientTrackinginfo => describe(tracking.as_deref(), redirect, reply),
-        _ => reply.ok(),
-    });
+    caller.reply(|reply| describe(tracking.as_deref(), redirect, reply));
     caller.client.tracking = tracking;
-    Ok(())
 }
 
 /// The ID to which a client redirects; 0 if there is none, and -1 if it does not track.
@@ -68,7 +57,7 @@ pub(super) fn redirect_number(client: &Client) -> i64 {
     client.tracking.as_ref().map_or(-1, |it| it.redirect.unwrap_or(0).cast_signed())
 }
 
-fn switch(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
+pub(super) fn switch(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let (mut new, mut is_broadcast, mut prefixes) = (Tracking::default(), false, Vec::new());
     let mut words = args[3..].iter().copied();
     while let Some(word) = words.next() {
@@ -156,7 +145,7 @@ fn with_prefixes(old: &[Key], added: &[&[u8]]) -> Result<Vec<Key>, Error> {
     Ok(all)
 }
 
-fn make_exception(client: &mut Client, word: &[u8]) -> Result<(), Error> {
+pub(super) fn make_exception(client: &mut Client, word: &[u8]) -> Result<(), Error> {
     let tracking = client.tracking.as_mut().ok_or(Error::constant(
         "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
     ))?;

@@ -7,7 +7,7 @@ use super::caller::Caller;
 use super::{channels, databases, submitting};
 use crate::member::{self, Member};
 use crate::redis::database::with_prefix;
-use crate::redis::table::Tag;
+use crate::redis::op::Op;
 use crate::redis::transaction::{EXEC_WRITES, WATCH_WRITE};
 use crate::redis::{Command, Error, Kind, Protocol, Spec, pack};
 use crate::server::process::system;
@@ -28,15 +28,16 @@ const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not al
 
 /// Whether a command is run immediately, even between `MULTI` and `EXEC`.
 pub fn is_never_queued(command: Command) -> bool {
-    matches!(
-        command,
-        Command::Multi | Command::Exec | Command::Discard | Command::Watch | Command::Quit | Command::Reset
-    )
+    runs_at_once(command.op())
+}
+
+fn runs_at_once(op: Op) -> bool {
+    matches!(op, Op::Multi | Op::Exec | Op::Discard | Op::Watch | Op::Quit | Op::Reset)
 }
 
 /// Whether this command goes into the client's transaction.
 pub(crate) fn is_queued(client: &Client, spec: &Spec) -> bool {
-    client.transaction.is_some() && !is_never_queued(spec.command)
+    client.transaction.is_some() && !runs_at_once(spec.op)
 }
 
 /// Runs `MULTI`.
@@ -168,7 +169,7 @@ pub fn queue(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, 
         return Err(NOT_ALLOWED);
     };
     let queued = check(client, spec, args, shared, now).and_then(|()| {
-        if spec.command == Command::Select {
+        if spec.op == Op::Select {
             transaction.select(databases::selected(args, shared)?);
         }
         transaction.add(spec, args)
@@ -182,21 +183,14 @@ pub fn queue(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, 
 
 fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {
     if spec.kind == Kind::Connection {
-        return match spec.command {
-            Command::Ping | Command::Echo | Command::Select | Command::Unwatch => Ok(()),
+        return match spec.op {
+            Op::Ping | Op::Echo | Op::Select | Op::Unwatch => Ok(()),
             // A transaction has the rights of one user.
-            Command::Auth if shared.connections.users.is_some() => Err(NOT_ALLOWED),
+            Op::Auth if shared.connections.users.is_some() => Err(NOT_ALLOWED),
             // These change how replies are encoded, or have no single reply.
-            Command::Hello
-            | Command::Shutdown
-            | Command::SentinelFailover
-            | Command::LeasekvDump
-            | Command::LeasekvMember => Err(NOT_ALLOWED),
-            command
-                if channels::changes_subscriptions(command) || matches!(spec.tag, Tag::ClientReply | Tag::Monitor) =>
-            {
-                Err(NOT_ALLOWED)
-            }
+            Op::Hello | Op::Shutdown | Op::SentinelFailover | Op::LeasekvDump | Op::LeasekvMember => Err(NOT_ALLOWED),
+            Op::ClientReply | Op::Monitor => Err(NOT_ALLOWED),
+            op if channels::changes_subscriptions(op) => Err(NOT_ALLOWED),
             // In earlier log versions, a transaction enters the log as it is, and older members could not run it.
             _ if shared.member().has_trials() => Ok(()),
             _ => Err(NOT_ALLOWED),

@@ -3,8 +3,8 @@
 use super::caller::Caller;
 use super::latency;
 use crate::redis::rights::{CATEGORIES, DEFAULT_USER, User};
-use crate::redis::table::{self, Tag};
-use crate::redis::{Error, Spec, find, look_up};
+use crate::redis::table;
+use crate::redis::{Error, find, look_up};
 use crate::server::session::shared::Shared;
 
 pub(super) fn auth(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
@@ -60,32 +60,41 @@ pub(super) fn exists(name: &[u8], shared: &Shared) -> bool {
     name == DEFAULT_USER.as_bytes() || shared.connections.users.as_ref().is_some_and(|users| users.get(name).is_some())
 }
 
-/// Answers a subcommand of `ACL`.
-pub(super) fn acl(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
-    let names: Vec<&str> = match (spec.tag, &args[2..]) {
-        (Tag::AclWhoami, _) => {
-            let name = caller.client.user_name().to_owned();
-            caller.reply(|reply| reply.bulk(name.as_bytes()));
-            return Ok(());
-        }
-        (Tag::AclDryrun, [name, request @ ..]) => return dry_run(caller, name, request, shared),
-        (Tag::AclUsers, _) => shared.connections.users.as_ref().map_or(vec![DEFAULT_USER], |it| it.names().collect()),
-        (Tag::AclCat, []) => CATEGORIES.into(),
-        (Tag::AclCat, [category]) => {
+/// Replies to `ACL WHOAMI`.
+pub(super) fn who_am_i(caller: &mut Caller<'_>) {
+    let name = caller.client.user_name().to_owned();
+    caller.reply(|reply| reply.bulk(name.as_bytes()));
+}
+
+/// Replies to `ACL USERS`.
+pub(super) fn list(caller: &mut Caller<'_>, shared: &Shared) {
+    reply_names(caller, shared.connections.users.as_ref().map_or(vec![DEFAULT_USER], |it| it.names().collect()));
+}
+
+/// Replies to `ACL CAT [category]`.
+pub(super) fn categories(caller: &mut Caller<'_>, args: &[&[u8]]) -> Result<(), Error> {
+    let names = match &args[2..] {
+        [] => CATEGORIES.into(),
+        [category] => {
             let position = CATEGORIES.iter().position(|it| category.eq_ignore_ascii_case(it.as_bytes()));
             let position = position.ok_or_else(|| Error::from_template("ERR Unknown category '%'", &[category]))?;
             table::all().iter().filter(|it| it.properties.has_category(position)).map(|it| it.name).collect()
         }
         _ => return Err(Error::wrong_subcommand(args)),
     };
+    reply_names(caller, names);
+    Ok(())
+}
+
+fn reply_names(caller: &mut Caller<'_>, names: Vec<&str>) {
     caller.reply(|reply| {
         reply.array(names.len());
         names.iter().for_each(|name| reply.bulk(name.as_bytes()));
     });
-    Ok(())
 }
 
-fn dry_run(caller: &mut Caller<'_>, name: &[u8], request: &[&[u8]], shared: &Shared) -> Result<(), Error> {
+/// Replies to `ACL DRYRUN name request…`.
+pub(super) fn dry_run(caller: &mut Caller<'_>, name: &[u8], request: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     if !exists(name, shared) {
         return Err(Error::from_template("ERR User '%' not found", &[name]));
     }

@@ -1,7 +1,8 @@
 //! What clients see of the log's version: the reported version of Redis, and the refusal of commands that are too new.
 
+use crate::redis::op::Op;
 use crate::redis::transaction::EMPTY_FUNCTION_FLUSH;
-use crate::redis::{Command, Error, Kind, LogVersion, Spec};
+use crate::redis::{Error, Kind, LogVersion, Spec};
 use crate::server::session::client::Client;
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
@@ -61,7 +62,7 @@ pub(crate) fn check(
         return Verdict::Run(spec);
     };
     // Tools send this to clear a server, and there are no libraries yet.
-    let is_flush = spec.command == Command::FunctionFlush;
+    let is_flush = spec.op == Op::FunctionFlush;
     let knows_version = match client.is_standalone {
         true => has_caught_up,
         false => {

@@ -17,7 +17,8 @@ use log::info;
 use crate::member::batch::Record;
 use crate::member::{ApplyObserver, Batch};
 use crate::redis::database::split_prefix;
-use crate::redis::table::{Command, Tag, find_write};
+use crate::redis::op::Op;
+use crate::redis::table::find_write;
 use crate::server::config::settings::Settings;
 use crate::server::storage::read_only::{LOCK, ReadOnly};
 use leasekv::consensus::Index;
@@ -130,9 +131,7 @@ fn is_costly(batch: &Batch) -> bool {
     let is_costly = |args: &[&[u8]]| {
         find_write(args[0]).is_some_and(|spec| {
             let (inner, _) = spec.inner(args);
-            spec.is_costly(args)
-                || matches!(inner.command, Command::Append | Command::Setrange)
-                || inner.tag == Tag::Spop
+            spec.is_costly(args) || matches!(inner.op, Op::Append | Op::Setrange | Op::Spop)
         })
     };
     matches!(batch.part(), Some((Record::LastPart(_), _)))

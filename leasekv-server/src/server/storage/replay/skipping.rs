@@ -7,7 +7,8 @@ use crate::member::Batch;
 use crate::member::batch::Record;
 use crate::redis::database::split_prefix;
 use crate::redis::marks::Mark;
-use crate::redis::{Command, find_write, transaction, unpack};
+use crate::redis::op::Op;
+use crate::redis::{find_write, transaction, unpack};
 use crate::server::storage::identity::Identity;
 use crate::server::storage::read_only::ReadOnly;
 use leasekv::consensus::{Command as _, Index, Payload};
@@ -127,7 +128,7 @@ fn describe(index: Index, batch: &Batch) -> String {
     };
     for args in batch.requests().take(MAX_REQUESTS) {
         let plain = split_prefix(&args).1;
-        if find_write(plain[0]).is_none_or(|spec| spec.command != Command::Exec) {
+        if find_write(plain[0]).is_none_or(|spec| spec.op != Op::Exec) {
             text += &format!("  {}\n", shown(&args));
             continue;
         }

@@ -13,8 +13,8 @@ use super::timeline::{Event, Step, Timeline};
 use crate::member::batch::Record;
 use crate::redis::database::split_prefix;
 use crate::redis::marks::Mark;
-use crate::redis::table::Tag;
-use crate::redis::{Command, Kind, find_write, look_up, transaction, unpack};
+use crate::redis::op::Op;
+use crate::redis::{Kind, find_write, look_up, transaction, unpack};
 use crate::server::config::settings::Settings;
 use leasekv::consensus::{Index, Payload};
 
@@ -197,31 +197,31 @@ fn describe(request: &[&[u8]], note: &str, lines: &mut Vec<String>) {
     let (database, outer) = split_prefix(request);
     let Some(wrapper) = find_write(outer[0]).filter(|_| !Mark::is_one(outer)) else { return };
     let (spec, args) = wrapper.inner(outer);
-    let name = match spec.command {
-        Command::Exec => {
+    let name = match spec.op {
+        Op::Exec => {
             let writes = transaction::commands(args).filter(|(spec, _)| spec.kind == Kind::Write);
-            let writes = writes.filter(|(spec, _)| spec.command != Command::Exec);
+            let writes = writes.filter(|(spec, _)| spec.op != Op::Exec);
             return writes.for_each(|(_, args)| describe(&args, " (in a transaction)", lines));
         }
-        Command::KeepScript if matches!(args, [_, b"load", _]) => "script load",
-        Command::ForgetScripts => "script flush",
-        Command::SetEvents => "config set",
-        _ if spec.tag == Tag::KeepLibrary => "function load",
-        _ if spec.tag == Tag::ForgetLibraries && args.len() > 1 => "function delete",
-        _ if spec.tag == Tag::ForgetLibraries => "function flush",
+        Op::KeepScript if matches!(args, [_, b"load", _]) => "script load",
+        Op::ForgetScripts => "script flush",
+        Op::SetEvents => "config set",
+        Op::KeepLibrary => "function load",
+        Op::ForgetLibraries if args.len() > 1 => "function delete",
+        Op::ForgetLibraries => "function flush",
         // These change nothing that a backup has.
-        Command::Watch | Command::KeepToken | Command::KeepScript => return,
+        Op::Watch | Op::KeepToken | Op::KeepScript => return,
         _ => spec.name,
     };
-    let spec = if spec.command == Command::Container { look_up(args).unwrap_or(spec) } else { spec };
+    let spec = if spec.op == Op::Container { look_up(args).unwrap_or(spec) } else { spec };
     let name = if spec.name.contains('|') { spec.name } else { name };
     let mut line = format!("db{database} {}", name.to_ascii_uppercase().replace('|', " "));
-    let library = args.get(1).filter(|_| matches!(spec.tag, Tag::KeepLibrary | Tag::ForgetLibraries));
+    let library = args.get(1).filter(|_| matches!(spec.op, Op::KeepLibrary | Op::ForgetLibraries));
     for key in spec.keys(args).chain(library.copied()) {
         line.push(' ');
         line += &shown(key);
     }
-    line += if wrapper.command == Command::Once { " (ONCE)" } else { "" };
+    line += if wrapper.op == Op::Once { " (ONCE)" } else { "" };
     lines.push(line + note);
 }
 

@@ -10,9 +10,10 @@ use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
 use crate::redis::keyspace::storage::databases::Databases;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
+use crate::redis::op::Op;
 use crate::redis::packed::packed_len;
 use crate::redis::reply::Reply;
-use crate::redis::table::{Spec, Tag};
+use crate::redis::table::Spec;
 use crate::redis::types::Stream;
 use crate::redis::types::stream::EntryId;
 
@@ -113,9 +114,9 @@ pub(in crate::redis::keyspace) struct ExactTrim<'a> {
 impl<'a> ExactTrim<'a> {
     /// Returns `None` for all requests that stay as they are. `prefixed` may have the prefix of a database.
     pub(crate) fn of(databases: &Databases, spec: &Spec, prefixed: &'a [&'a [u8]]) -> Option<ExactTrim<'a>> {
-        let is_xadd = spec.tag == Tag::Xadd;
+        let is_xadd = spec.op == Op::Xadd;
         let (database, args) = split_prefix(prefixed);
-        let mut behind = args.get(2..).filter(|_| is_xadd || spec.tag == Tag::Xtrim)?;
+        let mut behind = args.get(2..).filter(|_| is_xadd || spec.op == Op::Xtrim)?;
         let before = &prefixed[..prefixed.len() - behind.len()];
         let options = Options::parse(&mut behind, is_xadd).ok().filter(|it| it.is_approximate)?;
         let stream = databases.get(database).stream(args[1]).ok()??;
