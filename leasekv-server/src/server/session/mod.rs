@@ -19,6 +19,7 @@
 //! | `admission` | decides whether a request runs, is held or is refused |
 //! | `look_ahead` | prefetches the keys of a pipeline |
 //! | [`serving`] | parses a client's requests, and carries out the decision on each |
+//! | `released` | what remains only because it was released |
 
 mod admission;
 pub mod client;
@@ -32,6 +33,7 @@ mod look_ahead;
 pub mod metrics;
 mod monitors;
 pub(crate) mod places;
+mod released;
 pub mod serving;
 mod shared;
 

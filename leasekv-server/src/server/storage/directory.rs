@@ -60,22 +60,8 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Opens the data directory, and returns it with the recovered state (`None` for a new member). The disk thread
-    /// calls `wake` when data has become durable or the disk has failed.
-    ///
-    /// # Errors
-    ///
-    /// An error message: the reason why the directory cannot be used.
-    #[deprecated = "it ignores --disk-reserve and the limits of the history"]
-    pub fn open(
-        path: &Path,
-        identity: &Identity,
-        wake: impl Fn() + Send + 'static,
-    ) -> Result<(Directory, Option<Recovered>), String> {
-        Ok(Directory::open_with_limits(path, None, Retention::default(), identity, wake)?)
-    }
-
-    /// Like [`open`](Self::open), with the value of `--disk-reserve`, and the limits of the history.
+    /// Opens the data directory, and returns it with the recovered state (`None` for a new member). `reserve_bytes` is
+    /// the value of `--disk-reserve`. The disk thread calls `wake` when data has become durable or the disk has failed.
     pub(crate) fn open_with_limits(
         path: &Path,
         reserve_bytes: Option<u64>,

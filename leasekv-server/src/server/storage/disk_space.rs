@@ -88,7 +88,7 @@ impl Reserve {
 #[derive(Debug)]
 pub struct DiskSpace {
     reserve: Reserve,
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
     measured: Arc<Measurement>,
     watcher: Thread,
     /// The bytes of log that were passed to the disk thread since the start.
@@ -173,21 +173,6 @@ impl DiskSpace {
     #[cfg(test)]
     pub(super) fn measure_as(&self, free: u64) {
         self.measured.measure(&self.directory, 0, |_| Some(Space { free, total: u64::MAX }));
-    }
-
-    /// Checks that nobody has deleted the data files. Writes to a deleted file still succeed, but the data is lost when
-    /// the process exits.
-    ///
-    /// # Errors
-    ///
-    /// If the directory is empty or does not exist.
-    #[deprecated = "it reads the directory, and notices only the loss of all files"]
-    pub fn check_files_exist(&self) -> Result<(), Failure> {
-        let is_emptied = match fs::read_dir(&self.directory) {
-            Ok(mut entries) => entries.next().is_none(),
-            Err(error) => error.kind() == ErrorKind::NotFound,
-        };
-        if is_emptied { Err(self.loss_of_files()) } else { Ok(()) }
     }
 
     /// The failure with which a member ends after its files were removed.

@@ -11,6 +11,7 @@
 //! | [`disk_space`] | watches the free space on the disk |
 //! | [`replay`] | replays the stored log; names and skips entries that cannot be applied |
 //! | `read_only` | a view of a directory that changes nothing |
+//! | `released` | what remains only because it was released |
 
 pub mod directory;
 pub mod disk_space;
@@ -19,5 +20,6 @@ pub(crate) mod history;
 pub mod identity;
 mod pruning;
 pub(super) mod read_only;
+mod released;
 pub mod replay;
 pub(crate) mod submissions;

@@ -569,11 +569,6 @@ impl Client {
         }
     }
 
-    #[deprecated = "use `answer_with`, which need not copy the reply"]
-    pub fn answer(&mut self, reply: &[u8], output: &mut Output) -> Option<PendingRequest> {
-        self.answer_with(reply.into(), output)
-    }
-
     /// Writes the reply to the oldest unanswered request, followed by any finished replies that this request was
     /// holding up. Returns the request, or `None` if all were already answered.
     pub fn answer_with(&mut self, reply: Cow<'_, [u8]>, output: &mut Output) -> Option<PendingRequest> {
