@@ -1,4 +1,5 @@
-//! Decides whether a request runs, is held or is refused. Nothing here changes any state.
+//! Decides whether a request runs, is held or is refused, from its [`Client`] and from [`Facts`] about the server.
+//! Nothing here changes any state.
 //!
 //! [`decide`] is asked once for each parsed request. A held request stays in the input, and its reason is recorded in
 //! the [`Client`]. [`admit`] tells from those fields, and from the load, whether it is worth parsing the next request.
@@ -6,14 +7,13 @@
 use std::time::Duration;
 
 use super::client::Client;
-use super::commands::versions::{self, Verdict};
-use super::commands::{channels, databases, monitor, standalone, submitting, transactions};
+use super::commands::versions::Verdict;
+use super::commands::{channels, monitor, standalone, submitting, transactions};
 use super::connections::Connection;
+use super::facts::Facts;
 use super::places;
 use super::shared::Shared;
 use crate::budget::Budget;
-use crate::member::forwarding::Availability;
-use crate::member::peers::split_brain::Standing;
 use crate::member::{ConnectionId, REPLY_BYTES_PER_TURN, SHORT_REPLY_BYTES};
 use crate::redis::database::with_prefix;
 use crate::redis::op::Op;
@@ -63,7 +63,7 @@ pub(super) enum Hold {
     Memory { reply_bytes: usize },
     /// The databases of a new cluster.
     Databases,
-    /// The end of [`Standing::Starting`].
+    /// The end of the server's [start](Facts::is_starting).
     Start,
     /// That this leader applies its switch to a later log version.
     Switch,
@@ -112,8 +112,8 @@ impl Load {
         }
     }
 
-    fn is_full(self, shared: &Shared) -> bool {
-        self.own_bytes + self.others_bytes >= shared.settings.max_buffer_bytes
+    fn is_full(self, server: &impl Facts) -> bool {
+        self.own_bytes + self.others_bytes >= server.max_buffer_bytes()
     }
 }
 
@@ -123,7 +123,7 @@ pub(super) fn decide<'a>(
     request: &Request<'a>,
     admission: Admission,
     load: Load,
-    shared: &Shared,
+    server: &impl Facts,
     now: Time,
 ) -> Decision<'a> {
     let sent = request.sent;
@@ -143,25 +143,25 @@ pub(super) fn decide<'a>(
             );
         }
         // A new cluster gets its databases and the check of rights by the same switch.
-        if versions::needs_rights(client, spec, sent, shared)
+        if server.needs_rights(client, spec, sent)
             && client.awaits_databases_until.is_none()
-            && databases::are_awaited(shared)
+            && server.awaits_databases()
         {
             return Decision::Hold(Hold::Databases);
         }
     }
-    if load.is_full(shared)
+    if load.is_full(server)
         && client.wanted_bytes == 0
-        && let Some(reply_bytes) = long_reply_bytes(client, sent, shared)
+        && let Some(reply_bytes) = long_reply_bytes(client, sent, server)
     {
         return Decision::Hold(Hold::Memory { reply_bytes });
     }
-    if client.awaits_databases_until.is_none() && databases::selects_awaited(sent, shared) {
+    if client.awaits_databases_until.is_none() && server.selects_awaited(sent) {
         return Decision::Hold(Hold::Databases);
     }
     if !request.has_caught_up
-        && standalone::must_catch_up(client, sent, shared)
-        && submitting::can_catch_up(client, shared, now)
+        && standalone::must_catch_up(client, sent, || server.is_leader())
+        && server.can_catch_up(client, now)
     {
         return Decision::Hold(Hold::CatchUp);
     }
@@ -170,13 +170,13 @@ pub(super) fn decide<'a>(
         Err(error) => return Decision::Refuse(Refusal::Invalid(error.clone())),
     };
     // At the standalone port, even a balancer's `PING` waits.
-    if shared.node.standing == Standing::Starting && (client.is_standalone || spec.kind != Kind::Connection) {
+    if server.is_starting() && (client.is_standalone || spec.kind != Kind::Connection) {
         return Decision::Hold(Hold::Start);
     }
-    let spec = match versions::check(client, spec, request.args, request.has_caught_up, shared, now) {
+    let spec = match server.verdict(client, spec, request.args, request.has_caught_up, now) {
         Verdict::Run(spec) => spec,
         Verdict::AwaitSwitch => return Decision::Hold(Hold::Switch),
-        Verdict::CatchUp(_) if submitting::can_catch_up(client, shared, now) => return Decision::Hold(Hold::CatchUp),
+        Verdict::CatchUp(_) if server.can_catch_up(client, now) => return Decision::Hold(Hold::CatchUp),
         Verdict::CatchUp(error) | Verdict::Refuse(error) => return Decision::Refuse(Refusal::Invalid(error)),
     };
     if client.is_monitor && spec.kind != Kind::Connection {
@@ -203,16 +203,15 @@ pub(super) fn decide<'a>(
 }
 
 /// Estimates the length of the reply to a request; `None` if it is short.
-fn long_reply_bytes(client: &Client, args: &[&[u8]], shared: &Shared) -> Option<usize> {
+fn long_reply_bytes(client: &Client, args: &[&[u8]], server: &impl Facts) -> Option<usize> {
     let spec = redis::look_up(args).ok().filter(|_| client.is_authenticated)?;
-    let keyspace = shared.keyspace();
     let bytes = match &client.transaction {
         Some(transaction) if spec.op == Op::Exec => {
             let (spec, args) = transaction.request(&[]).ok()?;
-            keyspace.reply_bytes(spec, &args)
+            server.reply_bytes(spec, &args)
         }
         None if spec.kind == Kind::Read || spec.kind == Kind::Write && spec.returns_values(args) => {
-            keyspace.reply_bytes(spec, &with_prefix(client.database, args))
+            server.reply_bytes(spec, &with_prefix(client.database, args))
         }
         _ => 0,
     };
@@ -270,7 +269,7 @@ enum Awaited {
 /// The reply buffers of all clients share one memory budget. A single client may use the whole budget, because clients
 /// often send a long pipeline before reading any replies. Once the budget is used up, a client is served only if it
 /// uses less than `budget / number of clients`, including the reply to a request that [waits](Client::wanted_bytes).
-fn awaited(client: &Client, load: Load, shared: &Shared, now: Time) -> Option<Awaited> {
+fn awaited(client: &Client, load: Load, server: &impl Facts, now: Time) -> Option<Awaited> {
     if client.blocking_bytes().is_some() {
         Some(Awaited::Data)
     } else if client.wait.is_some() {
@@ -279,21 +278,21 @@ fn awaited(client: &Client, load: Load, shared: &Shared, now: Time) -> Option<Aw
         Some(Awaited::EarlierReplies)
     } else if !client.killed.is_empty() {
         Some(Awaited::Kills)
-    } else if client.is_standalone && shared.member().availability() != Availability::Open
-        || client.is_readonly && shared.node.is_catching_up(now)
-        || client.awaits_start && shared.node.standing == Standing::Starting
+    } else if client.is_standalone && !server.serves_standalone()
+        || client.is_readonly && server.is_catching_up(now)
+        || client.awaits_start && server.is_starting()
     {
         Some(Awaited::CatchingUp)
-    } else if client.awaits_databases_until.is_some_and(|until| now < until) && databases::are_awaited(shared) {
+    } else if client.awaits_databases_until.is_some_and(|until| now < until) && server.awaits_databases() {
         Some(Awaited::Databases)
-    } else if client.awaits_switch && shared.member().is_switching() {
+    } else if client.awaits_switch && server.is_switching() {
         Some(Awaited::Switch)
-    } else if load.is_full(shared) && load.own_bytes + client.wanted_bytes >= share(shared) {
+    } else if load.is_full(server) && load.own_bytes + client.wanted_bytes >= share(server) {
         Some(Awaited::Memory)
     } else if client.waiting() >= MAX_WAITING.get()
         || client.expected_bytes() >= MAX_EXPECTED_BYTES.get()
         || load.has_paused_reads
-        || !shared.member().has_room()
+        || !server.has_room()
     {
         Some(Awaited::Room)
     } else {
@@ -301,11 +300,11 @@ fn awaited(client: &Client, load: Load, shared: &Shared, now: Time) -> Option<Aw
     }
 }
 
-pub(super) fn admit(client: &Client, load: Load, shared: &Shared, now: Time) -> Admission {
+pub(super) fn admit(client: &Client, load: Load, server: &impl Facts, now: Time) -> Admission {
     if client.is_refused() {
         return Admission::Refuse;
     }
-    match awaited(client, load, shared, now) {
+    match awaited(client, load, server, now) {
         None => Admission::Run,
         Some(Awaited::Memory) if load.stuck_since.is_some_and(|since| now.since(since) >= REFUSED_AFTER) => {
             Admission::Refuse
@@ -321,8 +320,8 @@ pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
 }
 
 /// The bytes of replies that each client may have once all room is used.
-fn share(shared: &Shared) -> usize {
-    shared.settings.max_buffer_bytes / shared.connections.clients.max(1)
+fn share(server: &impl Facts) -> usize {
+    server.max_buffer_bytes() / server.client_count().max(1)
 }
 
 /// Whether a client must take replies before further reads of it may run.
@@ -336,6 +335,9 @@ pub(crate) fn lacks_room(connection: &Connection, shared: &Shared) -> bool {
 pub(crate) fn may_resume(connection: &Connection, shared: &Shared) -> bool {
     !lacks_room(connection, shared)
         && (connection.is_paused || connection.output.len() < REPLY_BYTES_PER_TURN.get())
-        && (!connection.is_standalone || shared.member().availability() == Availability::Open)
+        && (!connection.is_standalone || shared.serves_standalone())
         && shared.member().can_resume()
 }
+
+#[cfg(test)]
+mod tests;

@@ -16,6 +16,7 @@
 //! | [`greeting`] | distinguishes clients from other members |
 //! | [`http`] | serves metrics and health checks |
 //! | [`commands`] | runs a request: answers it, or submits it to the member |
+//! | `facts` | what the admission of a request needs to know about the server |
 //! | `admission` | decides whether a request runs, is held or is refused |
 //! | `look_ahead` | prefetches the keys of a pipeline |
 //! | [`serving`] | parses a client's requests, and carries out the decision on each |
@@ -27,6 +28,7 @@ mod closings;
 pub mod commands;
 pub mod connections;
 pub mod delays;
+mod facts;
 pub mod greeting;
 pub mod http;
 mod look_ahead;

@@ -48,11 +48,11 @@ pub(super) fn may_see(caller: &Client, other: &Client, shared: &Shared) -> bool 
 /// - It may write, and follows many reads. These could then no longer be paused, and were admitted by sizes of keys that
 ///   may be outdated.
 /// - It asks for the replicated setting.
-pub(crate) fn must_catch_up(client: &Client, args: &[&[u8]], shared: &Shared) -> bool {
+pub(crate) fn must_catch_up(client: &Client, args: &[&[u8]], is_leader: impl FnOnce() -> bool) -> bool {
     if !client.is_standalone || !client.is_authenticated {
         return false;
     }
-    let follows_many_reads = client.waiting_reads() >= UNCHECKED_READS.get() && !shared.member().is_leader();
+    let follows_many_reads = client.waiting_reads() >= UNCHECKED_READS.get() && !is_leader();
     if let Some(transaction) = &client.transaction {
         let writes = || transaction.request(&client.watches).is_ok_and(|(spec, _)| spec.kind == Kind::Write);
         return follows_many_reads && args[0].eq_ignore_ascii_case(b"exec") && writes();

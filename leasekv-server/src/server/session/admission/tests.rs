@@ -1,0 +1,293 @@
+use std::sync::Arc;
+
+use super::*;
+use crate::redis::Protocol;
+use crate::redis::rights::Users;
+use crate::server::session::client::PendingRequest;
+use crate::server::session::client::transaction::Transaction;
+
+const NOW: Time = Time::ZERO;
+const BUFFER_BYTES: usize = 1_000_000;
+const IDLE: Load = Load { own_bytes: 0, others_bytes: 0, stuck_since: None, has_paused_reads: false };
+/// Other clients use all memory for replies.
+const FULL: Load = Load { others_bytes: BUFFER_BYTES, ..IDLE };
+const TOO_NEW: Error = Error::constant("ERR too new");
+
+/// By default a healthy follower. It has ten clients.
+#[derive(Default)]
+struct Server {
+    is_starting: bool,
+    is_leader: bool,
+    is_switching: bool,
+    is_cut_off: bool,
+    is_catching_up: bool,
+    is_crowded: bool,
+    awaits_databases: bool,
+    reply_bytes: usize,
+    /// `None` lets each request run.
+    verdict: Option<fn() -> Verdict>,
+}
+
+impl Facts for Server {
+    fn is_starting(&self) -> bool {
+        self.is_starting
+    }
+
+    fn is_leader(&self) -> bool {
+        self.is_leader
+    }
+
+    fn is_switching(&self) -> bool {
+        self.is_switching
+    }
+
+    fn serves_standalone(&self) -> bool {
+        !self.is_cut_off
+    }
+
+    fn is_catching_up(&self, _: Time) -> bool {
+        self.is_catching_up
+    }
+
+    fn can_catch_up(&self, _: &Client, _: Time) -> bool {
+        !self.is_cut_off
+    }
+
+    fn has_room(&self) -> bool {
+        !self.is_crowded
+    }
+
+    fn awaits_databases(&self) -> bool {
+        self.awaits_databases
+    }
+
+    fn selects_awaited(&self, args: &[&[u8]]) -> bool {
+        self.awaits_databases && args[0] == b"select"
+    }
+
+    fn max_buffer_bytes(&self) -> usize {
+        BUFFER_BYTES
+    }
+
+    fn client_count(&self) -> usize {
+        10
+    }
+
+    fn reply_bytes(&self, _: &Spec, _: &[&[u8]]) -> usize {
+        self.reply_bytes
+    }
+
+    fn needs_rights(&self, _: &Client, _: &Spec, _: &[&[u8]]) -> bool {
+        false
+    }
+
+    fn verdict(&self, _: &Client, spec: &'static Spec, _: &[&[u8]], _: bool, _: Time) -> Verdict {
+        self.verdict.map_or(Verdict::Run(spec), |verdict| verdict())
+    }
+}
+
+/// A client that has logged in, after `change`.
+fn client(change: impl FnOnce(&mut Client)) -> Client {
+    let mut client = Client::new(true, NOW);
+    change(&mut client);
+    client
+}
+
+fn add_reads(client: &mut Client, count: usize) {
+    let read = PendingRequest { at: NOW, is_write: false, blocking_bytes: None, reply_bytes: 0 };
+    (0..count).for_each(|_| client.add_pending(read, 0));
+}
+
+/// Admits and decides a request, as `serve` does. Returns the outcome as text: the first word of an error, or the
+/// name of a variant.
+fn outcome_under(load: Load, client: &Client, line: &str, server: &Server) -> String {
+    let admission = admit(client, load, server, NOW);
+    if admission == Admission::Wait {
+        return "Wait".to_owned();
+    }
+    let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+    let request = Request { sent: &words, args: &words, spec: redis::look_up(&words), has_caught_up: false };
+    match decide(client, &request, admission, load, server, NOW) {
+        Decision::Run(_) => "Run".to_owned(),
+        Decision::Hold(hold) => format!("{hold:?}"),
+        Decision::Refuse(Refusal::Invalid(error)) => format!("Invalid {}", first_word(&error)),
+        Decision::Refuse(Refusal::NotNow(error)) => format!("NotNow {}", first_word(&error)),
+        Decision::Refuse(Refusal::Denied(_, error)) => format!("Denied {}", first_word(&error)),
+        Decision::Refuse(refusal) => format!("{refusal:?}"),
+    }
+}
+
+fn first_word(error: &Error) -> String {
+    error.to_string().split(' ').next().unwrap_or_default().to_owned()
+}
+
+fn outcome(client: &Client, line: &str, server: &Server) -> String {
+    outcome_under(IDLE, client, line, server)
+}
+
+#[test]
+fn a_healthy_server_runs_valid_requests() {
+    let (client, server) = (client(|_| {}), Server::default());
+    for line in ["get a", "set a 1", "ping"] {
+        assert_eq!(outcome(&client, line, &server), "Run", "{line}");
+    }
+    for line in ["get", "nonsense"] {
+        assert_eq!(outcome(&client, line, &server), "Invalid ERR", "{line}");
+    }
+}
+
+#[test]
+fn noauth_spares_only_the_commands_of_a_login() {
+    let (client, server) = (Client::new(false, NOW), Server::default());
+    for line in ["get a", "ping"] {
+        assert_eq!(outcome(&client, line, &server), "NotNow NOAUTH", "{line}");
+    }
+    for line in ["auth secret", "hello 3", "quit", "reset"] {
+        assert_eq!(outcome(&client, line, &server), "Run", "{line}");
+    }
+}
+
+#[test]
+fn noperm_is_for_a_request_beyond_the_users_rights() {
+    let (users, _) = Users::parse("user default off\nuser app on >secret ~app:* +get +once").expect("valid rules");
+    let (client, server) = (client(|it| it.set_user(users.get(b"app").cloned())), Server::default());
+    assert_eq!(outcome(&client, "get app:a", &server), "Run");
+    for line in ["get other", "set app:a 1", "once token set app:a 1"] {
+        assert_eq!(outcome(&client, line, &server), "Denied NOPERM", "{line}");
+    }
+    assert_eq!(outcome(&client, "once token nonsense", &server), "Invalid ERR");
+}
+
+#[test]
+fn an_operators_place_serves_no_application() {
+    let (client, server) = (client(|it| it.is_counted = false), Server::default());
+    assert_eq!(outcome(&client, "get a", &server), "NoPlace");
+    for line in ["info", "client list", "slowlog get", "slowlog len", "dbsize"] {
+        assert_eq!(outcome(&client, line, &server), "Run", "{line}");
+    }
+}
+
+#[test]
+fn a_starting_server_holds_keys_and_the_standalone_port() {
+    let starting = Server { is_starting: true, ..Server::default() };
+    assert_eq!(outcome(&client(|_| {}), "ping", &starting), "Run");
+    assert_eq!(outcome(&client(|_| {}), "get a", &starting), "Start");
+    assert_eq!(outcome(&client(|it| it.is_standalone = true), "ping", &starting), "Start");
+    let held = client(|it| it.awaits_start = true);
+    assert_eq!(outcome(&held, "get a", &starting), "Wait");
+    assert_eq!(outcome(&held, "get a", &Server::default()), "Run");
+}
+
+#[test]
+fn a_member_that_is_behind_delays_only_the_clients_that_it_would_answer_itself() {
+    let (cut_off, behind) =
+        (Server { is_cut_off: true, ..Server::default() }, Server { is_catching_up: true, ..Server::default() });
+    assert_eq!(outcome(&client(|it| it.is_standalone = true), "get a", &cut_off), "Wait");
+    assert_eq!(outcome(&client(|it| it.is_readonly = true), "get a", &behind), "Wait");
+    for server in [cut_off, behind] {
+        assert_eq!(outcome(&client(|_| {}), "get a", &server), "Run");
+    }
+}
+
+#[test]
+fn the_standalone_port_catches_up_before_a_subscription_or_a_write_behind_many_reads() {
+    let (follower, leader) = (Server::default(), Server { is_leader: true, ..Server::default() });
+    let mut standalone = client(|it| it.is_standalone = true);
+    assert_eq!(outcome(&standalone, "subscribe news", &follower), "CatchUp");
+    assert_eq!(outcome(&client(|_| {}), "subscribe news", &follower), "Run");
+    assert_eq!(outcome(&standalone, "set a 1", &follower), "Run");
+    add_reads(&mut standalone, 32);
+    assert_eq!(outcome(&standalone, "set a 1", &follower), "CatchUp");
+    assert_eq!(outcome(&standalone, "set a 1", &leader), "Run");
+    assert_eq!(outcome(&standalone, "get a", &follower), "Run");
+}
+
+#[test]
+fn the_log_version_holds_or_refuses_a_newer_command() {
+    let with = |verdict, is_cut_off| Server { verdict: Some(verdict), is_cut_off, ..Server::default() };
+    let outcome_at = |server| outcome(&client(|_| {}), "httl h fields 1 f", &server);
+    assert_eq!(outcome_at(with(|| Verdict::AwaitSwitch, false)), "Switch");
+    assert_eq!(outcome_at(with(|| Verdict::Refuse(TOO_NEW), false)), "Invalid ERR");
+    assert_eq!(outcome_at(with(|| Verdict::CatchUp(TOO_NEW), false)), "CatchUp");
+    assert_eq!(outcome_at(with(|| Verdict::CatchUp(TOO_NEW), true)), "Invalid ERR");
+    let held = client(|it| it.awaits_switch = true);
+    assert_eq!(outcome(&held, "get a", &Server { is_switching: true, ..Server::default() }), "Wait");
+    assert_eq!(outcome(&held, "get a", &Server::default()), "Run");
+}
+
+#[test]
+fn select_waits_once_for_the_databases_of_a_new_cluster() {
+    let new = Server { awaits_databases: true, ..Server::default() };
+    assert_eq!(outcome(&client(|_| {}), "select 1", &new), "Databases");
+    let held = client(|it| it.awaits_databases_until = Some(NOW + Duration::from_secs(1)));
+    assert_eq!(outcome(&held, "select 1", &new), "Wait");
+    assert_eq!(outcome(&held, "select 1", &Server::default()), "Run");
+    assert_eq!(outcome(&client(|it| it.awaits_databases_until = Some(NOW)), "select 1", &new), "Run");
+}
+
+#[test]
+fn full_buffers_leave_each_client_its_share() {
+    let share = BUFFER_BYTES / 10;
+    let (plain, long) = (client(|_| {}), Server { reply_bytes: share, ..Server::default() });
+    // One client may use nearly all memory, as long as some is left.
+    assert_eq!(outcome_under(Load { own_bytes: BUFFER_BYTES - 1, ..IDLE }, &plain, "get a", &long), "Run");
+    assert_eq!(outcome_under(FULL, &plain, "get a", &Server::default()), "Run");
+    assert_eq!(outcome_under(FULL, &plain, "set a 1", &long), "Run");
+    assert_eq!(outcome_under(FULL, &plain, "get a", &long), format!("Memory {{ reply_bytes: {share} }}"));
+    assert_eq!(outcome_under(FULL, &client(|it| it.wanted_bytes = share), "get a", &long), "Wait");
+    assert_eq!(outcome_under(FULL, &client(|it| it.wanted_bytes = share - 1), "get a", &long), "Run");
+}
+
+#[test]
+fn a_stalled_client_is_refused_after_a_second_without_memory() {
+    let (plain, server) = (client(|_| {}), Server::default());
+    let stalled = Load { own_bytes: BUFFER_BYTES, stuck_since: Some(NOW), ..IDLE };
+    let after = |load, ms| admit(&plain, load, &server, NOW + Duration::from_millis(ms));
+    assert_eq!(after(stalled, 999), Admission::Wait);
+    assert_eq!(after(stalled, 1_000), Admission::Refuse);
+    assert_eq!(after(Load { stuck_since: None, ..stalled }, 1_000), Admission::Wait);
+    assert_eq!(outcome(&client(Client::refuse), "ping", &server), "NoRoom");
+}
+
+#[test]
+fn too_many_unanswered_requests_pause_a_client() {
+    let (mut busy, server) = (client(|it| add_reads(it, 8_191)), Server::default());
+    assert_eq!(outcome(&busy, "get a", &server), "Run");
+    assert_eq!(outcome(&busy, "get a", &Server { is_crowded: true, ..Server::default() }), "Wait");
+    assert_eq!(outcome_under(Load { has_paused_reads: true, ..IDLE }, &busy, "get a", &server), "Wait");
+    add_reads(&mut busy, 1);
+    assert_eq!(outcome(&busy, "get a", &server), "Wait");
+}
+
+#[test]
+fn some_commands_follow_the_earlier_requests_of_their_pipeline() {
+    let (mut busy, server) = (client(|it| add_reads(it, 1)), Server::default());
+    for line in ["info", "slowlog get", "slowlog reset", "client tracking on", "monitor", "unsubscribe"] {
+        assert_eq!(outcome(&busy, line, &server), "EarlierReplies", "{line}");
+        assert_eq!(outcome(&client(|_| {}), line, &server), "Run", "{line}");
+    }
+    assert_eq!(outcome(&busy, "ping", &server), "Run");
+    busy.transaction = Some(Box::new(Transaction::new(0)));
+    assert_eq!(outcome(&busy, "info", &server), "Run", "it is only queued");
+}
+
+#[test]
+fn only_a_costly_read_follows_a_costly_read() {
+    let (mut busy, server) = (client(|it| add_reads(it, 1)), Server::default());
+    busy.note_costly_read();
+    assert_eq!(outcome(&busy, "keys *", &server), "Run");
+    assert_eq!(outcome(&busy, "get a", &server), "EarlierReplies");
+    add_reads(&mut busy, 31);
+    assert_eq!(outcome(&busy, "keys *", &server), "EarlierReplies");
+}
+
+#[test]
+fn monitors_and_resp2_subscribers_get_no_keys() {
+    let server = Server::default();
+    assert_eq!(outcome(&client(|it| it.is_monitor = true), "get a", &server), "Invalid ERR");
+    let mut subscriber = client(|it| _ = it.subscriptions.channels.insert(Arc::from(&b"news"[..])));
+    assert_eq!(outcome(&subscriber, "get a", &server), "NotNow ERR");
+    assert_eq!(outcome(&subscriber, "ping", &server), "Run");
+    subscriber.protocol = Protocol::Resp3;
+    assert_eq!(outcome(&subscriber, "get a", &server), "Run");
+}
