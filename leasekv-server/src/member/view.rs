@@ -268,6 +268,11 @@ impl Member {
         self.freshness.is_fresh(self.consensus(), now)
     }
 
+    /// The cluster's Unix time at `now`, in microseconds. Each call returns a later one.
+    pub(crate) fn take_unix_us(&self, now: Time) -> u64 {
+        self.core.take_unix_us(now)
+    }
+
     /// What this member tells a peer that connects about the time by which keys expire.
     pub(crate) fn time_report(&self, now: Time) -> TimeReport {
         self.core.log_time.report(now, &self.core.consensus, self.core.applied(), self.keyspace().clock())

@@ -26,10 +26,12 @@
 //! | [`channels`] | the subscribers of channels |
 //! | [`keyspace`] | the keyspace, and the commands that read and write it |
 //! | `number`, [`glob`] | parses numbers and patterns |
+//! | `chance` | random numbers for reads and scripts |
 //! | `decimal` | adds decimal numbers |
 //! | `released` | what remains only because it was released |
 
 pub mod about;
+mod chance;
 pub mod channels;
 pub mod database;
 mod decimal;

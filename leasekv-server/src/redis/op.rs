@@ -23,12 +23,9 @@ ops! {
     // The row's handler runs these reads and writes.
     handler_ops {
         Append, Bitfield, Bitop, Dbsize, Delifeq, Get, Getdel, Getex, Getrange, Getset, Hgetex, Keys, Lrange, Mget,
-        Pfadd, Pfcount, Rename, Renamenx, Rpush, Scan, Set, Setbit, Setrange, Smove, Spop, Substr, Xadd, XinfoConsumers,
-        Xpending, Xtrim,
+        Pfadd, Pfcount, Rename, Renamenx, Rpush, Scan, Set, Setbit, Setrange, Smove, Spop, Substr, Xadd, Xtrim,
         /// A command that no other code needs to recognise.
         Plain,
-        /// HSCAN, SSCAN or ZSCAN.
-        CollectionScan,
         /// A read of only the fields that follow its key, such as HGET.
         FieldRead,
         /// LMOVE or RPOPLPUSH.
@@ -96,7 +93,7 @@ mod tests {
                 handler_ops!() => {
                     matches!(
                         (spec.handler, spec.kind),
-                        (Handler::Read(_), Kind::Read) | (Handler::Write(_), Kind::Write)
+                        (Handler::Read(_) | Handler::Momentary(_), Kind::Read) | (Handler::Write(_), Kind::Write)
                     )
                 }
                 _ if !matches!(spec.handler, Handler::Special) => false,

@@ -136,6 +136,14 @@ impl<'a> Reply<'a> {
         self.to.extend_from_slice(b"\r\n");
     }
 
+    /// The reply to `TIME`: the seconds since 1970, and the microseconds of the present second.
+    pub(crate) fn time(&mut self, unix_us: u64) {
+        self.array(2);
+        for number in [unix_us / 1_000_000, unix_us % 1_000_000] {
+            self.bulk(itoa::Buffer::new().format(number).as_bytes());
+        }
+    }
+
     pub fn bulk_or_null(&mut self, bytes: Option<&[u8]>) {
         match bytes {
             Some(bytes) => self.bulk(bytes),

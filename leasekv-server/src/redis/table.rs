@@ -7,7 +7,7 @@ use super::errors::Error;
 use super::keyspace::commands::expiry::FarExpiry;
 use super::keyspace::commands::{bitmaps, field_lifetimes, sorting};
 use super::keyspace::streams::reading::XreadArgs;
-use super::keyspace::{ReadHandler, WriteHandler};
+use super::keyspace::{MomentaryHandler, ReadHandler, WriteHandler};
 use super::number::integer;
 use super::op::{Op, internal_ops};
 use super::specs::{
@@ -40,6 +40,7 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Handler {
     Read(ReadHandler),
+    Momentary(MomentaryHandler),
     Write(WriteHandler),
     /// No handler in the table. The command is dispatched by a `match` on `Op`, as PUBLISH and EVAL are.
     Special,

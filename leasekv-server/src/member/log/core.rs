@@ -50,7 +50,8 @@ pub(crate) struct Core {
 
 impl Core {
     /// `keyspace` has the entries up to the beginning of the log.
-    pub(crate) fn new(consensus: Consensus<Batch>, keyspace: Keyspace, options: Options, seed: u64) -> Core {
+    pub(crate) fn new(consensus: Consensus<Batch>, mut keyspace: Keyspace, options: Options, seed: u64) -> Core {
+        keyspace.seed_chance(seed);
         let store = Store::new(keyspace, consensus.log().base().index);
         let log_time = LogTime::new(&consensus, store.keyspace.clock(), seed);
         let (leadership, progress) = (Leadership::Leaderless, Progress::default());
@@ -116,6 +117,13 @@ impl Core {
         self.log_time.ms_at(self.consensus.now())
     }
 
+    /// The reply to `TIME` at `now`, as Unix time in microseconds. Later scripts at this member get later times.
+    pub(crate) fn take_unix_us(&self, now: Time) -> u64 {
+        let (ticks, now_us) = (self.keyspace().ticks(), self.log_time.us_at(now));
+        ticks.follow(now_us);
+        self.log_time.to_unix_us(ticks.take(now_us))
+    }
+
     /// Whether there are committed entries that are not applied yet.
     pub(crate) fn is_behind(&self) -> bool {
         self.store.applied < self.consensus.log().commit_index()
@@ -169,6 +177,7 @@ impl Core {
 
     pub(crate) fn update_log_time(&mut self, wall_ms: u64) {
         self.log_time.update(&self.consensus, self.store.applied, self.store.keyspace.clock(), wall_ms);
+        self.keyspace().ticks().follow(self.log_time.us_at(self.now()));
     }
 
     pub(crate) fn compact(&mut self) {

@@ -6,6 +6,8 @@
 //!
 //! A member that has restarted does not know the age of its entries. Until it gets a new one, it takes the lowest of
 //! its own time of day and its peers' [reports](TimeReport).
+//!
+//! `TIME` ends no lock, so a follower answers it from a [closer estimate](LogTime::us_at).
 
 use std::collections::BTreeMap;
 
@@ -19,9 +21,13 @@ use leasekv::id::Id;
 
 /// The tolerance for comparing two clocks. Readings are whole milliseconds, so rounding alone can make them differ.
 const ROUNDING_MS: u64 = 1;
-/// A wall-clock adjustment larger than this counts as a jump. If any key has a TTL, the leader writes its new
-/// wall-clock time to the log at once, without waiting for a client's write.
-const JUMP_MS: u64 = 1_000;
+/// A wall-clock adjustment larger than this counts as a jump. The leader writes its new wall-clock time to the log at
+/// once, without waiting for a client's write.
+const JUMP_MS: u64 = 50;
+/// A reading of the wall clock that is lower than expected by more than this needs no confirmation.
+const SURE_STEP_US: u64 = 1_000_000;
+/// The guarantees assume that the members' clocks drift apart by at most one part in this many.
+const DRIFT_DIVISOR: u64 = 1_000;
 
 /// A clock's reading, and the monotonic time at which it was taken.
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,6 +41,12 @@ impl Reading {
     fn ms_at(self, now: Time) -> u64 {
         let passed = now.since(self.at).as_millis();
         self.ms.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
+    }
+
+    /// The same in microseconds.
+    fn us_at(self, now: Time) -> u64 {
+        let passed = now.since(self.at).as_micros();
+        self.ms.saturating_mul(1_000).saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
     }
 }
 
@@ -61,6 +73,10 @@ pub(crate) struct LogTime {
     leading: Option<(Term, Reading)>,
     /// This machine's wall-clock time.
     wall_clock: Reading,
+    /// Whether the last turn's reading of the wall clock was ignored as too low.
+    doubts_wall_clock: bool,
+    /// The least delayed recent reading of a leader's time, from an entry or a peer's report, and that leader's term.
+    closest: Option<(Term, Reading)>,
     /// The peers' reports, and when they arrived. They are kept up to date only while `anchor` is restored.
     reports: Vec<(TimeReport, Time)>,
     /// The last log entry that this member restored from disk at startup.
@@ -97,6 +113,35 @@ impl LogTime {
         }
     }
 
+    /// Estimates the same time in microseconds, for `TIME`. A follower does not fall behind if old entries arrive.
+    pub(crate) fn us_at(&self, now: Time) -> u64 {
+        match (self.leading, self.closest) {
+            _ if !self.version().has_own_clock() => self.wall_clock.us_at(now),
+            (Some((_, reading)), _) => reading.us_at(now).max(self.clock.ms().saturating_mul(1_000)),
+            (None, Some((_, reading))) => reading.us_at(now),
+            // All members have restarted, or this one is cut off. Only its own clock has microseconds.
+            (None, None) => self.ms_at(now).saturating_mul(1_000) + self.wall_clock.us_at(now) % 1_000,
+        }
+    }
+
+    /// Converts a result of [`us_at`](Self::us_at) to Unix time, as the next entry will.
+    pub(crate) fn to_unix_us(&self, us: u64) -> u64 {
+        self.clock.to_unix_us(us)
+    }
+
+    /// Records that the time of the leader of `term` was at least `new`. An older reading stays only if it shows a
+    /// later time than drift can explain, which means that the new one was delayed.
+    fn note_reading(&mut self, term: Term, new: Reading) {
+        let is_closer = |(old_term, old): (Term, Reading)| {
+            let old_us = old.us_at(new.at);
+            let drift_us = (old_us - old.us_at(old.at)) / DRIFT_DIVISOR;
+            term > old_term || term == old_term && new.at >= old.at && new.us_at(new.at) >= old_us - drift_us
+        };
+        if self.closest.is_none_or(is_closer) {
+            self.closest = Some((term, new));
+        }
+    }
+
     fn count_from(&self, anchor: Anchor, now: Time) -> u64 {
         let least_ms = anchor.reading.ms_at(now);
         if !anchor.is_restored {
@@ -125,6 +170,11 @@ impl LogTime {
         if self.anchor.is_restored {
             self.reports = peers.time_reports().collect();
         }
+        for (report, at) in peers.time_reports() {
+            if let TimeReport::Counted { term, ms } = report {
+                self.note_reading(Term(term), Reading { ms, at });
+            }
+        }
     }
 
     /// The age of the timestamp in a leader's last entry, in milliseconds.
@@ -132,8 +182,8 @@ impl LogTime {
         self.ms_at(now).saturating_sub(self.clock.ms())
     }
 
-    /// Whether this machine's wall clock has jumped. A leader should then write the new time to the log soon, because
-    /// commands such as `EXPIREAT` take the Unix time from the log, not from the local clock.
+    /// Whether this machine's wall clock has jumped, or differs from the last leader's. A leader should then write the
+    /// new time to the log soon, because `TIME` and `EXPIREAT` take the Unix time from the log, not from the local clock.
     pub(crate) fn has_wall_clock_jumped(&self, now: Time) -> bool {
         self.is_wall_clock_off(now, JUMP_MS)
     }
@@ -216,7 +266,7 @@ impl LogTime {
     /// `clock` is the keyspace's expiry clock as of `applied`, the last applied index.
     pub(crate) fn update(&mut self, consensus: &Consensus<Batch>, applied: Index, clock: Clock, wall_ms: u64) {
         let now = consensus.now();
-        self.wall_clock = Reading { ms: wall_ms, at: now };
+        self.note_wall_clock(Reading { ms: wall_ms, at: now });
         if consensus.is_leader() && self.leading.is_some_and(|(term, _)| term == consensus.term()) {
             return;
         }
@@ -230,15 +280,31 @@ impl LogTime {
         }
     }
 
+    /// A reading is too low by its rounding, and by any pause before the monotonic clock was read. Logging that would make
+    /// the cluster's Unix time step back. So a slightly lower reading counts only if the next one confirms it.
+    fn note_wall_clock(&mut self, new: Reading) {
+        let lag_us = self.wall_clock.us_at(new.at).saturating_sub(new.us_at(new.at));
+        let is_beyond_rounding = lag_us > ROUNDING_MS * 1_000;
+        let has_stepped_back = lag_us > SURE_STEP_US || is_beyond_rounding && self.doubts_wall_clock;
+        self.doubts_wall_clock = is_beyond_rounding && !has_stepped_back;
+        if lag_us == 0 || has_stepped_back {
+            self.wall_clock = new;
+        }
+    }
+
     /// Records that the leader's snapshot, which has `clock`, was just installed.
     pub(crate) fn note_snapshot(&mut self, consensus: &Consensus<Batch>, clock: Clock) {
         let reading = Reading { ms: clock.ms(), at: consensus.now() };
         self.anchor = Anchor { term: consensus.log().base().term, reading, is_restored: false };
+        self.note_reading(self.anchor.term, reading);
     }
 
     /// Records that `entry` was just applied, and has left the keys with `clock`.
     pub(crate) fn note_applied(&mut self, consensus: &Consensus<Batch>, entry: LogId, clock: Clock) {
         self.anchor = self.anchor_at(entry, clock, consensus);
+        if !self.anchor.is_restored {
+            self.note_reading(entry.term, self.anchor.reading);
+        }
         if self.leading.is_none() {
             self.clock = clock;
         }

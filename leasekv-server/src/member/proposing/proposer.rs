@@ -256,11 +256,10 @@ fn must_follow_old_entries(core: &Core, requests: &Requests) -> bool {
 ///
 /// - Keys are due to expire.
 /// - Some keys have a TTL, and a peer may have restarted. That peer needs a new entry to learn the leader's time.
-/// - The wall clock has jumped, and some keys have a TTL.
+/// - The wall clock has jumped.
 fn must_log_time(core: &Core) -> bool {
-    let has_jumped = || core.log_time.has_wall_clock_jumped(core.now());
-    let is_due = |at_ms| at_ms <= core.log_ms() || has_jumped();
-    next_timestamp_ms(core).is_some_and(is_due)
+    next_timestamp_ms(core).is_some_and(|at_ms| at_ms <= core.log_ms())
+        || core.log_time.has_wall_clock_jumped(core.now())
 }
 
 /// The time at which the leader must next append an entry, because keys expire only by the timestamps in log

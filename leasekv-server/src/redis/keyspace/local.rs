@@ -3,8 +3,10 @@
 use std::mem::{swap, take};
 use std::sync::{Arc, Mutex};
 
+use super::moment::Ticks;
 use super::observing::{CallRecorder, Flush};
 use super::reclaiming::Reclaiming;
+use crate::redis::chance::Chance;
 use crate::redis::channels::Channels;
 use crate::redis::request_limits::RequestLimits;
 use crate::redis::script::cache::ScriptCache;
@@ -30,6 +32,8 @@ pub(super) struct Local {
     pub(super) calls: CallRecorder,
     pub(super) flushes: Vec<Flush>,
     pub(super) refuses_flushes: bool,
+    pub(super) ticks: Ticks,
+    pub(super) chance: Chance,
 }
 
 impl Local {
@@ -46,12 +50,16 @@ impl Local {
             calls: _,
             flushes: _,
             refuses_flushes,
+            ticks,
+            chance,
         } = self;
         swap(limits, &mut before.limits);
         swap(script_cache, &mut before.script_cache);
         swap(channels, &mut before.channels);
         swap(statistics, &mut before.statistics);
         swap(reclaiming, &mut before.reclaiming);
+        swap(ticks, &mut before.ticks);
+        swap(chance, &mut before.chance);
         *refuses_flushes = before.refuses_flushes;
         *expired_before = expired_keys;
         garbage.append(take(&mut before.garbage));

@@ -8,6 +8,7 @@
 //! | [`limits`] | the limits for keys, values and replies |
 //! | `storage` | the replicated state, and its snapshots |
 //! | `local` | the state that is this member's own |
+//! | `moment` | the time and the random numbers of a single request |
 //! | `reclaiming` | frees the keys of dropped copies, and defragments the heap |
 //! | `observing` | records changed keys and the calls of scripts, on request |
 //! | `commands` | what each command does to a database |
@@ -19,6 +20,7 @@ mod execution;
 mod field_tests;
 pub mod limits;
 mod local;
+mod moment;
 pub(crate) mod observing;
 #[cfg(test)]
 mod packing_tests;
@@ -43,6 +45,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 
 use limits::Outcome;
 use local::Local;
+use moment::Moment;
 use outcome::Part;
 use storage::Replicated;
 use storage::items::Items;
@@ -64,6 +67,8 @@ const FREED_AT_ONCE: usize = 64;
 
 /// The handler of a read command. It gets the selected database and the request, whose arity is already checked.
 pub(super) type ReadHandler = fn(&Items, &[&[u8]], &mut Reply) -> Outcome;
+/// The handler of a read command whose reply depends on the time or on chance.
+pub(super) type MomentaryHandler = fn(&Items, &[&[u8]], Moment, &mut Reply) -> Outcome;
 /// The handler of a write command. Its changes must depend only on the database and the request. In particular, they
 /// must be the same for RESP2 and RESP3 clients.
 pub(super) type WriteHandler = fn(&mut Items, &[&[u8]], &mut Reply) -> Outcome;
@@ -76,7 +81,7 @@ pub(super) type WriteHandler = fn(&mut Items, &[&[u8]], &mut Reply) -> Outcome;
 pub struct Keyspace {
     replicated: Replicated,
     local: Local,
-    /// A counter that RANDOMKEY increments and hashes to get a random number.
+    /// A counter that RANDOMKEY increments and hashes to get a random number, in log versions up to 4.
     ///
     /// Reads advance the counter only on the member that serves them. So each write resets it to a value that is the
     /// same on all members, and a replicated script or transaction that calls RANDOMKEY gets the same key everywhere.

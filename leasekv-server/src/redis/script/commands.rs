@@ -268,13 +268,15 @@ pub(super) fn returned(args: &Arguments, host: &Host, mut reply: &[u8], raises: 
     }
 }
 
-/// The conditions under which a script calls commands.
+/// The conditions under which a script runs.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Rules {
+pub(in crate::redis) struct Rules {
     /// Whether writes are refused.
-    pub(super) is_readonly: bool,
-    /// The Unix time that the script sees, in milliseconds.
-    pub(super) unix_ms: u64,
+    pub is_readonly: bool,
+    /// The Unix time that the script sees, in microseconds.
+    pub unix_us: u64,
+    /// The first state of `math.random`. The interpreter for old log entries ignores it.
+    pub random_seed: u64,
 }
 
 impl Rules {
@@ -305,11 +307,7 @@ impl Rules {
                 (Op::Ping, _) => {
                     reply.error(&Error::constant("ERR Wrong number of args calling Redis command from script"))
                 }
-                (Op::Time, _) => {
-                    reply.array(2);
-                    reply.bulk((self.unix_ms / 1000).to_string().as_bytes());
-                    reply.bulk((self.unix_ms % 1000 * 1000).to_string().as_bytes());
-                }
+                (Op::Time, _) => reply.time(self.unix_us),
                 _ => return Some(spec),
             },
         }

@@ -149,8 +149,7 @@ impl Library {
         &self,
         function: &Declaration,
         args: Words<'_>,
-        is_readonly: bool,
-        unix_ms: u64,
+        rules: Rules,
         runner: &mut dyn Runner,
         reply: &mut Reply<'_>,
     ) -> Result<(), Failure> {
@@ -158,10 +157,10 @@ impl Library {
         integer(args[2]).ok_or_else(|| refusal("ERR Bad number of keys provided"))?;
         let (keys, arguments) = split(args).map_err(Failure::Error)?;
         let may_write = function.flags().all(|flag| flag != "no-writes");
-        if is_readonly && may_write {
+        if rules.is_readonly && may_write {
             return Err(refusal("ERR Can not execute a script with write flag using *_ro command."));
         }
-        let rules = Rules { is_readonly: !may_write, unix_ms };
+        let rules = Rules { is_readonly: !may_write, ..rules };
         let request = Request { body: split_first_line(&self.text).1.into(), keys, arguments, rules };
         engine::call_function(&self.sha1, &function.name, &request, runner, reply)
     }

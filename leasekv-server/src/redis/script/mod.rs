@@ -40,12 +40,13 @@ use std::time::Duration;
 
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
+use super::chance::Chance;
 use super::errors::Error;
 use super::number::{hex, integer};
 use super::reply::Reply;
 use super::table::Spec;
 use super::version::LogVersion;
-use commands::Rules;
+pub(super) use commands::Rules;
 pub(crate) use functions::{Declaration, Library};
 pub use legacy::{RunCommand, budget, eval};
 
@@ -115,7 +116,20 @@ pub fn run(
     runner: &mut dyn Runner,
     reply: &mut Reply<'_>,
 ) -> Result<(), Failure> {
-    let request = Request::parse(script.text, args, is_readonly, unix_ms).map_err(Failure::Error)?;
+    static CHANCE: Chance = Chance::new(0);
+    let rules = Rules { is_readonly, unix_us: unix_ms.saturating_mul(1_000), random_seed: CHANCE.next() };
+    run_under(script, args, rules, runner, reply)
+}
+
+/// Like [`run`], with the script's own time and random numbers.
+pub(super) fn run_under(
+    script: Script<'_>,
+    args: &[&[u8]],
+    rules: Rules,
+    runner: &mut dyn Runner,
+    reply: &mut Reply<'_>,
+) -> Result<(), Failure> {
+    let request = Request::parse(script.text, args, rules).map_err(Failure::Error)?;
     engine::run(script.sha1, &request, runner, reply)
 }
 
@@ -143,14 +157,13 @@ struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    fn parse(text: &'a [u8], args: Words<'a>, is_readonly: bool, unix_ms: u64) -> Result<Request<'a>, Error> {
+    fn parse(text: &'a [u8], args: Words<'a>, rules: Rules) -> Result<Request<'a>, Error> {
         let (keys, arguments) = split(args)?;
         let (flags, body) = header::parse(text)?;
-        if is_readonly && flags.declares_writes {
+        if rules.is_readonly && flags.declares_writes {
             return Err(Error::constant("ERR Can not execute a script with write flag using *_ro command."));
         }
-        let is_readonly = is_readonly || !flags.allows_writes;
-        let rules = Rules { is_readonly, unix_ms };
+        let rules = Rules { is_readonly: rules.is_readonly || !flags.allows_writes, ..rules };
         Ok(Request { body, keys, arguments, rules })
     }
 }

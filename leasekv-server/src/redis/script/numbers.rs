@@ -27,9 +27,9 @@ impl Random {
         self.0.set(INITIAL_STATE);
     }
 
-    /// Continues the sequence of `other`.
-    pub(super) fn continue_from(&self, other: &Random) {
-        self.0.set(other.0.get());
+    /// Sets all 48 bits of the state. Only the lowest ones of `state` count.
+    pub(super) fn set_state(&self, state: u64) {
+        self.0.set(state);
     }
 
     pub(super) fn seed(&self, seed: u32) {

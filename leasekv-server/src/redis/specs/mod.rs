@@ -11,7 +11,7 @@ pub(crate) use properties::{Access, CATEGORIES, Group, Properties};
 use properties::derived;
 
 use super::keyspace::clock::{FIRST_VERSION, OUTCOME_VERSION, TYPES_VERSION};
-use super::keyspace::{ReadHandler, WriteHandler};
+use super::keyspace::{MomentaryHandler, ReadHandler, WriteHandler};
 use super::op::Op::{self, *};
 use super::table::Kind::{Connection, Read, Write};
 use super::table::{Command, Handler, Kind, Spec};
@@ -35,6 +35,11 @@ const fn special(op: Op, kind: Kind) -> Spec {
 /// A template for the `Spec` of a read command. `function` implements the command.
 const fn read(function: ReadHandler) -> Spec {
     Spec { handler: Handler::Read(function), ..special(Plain, Read) }
+}
+
+/// Like [`read`], for a command whose reply depends on the time or on chance.
+const fn momentary(function: MomentaryHandler) -> Spec {
+    Spec { handler: Handler::Momentary(function), ..special(Plain, Read) }
 }
 
 /// A template for the `Spec` of a write command. `function` implements the command.

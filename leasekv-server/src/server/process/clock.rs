@@ -6,6 +6,9 @@ use std::time::Duration;
 use super::system::time_since_boot;
 use leasekv::consensus::Time;
 
+/// More readings than fit into a microsecond. A coarser clock is not waited for.
+const MAX_READINGS: usize = 100;
+
 /// A monotonic clock that begins at zero.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
@@ -19,5 +22,12 @@ impl Clock {
 
     pub fn now(self) -> Time {
         Time::from_epoch(time_since_boot().saturating_sub(self.started))
+    }
+
+    /// Waits for the next microsecond, so that times which are made unique cannot run ahead of this clock.
+    pub(crate) fn next_microsecond(self) -> Time {
+        let first = self.now();
+        let is_later = |now: &Time| now.since_epoch().as_micros() > first.since_epoch().as_micros();
+        (0..MAX_READINGS).map(|_| self.now()).find(is_later).unwrap_or(first)
     }
 }

@@ -256,6 +256,11 @@ impl Node {
         self.clock.now()
     }
 
+    /// The reply to `TIME`: the cluster's Unix time in microseconds.
+    pub(crate) fn take_unix_us(&self) -> u64 {
+        self.member.take_unix_us(self.clock.next_microsecond())
+    }
+
     /// Returns the present leader, or else the last known leader. If no leader was ever known, returns this member.
     pub fn leader(&self) -> Id {
         self.last_leader

@@ -123,9 +123,7 @@ fn a_pipeline_of_20_takes_as_long_as_its_slowest_request() {
                     // This renews the lease.
                     round_trips(&mut world, client, std::slice::from_ref(&write));
                     let took = round_trips(&mut world, client, &requests);
-                    // The times in these replies need a new entry, also for a single request.
-                    let needs_entry = requests.len() == 20 && matches!(spec.op, Op::Xpending | Op::XinfoConsumers);
-                    if took > f64::from(wanted + u8::from(needs_entry) * (hops + 1)) + 0.7 {
+                    if took > f64::from(wanted) + 0.7 {
                         let count = requests.len();
                         failures.push(format!("{line}: {took:.1} for {count}, {hops} hops, quorum {has_quorum_reads}"));
                     }

@@ -269,33 +269,14 @@ fn skipping_an_entry_warns_of_the_writes_that_run_on_other_data() {
     assert!(!run(&data, &["--dump", "--until", "now", "--skip-entry", &last]).1.contains("warning"));
 }
 
-/// A library that adds `SHIFT` seconds to the time of day.
-const SHIFTED_CLOCK: &str = r#"
-#include <stdlib.h>
-#include <sys/syscall.h>
-#include <time.h>
-#include <unistd.h>
-int clock_gettime(clockid_t clock, struct timespec *time) {
-    int result = syscall(SYS_clock_gettime, clock, time);
-    if (clock == CLOCK_REALTIME) time->tv_sec += atoi(getenv("SHIFT"));
-    return result;
-}
-"#;
-
 #[test]
 #[cfg(target_os = "linux")]
 fn a_time_that_the_log_passes_more_than_once_is_refused() {
-    let directory = tempfile::tempdir().expect("a directory");
-    fs::write(directory.path().join("clock.c"), SHIFTED_CLOCK).expect("a file");
-    run_with_status(
-        child::command("cc").args(["-shared", "-fPIC", "-o", "clock.so", "clock.c"]).current_dir(&directory),
-        0,
-    );
     let mut cluster = Cluster::with_data(1, &[]);
-    let (data, library) = (cluster.data_dir(0), directory.path().join("clock.so"));
+    let data = cluster.data_dir(0);
     let mut write_at = |hours: i32, key: &str| {
         cluster.kill(0);
-        cluster.set_shell_prelude(&format!("export LD_PRELOAD='{}' SHIFT={}; ", library.display(), hours * 3_600));
+        cluster.shift_wall_clock(hours * 3_600);
         cluster.restart(0);
         cluster.submit_with_retries(&["SET", key, "1"]);
     };

@@ -11,4 +11,5 @@ mod pubsub;
 mod scripts;
 mod size_limits;
 mod stream_polling;
+mod time_and_random;
 mod transactions;

@@ -10,3 +10,5 @@ pub(crate) mod pods;
 pub(crate) mod proxy;
 pub(crate) mod random_commands;
 pub(crate) mod stalls;
+#[cfg(target_os = "linux")]
+mod wall_clock;

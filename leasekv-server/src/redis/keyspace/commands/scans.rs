@@ -57,7 +57,7 @@ fn write_keys(keys: Vec<&[u8]>, reply: &mut Reply) -> Outcome {
 /// Runs SCAN. The cursor is the hash of the next key, and hashes are stable and the same on all members. So a scan
 /// never misses a key that exists throughout, even if other keys come and go or the client switches to another member.
 pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let cursor = parse_cursor(args[1])?;
+    let cursor = parse_cursor(items, args[1])?;
     let scan = Scan::parse(&args[2..], Some(Extra::Type))?;
     let (found, next) = scan.next_page(items.iter_from_cursor(cursor), |(cursor, _)| *cursor);
     let wanted = found.into_iter().map(|(_, item)| item).filter(|item| {
@@ -70,8 +70,21 @@ pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
     write_keys(keys, reply)
 }
 
-pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Error> {
-    str::from_utf8(arg).ok().and_then(|cursor| cursor.parse().ok()).ok_or(Error::constant("ERR invalid cursor"))
+pub(super) fn parse_cursor(items: &Items, arg: &[u8]) -> Result<u64, Error> {
+    // Scripts in old entries may have stored the error.
+    let restored = |text| restored_cursor(text).filter(|_| items.clock.log_version().has_trials());
+    let cursor = str::from_utf8(arg).ok().and_then(|text| text.parse().ok().or_else(|| restored(text)));
+    cursor.ok_or(Error::constant("ERR invalid cursor"))
+}
+
+/// Undoes Lua's `tostring(tonumber(cursor))`, which rounds a cursor of 15 digits to 14, as in `2.8147497671066e+14`.
+/// PHP does the same, with a capital `E`.
+///
+/// Returns the lowest cursor with this text. Cursors are positions in the order of 48-bit hashes, so starting up to ten
+/// too early misses nothing, and all but never repeats a key.
+fn restored_cursor(text: &str) -> Option<u64> {
+    let rounded: f64 = text.parse().ok().filter(|_| text.ends_with("e+14") || text.ends_with("E+14"))?;
+    (rounded as u64).checked_sub(5)
 }
 
 /// An option that only one of the scans has.

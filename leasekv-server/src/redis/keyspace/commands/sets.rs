@@ -81,7 +81,8 @@ pub(crate) fn spop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     }
     let count = args.get(2).copied().map(count).transpose()?;
     let set = items.collection_or_empty::<Set>(args[1])?;
-    let drawn: Vec<Text> = tables::sample(items, &*set, count.unwrap_or(1)).map(|it| Text::new(it.name)).collect();
+    let drawn = tables::sample(items, &*set, count.unwrap_or(1), |end| items.random(end));
+    let drawn: Vec<Text> = drawn.map(|it| Text::new(it.name)).collect();
     match count {
         Some(_) => reply.set(drawn.len()),
         None if drawn.is_empty() => reply.null(),

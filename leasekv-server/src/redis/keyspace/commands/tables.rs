@@ -6,6 +6,7 @@ use super::arguments::{is, require, signed};
 use super::scans::{Extra, Scan, matching, parse_cursor};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{Outcome, write_each};
+use crate::redis::keyspace::moment::Moment;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
 use crate::redis::types::{ByCursor, CollectionType, Format, Slot, cursor};
@@ -108,7 +109,7 @@ pub(crate) fn get_many<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mu
 
 /// HSCAN, SSCAN and ZSCAN.
 pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let first = parse_cursor(args[2])?;
+    let first = parse_cursor(items, args[2])?;
     let all = items.collection_or_empty::<T>(args[1])?;
     let extra = (is(args[0], "hscan") && items.clock.log_version().has_options_of_7_4()).then_some(Extra::NoValues);
     let scan = Scan::parse(if all.len() == 0 { &[] } else { &args[3..] }, extra)?;
@@ -138,15 +139,20 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
     })
 }
 
-/// Up to `count` different random members.
-pub(super) fn sample<'a, T: TableBacked>(items: &Items, all: &'a T, count: usize) -> impl Iterator<Item = Slot<'a>> {
+/// Up to `count` different random members. `random` returns a number below its argument.
+pub(super) fn sample<'a, T: TableBacked>(
+    items: &Items,
+    all: &'a T,
+    count: usize,
+    random: impl Fn(usize) -> usize,
+) -> impl Iterator<Item = Slot<'a>> {
     let len = all.living_len(items.clock.ms);
     let everything = (count >= len).then(|| all.living_members(items.clock.ms));
     // Draw `count` different positions with the first steps of a Fisher-Yates shuffle. To avoid building the whole
     // array `0..len`, `moved` holds only the elements that a swap has changed.
     let mut moved = BTreeMap::new();
     let positions = (0..count).map(|first| {
-        let drawn = first + items.random(len - first);
+        let drawn = first + random(len - first);
         moved.insert(drawn, *moved.get(&first).unwrap_or(&first)).unwrap_or(drawn)
     });
     let drawn = if count < len { living_at(items, all, positions) } else { Vec::new() };
@@ -164,13 +170,14 @@ fn living_at<'a, T: TableBacked>(items: &Items, all: &'a T, positions: impl Iter
 }
 
 /// HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
-pub(crate) fn random<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn random<T: TableBacked>(items: &Items, args: &[&[u8]], moment: Moment, reply: &mut Reply) -> Outcome {
+    let random = |end| moment.random(items, end);
     if T::WITH_VALUES.is_none() && args.len() > 3 {
         return Err(Error::SYNTAX);
     }
     let Some(count) = args.get(2).copied().map(signed).transpose()? else {
         let all = items.collection_or_empty::<T>(args[1])?;
-        reply.bulk_or_null(sample(items, &*all, 1).next().map(|slot| slot.name));
+        reply.bulk_or_null(sample(items, &*all, 1, random).next().map(|slot| slot.name));
         return Ok(());
     };
     let with_values = match (&args[3..], T::WITH_VALUES) {
@@ -182,13 +189,13 @@ pub(crate) fn random<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut 
     let all = items.collection_or_empty::<T>(args[1])?;
     let len = all.living_len(items.clock.ms);
     let found = match count >= 0 || len == 0 {
-        true => sample(items, &*all, count.unsigned_abs() as usize).collect(),
+        true => sample(items, &*all, count.unsigned_abs() as usize, random).collect(),
         false if count.unsigned_abs() > MAX_REPEATED => {
             return Err(Error::new(format!(
                 "ERR value is out of range, a negative count can be down to -{MAX_REPEATED}"
             )));
         }
-        false => living_at(items, &*all, (count..0).map(|_| items.random(len))),
+        false => living_at(items, &*all, (count..0).map(|_| random(len))),
     };
     match with_values {
         true => reply.pairs(found.len()),

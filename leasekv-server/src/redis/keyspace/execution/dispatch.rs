@@ -7,6 +7,7 @@ use siphasher::sip::SipHasher13;
 
 use super::scripts::NO_SCRIPT;
 use super::{functions, transactions};
+use crate::redis::chance::Chance;
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
@@ -237,7 +238,7 @@ impl Keyspace {
 
     /// Runs a read-only command under the [limits](Self::set_limits).
     ///
-    /// `now_ms` is the caller's estimate of the current time on the keyspace's clock. TTLs
+    /// `now_ms` is the caller's estimate of the current time on the keyspace's clock. TTLs and idle times
     /// are computed from it, because the clock itself stands still between log entries.
     pub fn read(&self, spec: &Spec, args: &[&[u8]], now_ms: u64, reply: &mut Reply) {
         self.read_as(None, spec, args, now_ms, reply);
@@ -272,8 +273,12 @@ impl Keyspace {
             spec.check_version(args, self.clock().log_version())?;
             let spec = if spec.op == Op::Container { look_up(args)? } else { spec };
             let missed = items.activity.missed.get();
-            if let Handler::Read(run) = spec.handler {
-                let outcome = run(items, args, reply);
+            let outcome = match spec.handler {
+                Handler::Read(run) => Some(run(items, args, reply)),
+                Handler::Momentary(run) => Some(run(items, args, self.moment(now_ms), reply)),
+                Handler::Write(_) | Handler::Special => None,
+            };
+            if let Some(outcome) = outcome {
                 self.count_lookups(items, spec, args, missed);
                 return outcome;
             }
@@ -289,9 +294,11 @@ impl Keyspace {
                     Ok(())
                 }
                 Op::Randomkey => {
-                    let number = self.randomkey_counter.fetch_add(1, Ordering::Relaxed);
-                    let numbers = [number, now_ms].map(u64::to_le_bytes);
-                    let random = SipHasher13::new().hash(numbers.as_flattened());
+                    let replayed = || {
+                        let number = self.randomkey_counter.fetch_add(1, Ordering::Relaxed);
+                        SipHasher13::new().hash([number, now_ms].map(u64::to_le_bytes).as_flattened())
+                    };
+                    let random = self.moment(now_ms).chance.map_or_else(replayed, Chance::next);
                     scans::random_key(items, random, reply)
                 }
                 Op::Exec => transactions::run(args, &self.local.statistics, reply, |spec, args, reply| {
@@ -317,11 +324,10 @@ impl Keyspace {
     }
 
     /// Whether a read must wait for a new log entry. Only entries advance the keyspace's time, so that time can lag
-    /// behind `now_ms`. The lag would give a wrong result in two cases:
-    /// - A requested key or field has expired since the last entry. If the command has no keys at fixed positions, as with
-    ///   `SCAN`, `XREAD` or the patterns of `SORT`, any expired key in the database counts. A script can select any
-    ///   database.
-    /// - The command reports idle times (`XPENDING`, `XINFO CONSUMERS`).
+    /// behind `now_ms`. The lag would give a wrong result if a requested key or field has expired since the last entry.
+    ///
+    /// If the command has no keys at fixed positions, as with `SCAN`, `XREAD` or the patterns of `SORT`, any expired key
+    /// in the database counts. A script can select any database.
     pub fn read_needs_entry(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
         let (database, args) = split_prefix(args);
         let items = self.replicated.databases.get(database);
@@ -332,9 +338,6 @@ impl Keyspace {
             _ => {}
         }
         let spec = if spec.op == Op::Container { look_up(args).unwrap_or(spec) } else { spec };
-        if matches!(spec.op, Op::Xpending | Op::XinfoConsumers) && now_ms > self.time_ms() {
-            return true;
-        }
         let is_any = items.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms);
         let reads_all = spec.keys.0 == 0 || spec.op == Op::Sort;
         let fields = args.get(2..).filter(|_| matches!(spec.op, Op::FieldRead | Op::FieldTtl));

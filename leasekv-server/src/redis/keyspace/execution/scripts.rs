@@ -13,7 +13,7 @@ use crate::redis::op::Op;
 use crate::redis::reply::Reply;
 use crate::redis::request_limits::{Guard, Limit};
 use crate::redis::rights::Requester;
-use crate::redis::script::{self, Failure, Library, Runner, Script};
+use crate::redis::script::{self, Failure, Library, Rules, Runner, Script};
 use crate::redis::table::{Spec, look_up};
 
 /// The error for an `EVALSHA` with an unknown SHA-1. The client then sends the script's source.
@@ -93,7 +93,7 @@ impl Runner for Run<'_> {
                 }
                 Err(error) => reply.error(&error),
             },
-            Op::Info => reply.verbatim(&self.host.keyspace().info(&args[1..])),
+            Op::Info => reply.verbatim(&self.host.keyspace().info(&args[1..], self.host.now_ms())),
             _ => {
                 reply.is_for_script = true;
                 reply.guard = self.guard.take();
@@ -157,12 +157,12 @@ pub(super) fn run_program(
     is_readonly: bool,
     reply: &mut Reply,
 ) -> Outcome {
-    let unix_ms = host.keyspace().clock().to_unix_ms(host.now_ms());
+    let keyspace = host.keyspace();
+    let unix_us = keyspace.clock().to_unix_us(keyspace.ticks().take(host.now_ms().saturating_mul(1_000)));
+    let rules = Rules { is_readonly, unix_us, random_seed: keyspace.local.chance.next() };
     run_lua(host, database, reply, |runner, reply| match program {
-        Program::Script(sha1, text) => script::run(Script { sha1, text }, args, is_readonly, unix_ms, runner, reply),
-        Program::Function(library, position) => {
-            library.call(&library.functions[*position], args, is_readonly, unix_ms, runner, reply)
-        }
+        Program::Script(sha1, text) => script::run_under(Script { sha1, text }, args, rules, runner, reply),
+        Program::Function(library, position) => library.call(&library.functions[*position], args, rules, runner, reply),
     })
 }
 
@@ -281,8 +281,8 @@ impl Keyspace {
     }
 
     /// The reply to `INFO` in a script: the fields that do not concern the process or its connections.
-    fn info(&self, wanted: &[&[u8]]) -> String {
-        let keys = self.stats(self.clock().unix_ms()).map(|it| format!("{it}\r\n"));
+    fn info(&self, wanted: &[&[u8]], now_ms: u64) -> String {
+        let keys = self.stats(self.clock().to_unix_ms(now_ms)).map(|it| format!("{it}\r\n"));
         let memory = format!(
             "used_memory:{}\r\nmaxmemory_policy:noeviction\r\nmaxmemory:{}\r\n",
             self.used_memory(),

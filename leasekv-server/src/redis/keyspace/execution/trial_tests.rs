@@ -135,7 +135,7 @@ fn a_read_waits_for_the_log_in_any_database_that_it_can_select() {
     assert!(!waits("get k", 5));
     let waits = |line: &str, now_ms| keyspace.read_needs_entry(&EXEC_READS, &[b"exec", &packed(&[line])], now_ms);
     assert_eq!([waits("#1 get k", 4), waits("#1 get k", 5)], [false, true]);
-    assert!(waits("xpending s g", 1) && waits("xinfo consumers s g", 1), "idle times need the present time");
+    assert!(!waits("xpending s g", 1) && !waits("xinfo consumers s g", 1), "idle times need no entry");
 }
 
 #[test]

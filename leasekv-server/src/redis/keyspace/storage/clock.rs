@@ -90,6 +90,11 @@ impl Clock {
         ms.saturating_add_signed(self.unix_offset_ms)
     }
 
+    /// The same in microseconds.
+    pub(crate) fn to_unix_us(self, us: u64) -> u64 {
+        us.saturating_add_signed(self.unix_offset_ms.saturating_mul(1_000))
+    }
+
     /// Converts Unix time to a reading of this clock, both in milliseconds. Returns 0 for a time before this clock's
     /// zero, and `u64::MAX` on overflow.
     pub fn to_log_ms(self, unix_ms: u64) -> u64 {

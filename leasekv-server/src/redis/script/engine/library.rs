@@ -8,7 +8,6 @@ use mlua::{Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
 use smallvec::SmallVec;
 
 use super::meter::{Meter, MeteredLua};
-use crate::redis::op::Op;
 use crate::redis::reply::Reply;
 use crate::redis::script::arguments::Arguments;
 use crate::redis::script::commands::{self, Rules, refused, returned, words};
@@ -30,8 +29,6 @@ pub(super) struct Context {
     pub(super) host: Host,
     meter: Rc<Meter>,
     pub(super) rules: Cell<Rules>,
-    /// Whether the script has called `math.randomseed`.
-    pub(super) is_seeded: Cell<bool>,
     /// The name of its code in error messages.
     pub(super) chunk: Cell<&'static str>,
     /// The error that has ended the script.
@@ -45,7 +42,6 @@ impl Context {
             host: Host::new(None, meter.clone()),
             meter: Rc::clone(meter),
             rules: Cell::default(),
-            is_seeded: Cell::default(),
             chunk: Cell::new(SCRIPT),
             failure: Cell::default(),
             reply: Cell::default(),
@@ -76,7 +72,6 @@ const OWN: &[(&str, Own)] = &[
     ("random", |args, context| numbers::random(args, &context.host)),
     ("randomseed", |args, context| {
         context.host.random.seed(args.int(1)? as u32);
-        context.is_seeded.set(true);
         Ok(MultiValue::new())
     }),
     ("rep", rep),
@@ -145,8 +140,7 @@ fn call(args: &Arguments, context: &Context, raises: bool) -> Result<MultiValue>
         Ok(texts) => texts,
         Err(problem) => return refused(args, problem, raises),
     };
-    let cursor;
-    let mut words: SmallVec<[&[u8]; 16]> = texts.iter().map(|text| &**text).collect();
+    let words: SmallVec<[&[u8]; 16]> = texts.iter().map(|text| &**text).collect();
     // One string can be many arguments, and the command may copy each of them.
     meter.hold(words.iter().map(|word| word.len()).sum())?;
     let mut bytes = context.reply.take();
@@ -154,17 +148,6 @@ fn call(args: &Arguments, context: &Context, raises: bool) -> Result<MultiValue>
     // Without a runner, no command runs.
     let authorize = |spec: &Spec| meter.with_runner(|runner| runner.authorize(spec, &words)).unwrap_or(Ok(()));
     if let Some(spec) = context.rules.get().admit_if(&words, host, &mut reply, authorize) {
-        let position = match spec.op {
-            Op::Scan => Some(1),
-            Op::CollectionScan => Some(2),
-            _ => None,
-        };
-        if let Some(position) = position
-            && let Some(restored) = restored_cursor(words[position])
-        {
-            cursor = restored.to_string();
-            words[position] = cursor.as_bytes();
-        }
         meter.with_runner(|runner| runner.call(spec, &words, &mut reply));
     }
     meter.hold(bytes.len())?;
@@ -189,16 +172,6 @@ fn acl_check_cmd(args: &Arguments, context: &Context) -> Result<MultiValue> {
         context.meter.with_runner(|runner| runner.would_authorize(look_up(&words).unwrap_or(named), &words));
     context.meter.check()?;
     is_allowed.unwrap_or(false).into_lua_multi(args.lua)
-}
-
-/// Undoes `tostring(tonumber(cursor))`, which rounds a cursor of 15 digits to 14, as in `2.8147497671066e+14`.
-///
-/// Returns the lowest cursor with this text. Cursors are positions in the order of 48-bit hashes, so starting up to ten
-/// too early misses nothing, and all but never repeats a key.
-fn restored_cursor(text: &[u8]) -> Option<u64> {
-    let text = str::from_utf8(text).ok()?;
-    let rounded: f64 = text.parse().ok().filter(|_| text.ends_with("e+14"))?;
-    (rounded as u64).checked_sub(5)
 }
 
 /// `string.rep`. Lua's own copies byte by byte, and finds out late that the result is too large.

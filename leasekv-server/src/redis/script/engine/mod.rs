@@ -23,7 +23,6 @@ use mlua::{Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value};
 
 use super::commands::set_version;
 use super::error::{SCRIPT, ScriptError, Uncaught, from_mlua_error};
-use super::numbers::Random;
 use super::replies::Writer;
 use super::{Failure, Request, Runner, Words};
 use crate::redis::LogVersion;
@@ -50,8 +49,6 @@ const MAX_CHECK_BYTES: usize = 96 << 20;
 
 thread_local! {
     static ENGINE: Cell<Option<Engine>> = const { Cell::new(None) };
-    /// As in Redis 7, each script continues the random numbers of the one before.
-    static RANDOM: Random = Random::default();
 }
 
 struct Engine {
@@ -145,8 +142,7 @@ impl Engine {
         self.state.meter.weigh_constants(&request.body);
         host.protocol.take();
         host.json.take();
-        context.is_seeded.set(false);
-        RANDOM.with(|random| host.random.continue_from(random));
+        host.random.set_state(request.rules.random_seed);
         let mut run = || {
             let script = prepare()?;
             let call = || self.xpcall.call::<(bool, Value)>((script, &self.handler));
@@ -158,11 +154,7 @@ impl Engine {
                 }
             }
         };
-        let result = run();
-        if !context.is_seeded.get() {
-            RANDOM.with(|random| random.continue_from(&host.random));
-        }
-        result.unwrap_or_else(|error| {
+        run().unwrap_or_else(|error| {
             let error = from_mlua_error(&error);
             Err(Uncaught { error, line: None })
         })

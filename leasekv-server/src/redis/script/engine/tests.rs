@@ -291,8 +291,8 @@ fn a_script_leaves_nothing_for_the_next_one() {
 
 #[test]
 fn random_numbers_differ_between_scripts_unless_seeded() {
-    let first_of_thread = std::thread::spawn(|| shown("math.random(100)"));
-    assert_eq!(first_of_thread.join().expect("no panic"), "40", "as in Redis");
+    let first_of_thread = || std::thread::spawn(|| shown("math.random()")).join().expect("no panic");
+    assert_ne!(first_of_thread(), first_of_thread());
     let seeded = "math.randomseed(5) return math.random(1e9)";
     let (first, after_first) = (eval(seeded), shown("math.random()"));
     assert_eq!(eval(seeded), first);

@@ -72,7 +72,8 @@ pub fn eval(
     run: &mut RunCommand<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), Error> {
-    let request = Request::parse(args[1], args, is_readonly, unix_ms)?;
+    let rules = super::Rules { is_readonly, unix_us: unix_ms.saturating_mul(1_000), random_seed: 0 };
+    let request = Request::parse(args[1], args, rules)?;
     let rules = request.rules;
     let commands = RefCell::new(CallContext { run, rules });
     let finish = |result: &Value, host: &Host| Writer::new(reply, host).write(result);

@@ -7,7 +7,6 @@ use super::{
 use super::{standalone, tracking, transactions, users, wait};
 use crate::redis::op::{Op, handler_ops, internal_ops, read_ops, write_ops};
 use crate::redis::{self, Error, Protocol, Reply, Spec};
-use crate::server::process::machine;
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
@@ -115,7 +114,7 @@ pub(super) fn answer(
         }
         Op::ScriptExists | Op::ScriptFlush | Op::ScriptKill | Op::ScriptLoad => scripts::answer(caller, args, shared),
 
-        Op::Time => caller.reply(reply_time),
+        Op::Time => caller.reply(|reply| reply.time(shared.node.take_unix_us())),
         Op::Info => {
             let mode = sentinel::mode(caller.client, shared);
             caller.reply(|reply| reply.verbatim(&info::text(args, mode, is_standalone, is_counted, shared)));
@@ -183,14 +182,6 @@ fn ping(caller: &mut Caller<'_>, text: Option<&[u8]>) {
 /// Replies to a subcommand of `SENTINEL`, if `name` is that of this cluster.
 fn for_master(caller: &mut Caller<'_>, name: &[u8], write: impl FnOnce(&mut Reply<'_>)) -> Result<(), Error> {
     sentinel::check_name(name).map(|()| caller.reply(write))
-}
-
-/// Replies with this machine's time of day: the seconds since 1970, and the microseconds of the present second.
-fn reply_time(reply: &mut Reply<'_>) {
-    let now = machine::unix_time();
-    reply.array(2);
-    reply.bulk(now.as_secs().to_string().as_bytes());
-    reply.bulk(now.subsec_micros().to_string().as_bytes());
 }
 
 fn is_on_or_off(word: &[u8]) -> bool {

@@ -4,6 +4,7 @@ use super::{NO_KEY, bound, find_group, named_group, write_all, write_entry, writ
 use crate::redis::errors::Error;
 use crate::redis::keyspace::commands::arguments::{integer, is, zero_as_unlimited};
 use crate::redis::keyspace::limits::{Outcome, check_reply};
+use crate::redis::keyspace::moment::Moment;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
 use crate::redis::types::Stream;
@@ -15,11 +16,11 @@ fn field<'r, 'b>(name: &str, reply: &'r mut Reply<'b>) -> &'r mut Reply<'b> {
     reply
 }
 
-fn idle_ms(items: &Items, since_ms: u64) -> i64 {
-    items.clock.ms().saturating_sub(since_ms) as i64
+fn idle_ms(moment: Moment, since_ms: u64) -> i64 {
+    moment.now_ms.saturating_sub(since_ms) as i64
 }
 
-pub(crate) fn xpending(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn xpending(items: &Items, args: &[&[u8]], moment: Moment, reply: &mut Reply) -> Outcome {
     let (min_idle_ms, rest) = match &args[3..] {
         [] => return summary(items, args, reply),
         rest if !(3..=6).contains(&rest.len()) => return Err(Error::SYNTAX),
@@ -36,9 +37,9 @@ pub(crate) fn xpending(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         Some(name) => stream.consumer_pending(args[2], name, ids),
         None => stream.pending(args[2], ids),
     };
-    let idle = all.inspect(|_| items.note_visit(b"")).filter(|it| idle_ms(items, it.delivered_ms) >= min_idle_ms);
+    let idle = all.inspect(|_| items.note_visit(b"")).filter(|it| idle_ms(moment, it.delivered_ms) >= min_idle_ms);
     write_all(idle.take(count).collect::<Vec<_>>().into_iter(), reply, |it, reply| {
-        write_pending(it, true, idle_ms(items, it.delivered_ms), reply)
+        write_pending(it, true, idle_ms(moment, it.delivered_ms), reply)
     })
 }
 
@@ -77,13 +78,13 @@ fn summary(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     })
 }
 
-pub(crate) fn consumers(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn consumers(items: &Items, args: &[&[u8]], moment: Moment, reply: &mut Reply) -> Outcome {
     let stream = items.stream(args[2])?.ok_or(NO_KEY)?;
     write_all(stream.pending_of_consumers(&named_group(stream, args)?.name), reply, |(it, pending), reply| {
         reply.map(3);
         field("name", reply).bulk(&it.name);
         field("pending", reply).count(pending.len());
-        field("idle", reply).integer(idle_ms(items, it.seen_ms));
+        field("idle", reply).integer(idle_ms(moment, it.seen_ms));
     })
 }
 

@@ -1,0 +1,86 @@
+//! The time and the random numbers of a single request.
+//!
+//! All requests of a log entry share its timestamp, which has whole milliseconds. That is right for what the log
+//! replays. But clients make unique names from `TIME` and from random numbers, so reads and scripts get their own.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use super::Keyspace;
+use super::storage::items::Items;
+use crate::redis::chance::Chance;
+
+/// A last time that is further ahead than this comes from a wrong estimate of the cluster's time, and is dropped.
+const MAX_LEAD_US: u64 = 1_000_000;
+
+/// Hands out the times for `TIME`: microseconds on the keyspace's clock, each later than the one before. Callers
+/// convert them to Unix time afterwards, so a wall clock that steps back cannot make them stand still.
+#[derive(Debug, Default)]
+pub(crate) struct Ticks {
+    last_us: AtomicU64,
+}
+
+impl Ticks {
+    /// Returns `at_us`, or the first later time that is unused.
+    pub(crate) fn take(&self, at_us: u64) -> u64 {
+        let us = at_us.max(self.last_us.load(Relaxed).saturating_add(1));
+        self.last_us.store(us, Relaxed);
+        us
+    }
+
+    /// Lets the next time be at least `now_us`, which is this member's latest estimate.
+    pub(crate) fn follow(&self, now_us: u64) {
+        let last_us = self.last_us.load(Relaxed);
+        if last_us < now_us || last_us - now_us > MAX_LEAD_US {
+            self.last_us.store(now_us.saturating_sub(1), Relaxed);
+        }
+    }
+}
+
+/// What a read takes from the moment at which it runs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Moment<'k> {
+    /// The caller's estimate of the time on the keyspace's clock, which itself stands still between log entries.
+    pub(super) now_ms: u64,
+    /// `None` in the log versions whose entries have reads, which must draw the same on all members.
+    pub(super) chance: Option<&'k Chance>,
+}
+
+impl Moment<'_> {
+    /// A random number below `end`, which must not be 0.
+    pub(super) fn random(self, items: &Items, end: usize) -> usize {
+        self.chance.map_or_else(|| items.random(end), |chance| (chance.next() % end as u64) as usize)
+    }
+}
+
+impl Keyspace {
+    pub(super) fn moment(&self, now_ms: u64) -> Moment<'_> {
+        Moment { now_ms, chance: self.clock().log_version().has_trials().then_some(&self.local.chance) }
+    }
+
+    pub(crate) fn ticks(&self) -> &Ticks {
+        &self.local.ticks
+    }
+
+    /// Seeds the random numbers of reads and scripts. Each process needs a seed of its own.
+    pub(crate) fn seed_chance(&mut self, seed: u64) {
+        self.local.chance = Chance::new(seed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ticks_increase_unless_the_last_one_is_far_ahead() {
+        let ticks = Ticks::default();
+        assert_eq!([5_000, 5_000, 4_000, 6_000].map(|at_us| ticks.take(at_us)), [5_000, 5_001, 5_002, 6_000]);
+        ticks.follow(6_400);
+        assert_eq!(ticks.take(6_000), 6_400);
+        ticks.follow(6_400);
+        assert_eq!(ticks.take(6_000), 6_401);
+        ticks.take(60_000_000);
+        ticks.follow(7_000);
+        assert_eq!(ticks.take(7_000), 7_000);
+    }
+}
