@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the test suite of Redis 7.0.15 against a single leasekv-server. See docs/server/redis-suite.md."""
+"""Runs the test suite of Redis 7.0.15 against a single leasekv-server. See docs/code/long-checks.md."""
 
 from __future__ import annotations
 

@@ -59,7 +59,7 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("max-memory", "BYTES", "Refuse writes that need memory while the keys use more than this, such as 2gb [default: 0, no limit]"),
     option("disk-reserve", "BYTES", "Refuse writes that need space while the free disk space is less than this plus the next snapshot [default: 128mb, or an eighth of a smaller disk]"),
     option("keep-history", "TIME", "Keep replaced snapshots and log for this long, such as 90m, 24h or 7d, for point-in-time recovery with --dump --until; 0 keeps none [default: 24h]"),
-    option("max-history", "BYTES", "The disk space for that history, besides its oldest snapshot and log; 0 keeps no replaced files. It also gives way when the disk fills [default: 4gb, or four times the largest snapshot in it]"),
+    option("max-history", "BYTES", "The disk space for the history of --keep-history, besides its oldest snapshot and log; 0 keeps no replaced files. It also gives way when the disk fills [default: 4gb, or four times the largest snapshot in it]"),
     option("reads", "lease|quorum", "How a leader makes sure that a read is current. With quorum, it asks a majority each time, and trusts no clock; give it to all voters [default: lease]"),
     option("hold-version", "", "Postpone the format upgrade, so that all members can be downgraded to the previous release; one member with this option is enough"),
     option("end-with-parent", "", "Stop when the parent process exits (Linux)"),
