@@ -13,6 +13,7 @@ use crate::child;
 use crate::client::request;
 use crate::cluster::{Cluster, MEMBERS_PASSWORD, wait_until};
 use crate::operator::{member_command, run_with_status};
+use crate::proxy::Proxy;
 
 const PROBLEM: (&str, i32) = ("serving with a problem", 1);
 const NOT_SERVING: (&str, i32) = ("not serving", 3);
@@ -168,4 +169,13 @@ fn servers_of_two_clusters_are_not_healthy() {
     let clusters = [(); 2].map(|()| Cluster::start(1, &[]));
     let report = await_report(&clusters.each_ref().map(Cluster::running_addresses).join(","), PROBLEM, &["-", "-"]);
     assert!(report["reason"].as_str().is_some_and(|it| it.starts_with("split brain: 2 ")));
+}
+
+#[test]
+fn member_list_escapes_a_servers_control_characters() {
+    let cluster = Cluster::with_data(1, &[]);
+    let proxy = Proxy::start(cluster.address(0));
+    proxy.change_replies(|reply| Some(reply.replace("leader ", "leader\x1b")));
+    let list = run_with_status(&mut member_command(&format!("list --at {}", proxy.address)), 0);
+    assert!(list.contains("leader\u{fffd}") && list.lines().count() == 2, "{list}");
 }

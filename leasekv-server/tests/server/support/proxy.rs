@@ -107,7 +107,6 @@ impl Proxy {
     }
 
     /// Lets `change` replace what one read from the member returns. A short reply arrives in one piece.
-    #[allow(dead_code, reason = "only `server_tools` uses it")]
     pub(crate) fn change_replies(&self, change: fn(&str) -> Option<String>) {
         self.state.change.set(change).expect("it is the first");
     }
