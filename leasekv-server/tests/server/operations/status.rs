@@ -179,3 +179,27 @@ fn member_list_escapes_a_servers_control_characters() {
     let list = run_with_status(&mut member_command(&format!("list --at {}", proxy.address)), 0);
     assert!(list.contains("leader\u{fffd}") && list.lines().count() == 2, "{list}");
 }
+
+#[test]
+fn each_side_of_a_split_brain_has_its_own_members_and_keys() {
+    let mut cluster = Cluster::with_data(3, &[]).with_peers();
+    // The survivor gets a higher term than the second cluster.
+    (0..3).for_each(|_| _ = cluster.run_member("transfer"));
+    cluster.submit_with_retries(&["SET", "last", "kept"]);
+    cluster.await_value(2, "last", "kept");
+    (0..3).for_each(|position| cluster.kill(position));
+    (0..2).for_each(|position| cluster.wipe(position));
+    (0..2).for_each(|position| cluster.restart(position));
+    cluster.submit_with_retries(&["SET", "second", "cluster"]);
+    cluster.restart(2);
+    let mut emptied = [0, 1].map(|position| cluster.address(position).to_string());
+    emptied.sort();
+    let text = wait_until("it is found", || {
+        let output = status(&format!("--timeout 2 --at {}", cluster.running_addresses())).output().expect("it runs");
+        String::from_utf8(output.stdout).ok().filter(|text| text.contains("split brain") && !text.contains("not reply"))
+    });
+    assert!(
+        text.contains(&format!("answer: {} with 1 key; {} with ", emptied.join(", "), cluster.address(2))),
+        "{text}"
+    );
+}

@@ -21,10 +21,18 @@ pub(super) fn split(answers: &Answers) -> Vec<Answers> {
         if sides.iter().all(|(view, _)| are_separate(view, answer)) {
             sides.push((answer, none.clone()));
         }
-        let best = sides.iter_mut().max_by_key(|(view, _)| (!are_separate(view, answer), lists(view, answer)));
+        let best = sides.iter_mut().min_by_key(|(view, _)| Reverse(closeness(view, answer)));
         best.expect("there is a side").1.insert(address.clone(), Ok(answer.clone()));
     }
     sides.into_iter().map(|(_, side)| side).collect()
+}
+
+/// The evidence that `other` is in the cluster of `view`, the strongest first. With `--peers`, two clusters list the same
+/// members, and the newer one has no ID while it lacks one of them.
+fn closeness(view: &Answer, other: &Answer) -> [bool; 4] {
+    let is_same = |name| view.field(name) == other.field(name);
+    let follows = other.heard_leader().is_some() && is_same("leader") && is_same("term");
+    [!are_separate(view, other), lists(view, other), follows, is_same("cluster_id")]
 }
 
 /// Whether a server leads a whole cluster. A single server does, even if it has stopped serving.
