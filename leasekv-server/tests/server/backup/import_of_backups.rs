@@ -6,7 +6,7 @@ use std::io::Write;
 use super::import::contents::{assert_equal, call, info_number, repeat, send};
 use super::import::programs::{Running, import, run};
 use crate::client::{Value, request};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, users_of_manual, wait_until};
 
 #[test]
 fn a_backup_is_restored_only_if_it_is_whole() {
@@ -132,4 +132,18 @@ fn a_cluster_is_not_imported_into_itself() {
 fn a_file_cannot_be_followed() {
     let (file, target) = (tempfile::NamedTempFile::new().expect("a file"), Cluster::start(1, &[]));
     run(import(&file.path().display().to_string(), target.address(0)).arg("--follow"), 2, &["--follow"]);
+}
+
+#[test]
+fn a_missing_permission_at_the_target_is_named() {
+    let lacking = ["dbsize", "lindex", "watch"];
+    let users = lacking.map(|command| format!("user no-{command} on >BACKUP-PASSWORD ~* +@all -{command}\n")).concat();
+    let target = Cluster::with_users(1, &format!("{}{users}", users_of_manual()), &[]);
+    let file = file_with(&request(&["SET", "a", "b"]));
+    for (user, command) in [("backup".to_owned(), "info")].into_iter().chain(lacking.map(|it| (format!("no-{it}"), it)))
+    {
+        let mut restore = import(&file.path().display().to_string(), target.address(0));
+        restore.args(["--user", &user]).env("LEASEKV_PASSWORD", "BACKUP-PASSWORD");
+        run(&mut restore, 1, &["NOPERM", &format!("'{command}'"), "~* +@all"]);
+    }
 }

@@ -12,7 +12,7 @@ use crate::redis::LogVersion;
 use crate::server::config::settings::{Settings, read_address};
 use crate::server::session::commands::members::COMMAND;
 use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
-use crate::server::tools::remote::{RequestError, Server};
+use crate::server::tools::remote::{ErrorReply, RequestError, Server};
 
 /// The longest wait for a connection or a reply, after which another member is tried.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,6 +55,22 @@ fn log_version(info: &Value) -> Option<LogVersion> {
     info.info("log_version")?.parse().ok().map(LogVersion::new)
 }
 
+pub(super) fn no_permission(error: &str) -> String {
+    format!(
+        "the target refuses this user: {error}. `import` needs a --user with the permissions ~* +@all, or the members' password"
+    )
+}
+
+/// Fails if the target has refused a request for lack of a permission. Such a reply says nothing about the target.
+pub(super) fn permitted(reply: Value) -> Result<Value, Trouble> {
+    match reply {
+        Value::Error(error) if ErrorReply::parse(&error) == ErrorReply::NoPermission => {
+            Err(Trouble::Lasting(no_permission(&error).into()))
+        }
+        reply => Ok(reply),
+    }
+}
+
 impl TargetDialer<'_> {
     /// Whether the target is known to support lifetimes of fields.
     pub(super) fn has_field_lifetimes(&self) -> bool {
@@ -78,8 +94,8 @@ impl TargetDialer<'_> {
     fn connect_to_leader(&mut self, address: &str) -> Result<Connection, Trouble> {
         let mut connection = self.connect(address)?;
         // A follower redirects this request.
-        connection.call(&[b"DBSIZE"])?;
-        let info = connection.call(&[b"INFO"])?;
+        permitted(connection.call(&[b"DBSIZE"])?)?;
+        let info = permitted(connection.call(&[b"INFO"])?)?;
         if info.info("leasekv_version").is_none() {
             return Err(Trouble::Lasting(format!(
                 "the target at {address} is not a leasekv-server, or runs an older release. Name a member with --at HOST:PORT"

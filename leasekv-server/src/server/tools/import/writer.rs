@@ -18,7 +18,7 @@ use super::ownership::{self, Fingerprint, Listing};
 use super::report::{Report, counted};
 use super::selection::{Existing, MARKER, Selection};
 use super::staging::Staging;
-use super::target::{Destination, NO_FIELD_LIFETIMES, Target};
+use super::target::{Destination, NO_FIELD_LIFETIMES, Target, no_permission, permitted};
 use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::tools::remote::ErrorReply;
@@ -157,6 +157,7 @@ fn refusal(error: &str) -> Trouble {
             ErrorReply::OutOfDiskSpace => format!(
                 "the target is out of disk space: {error}\nIf a member has a copy of its history, such as `saved`, remove that"
             ),
+            ErrorReply::NoPermission => no_permission(error),
             _ => format!("the target refuses the writes: {error}"),
         }))
     })
@@ -202,7 +203,7 @@ impl Marks {
         if let Value::Error(error) = connection.call(&[b"WATCH", MARKER.as_bytes()])? {
             return Err(refusal(&error));
         }
-        let found = connection.call(&LAST_MARK)?;
+        let found = permitted(connection.call(&LAST_MARK)?)?;
         if found.bytes() == self.text(self.number).as_bytes() || batch.is_last && found == Value::Null {
             return connection.call(&[b"UNWATCH"]).map(|_| false);
         }
