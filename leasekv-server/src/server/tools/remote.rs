@@ -1,6 +1,6 @@
 //! A blocking connection to a server, for `--dump`, `--join`, `member`, `status` and `import`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::io::{self, ErrorKind, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use leasekv::text::printable;
 
-use super::resp::{Client, Limits, Value, open_socket};
+use super::resp::{Client, Limits, UsesTls, Value, open_socket};
 use crate::server::config::settings::{Password, Settings};
 use crate::server::process::tls;
 
@@ -36,6 +36,19 @@ impl Reported {
     }
 }
 
+/// The addresses that have failed with [`RequestError::Tls`]. Waiting helps only while there is another one.
+#[derive(Debug, Default)]
+pub(super) struct TlsFailures(BTreeSet<String>);
+
+impl TlsFailures {
+    /// Adds an address, and returns whether `all` have failed by now.
+    pub(super) fn add(&mut self, address: &str, all: &VecDeque<String>) -> bool {
+        self.0.retain(|it| all.contains(it));
+        self.0.insert(address.to_owned());
+        all.iter().all(|it| self.0.contains(it))
+    }
+}
+
 pub(super) fn warn(text: &str) {
     let _ = writeln!(io::stderr(), "leasekv-server: warning: {}", printable(text));
 }
@@ -45,6 +58,8 @@ pub(super) fn warn(text: &str) {
 pub(super) enum RequestError {
     /// The server cannot be reached, or the connection has broken.
     Connection(String),
+    /// The server uses TLS and the tool does not, or its certificate is not trusted.
+    Tls(String),
     /// The server has replied with this error.
     Reply(String),
 }
@@ -111,16 +126,19 @@ impl ErrorReply<'_> {
 
 impl From<io::Error> for RequestError {
     fn from(error: io::Error) -> RequestError {
-        RequestError::Connection(match error.kind() {
-            ErrorKind::WouldBlock => NO_REPLY.to_owned(),
-            _ => tls::error_in(&error).map_or_else(|| error.to_string(), tls::describe),
-        })
+        match tls::error_in(&error) {
+            Some(error @ rustls::Error::InvalidCertificate(_)) => RequestError::Tls(tls::describe(error)),
+            Some(error) => RequestError::Connection(tls::describe(error)),
+            None if error.get_ref().is_some_and(|it| it.is::<UsesTls>()) => RequestError::Tls(error.to_string()),
+            None if error.kind() == ErrorKind::WouldBlock => RequestError::Connection(NO_REPLY.to_owned()),
+            None => RequestError::Connection(error.to_string()),
+        }
     }
 }
 
 impl fmt::Display for RequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (RequestError::Connection(text) | RequestError::Reply(text)) = self;
+        let (RequestError::Connection(text) | RequestError::Tls(text) | RequestError::Reply(text)) = self;
         f.write_str(text)
     }
 }
@@ -186,20 +204,21 @@ impl Server {
         settings: &Settings,
         timeout: Duration,
     ) -> Result<Server, RequestError> {
-        let mut problems = None;
+        let (mut problems, mut is_tls) = (None, false);
         for address in resolve(name).map_err(RequestError::Connection)? {
             match Server::connect(address, name, settings, timeout) {
-                Err(RequestError::Connection(problem)) => {
+                Err(problem @ (RequestError::Connection(_) | RequestError::Tls(_))) => {
+                    is_tls |= matches!(problem, RequestError::Tls(_));
                     problems = Some(match problems {
                         Some(earlier) => format!("{earlier}; at {address}: {problem}"),
-                        None => problem,
+                        None => problem.to_string(),
                     });
                 }
                 reached => return reached,
             }
         }
         let problem = problems.unwrap_or_else(|| "the host name does not resolve".to_owned());
-        Err(RequestError::Connection(problem))
+        Err(if is_tls { RequestError::Tls(problem) } else { RequestError::Connection(problem) })
     }
 
     /// Connects to `address` and sends the password, if there is one.
@@ -236,6 +255,9 @@ impl Server {
             })),
             Err(RequestError::Connection(problem)) if settings.tls.is_none() => {
                 Err(RequestError::Connection(format!("{problem}. If it uses TLS, --tls-ca FILE is needed")))
+            }
+            Err(RequestError::Tls(problem)) if settings.tls.is_none() => {
+                Err(RequestError::Tls(format!("{problem}, so --tls-ca FILE is needed")))
             }
             reply => reply.map(|_| server),
         }

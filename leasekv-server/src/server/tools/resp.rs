@@ -3,11 +3,27 @@
 //! It speaks RESP2. Of RESP3, it reads what tracking needs: pushes and maps, both as lists, and null. A server's text is
 //! returned unchanged, so whoever prints it must escape it.
 
+use std::fmt;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use crate::server::backup::requests::request;
+
+/// How a TLS server's reply to plain text begins.
+const TLS_ALERT: &[u8] = &[21, 3];
+
+/// The cause of an error at a server that has replied with a TLS alert.
+#[derive(Debug)]
+pub(super) struct UsesTls;
+
+impl fmt::Display for UsesTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("it uses TLS")
+    }
+}
+
+impl std::error::Error for UsesTls {}
 
 /// The names and values in a reply to `INFO`.
 pub(crate) fn info_lines(info: &[u8]) -> impl Iterator<Item = (&str, &str)> {
@@ -140,6 +156,9 @@ impl Client {
     fn read_line(&mut self, limits: &Limits) -> io::Result<(u8, &[u8], Option<i64>)> {
         self.line.clear();
         (&mut self.wire).take(limits.line_bytes).read_until(b'\n', &mut self.line)?;
+        if self.line.starts_with(TLS_ALERT) {
+            return Err(io::Error::new(ErrorKind::InvalidData, UsesTls));
+        }
         let [mark, text @ .., b'\r', b'\n'] = &self.line[..] else {
             let is_cut =
                 self.line.last() != Some(&b'\n') && self.line.first().is_none_or(|it| b"+-:$*>%_".contains(it));

@@ -127,6 +127,7 @@ fn a_dump_from_elsewhere_needs_only_the_password_and_the_authority() {
     cluster.standalone_client(0);
     for (line, expected) in [
         (format!("--dump --at {at} --tls-ca {ca}"), "needs its password"),
+        (format!("--dump --at {at} --password-file {password}"), "--tls-ca FILE is needed"),
         (format!("--dump --at {} {secrets}", cluster.standalone_address(0)), "use the address of --listen"),
         (format!("--dump --at redis://:secret@{at}"), "not a URL"),
         (format!("--dump --at {at} --skip-entry 1"), "cannot be used with --at"),
@@ -135,14 +136,9 @@ fn a_dump_from_elsewhere_needs_only_the_password_and_the_authority() {
         let said = run_with_status(&mut command(PROGRAM, &line), 2);
         assert!(said.contains(expected) && said.lines().count() == 1, "{line}: {said}");
     }
-    for (options, expected) in [
-        (format!("--at {at} --password-file {password}"), "--tls-ca FILE is needed"),
-        (format!("--at {}", free_addresses(1)[0]), "cannot be reached"),
-    ] {
-        let said = run_with_status(&mut command(PROGRAM, &format!("--dump --timeout 1 {options}")), 2);
-        let last = said.lines().last().unwrap_or_default();
-        assert!(last.contains(expected) && last.contains("(--timeout)"), "{options}: {said}");
-    }
+    let said = run_with_status(&mut command(PROGRAM, &format!("--dump --timeout 1 --at {}", free_addresses(1)[0])), 2);
+    let last = said.lines().last().unwrap_or_default();
+    assert!(last.contains("cannot be reached") && last.contains("(--timeout)"), "{said}");
 }
 
 /// Starts a tool, and waits until it has said that it cannot reach each of `addresses`.

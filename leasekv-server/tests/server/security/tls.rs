@@ -11,9 +11,11 @@ use rustix::process::Signal;
 use rustls::{ClientConnection, StreamOwned};
 
 use crate::addresses::free_addresses;
+use crate::backup::dump_at::{PROGRAM, command};
 use crate::certificates::Authority;
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::cluster::{Cluster, STANDALONE, Transport, wait_until};
+use crate::operator::run_with_status;
 
 #[test]
 fn clients_and_members_speak_encrypted_and_strangers_are_refused() {
@@ -160,4 +162,23 @@ fn an_application_may_have_any_certificate_and_failed_handshakes_are_logged() {
     }
     cluster.await_log(0, "must begin with rediss://");
     cluster.await_log(0, "further connections that were closed");
+}
+
+#[test]
+fn tools_without_the_right_tls_ca_fail_at_once_unless_another_address_remains() {
+    let cluster = Cluster::start_over(Transport::Tls, 1, &[]);
+    let (at, plain, files) = (cluster.address(0), Cluster::start(1, &[]), tempfile::tempdir().expect("a directory"));
+    Authority::new().issue(files.path(), "127.0.0.1");
+    fs::write(files.path().join("backup"), request(&["SET", "a", "b"])).expect("a file");
+    let run = |line: String, status| {
+        let mut tool = command(PROGRAM, &line);
+        run_with_status(tool.args(["--timeout", "30"]).current_dir(&files), status)
+    };
+    for (tool, status) in [("import backup", 1), ("member list", 1), ("member verify", 1), ("--dump", 2)] {
+        for (option, expected) in [("", "--tls-ca FILE is needed"), (" --tls-ca ca", "invalid peer certificate")] {
+            let said = run(format!("{tool} --at {at}{option}"), status);
+            assert!(said.matches(expected).count() == 1 && !said.contains("waiting"), "{tool}{option}: {said}");
+        }
+        run(format!("{tool} --at {at},{}", plain.address(0)), 0);
+    }
 }

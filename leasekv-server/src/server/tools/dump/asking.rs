@@ -10,7 +10,7 @@ use crate::server::config::settings::{Settings, read_address};
 use crate::server::session::commands::export::{COMMAND, directory_id};
 use crate::server::storage::identity::Identity;
 use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
-use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server, own_address};
+use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server, TlsFailures, own_address};
 use leasekv::text::printable;
 
 /// The longest wait for each part of the keys.
@@ -119,6 +119,7 @@ fn search(
     let mut reason = "the members name different leaders".to_owned();
     // One redirect is no reason to wait.
     let mut is_redirected = false;
+    let mut tls_failures = TlsFailures::default();
     let (mut last_copies, mut unasked) = (BTreeMap::new(), addresses.clone());
     loop {
         let address = addresses.front().ok_or("no member is named")?.clone();
@@ -154,7 +155,10 @@ fn search(
         match attempt {
             Ok(Some(download)) => return Ok(download),
             Ok(None) => continue,
-            Err(RequestError::Connection(problem)) => {
+            Err(RequestError::Tls(problem)) if tls_failures.add(&address, &addresses) => {
+                return Err(format!("the server at {address} cannot be reached: {problem}"));
+            }
+            Err(RequestError::Connection(problem) | RequestError::Tls(problem)) => {
                 last_copies.remove(&address);
                 reason = format!("the server at {address} cannot be reached: {problem}");
             }

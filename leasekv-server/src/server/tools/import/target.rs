@@ -12,7 +12,7 @@ use crate::redis::LogVersion;
 use crate::server::config::settings::{Settings, read_address};
 use crate::server::session::commands::members::COMMAND;
 use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
-use crate::server::tools::remote::{ErrorReply, RequestError, Server};
+use crate::server::tools::remote::{ErrorReply, RequestError, Server, TlsFailures};
 
 /// The longest wait for a connection or a reply, after which another member is tried.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,6 +39,7 @@ pub(super) struct TargetDialer<'a> {
     destination: &'a Destination,
     /// The members' addresses, in the order in which they are tried. Never empty.
     addresses: VecDeque<String>,
+    tls_failures: TlsFailures,
     /// When a leader was first seen with an earlier log version.
     held_since: Option<Instant>,
     /// The log version that was last seen. The cluster may have switched since.
@@ -77,17 +78,22 @@ impl TargetDialer<'_> {
         self.version.is_some_and(LogVersion::has_field_lifetimes)
     }
 
-    fn connect(&self, address: &str) -> Result<Connection, Trouble> {
+    fn connect(&mut self, address: &str) -> Result<Connection, Trouble> {
         let Destination { settings, timeout, .. } = self.destination;
         match Server::resolve_and_connect(address, settings, TIMEOUT.min(*timeout)) {
             Ok(server) => Ok(Connection::new(server.client)),
             Err(RequestError::Reply(error)) => Err(Trouble::of(&error)
                 .filter(|trouble| !matches!(trouble, Trouble::Passing(Cause::NeedsPassword, _)))
                 .unwrap_or_else(|| Trouble::Lasting(explained(&error, address).into()))),
-            Err(RequestError::Connection(problem)) => Err(Trouble::Passing(
-                Cause::Connection,
-                format!("the server at {address} cannot be reached: {problem}"),
-            )),
+            Err(error) => {
+                let problem = format!("the server at {address} cannot be reached: {error}");
+                // Once a leader has replied, the options are right, and a certificate may be being renewed.
+                let is_wrong = matches!(error, RequestError::Tls(_)) && self.version.is_none();
+                Err(match is_wrong && self.tls_failures.add(address, &self.addresses) {
+                    true => Trouble::Lasting(problem.into()),
+                    false => Trouble::Passing(Cause::Connection, problem),
+                })
+            }
         }
     }
 
@@ -157,6 +163,7 @@ impl<'a> Target<'a> {
         let dialer = TargetDialer {
             destination,
             addresses: destination.at.clone().into(),
+            tls_failures: TlsFailures::default(),
             held_since: None,
             version: None,
             max_request_bytes: usize::MAX,

@@ -12,7 +12,7 @@ use crate::server::config::settings::{Settings, read_address, read_id};
 use crate::server::process::bootstrap_risk;
 use crate::server::process::node::Node;
 use crate::server::session::commands::members::COMMAND;
-use crate::server::tools::remote::{self, ErrorReply, Reported, RequestError, Server, survey};
+use crate::server::tools::remote::{self, ErrorReply, Reported, RequestError, Server, TlsFailures, survey};
 use crate::server::tools::resp::info_field;
 use leasekv::disk::header::SEEDED_FORMAT;
 use leasekv::disk::real::RealFiles;
@@ -50,7 +50,7 @@ pub fn submit(
     timeout: Duration,
     report: impl Fn(&str),
 ) -> Result<String, String> {
-    let mut cluster = Cluster::patient(at, settings, Instant::now() + timeout);
+    let mut cluster = Cluster::for_operator(at, settings, Instant::now() + timeout);
     let list = cluster.submit_with_retries(&["LIST"], &report)?;
     if request == ["LIST"] {
         return Ok(list);
@@ -153,12 +153,19 @@ pub(super) struct Cluster<'s> {
     /// The deadline for the request, including all retries.
     until: Instant,
     connection_errors: Reported,
+    /// Present until the first reply, if the client gives up when TLS fails at all addresses.
+    tls_failures: Option<TlsFailures>,
 }
 
 impl<'s> Cluster<'s> {
     /// Creates a client that goes on trying up to `until`, also while no member is reachable.
     pub(super) fn patient(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
-        Cluster { addresses: at.into(), settings, until, connection_errors: Reported::default() }
+        Cluster { addresses: at.into(), settings, until, connection_errors: Reported::default(), tls_failures: None }
+    }
+
+    /// Like [`patient`](Self::patient), but does not wait if the options for TLS suit no member.
+    pub(super) fn for_operator(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
+        Cluster { tls_failures: Some(TlsFailures::default()), ..Cluster::patient(at, settings, until) }
     }
 
     /// Makes this server a learner, and returns its identity. A retry must have the same `ticket`.
@@ -183,9 +190,15 @@ impl<'s> Cluster<'s> {
             match server.and_then(|mut server| server.request(&request)) {
                 Ok(text) => {
                     self.prefer(&address);
+                    self.tls_failures = None;
                     return Ok(text);
                 }
-                Err(RequestError::Connection(problem)) => {
+                Err(RequestError::Tls(problem))
+                    if self.tls_failures.as_mut().is_some_and(|it| it.add(&address, &self.addresses)) =>
+                {
+                    return Err(format!("the server at {address} cannot be reached: {problem}"));
+                }
+                Err(RequestError::Connection(problem) | RequestError::Tls(problem)) => {
                     failures += 1;
                     let problem = format!("the server at {address} cannot be reached: {problem}");
                     if self.connection_errors.add(&problem) {

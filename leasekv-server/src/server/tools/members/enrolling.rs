@@ -108,7 +108,9 @@ fn ask(address: &str, settings: &Settings) -> Result<State, String> {
     let server = Server::resolve_and_connect(address, settings, TIMEOUT);
     match server.and_then(|mut server| server.request(&[COMMAND, "STATE"])) {
         Ok(text) => State::parse(&text).ok_or_else(|| format!("the server at {address} is not a leasekv-server")),
-        Err(RequestError::Connection(problem)) => Err(format!("{address} cannot be reached: {problem}")),
+        Err(RequestError::Connection(problem) | RequestError::Tls(problem)) => {
+            Err(format!("{address} cannot be reached: {problem}"))
+        }
         Err(RequestError::Reply(error)) => Err(match ErrorReply::parse(&error) {
             ErrorReply::Moved(_) => format!("the server at {address} runs an older release"),
             _ => explained(&error, address),

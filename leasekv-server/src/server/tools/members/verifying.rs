@@ -58,7 +58,7 @@ pub fn verify(
 ) -> Result<Verdict, String> {
     let at = leaders::of_one_cluster(at, settings)?;
     let until = Instant::now() + timeout;
-    let mut cluster = Cluster::patient(at, settings, until);
+    let mut cluster = Cluster::for_operator(at, settings, until);
     loop {
         let id = rand::random::<u64>().to_string();
         let members =
@@ -154,7 +154,9 @@ impl Round<'_> {
                     }
                     None
                 }
-                Err(RequestError::Connection(problem)) => Some(format!("it cannot be reached: {problem}")),
+                Err(RequestError::Connection(problem) | RequestError::Tls(problem)) => {
+                    Some(format!("it cannot be reached: {problem}"))
+                }
                 Err(RequestError::Reply(error)) => match ErrorReply::parse(&error) {
                     ErrorReply::TryAgain(problem) => Some(problem.to_owned()),
                     _ => return Err(Unanswered::Failed(explained(&error, address))),

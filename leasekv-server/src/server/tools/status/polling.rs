@@ -115,7 +115,9 @@ fn request(connection: &mut Option<Server>, address: &str, settings: &Settings) 
 fn failure(error: RequestError, address: &str) -> Failure {
     match error {
         RequestError::Connection(problem) if problem.contains(NO_REPLY) => Failure::Silent,
-        RequestError::Connection(problem) => Failure::Unavailable(format!("unreachable: {problem}")),
+        RequestError::Connection(problem) | RequestError::Tls(problem) => {
+            Failure::Unavailable(format!("unreachable: {problem}"))
+        }
         RequestError::Reply(error) => match ErrorReply::parse(&error) {
             ErrorReply::NotReady | ErrorReply::TryAgain(_) | ErrorReply::TooManyClients => {
                 Failure::Unavailable(format!("not ready: {error}"))
