@@ -308,6 +308,16 @@ pub(crate) fn the_copies_are_kept_when_the_source_loses_keys() {
     }
 }
 
+pub(crate) fn a_flush_of_another_database_ends_the_import_and_another_run_continues_it() {
+    let (source, target) = sides("SET kept 1; SELECT 1; SET other 1");
+    let follow = || Follower::ready(import(&source.url(), target.address(0)).args(["--database", "0"]));
+    let follower = follow();
+    send(&mut source.client(), "SELECT 1; FLUSHDB");
+    follower.expect(1, &["emptied", "one outside --database counts"]);
+    follow().finish();
+    assert_equal(source.client(), target.client(0));
+}
+
 pub(crate) fn a_source_that_cannot_be_followed_is_refused_first() {
     let (source, target) = sides("SET a b");
     let is_refused = |url: &str, command: &str| {

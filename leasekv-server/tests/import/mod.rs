@@ -69,6 +69,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             everything_is_compared_again_when_changes_may_be_missed,
             a_swap_just_before_the_signal_is_noticed,
             the_copies_are_kept_when_the_source_loses_keys,
+            a_flush_of_another_database_ends_the_import_and_another_run_continues_it,
             a_source_that_cannot_be_followed_is_refused_first,
             only_keys_that_are_too_large_at_the_end_count,
             a_foreign_key_in_the_target_fails_the_finish

@@ -52,8 +52,9 @@ const PROBE: &[u8] = b"leasekv:probe";
 
 pub(super) fn flushed() -> Error {
     NextStep::StartOver.after(
-        "a database of the source was emptied, so the import has stopped. The target keeps what was copied. If the source \
-         still has keys, another run removes those that it lacks",
+        "a database of the source was emptied, so the import has stopped. The source does not tell which, so one outside \
+         --database counts, too. The target keeps what was copied. If the source still has keys, another run \
+         removes those that it lacks",
     )
 }
 
