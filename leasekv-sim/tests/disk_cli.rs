@@ -46,3 +46,15 @@ fn a_directory_is_shown_also_while_it_is_used_and_when_it_is_damaged() {
     let (status, text) = show(&temp_dir.path().join("nowhere"));
     assert_eq!(status, Some(2), "{text}");
 }
+
+#[test]
+fn the_files_of_a_server_in_the_manual_are_not_unknown() {
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let _directory = open(temp_dir.path());
+    for name in ["history", "history-1800000000", "original-40", "history-notes"] {
+        fs::create_dir(temp_dir.path().join(name)).expect("a directory");
+    }
+    let (status, text) = show(temp_dir.path());
+    let unknown: Vec<&str> = text.lines().filter(|line| line.starts_with("unknown")).collect();
+    assert_eq!((status, unknown), (Some(0), vec!["unknown file: history-notes"]), "{text}");
+}
