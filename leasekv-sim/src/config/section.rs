@@ -103,8 +103,10 @@ impl<'a> Section<'a> {
             (None, Some(default)) => return Ok(default),
             _ => self.required(key, &allowed)?,
         };
-        value
-            .as_u64()
+        // The course's program also reads `5.0` and `"5"`.
+        let whole = value.as_f64().filter(|number| *number >= 0.0 && number.fract() == 0.0).map(|number| number as u64);
+        whole
+            .or_else(|| value.as_str()?.parse().ok())
             .filter(|number| (min..=max).contains(number))
             .ok_or_else(|| self.invalid_value(key, value, &allowed))
     }

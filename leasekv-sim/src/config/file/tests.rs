@@ -54,6 +54,14 @@ fn what_is_left_out_has_the_contracts_defaults() {
 }
 
 #[test]
+fn a_whole_number_may_have_a_decimal_point_or_quotes() {
+    for five in [json!(5.0), json!("5")] {
+        let config = config(json!({"replicas": five, "requests": five, "max_packets": five}));
+        assert_eq!((config.replicas, config.requests, config.max_packets), (5, 5, 5));
+    }
+}
+
+#[test]
 fn the_stray_key_at_the_top_level_is_accepted_and_ignored() {
     let config = config(json!({"maximum_get_generation_fail_fraction": 0.2}));
     assert_eq!(config.maximum_get_generation_fail_fraction, 0.1);
@@ -84,6 +92,9 @@ fn every_wrong_value_is_named_with_its_file_its_key_and_what_is_allowed() {
         (json!({"replicas": 2}), "f.json: replicas = 2: a whole number from 3 to 21"),
         (json!({"replicas": 22}), "f.json: replicas = 22: a whole number from 3 to 21"),
         (json!({"replicas": 5.5}), "f.json: replicas = 5.5: a whole number"),
+        (json!({"replicas": "five"}), "f.json: replicas = \"five\": a whole number"),
+        (json!({"replicas": "22"}), "f.json: replicas = \"22\": a whole number from 3 to 21"),
+        (json!({"requests": -1.0}), "f.json: requests = -1.0: a whole number"),
         (json!({"requests": -1}), "f.json: requests = -1: a whole number from 0 to 1000000"),
         (json!({"requests": 1_000_001}), "f.json: requests = 1000001: a whole number"),
         (json!({"mix": 1.1}), "f.json: mix = 1.1: a number from 0 to 1"),
