@@ -78,7 +78,7 @@ fn folded(
     paint: Paint,
 ) -> Vec<String> {
     let source = &source[cut.min(source.len())..];
-    let shown = |end: usize| sanitize(&source[..source.floor_char_boundary(end)].replace('\t', "    "));
+    let shown = |end: usize| sanitize(&source[..source.floor_char_boundary(end)]);
     let text = shown(source.len());
     let offset = |column: usize| text.floor_char_boundary(shown(column.saturating_sub(cut)).len());
     let hanging = (indent(&text) + 4).min(room / 2);

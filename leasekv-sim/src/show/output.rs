@@ -433,7 +433,8 @@ fn write_errors(
         let is_heading = counters.incorrect > 0 && at == report.evidence.deaths.len();
         let error = if is_heading { incorrect_count(counters) + " in all" } else { error.clone() };
         let is_excusable = at + 1 == errors.len() && report.draw().has_failed(counters);
-        let error = error.split('\n').map(printable).collect::<Vec<_>>().join(&format!("\n{indent}"));
+        let error =
+            error.replace('\t', "    ").split('\n').map(printable).collect::<Vec<_>>().join(&format!("\n{indent}"));
         let style = if is_excusable { Style::new().yellow() } else { Style::new().red() };
         writeln!(text, "{indent}{}", paint.apply(style, &error))?;
     }

@@ -161,7 +161,7 @@ pub(super) fn write_costs(text: &mut String, report: &Report, metric: Metric) ->
     Ok(())
 }
 
-/// Replaces control characters, which could disturb a terminal, and cuts long texts.
+/// Expands tabs, replaces other control characters, which could disturb a terminal, and cuts long texts.
 pub(super) fn sanitize(text: &str) -> String {
-    leasekv::text::excerpt(text, MAX_CHARACTERS)
+    leasekv::text::excerpt(&text.replace('\t', "    "), MAX_CHARACTERS)
 }

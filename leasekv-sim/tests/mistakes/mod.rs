@@ -19,6 +19,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
         [
             a_refused_put_takes_effect,
             an_exit_shows_what_was_printed_on_stdout,
+            a_crash_keeps_its_tabs_and_gets_no_advice_on_elections,
             a_deposed_leader_answers_a_get,
             an_unclear_reply_is_no_confirmation,
             a_candidate_that_names_itself_does_not_lead,
@@ -295,6 +296,23 @@ fn a_silent_replica_is_not_called_blocked() {
 fn redirects_between_replicas_are_called_so() {
     let result = play("RedirectsReplicas", &json!({"max_packets": 500}));
     assert_says(result["causes"][0]["fact"].as_str().unwrap(), &["`redirect` messages go to replicas"], &[]);
+}
+
+fn a_crash_keeps_its_tabs_and_gets_no_advice_on_elections() {
+    let folder = tempfile::tempdir().unwrap();
+    let program = folder.path().join("replica.py");
+    let hello = "import json, socket, sys, time
+hello = json.dumps({'src': sys.argv[2], 'dst': 'FFFF', 'leader': 'FFFF', 'type': 'hello'})
+socket.socket(type=socket.SOCK_DGRAM).sendto(hello.encode(), ('localhost', int(sys.argv[1])))
+time.sleep(1)";
+    let crash = "exit('java.lang.NullPointerException\\n\\tat Replica.main(Replica.java:7)')";
+    for (start, time) in [("", None), ("", Some("--virtual")), (hello, Some("--virtual"))] {
+        crate::programs::write(&program, &format!("#!/usr/bin/env python3\n{start}\n{crash}\n"), 0o755);
+        let mut bench = child::command(env!("CARGO_BIN_EXE_leasekv-sim"));
+        bench.args(["election", "--silence", "-r"]).arg(&program).args(time).current_dir(&folder);
+        let said = String::from_utf8(bench.output().unwrap().stdout).unwrap();
+        assert_says(&said, &[" crashed at ", "        at Replica.main("], &["\u{FFFD}", "Also:", "an election"]);
+    }
 }
 
 fn an_exit_shows_what_was_printed_on_stdout() {

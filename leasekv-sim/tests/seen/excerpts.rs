@@ -22,6 +22,9 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_log_in_a_class_attribute_is_found,
             the_redirect_of_the_blamed_replica_is_shown,
             a_timeout_is_no_role,
+            a_follower_that_answers_gets_is_blamed_before_an_early_ok,
+            an_attempt_that_is_under_way_at_the_end_is_not_blamed,
+            the_ok_for_gets_does_not_explain_unanswered_puts,
             the_verdict_comes_before_the_only_replay_and_outlasts_ctrl_c,
         ]
     ))
@@ -150,6 +153,56 @@ fn the_redirect_of_the_blamed_replica_is_shown() {
             format!("--break {blamed}@"),
         ];
         assert_says(&output, &parts.each_ref().map(String::as_str), &[]);
+    }
+}
+
+fn a_follower_that_answers_gets_is_blamed_before_an_early_ok() {
+    let answers = "if request['type'] == 'get' and self.role != 'leader':
+            self.send(request['src'], 'ok', MID=request['MID'], value='')
+        elif self.leader == BROADCAST:";
+    let acknowledges = "if request['type'] == 'put':
+                self.send(request['src'], 'ok', MID=request['MID'])
+            else:
+                self.pending[request['MID']] =";
+    let edits = [
+        ("if self.leader == BROADCAST:", answers),
+        ("self.pending[request[\"MID\"]] =", acknowledges),
+        REDIRECTS_SLOWLY,
+    ];
+    // After a kill, clients ask a random replica.
+    let changes = json!({"replicas": 5, "requests": 60, "mix": 0.7, "events": events(&[("kill_leader", 1.0)])});
+    let output = Student::new(CLASS, &edits).play(&changes);
+    assert_says(why(&output), &[" with an empty value", " as `leader`"], &["before a quorum"]);
+}
+
+fn an_attempt_that_is_under_way_at_the_end_is_not_blamed() {
+    // With the longer time, the retries queue up for seconds.
+    for seconds in [0.005, 0.2] {
+        let fails = format!(
+            "elif request['type'] == 'get' and self.role == 'leader':
+            time.sleep({seconds})
+            self.send(request['src'], 'fail', MID=request['MID'])
+        elif self.role != 'leader':"
+        );
+        let student = Student::new(CLASS, &[("elif self.role != \"leader\":", &fails)]);
+        let output = student.play(&json!({"mix": 0.6, "lifetime": if seconds < 0.1 { 5 } else { 40 }}));
+        assert_says(why(&output), &["got `fail` ", "all of them are gets"], &[]);
+        let results = fs::read_to_string(student.folder.path().join("run.json")).unwrap();
+        assert_says(&results, &[], &["\"kind\":\"unanswered\"", "does not lead"]);
+    }
+}
+
+fn the_ok_for_gets_does_not_explain_unanswered_puts() {
+    let (before, rest) = CLASS.split_once("            if request and entry[\"op\"] == \"put\":").unwrap();
+    let source = format!("{before}{}", &rest[rest.find("        # After an entry").unwrap()..]);
+    let ok = "self.send(request['src'], 'ok', MID=request['MID'], value=self.store.get(request['key'], ''))";
+    let helper = format!("def read(self, request):\n        {ok}\n\n    def replicate(");
+    for (answer, helper) in [(ok, "def replicate("), ("self.read(request)", &helper)] {
+        let handler =
+            format!("elif request['type'] == 'get':\n            {answer}\n        else:\n            entry = ");
+        let edits = [("else:\n            entry = ", &*handler), ("def replicate(", helper)];
+        let output = Student::new(&source, &edits).play(&json!({"requests": 15}));
+        assert_says(why(&output), &["no put was ever answered"], &["never ran", " | "]);
     }
 }
 

@@ -86,6 +86,10 @@ pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>)
 
 /// Whether a get would have missed its put even if the leader had waited for a majority's replies.
 fn waiting_is_no_help(reading: &Reading<'_>, wrong: &WrongValue) -> bool {
+    // A follower's store lags behind, however long the leader waits.
+    if !wrong.named_leader.is_unknown() && wrong_value::is_from_follower(Some(reading), wrong) {
+        return true;
+    }
     let Some((put, (time, leader))) =
         reading.requests.get(wrong.expected_put as usize).and_then(|it| Some((it, it.ok?)))
     else {

@@ -10,7 +10,7 @@ use crate::verdict::history_check::Linearizability;
 use crate::verdict::scoring::{Verdict, min_messages};
 use leasekv::id::Id;
 
-/// If a run ends early, requests younger than this had no time to be answered.
+/// When a run ends, requests younger than this had no time to be answered.
 const IN_FLIGHT: Duration = Duration::from_secs(1);
 
 /// The input of the diagnostic rules: a finished run's config, records and verdict.
@@ -35,9 +35,9 @@ impl RuleInput<'_> {
         !self.verdict.passed() || self.linearizability.is_linearizable() == Some(false)
     }
 
-    /// Whether a request made at `time` was cut short by an early end of the run.
+    /// Whether a request made at `time` was cut short by the end of the run.
     pub(super) fn is_in_flight(&self, time: Duration) -> bool {
-        self.duration < self.config.total() && self.duration < time + IN_FLIGHT
+        self.duration < time + IN_FLIGHT
     }
 
     /// Whether a replica had been killed or had died by `time`, or was ever restarted.

@@ -101,7 +101,14 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
     let is_open = !is_deaf && to_itself.is_none();
     let has_no_role = to_itself.is_some();
     let circle = circle.filter(|_| to_itself.is_none());
-    let [explained, unexplained, unanswered] = [explained, unexplained, unanswered].map(|it| it.filter(|_| is_open));
+    // The retries after a leader's `fail`s fill its socket, so that later requests wait or are lost.
+    let fails = standstill::repeated_fails(input, reading);
+    let refusing_since = fails.as_ref().filter(|_| reading.is_some_and(standstill::has_refusing_leader));
+    let refusing_since = refusing_since.and_then(Diagnosis::time_ns);
+    let is_crowded_out =
+        |it: &Diagnosis| it.kind == "unanswered" && refusing_since.is_some_and(|since| it.time_ns() >= Some(since));
+    let [explained, unexplained, unanswered] =
+        [explained, unexplained, unanswered].map(|it| it.filter(|it| is_open && !is_crowded_out(it)));
     let names_tell_leaders = reading.is_none_or(Reading::only_leaders_name_themselves);
     let found = [
         hanging::hang(input),
@@ -118,7 +125,7 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
         wrong_value::not_linearizable(input, reading),
         deaf,
         to_itself,
-        standstill::repeated_fails(input, reading),
+        fails,
         traffic::storm(input, reading),
         standstill::no_leader(input, reading),
         explained,
@@ -140,10 +147,11 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
     let first_hint = found.iter().position(|cause| cause.hint).unwrap_or(found.len());
     found.splice(first_hint..first_hint, mistakes);
     found.retain(|cause| !hanging::explains(input, cause));
-    // A replica that did not start properly explains all other problems. So drop the causes that are only guesses.
+    // A replica that did not start properly explains all other problems. So drop the causes that are only guesses,
+    // and the advice on elections.
     const STARTUP_FAILURES: [&str; 3] = ["crash_at_start", "no_hello", "late_hello"];
     if found.iter().any(|cause| STARTUP_FAILURES.contains(&cause.kind)) {
-        found.retain(|cause| !cause.hint);
+        found.retain(|cause| !cause.hint && cause.kind != "no_leader");
     }
     // Definite causes come before those that are only likely.
     found.sort_by_key(|cause| cause.hint);

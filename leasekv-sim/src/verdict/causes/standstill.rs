@@ -89,9 +89,10 @@ fn lacks_majority(input: &RuleInput<'_>) -> bool {
     input.observed.replicas.iter().filter(|it| it.is_alive() && !it.cut_off).count() <= input.config.replicas / 2
 }
 
-/// Reports a run without requests that failed because no leader was named at its end.
+/// Reports a run without requests that failed because no leader was named at its end, though a majority was left.
 pub(super) fn no_leader(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Diagnosis> {
-    let reading = reading.filter(|_| input.config.requests == 0 && !input.evidence.has_leader)?;
+    let reading =
+        reading.filter(|_| input.config.requests == 0 && !input.evidence.has_leader && !lacks_majority(input))?;
     let why = match reading.reigns[..] {
         [] => elections::why_no_leader(input, reading, Duration::ZERO),
         _ => {
@@ -243,7 +244,7 @@ fn is_left_open(input: &RuleInput<'_>, request: &Request) -> bool {
 
 /// Whether a leader was the first to refuse a request that kept getting `fail`. No election explains that. The retries
 /// also overflow sockets, so an attempt without an answer may never have reached its replica.
-fn has_refusing_leader(reading: &Reading<'_>) -> bool {
+pub(super) fn has_refusing_leader(reading: &Reading<'_>) -> bool {
     let failed = reading.requests.iter().filter(|it| keeps_failing(it));
     failed.filter_map(|it| it.first_fail).any(|(time, by)| reading.is_led(by, time, Duration::ZERO))
 }

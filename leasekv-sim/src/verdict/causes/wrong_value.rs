@@ -202,7 +202,7 @@ fn explain(
         _ if restarted.contains(&wrong.by) => {
             (format!("; {} had restarted", format_replicas(&restarted)), Some(lost_in_restart()))
         }
-        _ if wrong.named_leader != wrong.by && !is_from_leader(put.map(|it| it.0), wrong) => {
+        _ if is_from_follower(put.map(|it| it.0), wrong) => {
             let advice = "only the leader may answer a get; others must redirect";
             let guess =
                 Guess::new(&format!("{} was not the leader", wrong.by), advice).claiming(Claim::FollowerAnswersGets);
@@ -210,6 +210,10 @@ fn explain(
         }
         _ => (String::new(), put.and_then(|(reading, put)| Some(reading.guess(missed(input, reading, put, wrong)?)))),
     }
+}
+
+pub(super) fn is_from_follower(reading: Option<&Reading<'_>>, wrong: &WrongValue) -> bool {
+    wrong.named_leader != wrong.by && !is_from_leader(reading, wrong)
 }
 
 /// Whether the replica acted as a leader among its peers when it answered. Its answer may name another `leader` all the

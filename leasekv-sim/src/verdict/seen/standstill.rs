@@ -9,6 +9,7 @@ use super::stalls::{Stall, is_role_or_type};
 use super::steps::{add_handling, add_reaction, changed, kind, last_test, reading, step, tested};
 use super::view::{Header, Point, STEP, View, list};
 use super::{Notes, Watched, checks, excerpts, places, silence};
+use crate::protocol::message::Op;
 use crate::record::exchange::Request;
 use crate::record::journal::Fate;
 use crate::record::observed::Unanswered;
@@ -23,6 +24,8 @@ const NEAR: Duration = Duration::from_secs(1);
 const MANY_ELECTIONS: usize = 5;
 /// A message and its reply are looked for among this many reads.
 const MAX_READS_BACK: usize = 500;
+/// The callers of a statement are followed this many calls back.
+const MAX_CALLS: usize = 3;
 
 pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, notes: &mut Notes) {
     let roles = &watched.roles;
@@ -66,6 +69,11 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
 
     let stuck = waiting(view, request, leader, suspect, since);
     let is_kept = stuck.and_then(|(id, request, read)| follow(view, watched, (id, request, read), notes)) == Some(true);
+    let lacks_answer = answers_only_gets(view);
+    // Missing code has no line.
+    if lacks_answer && leader.is_some() {
+        return;
+    }
     let alike = view.requests().iter().filter(|it| stuck.is_none_or(|stuck| stuck.1.op == it.op));
     let last_ok = alike.filter(|it| it.ok.is_some()).max_by_key(|it| it.ok).and_then(|it| view.ok_of(it));
     // If such requests are still answered, nothing has stalled.
@@ -78,8 +86,11 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
         let needs_leader = leader.is_none() && (roles.role.is_some() || !is_kept);
         let stall = Stall { id: leader, since };
         let leads = needs_leader.then(|| goal(view, stall, last_lead, &["leader", "l", "leading"]));
-        let answers =
-            view.requests().first().map(|_| goal(view, stall, last_ok.map(|it| view.code.makers(it.1)), &["ok"]));
+        let answers = view
+            .requests()
+            .first()
+            .filter(|_| !lacks_answer)
+            .map(|_| goal(view, stall, last_ok.map(|it| view.code.makers(it.1)), &["ok"]));
         leads.iter().chain(&answers).find_map(|it| stalled(view, it, stall, notes));
     }
     if let Some((id, _, read)) = stuck.filter(|_| is_kept && notes.found.iter().all(|it| it.1.excerpt.is_none())) {
@@ -147,11 +158,37 @@ fn explain_ignored(
 
 /// The statement that last reached a goal and no longer runs, or else those that name it by one of `words`.
 fn goal<'a>(view: &View<'a>, stall: Stall, last: Option<&[Place]>, words: &[&str]) -> Vec<&'a Statement> {
-    let names_it = |word: &str| word.to_lowercase().split('_').any(|it| words.contains(&it));
+    let names_it = |word: &str| words.iter().any(|it| has_part(word, it));
     let statements = |places: &[Place]| {
         places.iter().filter_map(|it| view.code.statement(it)).find(|it| !stall.runs(view, it)).into_iter().collect()
     };
     last.map_or_else(|| view.code.producers(names_it), statements)
+}
+
+/// Whether the program has an `ok` only for gets. Clients make no get until a put is acknowledged, so that code never ran.
+fn answers_only_gets(view: &View<'_>) -> bool {
+    let answers = view.code.producers(|word| has_part(word, "ok"));
+    view.requests().iter().all(|it| it.op == Op::Put)
+        && !answers.is_empty()
+        && answers.iter().all(|it| serves_gets(view, it, 0))
+}
+
+fn has_part(name: &str, part: &str) -> bool {
+    name.split('_').any(|it| it.eq_ignore_ascii_case(part))
+}
+
+/// Whether only a get leads to a statement, judging by the name of its function, its conditions, or its callers.
+fn serves_gets(view: &View<'_>, statement: &Statement, depth: usize) -> bool {
+    let is_guarded = view.code.guards(statement).enumerate().any(|(at, (test, outcome))| {
+        let [get, put] = ["get", "put"].map(|op| test.names(Role::Word).any(|word| has_part(word, op)));
+        let matches = outcome != view.code.line(test.source, test.line).contains("!=");
+        // Further branches behind the test for puts may be for messages of replicas.
+        get != put && if matches { get } else { put && at == 0 }
+    });
+    let mut callers = view.code.callers(&statement.function).peekable();
+    is_guarded
+        || has_part(&statement.function, "get") && !has_part(&statement.function, "put")
+        || depth < MAX_CALLS && callers.peek().is_some() && callers.all(|it| serves_gets(view, it, depth + 1))
 }
 
 /// Tells what keeps the `wanted` statements from running.
