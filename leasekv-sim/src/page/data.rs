@@ -14,6 +14,7 @@ use super::code::Code;
 use super::printed::{self, Output};
 use crate::record::journal::Message;
 use crate::record::timeline::{Claims, Fault, Leader, Note, Reign};
+use crate::trace::cut;
 use crate::trace::record::{End, Start, State, Trace, Violation};
 use leasekv::course::state::StateChange;
 use leasekv::id::Id;
@@ -23,7 +24,7 @@ use leasekv::id::Id;
 const MAX_BYTES: usize = 9_000_000;
 /// The size limits for the first try at building the HTML page. They are halved until the page is small enough.
 const INITIAL_BUDGET: Budget =
-    Budget { datagrams_bytes: 6_000_000, messages: 30_000, states: 60_000, output_bytes: 1_000_000 };
+    Budget { datagrams_bytes: 6_000_000, messages: 30_000, states: 60_000, output_bytes: 4_000_000 };
 /// Once an HTML page is down to about this many messages, it is not shrunk further, even if it is still too large.
 const MIN_MESSAGES: usize = 1_000;
 /// The minimum number of bytes that remain of a truncated datagram.
@@ -52,7 +53,8 @@ struct Data<'a> {
     states: States<'a>,
     output: Output<'a>,
     leaders: &'a [Leader],
-    /// When each replica named itself as the leader. `None` if none did, or if the trace has replica states.
+    /// When each replica named itself as the leader. `None` if none did, or if the trace has replica states, or gaps in
+    /// its messages.
     claims: Option<Vec<Reign>>,
     faults: &'a [Fault],
     notes: &'a [Note],
@@ -184,7 +186,7 @@ fn to_json_within(trace: &Trace, term_key: &str, code: Option<(Code<'_>, &RawVal
         bands: chosen.bands,
         attempts,
         states: states(&trace.states, &party, &position, budget.states),
-        output: printed::trim(&trace.output, &trace.start.replicas, budget.output_bytes),
+        output: printed::trim(&trace.output, &trace.start.replicas, cut::failure_ns(trace), budget.output_bytes),
         leaders: &trace.leaders,
         claims: if trace.states.is_empty() { claims(trace) } else { None },
         faults: &trace.faults,
@@ -215,7 +217,7 @@ fn claims(trace: &Trace) -> Option<Vec<Reign>> {
     }
     let last = trace.messages.last().filter(|_| trace.end.left_out > 0);
     let end = Duration::from_nanos(last.map_or(trace.end.time_ns, |it| it.time_ns));
-    (!claims.is_empty()).then(|| claims.reigns(&trace.faults, end))
+    (!claims.is_empty() && trace.start.options["message_gaps"][0].is_null()).then(|| claims.reigns(&trace.faults, end))
 }
 
 /// Returns each message's Raft term, read from the JSON field `key`. The term is -1 for a client message or if the

@@ -1,7 +1,9 @@
-//! Trims the replicas' output for the HTML report. Keeps each replica's first and last lines, up to a total size limit.
+//! Trims the replicas' output for the HTML report. Keeps each replica's lines at the start, around the failure and at
+//! the end, up to a total size limit.
 
 use serde::Serialize;
 
+use crate::trace::cut;
 use crate::trace::record::Output as Line;
 use leasekv::id::Id;
 
@@ -14,38 +16,21 @@ pub(super) struct Output<'a> {
     replica: Vec<i32>,
     stderr: Vec<u8>,
     text: Vec<&'a str>,
-    /// The number of lines omitted from the middle of each replica's output.
-    left_out: Vec<usize>,
-    /// For each replica, the times of the first and the last omitted line.
-    gaps: Vec<Option<[u64; 2]>>,
+    /// For each replica, its gaps: the times of the first and the last omitted line, and the number of lines.
+    gaps: Vec<Vec<(u64, u64, usize)>>,
 }
 
-/// Trims each replica's output to its first and last lines, so that the total fits into `max_bytes` bytes.
-pub(super) fn trim<'a>(lines: &'a [Line], replicas: &[Id], max_bytes: usize) -> Output<'a> {
-    let mut columns = Output { left_out: vec![0; replicas.len()], ..Output::default() };
-    let each = max_bytes / replicas.len().max(1) / 2;
-    let size = |line: &Line| line.text.len().min(MAX_LINE_BYTES) + 40;
+/// Trims each replica's output, so that the total fits into `max_bytes` bytes.
+pub(super) fn trim<'a>(lines: &'a [Line], replicas: &[Id], failure_ns: Option<u64>, max_bytes: usize) -> Output<'a> {
+    let mut columns = Output::default();
     let mut shown: Vec<(&Line, i32)> = Vec::new();
-    for (index, id) in replicas.iter().enumerate() {
-        let own: Vec<&Line> = lines.iter().filter(|line| line.replica == *id).collect();
-        let fitting = |lines: &mut dyn Iterator<Item = &&Line>| {
-            let mut left = each;
-            lines
-                .take_while(|line| {
-                    let fits = size(line) <= left;
-                    left = left.saturating_sub(size(line));
-                    fits
-                })
-                .count()
-        };
-        let first = fitting(&mut own.iter());
-        let last = fitting(&mut own[first..].iter().rev());
-        columns.left_out[index] = own.len() - first - last;
-        let omitted = &own[first..own.len() - last];
-        columns.gaps.push(omitted.first().zip(omitted.last()).map(|(from, to)| [from.time_ns, to.time_ns]));
-        let number = i32::try_from(index).unwrap_or(-1);
-        let ends = own[..first].iter().chain(&own[own.len() - last..]);
-        shown.extend(ends.map(|line| (*line, number)));
+    for (id, number) in replicas.iter().zip(0..) {
+        let mut own: Vec<&Line> = lines.iter().filter(|line| line.replica == *id).collect();
+        let failure = failure_ns.map(|time| own.partition_point(|line| line.time_ns <= time));
+        let gaps = cut::gaps(&own, failure, max_bytes / replicas.len(), |it| it.text.len().min(MAX_LINE_BYTES) + 40);
+        columns.gaps.push(gaps.iter().map(|it| (own[it.start].time_ns, own[it.end - 1].time_ns, it.len())).collect());
+        gaps.into_iter().rev().for_each(|gap| drop(own.drain(gap)));
+        shown.extend(own.into_iter().map(|line| (line, number)));
     }
     shown.sort_by_key(|(line, _)| line.time_ns);
     for (line, replica) in shown {
@@ -63,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_much_output_the_ends_stay() {
+    fn of_much_output_the_ends_and_the_failure_stay() {
         let line = |at: u64| Line {
             time_ns: at,
             replica: Id(u16::from(at.is_multiple_of(10))),
@@ -71,10 +56,11 @@ mod tests {
             text: format!("line {at} {}", "é".repeat(700)),
         };
         let lines: Vec<Line> = (1..=1_000).map(line).collect();
-        let columns = trim(&lines, &[Id(0), Id(1)], 100_000);
+        let columns = trim(&lines, &[Id(0), Id(1)], Some(400), 100_000);
         let size: usize = columns.text.iter().map(|text| text.len()).sum();
         assert!((50_000..100_000).contains(&size), "{size}");
-        assert_eq!(columns.text.len() + columns.left_out.iter().sum::<usize>(), 1_000);
+        assert_eq!(columns.text.len() + columns.gaps.iter().flatten().map(|gap| gap.2).sum::<usize>(), 1_000);
+        assert!((390..410).all(|time| columns.time.contains(&time)));
         assert_eq!((columns.time[0], columns.time.last()), (1, Some(&1_000)));
         assert!(columns.time.is_sorted());
     }

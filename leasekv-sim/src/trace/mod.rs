@@ -11,6 +11,7 @@
 //! | [`validate`] | checks whether records are consistent |
 //! | [`run_results`] | reads the output of `--json` |
 //! | [`results`] | the results of a run as one JSON object, for `--json` and for a trace's last line |
+//! | `cut` | chooses which messages and printed lines remain if there are too many |
 //! | `shorten` | limits the size of a trace |
 //! | `without_source` | removes source code and variables from traces and results |
 //!
@@ -18,6 +19,7 @@
 //! ([`course::state`](leasekv::course::state)). Rendering belongs in other modules.
 
 pub mod compile;
+pub(crate) mod cut;
 pub mod file;
 pub mod record;
 pub mod recording;

@@ -7,6 +7,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+use super::cut;
 use super::record::Trace;
 use super::recording::to_raw_json;
 use crate::record::journal::{Effect, Message, renumber};
@@ -21,8 +22,6 @@ const WHOLE_PAYLOAD_BYTES: usize = 8 * MB;
 const SHORT_PAYLOAD_BYTES: usize = 500;
 const SHORT_VALUE_BYTES: usize = 50;
 const MAX_OUTPUT_BYTES: usize = 6 * MB;
-/// If the output is too large, each line is cut to this length.
-const SHORT_LINE_BYTES: usize = 200;
 
 /// Adds a payload's size to `total`. Once that is large, leaves out the long values of the payload, such as log entries.
 pub(crate) fn shorten_payload(payload: &mut Rc<[u8]>, total: &mut usize) {
@@ -43,7 +42,7 @@ pub(crate) fn shorten_payload(payload: &mut Rc<[u8]>, total: &mut usize) {
 
 /// Shortens a trace to about 32 MB at most. Storms of retries go first, because the failure often comes after them.
 pub(crate) fn shortened(mut trace: Trace) -> Trace {
-    let (messages, lines) = (trace.messages.len(), trace.output.len());
+    let (messages, failure_ns) = (trace.messages.len(), cut::failure_ns(&trace));
     // With `--trace` or `--report`, the run has recorded whole payloads.
     let mut total = 0;
     for message in trace.messages.iter_mut().filter(|message| message.mid.is_none()) {
@@ -55,32 +54,41 @@ pub(crate) fn shortened(mut trace: Trace) -> Trace {
     }
     if fitting(&trace.messages, MAX_MESSAGE_BYTES) < messages {
         remove_storms(&mut trace.messages);
+        let failure = failure_ns.map(|time| trace.messages.partition_point(|it| it.time_ns <= time));
+        let gaps = cut::gaps(&trace.messages, failure, MAX_MESSAGE_BYTES, size);
+        let times = gaps.iter().map(|gap| [gap.start, gap.end - 1].map(|at| trace.messages[at].time_ns));
+        trace.start.options["message_gaps"] = times.map(Vec::from).collect();
+        gaps.into_iter().rev().for_each(|gap| drop(trace.messages.drain(gap)));
         renumber(&mut trace.messages);
-        trace.messages.truncate(fitting(&trace.messages, MAX_MESSAGE_BYTES));
     }
-    if fitting(&trace.output, MAX_OUTPUT_BYTES) < lines {
-        for line in trace.output.iter_mut().filter(|line| line.text.len() > SHORT_LINE_BYTES) {
-            line.text.replace_range(line.text.floor_char_boundary(SHORT_LINE_BYTES).., "…");
-        }
-        trace.output.truncate(fitting(&trace.output, MAX_OUTPUT_BYTES));
+    let mut by_replica = BTreeMap::<_, Vec<_>>::new();
+    trace.output.drain(..).for_each(|line| by_replica.entry(line.replica).or_default().push(line));
+    let mut outputs: Vec<_> = by_replica.into_values().collect();
+    // Those that printed least come first, so that the others get what they leave of their shares.
+    outputs.sort_by_cached_key(|lines| lines.iter().map(|line| line.text.len()).sum::<usize>());
+    let mut room = MAX_OUTPUT_BYTES;
+    for (sharing, mut lines) in (1..=outputs.len()).rev().zip(outputs) {
+        trace.end.output_left_out += cut::output(&mut lines, failure_ns, room / sharing, size);
+        room = room.saturating_sub(lines.iter().map(size).sum());
+        trace.output.append(&mut lines);
     }
+    trace.output.sort_by_key(|line| line.time_ns);
     trace.states.truncate(fitting(&trace.states, 3 * MB));
     trace.leaders.truncate(fitting(&trace.leaders, MB));
     trace.notes.truncate(fitting(&trace.notes, MB));
     trace.violations.truncate(fitting(&trace.violations, MB));
     trace.end.left_out += messages - trace.messages.len();
-    trace.end.output_left_out += (lines - trace.output.len()) as u64;
     trace
 }
 
+/// The bytes of a record in a file.
+fn size(record: &impl Serialize) -> usize {
+    serde_json::to_vec(record).map_or(0, |line| line.len()) + "\"event\":\"violation\",\n".len()
+}
+
 /// How many of the first records fit into `bytes` of a file.
-fn fitting(records: &[impl Serialize], bytes: usize) -> usize {
-    let mut total = 0;
-    let fits = |record: &_| {
-        total += serde_json::to_vec(record).map_or(0, |line| line.len()) + "\"event\":\"violation\",\n".len();
-        total <= bytes
-    };
-    records.iter().take_while(fits).count()
+fn fitting(records: &[impl Serialize], mut bytes: usize) -> usize {
+    records.iter().map_while(|record| bytes.checked_sub(size(record)).map(|left| bytes = left)).count()
 }
 
 /// Removes each request's later refused attempts with their answers.
@@ -111,10 +119,11 @@ mod tests {
     use super::*;
     use crate::record::journal::{Data, Fate, Journal};
     use crate::trace::file;
-    use crate::trace::record::{FORMAT, Output, Start, VERSION};
+    use crate::trace::record::{FORMAT, Output, Start, VERSION, Violation};
     use leasekv::id::Id;
 
-    /// Shortens and rereads a trace of 40 MB: 1,000 attempts, of which only the last is not refused.
+    /// Shortens and rereads a trace of 40 MB: 1,000 attempts, of which only the last is not refused. Attempt
+    /// `n` is made at `n` ns, and the run fails at 600 ns.
     fn reread(request_of_attempt: fn(u32) -> u32) -> Trace {
         let (replicas, clients) = (vec![Id(0)], vec![Id(1)]);
         let mut trace =
@@ -124,9 +133,11 @@ mod tests {
             let effect = if attempt < 999 { Effect::Retry } else { Effect::Wrong };
             for (request, effect) in [(Some(request_of_attempt(attempt)), None), (None, Some(effect))] {
                 let (number, mid) = (trace.messages.len(), Some(attempt.to_string()));
-                trace.messages.push(Message { number, mid, request, effect, ..blank.clone() });
+                trace.messages.push(Message { number, time_ns: attempt.into(), mid, request, effect, ..blank.clone() });
             }
         }
+        trace.violations.push(Violation { time_ns: 600, ..Violation::default() });
+        trace.end.time_ns = 1_000;
         let mut bytes = Vec::new();
         file::write(&shortened(trace), &mut bytes).unwrap();
         assert!(bytes.len() < 32 * MB);
@@ -162,7 +173,27 @@ mod tests {
         let mut trace = Trace::new(Start::default());
         let line = Output { time_ns: 0, replica: Id(0), stream: "stdout".into(), text: "€".repeat(3_000) };
         trace.output = vec![line; 1_000];
-        assert_eq!(shortened(trace).output[999].text, "€".repeat(66) + "…");
+        let output = shortened(trace).output;
+        assert_eq!(output[500].text, "€".repeat(66) + "…");
+        assert_eq!(output[999].text, "€".repeat(3_000));
+    }
+
+    #[test]
+    fn each_replica_keeps_its_output_at_the_start_the_failure_and_the_end() {
+        let mut trace = Trace::new(Start::default());
+        let evidence = serde_json::json!([{"time_ns": 5_000}, {"time_ns": 14_000}]);
+        trace.end.results = serde_json::json!({"causes": [{"kind": "incorrect", "evidence": evidence}]});
+        let line = |id, time_ns| Output { time_ns, replica: Id(id), stream: "stdout".into(), text: "x".repeat(500) };
+        trace.output = (0..20_000).flat_map(|time| [line(0, time), line(1, time)]).collect();
+        trace.output.insert(20_000, line(2, 10_000));
+        let trace = shortened(trace);
+        assert!((5 * MB..MAX_OUTPUT_BYTES + 1_000).contains(&trace.output.iter().map(size).sum()));
+        for id in [0, 1] {
+            assert!([0, 13_900, 14_000, 14_100, 19_999].iter().all(|time| trace.output.contains(&line(id, *time))));
+        }
+        assert!(trace.output.contains(&line(2, 10_000)));
+        assert_eq!(trace.output.iter().filter(|line| line.text == cut::GAP_LINE).count(), 4);
+        assert_eq!(trace.output.len() as u64 - 4 + trace.end.output_left_out, 40_001);
     }
 
     #[test]
@@ -198,7 +229,14 @@ mod tests {
     }
 
     #[test]
-    fn a_large_trace_without_a_storm_loses_its_end() {
-        assert_eq!(reread(|attempt| attempt).messages[900].request, Some(450));
+    fn a_large_trace_without_a_storm_keeps_its_start_its_failure_and_its_end() {
+        let trace = reread(|attempt| attempt);
+        let gaps: Vec<[u64; 2]> = serde_json::from_value(trace.start.options["message_gaps"].clone()).unwrap();
+        assert_eq!(gaps.len(), 2);
+        for time in 0..1_000 {
+            let is_whole = trace.messages.iter().filter(|it| it.time_ns == time).count() == 2;
+            assert_eq!(is_whole, gaps.iter().all(|[from, to]| time < *from || *to < time), "{time}");
+            assert!(is_whole || !matches!(time, ..100 | 500..700 | 900..), "{time}");
+        }
     }
 }

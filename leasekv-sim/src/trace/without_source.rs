@@ -7,6 +7,7 @@ use std::collections::HashMap;
 
 use serde_json::{Value, json};
 
+use super::cut::GAP_LINE;
 use super::record::Trace;
 use crate::verdict::samples::{Sample, Sweep};
 use crate::verdict::stored;
@@ -95,7 +96,7 @@ fn source_lines(lines: &[&str]) -> Vec<bool> {
         };
         let is_below_place = place.is_some_and(is_indented) && frame_column(line).is_none();
         if !is_below_place {
-            place = frame_column(line).or(is_warning(line).then_some(0));
+            place = frame_column(line).or((is_warning(line) || *line == GAP_LINE).then_some(0));
         }
         let is_marked = lines.get(at + 1).is_some_and(|next| are_marks(next));
         found.push((is_below_place || is_marked) && !line.trim().is_empty());
@@ -128,6 +129,11 @@ mod tests {
         let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
         clear_tracebacks(lines.iter_mut().collect());
         lines.join("\n")
+    }
+
+    #[test]
+    fn source_is_cleared_after_a_gap_that_took_its_place() {
+        assert!(!cleared(&format!("{GAP_LINE}\n    SECRET()\nKeyError")).contains("SECRET"));
     }
 
     #[test]

@@ -125,6 +125,10 @@ impl Observer {
         self.last_fault = now;
     }
 
+    pub(super) fn last_put(&self) -> Option<Duration> {
+        self.observed.last_put
+    }
+
     pub fn set_paused(&mut self, replica: usize, paused: bool) {
         self.paused[replica] = paused;
     }

@@ -316,6 +316,13 @@ impl<P: Clone> Simulation<P> {
         self.output.now
     }
 
+    /// When the run has failed, if it has, as far as that is known before its end: at the first incorrect message or value,
+    /// or else when puts were last acknowledged.
+    pub(crate) fn likely_failure(&self) -> Duration {
+        let incorrect = self.output.incorrect.first().and_then(|_| self.output.timeline.incorrect().next());
+        incorrect.map(|(time, _)| time).or(self.output.observer.last_put()).unwrap_or(self.config.start_wait)
+    }
+
     /// A summary of the run so far, for the progress bar.
     pub fn status(&self) -> Status {
         Status {

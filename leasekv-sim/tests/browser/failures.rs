@@ -76,6 +76,35 @@ fn a_wrong_read_is_stated_once_above_the_diagram() {
     assert_eq!(browser.console_errors(), json!([]));
 }
 
+/// A kept trace: it has no states, 10 MB of one replica's output, and no messages from 10 to 15 s.
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver"]
+fn a_kept_trace_shows_the_prints_at_the_failure_and_says_what_it_lacks() {
+    let browser = Browser::start();
+    let played = FinishedRun::new("configs/simple-1.json", 1);
+    let print = |n: u64| {
+        let text = format!("print {n} {}", "x".repeat(1_000));
+        json!({"event": "output", "time_ns": n * 3_000_000, "replica": "0002", "stream": "stdout", "text": text})
+    };
+    let causes = json!([{"kind": "incorrect", "text": "-", "evidence": [{"time_ns": 18 * SECOND, "text": "a get"}]}]);
+    let mut lines = failed(&played, (1..=10_000).map(print).collect(), causes);
+    lines.retain(|line| line["event"] != "message" || !(10 * SECOND..15 * SECOND).contains(&time(line)));
+    for (number, line) in lines.iter_mut().filter(|line| line["event"] == "message").enumerate() {
+        line["number"] = json!(number);
+    }
+    lines[0]["options"] = json!({"virtual": false, "message_gaps": [[10 * SECOND, 15 * SECOND]]});
+    lines.last_mut().unwrap()["left_out"] = json!(7);
+    browser.open(&played.render(&lines));
+    let story = browser.text("#story");
+    assert!(story.contains("7 messages, including all from 10.000 s to 15.000 s"), "{story}");
+    browser.run("leasekv.showLane(2, 18e9)");
+    let panel = browser.text("#panel");
+    assert!(panel.contains("print 5990 ") && panel.contains("print 6000 "), "{panel}");
+    assert_eq!(panel.matches("printed lines are only in the trace").count(), 2, "{panel}");
+    assert!(panel.contains("LEASEKV_STATE") && panel.contains("--seed 1 --report report.html"), "{panel}");
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
 /// No put is acknowledged from 8 s on, and the leader is killed at 15 s.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver"]

@@ -177,7 +177,7 @@ fn rival_leaders_and_printed_lines_are_shown_as_what_they_are() {
     let signs = browser.text(".signs");
     assert!(signs.contains("lines printed") && !signs.contains("committed"), "{signs}");
     let note =
-        json!({"from": 1_000_000_000_u64, "to": 8_990_000_000_u64, "text": "800 printed lines are only in the trace"});
+        json!({"from": 4_000_000_000_u64, "to": 5_990_000_000_u64, "text": "200 printed lines are only in the trace"});
     assert_eq!(browser.run("return leasekv.model.unprinted"), json!([[], [], [note], [], []]));
     assert_eq!(browser.console_errors(), json!([]));
 }

@@ -522,6 +522,7 @@ impl<'o> Driver<'o> {
             let hop = self.draw_hop();
             self.inboxes.put(index, time + hop, (datagram, positions.next()));
         }
+        self.outputs.keep_around(self.simulation.likely_failure());
         let output = self.outputs.of(index);
         let replica = &mut self.replicas[index];
         // Tracebacks name files in the run's directory, whose path is different in each run. Replace this path, so that

@@ -3,24 +3,26 @@
 //! A replica may print endlessly, so its output is truncated. The limit is much higher for the trace than for the
 //! terminal.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::record::observed::Printed;
 use crate::record::time::nanoseconds;
 use crate::show::terminal::LineSender;
-use crate::trace::Output;
+use crate::trace::{Output, cut};
 use leasekv::id::Id;
 
 /// The limit on how much of each replica's output the terminal shows, per run.
 const MAX_SHOWN: Printed = Printed { lines: 2_000, bytes: 500_000 };
-/// The limit on how much of each replica's output is saved in the trace.
+/// The limit on how much of each replica's output is saved in the trace. At the limit, the output is cut to half.
 const MAX_KEPT: Printed = Printed { lines: 200_000, bytes: 16_000_000 };
 
 /// Collects what the replicas print, with one sink for each replica.
 #[derive(Debug)]
 pub(in crate::drivers) struct Outputs {
     replicas: Vec<OutputSink>,
+    failure_ns: Arc<AtomicU64>,
 }
 
 /// The destination of one replica's output. Two threads use it, one for stdout and one for stderr.
@@ -31,6 +33,7 @@ pub struct OutputSink {
     lines: Option<LineSender>,
     /// Whether the output is kept for the trace.
     keep: bool,
+    failure_ns: Arc<AtomicU64>,
     state: Arc<Mutex<SinkState>>,
 }
 
@@ -42,6 +45,17 @@ struct SinkState {
     truncation_reported: bool,
     kept_size: Printed,
     kept: Vec<Output>,
+    left_out: u64,
+}
+
+impl SinkState {
+    fn make_room(&mut self, failure_ns: u64) {
+        // A minimum size of a line also halves their number.
+        let size = |line: &Output| line.text.len().max((MAX_KEPT.bytes / MAX_KEPT.lines) as usize);
+        self.left_out += cut::output(&mut self.kept, Some(failure_ns), MAX_KEPT.bytes as usize / 2, size);
+        self.kept_size = Printed::default();
+        self.kept.iter().for_each(|line| self.kept_size.add(&line.text));
+    }
 }
 
 impl Outputs {
@@ -52,8 +66,15 @@ impl Outputs {
         lines: Option<&LineSender>,
         keep: bool,
     ) -> Outputs {
-        let of = |id| OutputSink { id, lines: lines.cloned(), keep, state: Arc::default() };
-        Outputs { replicas: replicas.map(of).collect() }
+        let failure_ns = Arc::<AtomicU64>::default();
+        let of =
+            |id| OutputSink { id, lines: lines.cloned(), keep, failure_ns: failure_ns.clone(), state: Arc::default() };
+        Outputs { replicas: replicas.map(of).collect(), failure_ns }
+    }
+
+    /// Sets the time around which lines are kept from now on, if there are too many.
+    pub(in crate::drivers) fn keep_around(&self, failure: Duration) {
+        self.failure_ns.store(nanoseconds(failure), Ordering::Relaxed);
     }
 
     /// Returns the sink for a replica's stdout and stderr.
@@ -90,9 +111,7 @@ impl Outputs {
         let mut left_out = 0;
         for replica in &self.replicas {
             let mut so_far = replica.lock();
-            if replica.keep {
-                left_out += so_far.all.lines - so_far.kept_size.lines;
-            }
+            left_out += so_far.left_out;
             kept.append(&mut so_far.kept);
         }
         kept.sort_by_key(|output| output.time_ns);
@@ -106,7 +125,10 @@ impl OutputSink {
     pub(in crate::drivers) fn record(&self, at: Duration, stream: &'static str, line: &str) {
         let mut so_far = self.lock();
         so_far.all.add(line);
-        if self.keep && so_far.kept_size.is_within(MAX_KEPT) {
+        if self.keep {
+            if !so_far.kept_size.is_within(MAX_KEPT) {
+                so_far.make_room(self.failure_ns.load(Ordering::Relaxed));
+            }
             so_far.kept_size.add(line);
             so_far.kept.push(Output {
                 time_ns: nanoseconds(at),
@@ -143,18 +165,25 @@ mod tests {
 
     #[test]
     fn everything_is_counted_and_what_is_kept_has_a_limit() {
-        let outputs = Outputs::new([Id(0), Id(1)].into_iter(), None, true);
-        let line = "x".repeat(4_000);
-        for at in 0..5_000 {
-            outputs.of(1).record(Duration::from_nanos(9_000 - at), "stdout", &line);
+        for (count, length) in [(500_000, 0), (500_000, 100), (50_000, 4_000)] {
+            let outputs = Outputs::new([Id(0), Id(1)].into_iter(), None, true);
+            let (sink, line, failure) = (outputs.of(1), "x".repeat(length), count / 3);
+            for at in 2..count + 2 {
+                outputs.keep_around(Duration::from_nanos(at.min(failure)));
+                sink.record(Duration::from_nanos(at), "stdout", &line);
+            }
+            outputs.of(0).record(Duration::from_nanos(1), "stderr", "oh");
+            let printed = outputs.printed();
+            assert_eq!((printed[0].lines, printed[1].lines), (1, count));
+            let (mut kept, left_out) = outputs.into_kept();
+            assert!(kept.len() <= 200_001 && kept.iter().map(|it| it.text.len()).sum::<usize>() < 16_010_000);
+            kept.retain(|it| it.text != cut::GAP_LINE);
+            assert_eq!(kept.len() as u64 + left_out, count + 1);
+            assert_eq!((&*kept[0].stream, &*kept[0].text), ("stderr", "oh"));
+            assert!(kept.is_sorted_by_key(|output| output.time_ns));
+            for time in [2, failure - 100, failure, count + 1] {
+                assert!(kept.iter().any(|it| it.time_ns == time && it.text == line), "{time} of {count}");
+            }
         }
-        outputs.of(0).record(Duration::from_nanos(1), "stderr", "oh");
-        let printed = outputs.printed();
-        assert_eq!((printed[0].lines, printed[1].lines), (1, 5_000));
-        let (kept, left_out) = outputs.into_kept();
-        assert_eq!(kept.len() as u64 + left_out, 5_001);
-        assert!(left_out > 0);
-        assert_eq!((&*kept[0].stream, &*kept[0].text), ("stderr", "oh"));
-        assert!(kept.is_sorted_by_key(|output| output.time_ns));
     }
 }

@@ -176,6 +176,7 @@ pub(crate) fn run_diagnosed(
         last_traffic: None,
         delayed: Delayed::new(),
         children,
+        outputs,
         exit_events: Vec::new(),
         restarts: vec![PendingRestart::default(); roster.replicas()],
         monitor: LoadMonitor::start(&processes),
@@ -194,16 +195,16 @@ pub(crate) fn run_diagnosed(
     let endings = driver.children.stop_all();
     driver.exit_events.extend(endings);
     driver.report_exits(|_| true);
-    for said in outputs.truncation_notices() {
+    for said in driver.outputs.truncation_notices() {
         driver.note(&said);
     }
     driver.terminal.end_progress();
     result.map_err(RunError::System)?;
     let mut simulation = driver.simulation;
-    let printed = outputs.printed();
+    let printed = driver.outputs.printed();
     let recording = simulation.take_journal().map(|journal| {
         let states = states.map_or_else(Vec::new, |states| states.into_states(&roster));
-        let (output, output_left_out) = outputs.into_kept();
+        let (output, output_left_out) = driver.outputs.into_kept();
         Recording { output, output_left_out, ..Recording::new(journal, states, |_, _, payload| to_raw_json(payload)) }
     });
     let mut ended = RunData { host_delays: driver.lateness, ..simulation.finish() };
@@ -235,6 +236,7 @@ struct Driver<'s> {
     /// Datagrams that the simulated network is delaying, as (receiver, bytes, message number).
     delayed: Delayed<(usize, Rc<[u8]>, MessageNumber)>,
     children: Children<'s>,
+    outputs: Outputs,
     /// Exit events that have not been reported to the simulation yet, each with the replica's index.
     exit_events: Vec<(usize, ExitEvent)>,
     /// The planned restart of each replica.
@@ -290,6 +292,7 @@ impl Driver<'_> {
             }
             if any_readable || awake >= deadline {
                 self.fire();
+                self.outputs.keep_around(self.simulation.likely_failure());
                 let late = awake.saturating_sub(deadline);
                 let took = self.started.elapsed().saturating_sub(awake);
                 let worst = late.max(took);

@@ -100,7 +100,7 @@ L.causes = (model, hooks) => {
     const restart = model.lives[crash.replica].downs.find(([, up]) => up > crash.time)?.[1] ?? Infinity;
     const lines = model.printed[crash.replica].filter((it) => it.time < restart).slice(-MOST);
     const quote = (causes[0].quote ?? []).map((text) => ({ text, error: true }));
-    const isWhole = !model.unprinted[crash.replica][1] && quote.slice(-1).every((last) => lines.some((it) => last.text.startsWith(it.text)));
+    const isWhole = quote.slice(-1).every((last) => lines.some((it) => last.text.startsWith(it.text)));
     const shown = isWhole || !quote.length ? lines : quote;
     return shown.length ? el("pre", { id: "last-words", class: "quote", tabindex: "0" }, shown.map((it) => el("span", { class: it.error ? "bad" : null }, `${L.legible(it.text)}\n`)))
       : el("p", { class: "soft" }, "Nothing.");
@@ -136,12 +136,12 @@ L.causes = (model, hooks) => {
   const AROUND = 12;
   const printedAt = (replica, time) => {
     const lines = model.printed[replica] ?? [];
-    const left = model.output.left_out[replica] ?? 0;
+    const gaps = model.unprinted[replica].map(({ from, to, text }) => el("p", { class: "soft" }, `From ${L.seconds(from)} to ${L.seconds(to)}, ${text}.`));
     if (!lines.length) return null;
     const next = lines.findIndex((it) => it.time > time);
     const middle = next < 0 ? lines.length : next;
     const some = lines.slice(Math.max(middle - AROUND, 0), middle + AROUND / 2);
-    return [el("h3", {}, "What it printed"), left ? el("p", { class: "soft" }, `${left} lines in the middle are in the trace only.`) : null, list(some, false)];
+    return [el("h3", {}, "What it printed"), ...gaps, list(some, false)];
   };
   const list = (lines, named) => el("ol", { class: "printed" }, lines.map((it) => el("li", { class: it.error ? "bad" : null },
     link(it.time, L.seconds(it.time, 1e9), model.output.replica[it.line]),

@@ -365,19 +365,15 @@ L.model = (data) => {
   }));
 
   // What replicas printed, by replica.
-  const output = data.output ?? { time: [], replica: [], stderr: [], text: [], left_out: [] };
+  const output = data.output ?? { time: [], replica: [], stderr: [], text: [], gaps: [] };
   const printed = Array.from({ length: replicas }, () => []);
   output.time.forEach((time, line) => printed[output.replica[line]]?.push({ time, line, error: output.stderr[line] === 1, text: output.text[line] }));
   // For each replica, the periods in which it printed lines that the page does not have.
-  const unprinted = printed.map((lines, replica) => {
-    const gap = output.gaps?.[replica];
-    if (!gap) return [];
-    const gaps = [{ from: gap[0], to: gap[1], text: `${output.left_out[replica]} printed lines are only in the trace` }];
-    const [from, to] = [lines.at(-1)?.time ?? gap[1], Math.min(lives[replica].dead, end)];
-    // The trace counts the lines beyond its limit only for all replicas together.
-    if (data.end.output_left_out && from < to) gaps.push({ from, to, text: "no more printed lines: the trace's limit was reached" });
-    return gaps;
-  });
+  const unprinted = printed.map((_, replica) => (output.gaps[replica] ?? [])
+    .map(([from, to, lines]) => ({ from, to, text: data.end.output_left_out
+      ? `printed lines are left out; the trace has ${lines} of them` : `${lines} printed lines are only in the trace` })));
+  // The periods whose messages a kept trace has left out.
+  const messageGaps = [data.start.options?.message_gaps].flat().filter((gap) => Array.isArray(gap) && gap.length === 2 && gap.every(Number.isFinite));
   const linesWith = (text) => {
     const wanted = text.trim().toLowerCase();
     if (wanted.length < 2) return [];
@@ -390,7 +386,8 @@ L.model = (data) => {
   const [MIN_STANDSTILL, MIN_WAITING, BEFORE_KILL] = [2e9, 3, 5e8];
   const puts = [...requests.values()].filter((request) => attempts.put[request.attempts[0]]);
   const made = Float64Array.from(puts, (put) => put.made).sort();
-  const acks = Float64Array.from(puts.filter((put) => put.done !== null), (put) => put.done).sort();
+  // Nothing is known of a gap, so no standstill reaches across its borders.
+  const acks = Float64Array.from([...puts.filter((put) => put.done !== null).map((put) => put.done), ...messageGaps.flat()]).sort();
   [...acks, data.end.left_out ? sent.at(-1) ?? 0 : end].forEach((to, index) => {
     const before = acks[index - 1] ?? 0;
     const first = firstAtLeast(made, before);
@@ -453,7 +450,7 @@ L.model = (data) => {
   return {
     data, messages, attempts, states, replicas, end, count, number, isReplica, name, lane, finish, usual,
     order, visible, stateAt, toldAnything, lives, splits, cuts, roles, leases, commits, reigns, leaderColour,
-    bands, output, printed, unprinted, linesWith, total: data.total ?? count, numberOf: (n) => messages.number?.[n] ?? n,
+    bands, output, printed, unprinted, messageGaps, linesWith, total: data.total ?? count, numberOf: (n) => messages.number?.[n] ?? n,
     requests, standstills, answers, follow, find, effectsOf, events, byMid, firstAtLeast, times, byReplica,
     lanes: replicas + 1,
     laneName: (index) => (index === 0 ? "clients" : data.parties[index - 1]),

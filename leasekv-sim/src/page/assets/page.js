@@ -151,6 +151,10 @@
     if (a < from || b > to || to - from > span * 4) diagram.setView((a + b - span) / 2, (a + b + span) / 2);
   };
 
+  const howToGetStates = () => (model.toldAnything || data.start.options?.virtual !== false ? null
+    : ["No replica has reported its state. The bench sets LEASEKV_STATE only if it plays a run for a report or a trace: ",
+      el("code", {}, `${data.start.command} --report report.html`)]);
+
   function showLane(replica, at, before = false) {
     // Clamp the time, because states are known only between the start and the end of the run.
     const time = Math.min(Math.max(at, 0), end);
@@ -166,7 +170,7 @@
     const id = model.name(replica);
     if (!told) {
       fill(`${id} at ${L.seconds(time, 1)}`, rows([["state", alive]]),
-        code.ofLane(replica, time) ?? el("p", { class: "soft" }, "This replica does not report its state; only what the bench sees is known."),
+        code.ofLane(replica, time) ?? el("p", { class: "soft" }, howToGetStates() ?? "This replica does not report its state; only what the bench sees is known."),
         words.printedAt(replica, time));
       say(`${id} is ${alive}`);
       return;
@@ -282,6 +286,7 @@
         ["config", config.name ?? ""], config.purpose && ["purpose", config.purpose],
         ["replicas", data.start.options?.program ?? ""],
         ["requests", String(model.requests.size)], ["messages", String(model.total)],
+        howToGetStates() && ["states", howToGetStates()],
         ["again", el("code", {}, data.start.command)],
       ]));
   }

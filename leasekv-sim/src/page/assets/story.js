@@ -48,7 +48,8 @@ L.story = (model, plots, told, hooks) => {
     const link = (request) => el("button", { class: "link", onclick: () => hooks.followAttempts(request.attempts, true) }, `#${request.id}`);
     const links = (requests) => [...requests.slice(0, 5).flatMap((request) => [link(request), " "]),
       requests.length > 5 ? `and ${requests.length - 5} more` : null];
-    if (never.length) lines.push(el("li", { class: "bad" }, data.end.complete ? `${requestCount(never)} never completed: `
+    const lacking = model.messageGaps.length ? "without an ok among the kept messages" : "never completed";
+    if (never.length) lines.push(el("li", { class: "bad" }, data.end.complete ? `${requestCount(never)} ${lacking}: `
       : `${requestCount(never)} open when the run was ended here: `, links(never)));
     if (results.doomed) {
       lines.push(el("li", {}, `Doomed: ${plural(results.doomed, "attempt")}, sent to a replica at the moment of its kill; nobody could have answered.`));
@@ -59,7 +60,8 @@ L.story = (model, plots, told, hooks) => {
     }
     lines.push(...told.hints);
     if (data.end.output_left_out) lines.push(el("li", {}, `Beyond the trace's limit: ${plural(data.end.output_left_out, "line")} of output`));
-    if (data.end.left_out) lines.push(el("li", { class: "bad" }, `Beyond the trace's limit: ${plural(data.end.left_out, "message")}`));
+    const gaps = model.messageGaps.map(([from, to], at) => `${at ? " and" : ", including all"} from ${L.seconds(from)} to ${L.seconds(to)}`);
+    if (data.end.left_out) lines.push(el("li", { class: "bad" }, `Beyond the trace's limit: ${plural(data.end.left_out, "message")}`, gaps));
     if (!lines.length) lines.push(el("li", { class: "good" }, "Nothing went wrong: every request was completed within 50 ms."));
     return lines;
   };
