@@ -71,6 +71,8 @@ const SECOND: Duration = Duration::from_secs(1);
 fn play(seed: u64, plan: &Plan) -> Result<(Coverage, u64), String> {
     let play = || {
         let mut world = World::new(seed, plan);
+        // One script writes a hash of the addresses of Lua's tables on purpose, and no seed determines those.
+        system::with_network(|network| network.traces_bytes = !plan.has_scripts);
         if let Some(condition) = plan.condition {
             condition.play(&mut world)?;
             return Ok((world.cluster.coverage, system::with_network(|network| network.trace())));

@@ -178,6 +178,8 @@ pub(crate) struct Network {
     pub(crate) has_overtaken_handshake: bool,
     /// Hashes the bytes of each packet, and when how many of them have arrived where.
     trace: FxHasher,
+    /// Whether the trace covers the bytes themselves.
+    pub(crate) traces_bytes: bool,
 }
 
 impl Network {
@@ -201,6 +203,7 @@ impl Network {
             heard_links: BTreeMap::new(),
             has_overtaken_handshake: false,
             trace: FxHasher::default(),
+            traces_bytes: true,
         }
     }
 
@@ -404,7 +407,9 @@ impl Network {
         let way = &mut self.sockets[to.0].way;
         way.bytes += packet.len();
         if let Packet::Bytes(bytes) = &mut packet {
-            bytes.make_contiguous().hash(&mut self.trace);
+            if self.traces_bytes {
+                bytes.make_contiguous().hash(&mut self.trace);
+            }
             if way.changes_bit_from.take_if(|least| bytes.len() >= *least).is_some() {
                 let position = self.rng.random_range(0..bytes.len());
                 bytes[position] ^= 1_u8 << self.rng.random_range(0..8_u32);
