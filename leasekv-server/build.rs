@@ -74,6 +74,8 @@ const CHANGES: &[Change] = &[
         "@ if (G(L)->meter && (long long)e - i + lua_gettop(L) >= LUAI_MAXCSTACK) return luaL_error(L, \"too many results to unpack\");"),
     // Errors of functions in Rust.
     ("ldo.c", "n = (*curr_func(L)->c.f)(L);", "@ if (G(L)->meter && G(L)->meter->raises && L->allowhook) meter_raise(L);"),
+    // The error of a finalizer must not jump over the Rust code that has made the collector run.
+    ("lgc.c", "luaD_call(L, L->top - 2, 0);", "if (g->meter) { if (lua_pcall(L, 1, 0, 0)) L->top--; } else @"),
     // Read-only tables.
     ("lvm.c", "TValue *oldval = luaH_set(L, h, key);", "meter_check_writable(L, h); @"),
     ("lapi.c", "setobj2t(L, luaH_set(L, hvalue(t), L->top-2), L->top-1);", "meter_check_writable(L, hvalue(t)); @"),
@@ -109,11 +111,11 @@ fn main() {
         build.opt_level(2);
     }
     build.define("LUA_USE_LINUX", None).flag_if_supported("-fno-common").includes([Path::new("lua"), &changed]);
-    let meter = build.clone().warnings(true).file("lua/meter.c").compile_intermediates();
+    let own = build.clone().warnings(true).files(["lua/meter.c", "lua/stack.c"]).compile_intermediates();
     build
         .warnings(false)
         .files(files)
-        .objects(meter)
+        .objects(own)
         // The linker comes to `mlua` after this library.
         .link_lib_modifier("+whole-archive")
         .compile("lua");

@@ -3,9 +3,10 @@
 //! The cache is not part of the keyspace: each member caches the scripts that it has seen. A client that gets the error
 //! `NOSCRIPT` sends the text again.
 
-use std::collections::HashMap;
 use std::mem::take;
 use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
 
 use super::sha1;
 
@@ -20,10 +21,10 @@ const HINTS: usize = 31;
 #[derive(Debug, Default)]
 pub struct ScriptCache {
     /// The recently used scripts, by SHA-1.
-    new: HashMap<String, Arc<[u8]>>,
+    new: FxHashMap<String, Arc<[u8]>>,
     /// The total size of the recently used scripts (`new`).
     new_bytes: usize,
-    old: HashMap<String, Arc<[u8]>>,
+    old: FxHashMap<String, Arc<[u8]>>,
     /// The SHA-1 of the last text that was added, by the remainder of its length. Comparing two texts is far quicker than
     /// hashing one.
     hints: [String; HINTS],

@@ -19,6 +19,10 @@ use crate::redis::table::{Kind, Spec, find, look_up};
 /// `redis.log` cuts longer messages, as Redis does.
 const MAX_LOGGED_BYTES: usize = 1024;
 
+/// The errors for the arguments of `redis.call`.
+pub(super) const NO_ARGUMENTS: &str = "ERR Please specify at least one argument for this redis lib call";
+pub(super) const WRONG_ARGUMENT: &str = "ERR Lua redis lib command arguments must be strings or integers";
+
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     // A legacy script may run all commands. The other interpreter replaces this function.
     ("acl_check_cmd", |args, host| command_to_check(args, host).and_then(|_| true.into_lua_multi(args.lua))),
@@ -236,7 +240,7 @@ fn has_forbidden_block(spec: &Spec, words: &[&[u8]], host: &Host) -> bool {
 /// Converts the Lua arguments of `redis.call` to strings.
 pub(super) fn words(args: &Arguments) -> std::result::Result<Vec<Text>, &'static str> {
     if args.count() == 0 {
-        return Err("ERR Please specify at least one argument for this redis lib call");
+        return Err(NO_ARGUMENTS);
     }
     let word = |position| match args.get(position) {
         value @ (Value::Integer(_) | Value::Number(_)) => {
@@ -246,7 +250,7 @@ pub(super) fn words(args: &Arguments) -> std::result::Result<Vec<Text>, &'static
         value => text(value),
     };
     let words: Option<_> = (1..=args.count()).map(word).collect();
-    words.ok_or("ERR Lua redis lib command arguments must be strings or integers")
+    words.ok_or(WRONG_ARGUMENT)
 }
 
 /// What `redis.call` does about invalid arguments if `raises` is set, and otherwise what `redis.pcall` does.

@@ -3,12 +3,15 @@
 //! The loaded libraries are only a cache, by the SHA-1 of their texts. A call that misses it runs the text again.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::rc::Rc;
 
 use mlua::{Function, LuaString, RegistryKey, Table, Value};
+use rustc_hash::FxHashMap;
 
 use super::meter::MeteredLua;
-use super::{Engine, library, with_engine};
+use super::stack::{Item, Stack};
+use super::values::push_words;
+use super::{Engine, library, set_globals, with_engine};
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::script::error::{FUNCTION, LIBRARY, ScriptError, Uncaught, from_mlua_error};
@@ -26,8 +29,8 @@ pub(super) struct Libraries {
     /// The results of `functions.lua`, which describes them.
     environment: Table,
     register: Function,
-    bind: Function,
-    loaded: RefCell<HashMap<String, Loaded>>,
+    bind: RegistryKey,
+    loaded: RefCell<FxHashMap<String, Rc<Loaded>>>,
     /// Also counts libraries that were forgotten one by one.
     text_bytes: Cell<usize>,
     /// The memory that loading those has taken.
@@ -38,7 +41,7 @@ struct Loaded {
     /// A table of the functions by their names.
     callbacks: RegistryKey,
     /// The meter's weight after loading, or after the heaviest call.
-    weight: isize,
+    weight: Cell<isize>,
 }
 
 impl Libraries {
@@ -65,7 +68,7 @@ pub(in crate::redis::script) fn load_library(
 ) -> Result<Vec<Declaration>, Failure> {
     let load = |engine: &Engine| {
         engine.state.meter.weigh_constants(body);
-        declarations(&engine.load_library(sha1, body)?)
+        declarations(&engine.load_library(sha1, body)?.1)
     };
     with_engine(runner, load)?.map_err(|error| Failure::Error(Error::new(from_mlua_error(&error).text())))
 }
@@ -79,10 +82,13 @@ pub(in crate::redis::script) fn call_function(
     reply: &mut Reply<'_>,
 ) -> Result<(), Failure> {
     let result = with_engine(runner, |engine| {
-        let result = engine.run(request, FUNCTION, reply, || engine.function(sha1, name, request));
-        let (mut loaded, weight) = (engine.libraries.loaded.borrow_mut(), engine.state.meter.weight());
-        if let Some(library) = loaded.get_mut(sha1).filter(|it| weight > it.weight + MAX_ADDED_WEIGHT) {
-            library.weight = weight;
+        let mut used = None;
+        let result = engine.run(request, FUNCTION, reply, |stack| {
+            engine.push_function(stack, used.insert(engine.library(sha1, &request.body)?), name, request)
+        });
+        let weight = engine.state.meter.weight();
+        if let Some(library) = used.filter(|it| weight > it.weight.get() + MAX_ADDED_WEIGHT) {
+            library.weight.set(weight);
         }
         result
     })?;
@@ -90,8 +96,14 @@ pub(in crate::redis::script) fn call_function(
 }
 
 impl Engine {
-    /// Runs the text of a library, and caches its functions. Returns the list of their declarations.
-    fn load_library(&self, sha1: &str, body: &[u8]) -> mlua::Result<Table> {
+    /// Returns a library, from the cache if possible.
+    fn library(&self, sha1: &str, body: &[u8]) -> mlua::Result<Rc<Loaded>> {
+        let cached = self.libraries.loaded.borrow().get(sha1).cloned();
+        cached.map_or_else(|| Ok(self.load_library(sha1, body)?.0), Ok)
+    }
+
+    /// Runs the text of a library, and caches its functions. Also returns the list of their declarations.
+    fn load_library(&self, sha1: &str, body: &[u8]) -> mlua::Result<(Rc<Loaded>, Table)> {
         let (lua, meter, libraries) = (&self.state.lua, &self.state.meter, &self.libraries);
         let chunk = library::compile(lua, body, FUNCTION)
             .map_err(|problem| ScriptError::Reply(format!("ERR Error compiling function: {problem}").into_bytes()))?;
@@ -112,30 +124,35 @@ impl Engine {
         }
         libraries.loading_bytes.update(|bytes| bytes + meter.peak());
         libraries.text_bytes.update(|bytes| bytes + body.len());
-        loaded.insert(
-            sha1.to_owned(),
-            Loaded { callbacks: lua.create_registry_value(callbacks)?, weight: meter.weight() },
-        );
+        let library =
+            Rc::new(Loaded { callbacks: lua.create_registry_value(callbacks)?, weight: meter.weight().into() });
+        loaded.insert(sha1.to_owned(), Rc::clone(&library));
         lua.expire_registry_values();
-        Ok(declared)
+        Ok((library, declared))
     }
 
-    /// Returns a function that calls the library's function `name` with the keys and arguments of `request`.
-    fn function(&self, sha1: &str, name: &[u8], request: &Request<'_>) -> mlua::Result<Function> {
-        let (lua, meter, libraries) = (&self.state.lua, &self.state.meter, &self.libraries);
-        if !libraries.loaded.borrow().contains_key(sha1) {
-            self.load_library(sha1, &request.body)?;
-        }
-        let loaded = &libraries.loaded.borrow()[sha1];
-        meter.weigh_at_least(loaded.weight);
-        let callback: Option<Function> =
-            lua.registry_value::<Table>(&loaded.callbacks)?.raw_get(lua.create_string(name)?)?;
-        let missing = || ScriptError::Text(b"the library no longer registers this function. Load it again".to_vec());
+    /// Pushes a function that calls the library's function `name` with the keys and arguments of `request`.
+    fn push_function(
+        &self,
+        stack: &mut Stack<'_>,
+        library: &Loaded,
+        name: &[u8],
+        request: &Request<'_>,
+    ) -> mlua::Result<()> {
+        self.state.meter.weigh_at_least(library.weight.get());
         // These belong to the last script.
-        self.globals.raw_set("KEYS", Value::Nil)?;
-        self.globals.raw_set("ARGV", Value::Nil)?;
-        let arguments = (callback.ok_or_else(missing)?, self.list(request.keys)?, self.list(request.arguments)?);
-        meter.enter_script(|| libraries.bind.call(arguments))
+        set_globals(stack, None)?;
+        stack.push_registered(&self.libraries.bind);
+        stack.push_registered(&library.callbacks);
+        stack.push_string(name);
+        stack.get();
+        if let Item::Nil = stack.peek(0) {
+            let text = b"the library no longer registers this function. Load it again";
+            return Err(ScriptError::Text(text.to_vec()).into());
+        }
+        push_words(stack, request.keys)?;
+        push_words(stack, request.arguments)?;
+        Ok(stack.call(3, 1)?)
     }
 }
 

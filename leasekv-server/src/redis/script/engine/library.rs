@@ -5,24 +5,21 @@ use std::rc::Rc;
 
 use mlua::chunk::ChunkMode;
 use mlua::{Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
-use smallvec::SmallVec;
 
+use super::calls;
 use super::meter::{Meter, MeteredLua};
-use crate::redis::reply::Reply;
 use crate::redis::script::arguments::Arguments;
-use crate::redis::script::commands::{self, Rules, refused, returned, words};
+use crate::redis::script::commands::{self, Rules, refused, words};
 use crate::redis::script::error::{LIBRARY, SCRIPT, ScriptError, Uncaught, from_mlua_error};
 use crate::redis::script::host::{Account, Function, Host, return_string};
 use crate::redis::script::replies::{error_table, until_nul};
 use crate::redis::script::{json, msgpack, numbers, structs};
-use crate::redis::table::{Spec, look_up};
+use crate::redis::table::look_up;
 
 /// The longest text that is compiled. Lua's lexer counts in 32 bits.
 const MAX_SOURCE_BYTES: usize = 512 << 20;
 /// The longest string that `string.rep` makes, whatever the limit of memory is.
 const MAX_REPEATED_BYTES: usize = 4 << 30;
-/// The largest buffer for replies that is kept for the next command.
-const MAX_KEPT_REPLY_BYTES: usize = 64 << 10;
 
 /// What the functions know about the running script.
 pub(super) struct Context {
@@ -33,7 +30,8 @@ pub(super) struct Context {
     pub(super) chunk: Cell<&'static str>,
     /// The error that has ended the script.
     pub(super) failure: Cell<Option<Uncaught>>,
-    reply: Cell<Vec<u8>>,
+    /// An empty buffer for the reply of the next command.
+    pub(super) reply: Cell<Vec<u8>>,
 }
 
 impl Context {
@@ -53,7 +51,6 @@ impl Context {
 type Own = fn(&Arguments<'_>, &Context) -> Result<MultiValue>;
 
 const OWN: &[(&str, Own)] = &[
-    ("call", |args, context| call(args, context, true)),
     ("clock", |args, context| {
         let time = context.meter.with_runner(|runner| runner.stopwatch());
         time.unwrap_or_default().as_secs_f64().into_lua_multi(args.lua)
@@ -64,7 +61,6 @@ const OWN: &[(&str, Own)] = &[
     }),
     ("json_with", json_with),
     ("loadstring", loadstring),
-    ("pcall", |args, context| call(args, context, false)),
     ("poll", |_, context| {
         context.meter.check()?;
         Ok(MultiValue::new())
@@ -84,6 +80,8 @@ pub(super) fn install(state: &MeteredLua, context: &Rc<Context>) -> Result<mlua:
     for &(name, function) in OWN {
         own.raw_set(name, wrap(lua, context, name, function)?)?;
     }
+    own.raw_set("call", calls::function(state, context, true)?)?;
+    own.raw_set("pcall", calls::function(state, context, false)?)?;
     own.raw_set("protect", state.protector()?)?;
     let library = |name: &str, functions: &[&[(&'static str, Function)]]| {
         let table = lua.create_table()?;
@@ -131,33 +129,6 @@ fn wrap(
         context.meter.raise();
         problem.into_lua_multi(lua)
     })
-}
-
-/// Runs `redis.call`, which raises errors, or `redis.pcall`, which returns them.
-fn call(args: &Arguments, context: &Context, raises: bool) -> Result<MultiValue> {
-    let (host, meter) = (&context.host, &context.meter);
-    let texts = match words(args) {
-        Ok(texts) => texts,
-        Err(problem) => return refused(args, problem, raises),
-    };
-    let words: SmallVec<[&[u8]; 16]> = texts.iter().map(|text| &**text).collect();
-    // One string can be many arguments, and the command may copy each of them.
-    meter.hold(words.iter().map(|word| word.len()).sum())?;
-    let mut bytes = context.reply.take();
-    let mut reply = Reply::new(host.protocol.get(), &mut bytes);
-    // Without a runner, no command runs.
-    let authorize = |spec: &Spec| meter.with_runner(|runner| runner.authorize(spec, &words)).unwrap_or(Ok(()));
-    if let Some(spec) = context.rules.get().admit_if(&words, host, &mut reply, authorize) {
-        meter.with_runner(|runner| runner.call(spec, &words, &mut reply));
-    }
-    meter.hold(bytes.len())?;
-    meter.check()?;
-    let result = returned(args, host, &bytes, raises);
-    if bytes.capacity() <= MAX_KEPT_REPLY_BYTES {
-        bytes.clear();
-        context.reply.set(bytes);
-    }
-    result
 }
 
 fn acl_check_cmd(args: &Arguments, context: &Context) -> Result<MultiValue> {

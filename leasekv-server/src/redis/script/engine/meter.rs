@@ -2,8 +2,6 @@
 //!
 //! Lua and the library functions count their work, and poll when the fuel is used up. A poll asks the [`Runner`], and
 //! collects garbage early enough that only live data can reach the limit.
-//!
-//! This is the only unsafe code of the engine.
 #![allow(unsafe_code)]
 
 use std::any::Any;
@@ -174,6 +172,11 @@ impl MeteredLua {
 }
 
 impl Meter {
+    /// Valid for as long as the [`MeteredLua`] lives.
+    pub(super) fn main_thread(&self) -> *mut lua_State {
+        self.state.get()
+    }
+
     /// The most memory that the last script has had in Lua, garbage included.
     pub(super) fn peak(&self) -> usize {
         self.peak.get()
@@ -276,7 +279,8 @@ impl Meter {
         if added() <= live + garbage && live + held <= allowed {
             return true;
         }
-        // SAFETY: As above. Lua polls only where it could collect by itself, and Rust refers to values by handles.
+        // SAFETY: As above. Lua polls only where it could collect by itself, and the values that Rust
+        // refers to have handles or are on the stack.
         unsafe { meter_collect(self.state.get()) };
         self.live.set(added());
         added() + held <= allowed

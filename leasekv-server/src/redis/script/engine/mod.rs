@@ -5,26 +5,31 @@
 //! | module | contents |
 //! | --- | --- |
 //! | this one | compiles and runs scripts |
+//! | `calls` | `redis.call` and `redis.pcall` |
 //! | `functions`, `functions.lua` | loads libraries of functions, and calls those |
 //! | `library`, `library.lua` | the global variables and functions that scripts can use |
 //! | `meter` | the limits of time and memory |
+//! | `stack` | safe access to Lua's stack |
+//! | `values` | converts arguments, replies and results |
 
+mod calls;
 mod functions;
 mod library;
 mod meter;
+mod stack;
 #[cfg(test)]
 mod tests;
+mod values;
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::rc::Rc;
 
-use mlua::{Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value};
+use mlua::{Function, Lua, LuaOptions, RegistryKey, StdLib};
+use rustc_hash::FxHashMap;
 
 use super::commands::set_version;
 use super::error::{SCRIPT, ScriptError, Uncaught, from_mlua_error};
-use super::replies::Writer;
-use super::{Failure, Request, Runner, Words};
+use super::{Failure, Request, Runner};
 use crate::redis::LogVersion;
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
@@ -33,6 +38,8 @@ use functions::Libraries;
 pub(super) use functions::{call_function, load_library};
 use library::Context;
 use meter::MeteredLua;
+use stack::{Item, Stack};
+use values::{push_words, write_result};
 
 /// The compiled scripts are forgotten when there are more of them than this, or more bytes of their texts.
 const MAX_SCRIPTS: usize = 4_000;
@@ -48,15 +55,14 @@ const MAX_CHECK_POLLS: usize = 200_000;
 const MAX_CHECK_BYTES: usize = 96 << 20;
 
 thread_local! {
-    static ENGINE: Cell<Option<Engine>> = const { Cell::new(None) };
+    static ENGINE: Cell<Option<Box<Engine>>> = const { Cell::new(None) };
 }
 
 struct Engine {
     context: Rc<Context>,
-    globals: Table,
     /// Lua's `xpcall`, and the handler that records an uncaught error.
-    xpcall: Function,
-    handler: Function,
+    xpcall: RegistryKey,
+    handler: RegistryKey,
     scripts: RefCell<Compiled>,
     libraries: Libraries,
     state: MeteredLua,
@@ -65,7 +71,7 @@ struct Engine {
 /// Compiled scripts by their SHA-1.
 #[derive(Default)]
 struct Compiled {
-    functions: HashMap<String, RegistryKey>,
+    functions: FxHashMap<String, RegistryKey>,
     text_bytes: usize,
 }
 
@@ -76,8 +82,8 @@ pub(super) fn run(
     runner: &mut dyn Runner,
     reply: &mut Reply<'_>,
 ) -> Result<(), Failure> {
-    let result = with_engine(runner, |engine| engine.run(request, SCRIPT, reply, || engine.script(sha1, request)))?;
-    result.map_err(|uncaught| Failure::Error(uncaught.reply(sha1)))
+    let run = |engine: &Engine| engine.run(request, SCRIPT, reply, |stack| engine.push_script(stack, sha1, request));
+    with_engine(runner, run)?.map_err(|uncaught| Failure::Error(uncaught.reply(sha1)))
 }
 
 /// Compiles a script.
@@ -95,7 +101,7 @@ pub(super) fn check(sha1: &str, body: &[u8]) -> Result<(), Error> {
             (self.polls <= MAX_CHECK_POLLS).then_some(MAX_CHECK_BYTES)
         }
     }
-    let compile = |engine: &Engine| engine.compiled(sha1, body).map(drop);
+    let compile = |engine: &Engine| engine.with_compiled(sha1, body, |_| ());
     match with_engine(&mut Limits { polls: 0 }, compile) {
         Ok(result) => result.map_err(|error| Error::new(from_mlua_error(&error).text())),
         Err(_) => {
@@ -107,7 +113,7 @@ pub(super) fn check(sha1: &str, body: &[u8]) -> Result<(), Error> {
 /// Calls `work` with this thread's engine, under the limits of `runner`.
 fn with_engine<R>(runner: &mut dyn Runner, work: impl FnOnce(&Engine) -> R) -> Result<R, Failure> {
     let engine = ENGINE.take();
-    let engine = engine.unwrap_or_else(|| Engine::new().expect("a state of Lua"));
+    let engine = engine.unwrap_or_else(|| Box::new(Engine::new().expect("a state of Lua")));
     engine.follow_version(runner.log_version()).expect("no limit applies yet");
     let result = engine.state.watch(runner, || work(&engine));
     let max_peak = MAX_KEPT_BYTES + engine.libraries.loading_bytes.get();
@@ -122,19 +128,19 @@ impl Engine {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let state = MeteredLua::new(Lua::new_with(libraries, LuaOptions::default())?)?;
         let context = Rc::new(Context::new(&state.meter));
-        let handler = library::install(&state, &context)?;
-        let globals = state.lua.globals();
-        let (xpcall, libraries) = (globals.raw_get("xpcall")?, Libraries::new(&state)?);
-        Ok(Engine { context, xpcall, globals, handler, scripts: RefCell::default(), libraries, state })
+        let handler = state.lua.create_registry_value(library::install(&state, &context)?)?;
+        let xpcall = state.lua.create_registry_value(state.lua.globals().raw_get::<Function>("xpcall")?)?;
+        let libraries = Libraries::new(&state)?;
+        Ok(Engine { context, xpcall, handler, scripts: RefCell::default(), libraries, state })
     }
 
-    /// Runs the function that `prepare` returns, and writes its result. `chunk` is the name of its code.
+    /// Runs the function that `push` pushes, and writes its result. `chunk` is the name of its code.
     fn run(
         &self,
         request: &Request<'_>,
         chunk: &'static str,
         reply: &mut Reply<'_>,
-        prepare: impl Fn() -> mlua::Result<Function>,
+        push: impl FnOnce(&mut Stack<'_>) -> mlua::Result<()>,
     ) -> Result<(), Uncaught> {
         let (context, host) = (&self.context, &self.context.host);
         context.chunk.set(chunk);
@@ -143,54 +149,43 @@ impl Engine {
         host.protocol.take();
         host.json.take();
         host.random.set_state(request.rules.random_seed);
-        let mut run = || {
-            let script = prepare()?;
-            let call = || self.xpcall.call::<(bool, Value)>((script, &self.handler));
-            match self.state.meter.enter_script(call)? {
-                (true, result) => Writer::new(reply, host).write(&result).map(Ok),
-                // The handler has not run if the stack had no room for it.
-                (false, problem) => {
-                    Ok(Err(context.failure.take().unwrap_or_else(|| Uncaught::new(&self.state.lua, &problem))))
-                }
+        let result = stack::with_main(&self.state, |stack| {
+            stack.push_registered(&self.xpcall);
+            push(stack)?;
+            stack.push_registered(&self.handler);
+            stack.call(2, 2)?;
+            if let Item::Boolean(true) = stack.peek(1) {
+                return Ok(Ok(write_result(stack, host.protocol.get(), reply)?));
             }
-        };
-        run().unwrap_or_else(|error| {
+            // The handler has not run if the stack had no room for it.
+            Ok(Err(context.failure.take().unwrap_or_else(|| Uncaught { error: stack.error(), line: None })))
+        });
+        result.unwrap_or_else(|error| {
             let error = from_mlua_error(&error);
             Err(Uncaught { error, line: None })
         })
     }
 
-    /// Returns a script as a function, and sets its global variables.
-    fn script(&self, sha1: &str, request: &Request<'_>) -> mlua::Result<Function> {
-        let script = self.compiled(sha1, &request.body)?;
-        self.globals.raw_set("KEYS", self.list(request.keys)?)?;
-        self.globals.raw_set("ARGV", self.list(request.arguments)?)?;
-        Ok(script)
+    /// Pushes a script as a function, and sets its global variables.
+    fn push_script(&self, stack: &mut Stack<'_>, sha1: &str, request: &Request<'_>) -> mlua::Result<()> {
+        self.with_compiled(sha1, &request.body, |script| stack.push_registered(script))?;
+        Ok(set_globals(stack, Some(request))?)
     }
 
     /// Lets scripts see the Redis of this log version.
     fn follow_version(&self, version: u32) -> mlua::Result<()> {
         match self.context.host.log_version.replace(version) == version {
             true => Ok(()),
-            false => set_version(&self.globals.raw_get("redis")?, LogVersion::new(version)),
+            false => set_version(&self.state.lua.globals().raw_get("redis")?, LogVersion::new(version)),
         }
     }
 
-    /// Creates `KEYS` or `ARGV`. The table grows as in Redis, because its capacity decides `#` once it has holes.
-    fn list(&self, words: Words<'_>) -> mlua::Result<Table> {
-        let table = self.state.lua.create_table()?;
-        for (index, word) in (1..).zip(words) {
-            self.context.host.budget.spend(1)?;
-            table.raw_seti(index, self.state.lua.create_string(word)?)?;
-        }
-        Ok(table)
-    }
-
-    /// Returns a script as a function, from the cache if possible.
-    fn compiled(&self, sha1: &str, body: &[u8]) -> mlua::Result<Function> {
+    /// Passes a script to `visit` as a function, from the cache if possible.
+    fn with_compiled(&self, sha1: &str, body: &[u8], visit: impl FnOnce(&RegistryKey)) -> mlua::Result<()> {
         let (lua, mut scripts) = (&self.state.lua, self.scripts.borrow_mut());
         if let Some(key) = scripts.functions.get(sha1) {
-            return lua.registry_value(key);
+            visit(key);
+            return Ok(());
         }
         let script = library::compile(lua, body, SCRIPT).map_err(|problem| {
             let text = format!("ERR Error compiling script (new function): {problem}");
@@ -202,7 +197,23 @@ impl Engine {
         }
         scripts.text_bytes += body.len();
         let key = lua.create_registry_value(&script)?;
+        visit(&key);
         scripts.functions.insert(sha1.to_owned(), key);
-        Ok(script)
+        Ok(())
     }
+}
+
+/// Sets `KEYS` and `ARGV` to those of `request`, or removes them.
+fn set_globals(stack: &mut Stack<'_>, request: Option<&Request<'_>>) -> Result<(), ScriptError> {
+    stack.push_globals();
+    for (name, words) in [(b"KEYS", request.map(|it| it.keys)), (b"ARGV", request.map(|it| it.arguments))] {
+        stack.push_string(name);
+        match words {
+            Some(words) => push_words(stack, words)?,
+            None => stack.push_nil(),
+        }
+        stack.set()?;
+    }
+    stack.pop();
+    Ok(())
 }

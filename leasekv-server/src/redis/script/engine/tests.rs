@@ -6,7 +6,8 @@ use crate::redis::script::{self, Script, sha1};
 
 const MIB: usize = 1 << 20;
 
-/// Echoes commands: `redis.call('get', 'key')` returns `"get key"`. Its clock is the number of polls.
+/// Echoes commands: `redis.call('get', 'key')` returns `"get key"`, and `MGET` returns its keys. Its clock is the
+/// number of polls.
 struct Echo {
     polls_left: usize,
     bytes: usize,
@@ -36,7 +37,21 @@ impl Runner for Echo {
     fn call(&mut self, spec: &'static Spec, args: &[&[u8]], reply: &mut Reply<'_>) {
         assert_ne!(spec.name, "dbsize", "a fault in a command");
         self.calls += 1;
-        reply.bulk(&args.join(&b' '));
+        match spec.name {
+            "mget" => {
+                reply.array(args.len() - 1);
+                args[1..].iter().for_each(|key| reply.bulk_or_null(Some(*key).filter(|key| *key != b"missing")));
+            }
+            "lrange" => {
+                reply.array(4);
+                (0..4).for_each(|byte| reply.bulk(&vec![byte; 64 << 10]));
+            }
+            "smembers" => {
+                reply.set(1);
+                reply.null();
+            }
+            _ => reply.bulk(&args.join(&b' ')),
+        }
     }
 
     fn allowance(&mut self, _: usize) -> Option<usize> {
@@ -104,14 +119,6 @@ fn server_is_another_name_of_redis() {
     assert_eq!(shown("server == redis and server.call('get', 1) .. server.pcall('get', 2)"), "get 1get 2");
     assert!(eval("server.call = nil").contains("readonly table"));
     assert_eq!(eval("local server = 1 return server"), ":1");
-}
-
-#[test]
-fn a_cursor_survives_its_conversion_to_a_number_and_back() {
-    let scan = |cursor: u64| shown(&format!("redis.call('sscan', 's', tostring({cursor}))"));
-    assert_eq!(scan(99_999_999_999_999), "sscan s 99999999999999");
-    assert_eq!(scan(281_474_976_710_646), "sscan s 281474976710645");
-    assert_eq!(scan(281_474_976_710_654), "sscan s 281474976710645");
 }
 
 #[test]
@@ -341,4 +348,122 @@ fn reused_memory_keeps_values_apart_and_is_freed_with_the_state() {
     };
     run();
     assert_eq!(allocation_counter::measure(run).bytes_current, 0);
+}
+
+#[test]
+fn numbers_are_passed_to_commands_with_17_digits() {
+    let numbers = "0, 'a', -1 * tonumber('0'), -7, 0.1, 2^53, 1e17 - 16, 1e17, -2^63, 1/0";
+    assert_eq!(
+        shown(&format!("redis.call('del', {numbers})")),
+        "del 0 a -0 -7 0.10000000000000001 9007199254740992 99999999999999984 1e+17 -9.2233720368547758e+18 inf"
+    );
+}
+
+/// In Redis, these tables grow with each element. Where `#` finds the end of a table with holes depends on its capacity.
+#[test]
+fn lists_have_the_capacity_of_a_table_that_has_grown() {
+    let compare = "local function compare(list, words)
+            local grown = {}
+            for i, word in ipairs(words) do grown[i] = word ~= 'missing' and word or nil end
+            for i = 1, 2 * #words + 2 do
+                assert(#list == #grown, #words)
+                local at = i * 7919 % (2 * #words + 1) + 1
+                list[at], grown[at] = i % 3 == 0 or nil, i % 3 == 0 or nil
+            end
+        end
+        local words = {unpack(ARGV)}
+        compare(ARGV, words)
+        if #words == 0 then return end
+        compare(redis.call('mget', unpack(words)), words)
+        redis.setresp(3)
+        for i = 1, #words do words[i] = i % 4 == 1 and 'a' or 'missing' end
+        compare(redis.call('mget', unpack(words)), words)";
+    let (sha1, text) = (&sha1(compare.as_bytes()), compare.as_bytes());
+    for len in (0..40).chain([1023, 1024, 1025, 3000]) {
+        let args = [vec![&b"evalsha"[..], b"", b"0"], vec![b"a"; len]].concat();
+        let (mut echo, mut bytes) = (Echo::new(usize::MAX, 256 * MIB), Vec::new());
+        let reply = &mut Reply::new(Protocol::Resp2, &mut bytes);
+        script::run(Script { sha1, text }, &args, false, 0, &mut echo, reply).expect("the same lengths");
+    }
+}
+
+#[test]
+fn values_pass_without_an_allocation_each() {
+    let text = b"for i = 1, 10 do redis.call('mget', 1, 2, unpack(KEYS)) end return redis.pcall('mget', unpack(ARGV))";
+    let args = [vec![&b"evalsha"[..], b"", b"20"], vec![b"word"; 40]].concat();
+    let (sha1, mut bytes) = (&sha1(text), Vec::new());
+    let mut run = || {
+        for _ in 0..100 {
+            bytes.clear();
+            let (mut echo, mut reply) = (Echo::new(usize::MAX, MIB), Reply::new(Protocol::Resp2, &mut bytes));
+            script::run(Script { sha1, text }, &args, false, 0, &mut echo, &mut reply).expect("a result");
+        }
+    };
+    run();
+    // Each run passes more than 500 values. Lua itself may need two blocks for each of its 13 tables.
+    let allocations = allocation_counter::measure(run).count_total;
+    assert!(allocations <= 100 * 2 * 13, "{allocations}");
+}
+
+#[test]
+fn a_reply_that_no_table_can_hold_is_an_error() {
+    assert_eq!(shown("redis.setresp(3) or select(2, pcall(redis.call, 'smembers', 'a'))"), "table index is nil");
+}
+
+#[test]
+fn a_weak_table_in_a_result_has_the_announced_length() {
+    let text = "local kept = {} local weak = setmetatable({('x'):rep(1e6), kept}, {__mode = 'v'})
+        collectgarbage() return {map = weak}";
+    // With this limit, the copy of the string in the reply makes the collector run.
+    let reply = Echo::new(usize::MAX, 2_800_000).eval(text);
+    assert_eq!(reply.replace('x', ""), "*4\r\n:1\r\n$1000000\r\n\r\n$-1\r\n$-1");
+}
+
+/// Runs scripts that fail in the middle of a call, `count` times each.
+fn check_that_failed_calls_leak_nothing(count: usize) {
+    let many = "local t = {'mget'} for i = 2, 40 do t[i] = i + 0.5 end";
+    let cases = [
+        (format!("{many} t[40] = {{}} redis.call(unpack(t))"), "must be strings or integers"),
+        (format!("{many} t[1] = 'get' return redis.pcall(unpack(t))"), "Wrong number of args"),
+        ("return {err = select(2, pcall(redis.call, 'nope', 1))}".to_owned(), "Unknown Redis command"),
+        ("coroutine.wrap(function() redis.call('get', false) end)()".to_owned(), "must be strings or integers"),
+        ("redis.setresp(3) redis.call('smembers', 1)".to_owned(), "table index is nil"),
+        ("local function f() string.gsub('x', 'x', f) end f(redis.call('get', 1))".to_owned(), "C stack overflow"),
+        ("local t = {} t[1] = t return {map = {key = t}}".to_owned(), "more than 500 levels"),
+        (format!("{many} while true do pcall(redis.call, unpack(t)) end"), "Stopped"),
+        ("redis.pcall('lrange', 'key', 0, -1)".to_owned(), "OutOfMemory"),
+    ];
+    // The memory of Lua's state without its garbage, in KiB.
+    let state_size = || shown("collectgarbage() and collectgarbage() and collectgarbage('count')");
+    for (text, expected) in cases {
+        let polls = if expected == "Stopped" { 3 } else { usize::MAX };
+        let repeat = |count| {
+            for _ in 0..count {
+                let reply = Echo::new(polls, 300 << 10).eval(&text);
+                assert!(reply.contains(expected), "{text}: {reply}");
+            }
+            // Each collection halves the stacks that a deep recursion has left.
+            (0..10).map(|_| state_size().parse::<f64>().expect("a number")).fold(f64::MAX, f64::min)
+        };
+        let run = || {
+            let (before, after) = (repeat(2), repeat(count));
+            // The size at which the stacks stop shrinking varies a little.
+            assert!(after < before + 1.0, "{text}: from {before} to {after} KiB");
+            ENGINE.set(None);
+        };
+        repeat(1);
+        ENGINE.set(None);
+        assert_eq!(allocation_counter::measure(run).bytes_current, 0, "{text}");
+    }
+}
+
+#[test]
+fn failed_calls_leak_nothing() {
+    check_that_failed_calls_leak_nothing(100);
+}
+
+#[test]
+#[ignore = "slow"]
+fn failed_calls_leak_nothing_in_100_000_repetitions() {
+    check_that_failed_calls_leak_nothing(100_000);
 }
