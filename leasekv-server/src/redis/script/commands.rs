@@ -7,7 +7,7 @@ use super::arguments::{Arguments, Text, number, text, truncated};
 use super::error::ScriptError;
 use super::format;
 use super::host::{Function, Host};
-use super::replies::{error_table, status_table, to_lua};
+use super::replies::{error_table, status_table};
 use super::sha1;
 use crate::redis::LogVersion;
 use crate::redis::errors::Error;
@@ -178,7 +178,7 @@ fn find_for(host: &Host, name: &[u8]) -> Option<&'static Spec> {
 /// Whether a script can see a command. Those in old log entries see only the commands of their time, because they may
 /// have stored the error for an unknown one.
 fn exists_for(host: &Host, spec: &Spec) -> bool {
-    !(is_newer_than_legacy(spec) && host.is_legacy())
+    !(host.is_legacy() && is_newer_than_legacy(spec))
 }
 
 /// Whether a command came after the legacy interpreter. Most commands about the server have the first log version,
@@ -198,10 +198,12 @@ fn is_newer_than_legacy(spec: &Spec) -> bool {
 
 /// Looks up the command that a script calls. Fails if the call is invalid, or not allowed for this script.
 fn allowed_command(args: &[&[u8]], is_readonly: bool, host: &Host) -> std::result::Result<&'static Spec, &'static str> {
-    let (found, version) = (find_for(host, args[0]), LogVersion::new(host.version()));
-    let spec = found.and_then(|_| look_up(args).ok());
+    let version = LogVersion::new(host.version());
+    // Only a legacy script can fail to see the command to which a subcommand belongs.
+    let spec = look_up(args).ok().filter(|_| !host.is_legacy() || find_for(host, args[0]).is_some());
     let spec = spec.filter(|spec| exists_for(host, spec) && !spec.has_too_many_words(args, version));
     let spec = spec.ok_or_else(|| {
+        let found = find_for(host, args[0]);
         let has_subcommand = args.len() > 1 && found.is_some_and(|it| it.arity == -2);
         match found {
             Some(spec) if !(has_subcommand && spec.kind == Kind::Connection) => {
@@ -258,17 +260,6 @@ pub(super) fn refused(args: &Arguments, problem: &str, raises: bool) -> Result<M
     match raises {
         true => raise(problem),
         false => error_table(args.lua, problem.as_bytes())?.into_lua_multi(args.lua),
-    }
-}
-
-/// What `redis.call` does with a command's reply if `raises` is set, and otherwise what `redis.pcall` does.
-pub(super) fn returned(args: &Arguments, host: &Host, mut reply: &[u8], raises: bool) -> Result<MultiValue> {
-    match reply.strip_prefix(b"-") {
-        Some(error) if raises => {
-            let text = error.strip_suffix(b"\r\n").unwrap_or(error);
-            Err(ScriptError::Reply(text.to_vec()).into())
-        }
-        _ => to_lua(args.lua, &mut reply, &*host.budget, LogVersion::new(host.version()))?.into_lua_multi(args.lua),
     }
 }
 

@@ -14,7 +14,7 @@
 //! | `header` | the first line of a script: `#!lua flags=…` |
 //! | `functions` | libraries of functions |
 //! | `host` | what library functions need from an interpreter |
-//! | `commands`, `replies` | the functions of `redis`, and the conversion of replies |
+//! | `commands`, `replies` | the functions of `redis`, and the tables for error and status replies |
 //! | `numbers`, `format` | the functions of `math` and `bit`, and numbers as text |
 //! | `json`, `msgpack`, `structs` | the functions of `cjson`, `cmsgpack` and `struct` |
 //! | `arguments`, `error` | the arguments and the errors of these functions |

@@ -3,10 +3,11 @@
 use mlua::{MultiValue, Result};
 
 use super::budget::{BYTES_PER_STEP, Budget};
+use super::replies::returned;
 use crate::redis::keyspace::clock::TYPES_VERSION;
 use crate::redis::reply::Reply;
 use crate::redis::script::arguments::Arguments;
-use crate::redis::script::commands::{Rules, refused, returned, words};
+use crate::redis::script::commands::{Rules, refused, words};
 use crate::redis::script::host::{Account, Host};
 use crate::redis::table::Spec;
 

@@ -15,6 +15,7 @@
 //! | `operators` | rewrites `..`, `^` and `...` as calls of the library |
 //! | `library`, `library.lua` | the functions that scripts can use |
 //! | `calls` | `redis.call` and `redis.pcall` |
+//! | `replies` | converts the replies of commands, and a script's result |
 //! | `strings`, `pattern`, `tables` | the functions of `string` and `table` |
 
 pub mod budget;
@@ -22,6 +23,7 @@ mod calls;
 mod library;
 mod operators;
 mod pattern;
+mod replies;
 mod strings;
 mod tables;
 #[cfg(test)]
@@ -32,13 +34,13 @@ use std::cell::{Cell, RefCell};
 use mlua::Value;
 
 use super::host::Host;
-use super::replies::Writer;
 use super::{Request, sha1};
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use calls::CallContext;
 pub use calls::RunCommand;
 use library::Interpreter;
+use replies::Writer;
 
 /// Calls `run` with a Lua state in which no effects of earlier scripts are visible.
 fn with_interpreter<R>(version: u32, run: impl FnOnce(&Interpreter) -> R) -> R {
