@@ -52,6 +52,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// The time for a whole attempt if the peer has connected to this member within as long. Then it is merely slow.
 const PATIENT_TIMEOUT: Duration = Duration::from_secs(3);
+/// After this many failed rounds over a peer's addresses, one round gets longer timeouts, because the peer may be far away.
+const QUICK_ROUNDS: u8 = 3;
+/// The time for TCP to connect in such a round. TCP retransmits after one second, and next after three.
+const LONG_CONNECT_TIMEOUT: Duration = Duration::from_millis(1_700);
 /// When the peer connects to this member, an unanswered attempt of this age is begun again.
 const STALE_AFTER: Duration = Duration::from_millis(300);
 /// If looking up a name takes longer, the previous result is used.
@@ -107,6 +111,8 @@ struct Link {
     takes_status_updates: bool,
     takes_checksums: bool,
     backoff: Duration,
+    /// Counts the failed rounds up to [`QUICK_ROUNDS`], and then begins again.
+    failed_rounds: u8,
     /// The last logged reason why the link cannot be opened.
     problem: String,
     /// The level at which `problem` was logged.
@@ -134,6 +140,8 @@ struct Attempt {
     since: Time,
     is_connected: bool,
     is_patient: bool,
+    /// Whether it follows the [`QUICK_ROUNDS`].
+    is_long: bool,
     /// The bytes of the response that have arrived.
     response: Vec<u8>,
 }
@@ -143,6 +151,8 @@ impl Attempt {
         self.since
             + match (self.is_patient, self.is_connected) {
                 (true, _) => PATIENT_TIMEOUT,
+                (false, true) if self.is_long => PATIENT_TIMEOUT,
+                (false, false) if self.is_long => LONG_CONNECT_TIMEOUT,
                 (false, true) => HANDSHAKE_TIMEOUT,
                 (false, false) => CONNECT_TIMEOUT,
             }
@@ -499,8 +509,13 @@ impl Links {
         let hello = Hello { cluster: self.cluster, from: self.own, to: link.to, password: &self.password };
         link.output = Output::with_idle_capacity(KEPT_BYTES);
         frames::write_opening(&hello, &peers.handshake(), link.output.buffer_mut());
-        let attempt =
-            Attempt { since: now, is_connected: false, is_patient: now < link.patient_until, response: Vec::new() };
+        let attempt = Attempt {
+            since: now,
+            is_connected: false,
+            is_patient: now < link.patient_until,
+            is_long: link.failed_rounds == QUICK_ROUNDS,
+            response: Vec::new(),
+        };
         link.state = State::Opening(stream, attempt);
         Ok(())
     }
@@ -532,6 +547,7 @@ impl Link {
             takes_status_updates: false,
             takes_checksums: false,
             backoff: MIN_BACKOFF,
+            failed_rounds: 0,
             problem: String::new(),
             problem_level: Level::Warn,
             awaited_until: Time::ZERO,
@@ -684,6 +700,7 @@ impl Link {
         peers.note_link(self.to, Contact::Open);
         peers.note_reached_address(self.to, &self.address);
         self.backoff = MIN_BACKOFF;
+        self.failed_rounds = 0;
         self.problem.clear();
         self.awaited_until = Time::ZERO;
         self.untried.clear();
@@ -737,6 +754,9 @@ impl Link {
         peers.note_link(self.to, contact);
         let mut later = self.addresses.iter().skip_while(|it| **it != self.address);
         let next = later.nth(1).filter(|_| !was_open);
+        if next.is_none() && !was_open {
+            self.failed_rounds = (self.failed_rounds + 1) % (QUICK_ROUNDS + 1);
+        }
         self.state = State::Broken(next.map_or(retry_at, |_| now));
         self.address = next.unwrap_or(&self.addresses[0]).clone();
         self.backoff = MAX_BACKOFF.min(self.backoff * 2);
