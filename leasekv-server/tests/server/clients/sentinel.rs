@@ -1,11 +1,12 @@
 //! Tests of the commands for clients that do not support Redis Cluster: `SENTINEL`, `ROLE` and `SUBSCRIBE`.
 
+use std::io::{ErrorKind, Read};
 use std::time::Duration;
 
 use rustix::process::Signal;
 
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 /// Looks up the field `name` in a `SENTINEL` reply, which is a flat list of names and values.
 fn field(state: &Value, name: &str) -> String {
@@ -33,10 +34,8 @@ fn every_member_names_the_leader_and_the_others() {
     let port = |position| cluster.address(position).port().to_string();
     for position in 0..3 {
         let mut client = cluster.client(position);
-        let address = wait_until("it has heard of the leader", || {
-            let address = client.submit(&["SENTINEL", "get-master-addr-by-name", "mymaster"]);
-            matches!(address, Value::List(_)).then_some(address)
-        });
+        wait_for_leader(&mut client);
+        let address = client.submit(&["SENTINEL", "get-master-addr-by-name", "mymaster"]);
         let expected = [Value::bulk("127.0.0.1"), Value::bulk(&port(leader))];
         assert_eq!(address, Value::List(expected.to_vec()));
 
@@ -91,8 +90,54 @@ fn every_member_names_the_leader_and_the_others() {
         let master = client.submit(&["SENTINEL", "MASTER", "mymaster"]);
         (field(&master, "flags") == "s_down,o_down,master").then_some(())
     });
-    let address = client.submit(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
-    assert!(address.text().starts_with("IDONTKNOW "), "null would mean an unknown name");
+    assert!(client.submit_line("INFO sentinel").text().contains("status=odown"));
+    wait_until("node-redis would ask the next member", || {
+        matches!(client.submit_line("SENTINEL REPLICAS mymaster"), Value::Error(_)).then_some(())
+    });
+    assert_is_sent_on(client);
+}
+
+/// Asserts that a server closes the connection when it is asked for the master's address, after all earlier replies.
+fn assert_is_sent_on(mut client: Client) {
+    let pipeline = [request(&["PING"]), request(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"])];
+    client.send(&pipeline.concat()).expect("an open connection");
+    assert_eq!(client.read().expect("a reply").text(), "PONG");
+    assert_eq!(client.read().map_err(|error| error.kind()), Err(ErrorKind::UnexpectedEof));
+}
+
+#[test]
+fn an_empty_server_sends_a_sentinel_client_on() {
+    let mut cluster = Cluster::start(3, &[]);
+    (0..3).for_each(|position| cluster.kill(position));
+    cluster.wipe(0);
+    cluster.restart(0);
+    assert_is_sent_on(cluster.client(0));
+}
+
+#[test]
+fn info_has_a_sentinel_section_only_where_a_client_must_look_for_the_leader() {
+    let cluster = Cluster::start(3, &[STANDALONE]);
+    let (address, mut client) = (cluster.address(cluster.leader()), cluster.leader_client());
+    let line = format!("master0:name=mymaster,status=ok,address={address},slaves=0,sentinels=3\r\n");
+    assert!(client.submit_line("INFO sentinel").text().contains(&line));
+    assert!(!client.submit_line("INFO all").text().contains("# Sentinel"));
+    assert_eq!(cluster.standalone_client(0).submit_line("INFO sentinel").text(), "");
+    assert_eq!(Cluster::start(1, &[]).client(0).submit_line("INFO sentinel").text(), "");
+}
+
+#[test]
+fn an_unknown_master_is_a_null_array_and_the_metadata_of_slots_is_a_map() {
+    let cluster = Cluster::start(1, &[]);
+    let raw_reply = |protocol, words: &[&str]| {
+        let (mut client, mut text) = (cluster.leader_client(), String::new());
+        client.submit(&["HELLO", protocol]);
+        client.send(&[request(words), request(&["QUIT"])].concat()).expect("an open connection");
+        client.stream().read_to_string(&mut text).expect("the replies");
+        text
+    };
+    assert_eq!(raw_reply("2", &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "other"]), "*-1\r\n+OK\r\n");
+    assert!(raw_reply("2", &["CLUSTER", "SLOTS"]).ends_with("\r\n*0\r\n+OK\r\n"));
+    assert!(raw_reply("3", &["CLUSTER", "SLOTS"]).ends_with("\r\n%0\r\n+OK\r\n"));
 }
 
 #[test]
@@ -144,8 +189,7 @@ fn a_connection_that_is_used_only_for_a_sentinel_is_told_that_it_has_one() {
 /// Waits until a member has heard of a leader.
 fn wait_for_leader(client: &mut Client) {
     wait_until("it has heard of the leader", || {
-        let address = client.submit(&["SENTINEL", "get-master-addr-by-name", "mymaster"]);
-        matches!(address, Value::List(_)).then_some(())
+        (field(&client.submit(&["SENTINEL", "MASTER", "mymaster"]), "flags") == "master").then_some(())
     });
 }
 

@@ -17,6 +17,7 @@ pub fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Sha
         Op::SentinelFailover => {
             sentinel::failover(args[2], &mut shared.node).map(|()| caller.reply(|reply| reply.ok()))
         }
+        Op::SentinelGetmasteraddrbyname if sentinel::must_close(args[2], caller.client, shared) => return true,
         Op::LeasekvMember => members::run(&mut caller, args, shared),
         Op::LeasekvDump => export::run(&mut caller, args, shared),
         Op::Wait | Op::Waitaof => wait::begin(caller.client, spec, args, shared, now),
@@ -146,7 +147,8 @@ pub(super) fn answer(
         }),
         Op::SentinelCkquorum => for_master(caller, args[2], |reply| sentinel::check_quorum(&shared.node, reply))?,
         Op::SentinelMaster => for_master(caller, args[2], |reply| sentinel::master(shared, reply))?,
-        Op::SentinelReplicas | Op::SentinelSlaves => for_master(caller, args[2], |reply| reply.array(0))?,
+        Op::SentinelReplicas => sentinel::replicas(args[2], caller, shared)?,
+        Op::SentinelSlaves => for_master(caller, args[2], |reply| reply.array(0))?,
         Op::SentinelSentinels => for_master(caller, args[2], |reply| sentinel::sentinels(shared, reply))?,
 
         Op::Commands | Op::CommandCount | Op::CommandDocs | Op::CommandGetkeys | Op::CommandInfo | Op::CommandList

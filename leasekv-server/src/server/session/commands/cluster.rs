@@ -40,7 +40,7 @@ fn shard(shared: &Shared) -> Vec<NodeInfo> {
     members
 }
 
-fn is_cut_off(shared: &Shared) -> bool {
+pub(super) fn is_cut_off(shared: &Shared) -> bool {
     shared.node.is_cut_off(shared.node.now())
 }
 
@@ -81,7 +81,7 @@ pub(super) fn slots(shared: &Shared, reply: &mut Reply<'_>) {
         reply.bulk(member.host.as_bytes());
         reply.integer(member.port.into());
         reply.bulk(member.name.as_bytes());
-        reply.array(0);
+        reply.map(0);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Write};
 
-use super::{cluster, standalone, versions};
+use super::{cluster, sentinel, standalone, versions};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::bootstrap_risk;
 use crate::server::process::machine;
@@ -43,7 +43,7 @@ impl Lines {
 
 /// Builds the reply to `INFO [section ...]`. `is_counted` says that the caller counts towards `--max-clients`.
 pub(super) fn text(args: &[&[u8]], mode: &str, is_standalone: bool, is_counted: bool, shared: &Shared) -> String {
-    let sections: [Section<'_>; 13] = [
+    let sections: [Section<'_>; 14] = [
         ("Server", &|to| server(mode, is_standalone, shared, to)),
         ("Clients", &|to| clients(is_counted, shared, to)),
         ("Memory", &|to| memory(shared, to)),
@@ -57,11 +57,14 @@ pub(super) fn text(args: &[&[u8]], mode: &str, is_standalone: bool, is_counted: 
         ("Latencystats", &|to| percentiles(shared, to)),
         ("Cluster", &|to| to.add("cluster_enabled", u8::from(!is_standalone))),
         ("Keyspace", &|to| keyspace(shared, to)),
+        ("Sentinel", &|to| sentinel::info(shared).into_iter().for_each(|(name, value)| to.add(name, value))),
     ];
     let names = |name: &str| args[1..].iter().any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
     let (wants_all, wants_default) = (names("all") || names("everything"), args.len() == 1 || names("default"));
     let mut lines = Lines(String::with_capacity(4_096));
-    for (name, write) in sections {
+    // Ray takes any server with this section for a Sentinel, and goes on to the address that it names.
+    let is_sentinel = mode == "sentinel" || mode == "cluster" && names("sentinel");
+    for (name, write) in sections.into_iter().filter(|(name, _)| *name != "Sentinel" || is_sentinel) {
         if wants_all || wants_default && !EXTRA.contains(&name) || names(name) {
             let gap = if lines.0.is_empty() { "" } else { "\r\n" };
             lines.0.extend([gap, "# ", name, "\r\n"]);

@@ -7,6 +7,7 @@
 //! `SENTINEL` does not list followers as replicas, because many client libraries would send reads to them. A follower
 //! would answer with a redirect, which only Redis Cluster clients understand.
 
+use super::caller::Caller;
 use super::cluster::{self, NodeInfo};
 use crate::member::goal::Health;
 use crate::member::peers::handshake::DiskState;
@@ -18,6 +19,8 @@ use leasekv::id::Id;
 
 /// The name by which Sentinel clients ask for the master. Redis and most clients use this name in their documentation.
 const NAME: &str = "mymaster";
+
+const NO_LEADER: Error = Error::constant("IDONTKNOW this member knows no leader now");
 
 /// Records whether a client uses its connection for a Sentinel, judging by a command about the server.
 pub(super) fn note_command(client: &mut Client, spec: &Spec) {
@@ -50,14 +53,34 @@ pub(super) fn check_name(name: &[u8]) -> Result<(), Error> {
     }
 }
 
+/// Whether `SENTINEL GET-MASTER-ADDR-BY-NAME` closes the connection without a reply, so that the client asks the next
+/// member. No reply does that for all libraries: redis-rb 4 gives up after an error, and Predis after null.
+pub(super) fn must_close(name: &[u8], client: &Client, shared: &Shared) -> bool {
+    check_name(name).is_ok() && !client.is_standalone && !shared.node.has_working_leader()
+}
+
+/// Runs `SENTINEL REPLICAS`.
+///
+/// # Errors
+///
+/// If the name is unknown, or this member is cut off. node-redis sends this together with `SENTINEL MASTER`, and asks the next
+/// member only after an error, not if the master is down.
+pub(super) fn replicas(name: &[u8], caller: &mut Caller<'_>, shared: &Shared) -> Result<(), Error> {
+    check_name(name)?;
+    if cluster::is_cut_off(shared) {
+        return Err(NO_LEADER);
+    }
+    caller.reply(|reply| reply.array(0));
+    Ok(())
+}
+
 /// Replies to `SENTINEL GET-MASTER-ADDR-BY-NAME`.
 pub(super) fn address(name: &[u8], shared: &Shared, reply: &mut Reply<'_>) {
     if check_name(name).is_err() {
-        return reply.null();
+        return reply.null_array();
     }
-    // Null would mean that the name is unknown. After an error, clients ask the next sentinel.
     if !shared.node.has_working_leader() {
-        return reply.error(&Error::constant("IDONTKNOW this member knows no leader now"));
+        return reply.error(&NO_LEADER);
     }
     let leader = &cluster::members(shared)[0];
     reply.array(2);
@@ -129,6 +152,15 @@ pub(super) fn master(shared: &Shared, reply: &mut Reply<'_>) {
         ("quorum", &majority),
     ];
     state(NAME, &members[0], flags, &more, reply);
+}
+
+/// The fields of `INFO sentinel`.
+pub(super) fn info(shared: &Shared) -> [(&'static str, String); 2] {
+    let members = cluster::members(shared);
+    let (NodeInfo { host, port, .. }, count) = (&members[0], members.len());
+    let status = if shared.node.has_working_leader() { "ok" } else { "odown" };
+    let master = format!("name={NAME},status={status},address={host}:{port},slaves=0,sentinels={count}");
+    [("sentinel_masters", "1".to_owned()), ("master0", master)]
 }
 
 /// Replies to `SENTINEL SENTINELS`: lists the other members, without learners.
