@@ -17,15 +17,18 @@ pub(super) const CALLER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The words with which a stopped server refuses commands on keys. The tools recognize it by them.
 pub(crate) const STOPPED_REPLY: &str =
     "CLUSTERDOWN this server has stopped serving, to prevent a split brain; see its log";
+/// The words in a [`Stop`] by which a single server recognizes that a listed member is no reason to stop. [`Stop::Rejected`]
+/// lacks them, because the peer that rejects a member shows that its cluster still runs.
+pub(crate) const HAS_STOPPED: &str = "has stopped serving";
 /// The part of [`Stop::ForgotPeer`] by which `status` recognizes it.
 pub(crate) const REMEMBERS_ANOTHER: &str = "remembers another directory";
 
 /// What a member knows about a split brain. None of it is stored, so each start decides anew.
 #[derive(Debug, Default)]
 pub(crate) struct Evidence {
-    /// Whether this single server still waits for the other addresses in its `--members` to answer.
+    /// Whether this single server still waits for the first answers of the other addresses in its `--members`.
     pub(crate) awaits_listed: bool,
-    /// One of those addresses, which has answered that it is a member of a cluster.
+    /// One of those addresses, at which a member of another cluster has answered.
     pub(crate) listed_member: Option<String>,
     /// A leader, and an index at which its log contradicts an entry that this member knows to be committed.
     pub(crate) divergence: Option<(Id, Index)>,
@@ -99,7 +102,7 @@ impl fmt::Display for Stop {
             ),
             Stop::Diverged { leader, index } => write!(
                 f,
-                "this member has stopped serving: its log has diverged from that of the leader, member {leader}, at the committed \
+                "this member {HAS_STOPPED}: its log has diverged from that of the leader, member {leader}, at the committed \
                  entry {index}. Probably a member was started with an older copy of its directory. Each side may have acknowledged \
                  writes that the other lacks. Stop all members, and save each side with `leasekv-server --data DIR --dump`. Then \
                  run `leasekv-server member recover` on the member whose data you keep, move the others' directories aside, and \
@@ -107,14 +110,14 @@ impl fmt::Display for Stop {
             ),
             Stop::ListsMember(address) => write!(
                 f,
-                "this server has stopped serving: it has the data of a single server, but at its start, {address} in --members belonged to a \
+                "this server {HAS_STOPPED}: it has the data of a single server, but {address} in --members belonged to a \
                  separate cluster. To keep this data: stop the other listed servers, move their directories aside, and restart \
                  all. To join that cluster instead: stop this server, move its directory aside, and start it again. \
                  Whichever server has the data that you keep: if it has stopped serving, restart it after the others"
             ),
             Stop::ForgotPeer(id) => write!(
                 f,
-                "this server has stopped serving: it has bootstrapped a new cluster, but member {id} has data, and \
+                "this server {HAS_STOPPED}: it has bootstrapped a new cluster, but member {id} has data, and \
                  {REMEMBERS_ANOTHER} for it. Check that the volume is mounted. If the old directory is lost: stop this server, move this \
                  directory aside, and start it with all voters in --members. If it was the only voter, promote its standby with \
                  `leasekv-server member recover` instead. To keep this server's new data, stop the former members"

@@ -1,40 +1,106 @@
-//! A single server that starts with other addresses in `--members` asks whether they are members of a cluster already.
-//! The event loop runs meanwhile, because they may be asking the same.
+//! A single server with other addresses in `--members` keeps asking whether another cluster is there. The event loop runs
+//! meanwhile, because the others may be asking the same.
+//!
+//! While the server holds requests at its start, any member that has not stopped serving stops it. Later, only one that
+//! serves does. So a stray server that starts stops itself, and not the one in use.
 
-use std::io;
-use std::sync::mpsc::{Receiver, TryRecvError};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
+use crate::member::peers::split_brain::Standing;
 use crate::server::config::settings::Settings;
-use crate::server::process::node::Node;
-use crate::server::tools::members::enrolling;
-use crate::server::tools::remote::ask_each;
+use crate::server::process::system::Waker;
+use crate::server::session::Shared;
+use crate::server::tools::members::enrolling::{self, OtherMember};
+use leasekv::consensus::Time;
 
-/// The time between two looks at the answers.
-pub(super) const PAUSE: Duration = Duration::from_millis(5);
+/// The pause before an address is asked again. It doubles each time.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
+/// If two servers serve, the one that was started later gets this long to stop first.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// A position in [`Inquiry::listed`], and the member that was found there.
+type Answer = (usize, Option<OtherMember>);
 
 #[derive(Debug)]
 pub(super) struct Inquiry {
-    /// The addresses that have answered that they are members.
-    members: Receiver<String>,
+    listed: Vec<Listed>,
+    answers: (SyncSender<Answer>, Receiver<Answer>),
+    waker: Arc<Waker>,
+}
+
+/// Each address is asked on its own schedule, so that one that hangs delays no other.
+#[derive(Debug)]
+struct Listed {
+    address: String,
+    /// `Time::NEVER` while a thread is asking.
+    ask_at: Time,
+    pause: Duration,
+    was_asked: bool,
+    /// Since when each answer has come from a member that serves.
+    serves_since: Option<Time>,
+}
+
+impl Listed {
+    /// Records the result of asking, and returns whether this server must stop serving.
+    fn note(&mut self, other: Option<OtherMember>, is_starting: bool, now: Time) -> bool {
+        (self.was_asked, self.ask_at) = (true, now + self.pause);
+        self.pause = MAX_PAUSE.min(self.pause * 2);
+        self.serves_since = other.filter(|it| it.is_ready).map(|_| self.serves_since.unwrap_or(now));
+        let Some(other) = other else {
+            return false;
+        };
+        let is_younger = other.uptime_seconds < now.since_epoch().as_secs();
+        is_starting || self.serves_since.is_some_and(|since| !is_younger || now.since(since) >= GRACE)
+    }
 }
 
 impl Inquiry {
-    /// Call this only once the server listens. Then, of two that start together, at least one finds the other.
-    pub(super) fn begin(settings: &Settings, run_id: [u8; 20]) -> io::Result<Inquiry> {
+    pub(super) fn new(settings: &Settings, waker: Arc<Waker>) -> Inquiry {
         let others = settings.members.iter().filter(|it| Some(*it) != settings.advertise.as_ref());
-        let members = ask_each(others, settings, move |address, settings| {
-            enrolling::is_other_member(address, settings, &run_id).then(|| address.to_owned())
-        })?;
-        Ok(Inquiry { members })
+        let listed = Vec::from_iter(others.map(|address| Listed {
+            address: address.clone(),
+            ask_at: Time::ZERO,
+            pause: MIN_PAUSE,
+            was_asked: false,
+            serves_since: None,
+        }));
+        Inquiry { answers: sync_channel(listed.len()), listed, waker }
     }
 
-    /// Passes an answer on, even a late one. Returns whether the inquiry is over.
-    pub(super) fn advance(&self, node: &mut Node) -> bool {
-        let answer = self.members.try_recv();
-        let is_over = answer != Err(TryRecvError::Empty);
-        node.peers.evidence.awaits_listed = !is_over;
-        node.peers.evidence.listed_member = answer.ok();
+    /// Passes the answers on, and asks where that is due. Returns whether the inquiry is over, because this server has
+    /// stopped serving or has got a peer.
+    ///
+    /// Call this only once the server listens. Then, of two that start together, at least one finds the other.
+    pub(super) fn advance(&mut self, shared: &mut Shared) -> bool {
+        let node = &mut shared.node;
+        let (now, is_starting, evidence) = (node.now(), node.standing == Standing::Starting, &mut node.peers.evidence);
+        for (position, other) in self.answers.1.try_iter() {
+            if self.listed[position].note(other, is_starting, now) {
+                evidence.listed_member = Some(self.listed[position].address.clone());
+            }
+        }
+        let is_over = evidence.listed_member.is_some() || !node.member.was_always_alone();
+        evidence.awaits_listed = !is_over && self.listed.iter().any(|it| !it.was_asked);
+        for (position, listed) in self.listed.iter_mut().enumerate().filter(|(_, it)| !is_over && it.ask_at <= now) {
+            let (address, settings, run_id) = (listed.address.clone(), shared.settings.clone(), shared.metrics.run_id);
+            let (answers, waker) = (self.answers.0.clone(), Arc::clone(&self.waker));
+            let ask = move || {
+                // Sending fails only if the inquiry is over.
+                if answers.send((position, enrolling::find_other_member(&address, &settings, &run_id))).is_ok() {
+                    let _ = waker.wake();
+                }
+            };
+            let thread = std::thread::Builder::new().name("inquiry".to_owned()).spawn(ask);
+            listed.ask_at = thread.map_or(now + listed.pause, |_| Time::NEVER);
+        }
         is_over
+    }
+
+    /// The time by which [`advance`](Self::advance) must be called again.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.listed.iter().map(|it| it.ask_at).min()
     }
 }

@@ -28,7 +28,7 @@
 //! | `standalone` | opens and closes the port for applications |
 //! | `ports` | `Ports` accepts connections |
 //! | `housekeeping` | `Housekeeping` runs the checks of each second |
-//! | `inquiry` | `Inquiry` asks the others in a single server's `--members` at its start |
+//! | `inquiry` | `Inquiry` keeps asking the others in a single server's `--members` |
 //! | `reloading` | `Reloads` reads files again after SIGHUP |
 //! | `shutdown` | `Shutdown` ends the server gracefully |
 //! | `turn` | `Server` consists of these parts, and calls them in each turn |

@@ -10,7 +10,7 @@ use mio::Token;
 use super::copies::Waiters;
 use super::housekeeping::{self, Housekeeping};
 use super::input::Input;
-use super::inquiry::{self, Inquiry};
+use super::inquiry::Inquiry;
 use super::output::Output;
 use super::ports::Ports;
 use super::reloading::Reloads;
@@ -97,8 +97,7 @@ impl Server {
         // another member instead of waiting.
         let mut ports = ports.listen(&settings, tls.clone())?;
         let (metrics, connections) = (Metrics::default(), Connections::starting_at(system::random()));
-        let inquiry = node.peers.evidence.awaits_listed.then(|| Inquiry::begin(&settings, metrics.run_id));
-        let inquiry = inquiry.transpose().map_err(Fatal::no_thread)?;
+        let inquiry = node.peers.evidence.awaits_listed.then(|| Inquiry::new(&settings, Arc::clone(&ports.waker)));
         let housekeeping = Housekeeping::new(node.now());
         let mut shared = Shared { settings, node, metrics, connections, is_shutdown_requested: false };
         let users_path = users.as_ref().map(|file| file.path.clone());
@@ -230,7 +229,7 @@ impl Server {
 
     /// Lets the member process the input, and its timeouts.
     fn step(&mut self) -> Result<(), Failure> {
-        self.inquiry.take_if(|inquiry| inquiry.advance(&mut self.shared.node));
+        self.inquiry.take_if(|inquiry| inquiry.advance(&mut self.shared));
         self.turn.old_leader = self.shared.node.known_leader();
         self.shared.node.step_with(|node| self.keep_alive.prepare(node))
     }
@@ -305,7 +304,7 @@ impl Server {
             lock(&self.links).deadline(),
             self.waiters.deadline,
             self.ports.retry_at,
-            self.inquiry.as_ref().map(|_| now + inquiry::PAUSE),
+            self.inquiry.as_ref().and_then(Inquiry::deadline),
         ];
         let next = deadlines.into_iter().flatten().fold(self.housekeeping.next_tick, Time::min);
         let pauses = self.reloads.pause().into_iter().chain(self.output.lingering.pause());

@@ -31,7 +31,8 @@ use crate::server::process::{frames, service};
 use crate::server::session::commands::members::{COMMAND, State, TRY_AGAIN};
 use crate::server::session::http;
 use crate::server::storage::identity;
-use crate::server::tools::members::{asking, enrolling};
+use crate::server::tools::members::asking;
+use crate::server::tools::members::enrolling::{self, Joiners};
 use leasekv::disk::real::RealFiles;
 
 /// The time between two looks at the signals and at the asking thread.
@@ -120,9 +121,10 @@ pub(super) fn wait_for_identity(settings: &Settings, signals: &EarlySignals) -> 
     if let Some(refusal) = &refusal {
         warn!("--data {}: {refusal}", settings.data.display());
     }
+    let joiners = room.joiners.clone();
     // Sending fails only if the process is about to end.
     let owner = room.wait(signals, move |own, reasons| {
-        enrolling::find_identity(own, refusal.as_deref(), |reason| drop(reasons.send(reason)))
+        enrolling::find_identity(own, refusal.as_deref(), &joiners, |reason| drop(reasons.send(reason)))
     })?;
     owner.map_or(Ok(()), |owner| asking::create_directory(files, owner))
 }
@@ -159,6 +161,7 @@ struct WaitingRoom<'s> {
     reason: String,
     /// Whether the directory's history has data. Then no other server may take this one for empty.
     has_history: bool,
+    joiners: Joiners,
     audit: Audit,
 }
 
@@ -189,6 +192,7 @@ impl WaitingRoom<'_> {
             next_token: FIRST_CONNECTION,
             reason,
             has_history: false,
+            joiners: Joiners::default(),
             audit: Audit::default(),
         })
     }
@@ -249,7 +253,8 @@ impl WaitingRoom<'_> {
         for token in events.iter().map(Event::token) {
             let visitor = self.visitors.get_mut(&token);
             if visitor.is_some_and(|it| {
-                !it.serve(self.settings, &self.reason, self.has_history, &mut self.audit).unwrap_or(false)
+                !it.serve(self.settings, &self.reason, self.has_history, &self.joiners, &mut self.audit)
+                    .unwrap_or(false)
             }) {
                 self.visitors.remove(&token);
             }
@@ -291,15 +296,22 @@ impl WaitingRoom<'_> {
 
 impl Visitor {
     /// Reads and answers all that has arrived. Returns whether the connection stays open.
-    fn serve(&mut self, settings: &Settings, reason: &str, has_history: bool, audit: &mut Audit) -> io::Result<bool> {
+    fn serve(
+        &mut self,
+        settings: &Settings,
+        reason: &str,
+        has_history: bool,
+        joiners: &Joiners,
+        audit: &mut Audit,
+    ) -> io::Result<bool> {
         let mut buffer = [0; 4_096];
         while !self.is_closing {
             match self.stream.read(&mut buffer) {
                 Ok(0) => self.is_closing = true,
                 Ok(count) => {
                     self.input.extend_from_slice(&buffer[..count]);
-                    self.is_closing =
-                        !self.answer(settings, reason, has_history, audit) || self.input.len() > MAX_INPUT_BYTES;
+                    self.is_closing = !self.answer(settings, reason, has_history, joiners, audit)
+                        || self.input.len() > MAX_INPUT_BYTES;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -311,7 +323,14 @@ impl Visitor {
     }
 
     /// Answers the complete requests. Returns whether more may follow.
-    fn answer(&mut self, settings: &Settings, reason: &str, has_history: bool, audit: &mut Audit) -> bool {
+    fn answer(
+        &mut self,
+        settings: &Settings,
+        reason: &str,
+        has_history: bool,
+        joiners: &Joiners,
+        audit: &mut Audit,
+    ) -> bool {
         if self.is_http {
             let page = |path: &str| match path {
                 "/live" => Some(("200 OK", "it lives\n".to_owned())),
@@ -327,7 +346,15 @@ impl Visitor {
         loop {
             let limits = Limits { is_authenticated: self.is_authenticated, ..Limits::default() };
             match self.parser.next(&self.input, &mut self.answered, &limits) {
+                // As at a member without a leader, this makes the client ask the next one.
+                Ok(Some(args)) if args[0].eq_ignore_ascii_case(b"SENTINEL") && self.is_authenticated => return false,
                 Ok(Some(args)) => {
+                    if let [command, b"JOIN", address, ..] = args[..]
+                        && command == COMMAND.as_bytes()
+                        && self.is_authenticated
+                    {
+                        joiners.note(address, settings);
+                    }
                     let note_failure = || audit.note_failed_login(self.from, Some("default"));
                     let reply = reply(&args, &mut self.is_authenticated, settings, reason, has_history, note_failure);
                     self.output.buffer_mut().extend_from_slice(format!("{reply}\r\n").as_bytes());

@@ -164,7 +164,7 @@ pub(super) fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
 }
 
 /// Runs `ask` for all addresses at once, each on a thread of its own. The channel ends with the last thread.
-pub(crate) fn ask_each<'a, T: Send + 'static>(
+fn ask_each<'a, T: Send + 'static>(
     addresses: impl IntoIterator<Item = &'a String>,
     settings: &Settings,
     ask: impl Fn(&str, &Settings) -> Option<T> + Copy + Send + 'static,

@@ -51,8 +51,6 @@ enum Grants {
     Never,
     /// Only if nobody answers it for a second. It stops when the partition heals.
     WhilePartitioned,
-    /// Likewise, but it stops only at its next start.
-    UntilRestart,
     /// From its start until a former peer calls.
     UntilCalled,
     /// Until an operator stops it.
@@ -63,14 +61,45 @@ enum Grants {
 const TABLE: [(Way, Options, [Grants; 3]); 8] = {
     use {Grants::*, Options::*, Way::*};
     [
-        (Members, Current, [Never, UntilRestart, Never]),
+        (Members, Current, [Never, WhilePartitioned, Never]),
         (Peers, Current, [Never, Never, Never]),
         (Grown, Current, [Never, WhilePartitioned, Never]),
         (Grown, Outdated, [UntilCalled, UntilCalled, Never]),
         (Standby, Current, [Never, WhilePartitioned, WhilePartitioned]),
         (Standby, Outdated, [UntilCalled, UntilCalled, WhilePartitioned]),
-        (Recovered, Current, [Never, UntilRestart, Never]),
+        (Recovered, Current, [Never, WhilePartitioned, Never]),
         (Recovered, Outdated, [Always, Always, Never]),
+    ]
+};
+
+/// How three single servers are restarted with one list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Restart {
+    /// Each while the other two run.
+    Rolling,
+    /// All are stopped, and each starts once the one before serves or has stopped serving.
+    InTurn,
+    Together,
+}
+
+/// When the names in that list resolve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Names {
+    AtOnce,
+    /// Only when all three servers serve.
+    Late,
+}
+
+/// Which of them goes on serving, by its turn in the order of the starts. With `None`, any one may, or none.
+const SINGLES: [(Restart, Names, Option<usize>); 6] = {
+    use {Names::*, Restart::*};
+    [
+        (Rolling, AtOnce, Some(2)),
+        (InTurn, AtOnce, Some(0)),
+        (Together, AtOnce, None),
+        (Rolling, Late, None),
+        (InTurn, Late, Some(0)),
+        (Together, Late, None),
     ]
 };
 
@@ -158,6 +187,21 @@ impl Cluster {
         wait_until("it answers", ask) == Value::ok()
     }
 
+    fn has_stopped(&self, position: usize) -> bool {
+        let ask = || Client::connect_with(self.address(position), None).ok()?.try_submit(&["GET", "first"]).ok();
+        matches!(wait_until("it answers", ask), Value::Error(text) if text.contains("has stopped serving"))
+    }
+
+    /// Waits until a server has run for this much longer. Then it has asked its listed members again.
+    fn await_uptime(&self, position: usize, seconds: u64) {
+        let uptime = || {
+            let info = self.client(position).submit(&["INFO", "server"]).text();
+            info.lines().find_map(|line| line.strip_prefix("uptime_in_seconds:")?.parse::<u64>().ok()).expect("a field")
+        };
+        let until = uptime() + seconds;
+        wait_until("the time has passed", || (uptime() >= until).then_some(()));
+    }
+
     fn await_stop(&self, position: usize) {
         wait_until("it stops serving", || match self.client(position).try_submit(&LOCK) {
             Ok(Value::Error(text)) if text.starts_with("CLUSTERDOWN this server has stopped serving") => Some(()),
@@ -211,24 +255,19 @@ fn play(way: Way, options: Options, directory: Directory, is_partitioned: bool) 
     let has_granted = cluster.grants_lock(0);
     let may_grant = match expected {
         Grants::Never => false,
-        Grants::WhilePartitioned | Grants::UntilRestart => started.elapsed() >= Duration::from_secs(1),
+        Grants::WhilePartitioned => started.elapsed() >= Duration::from_secs(1),
         Grants::UntilCalled | Grants::Always => true,
     };
     assert!(may_grant || !has_granted, "two clients hold the lock");
     assert!(has_granted || !is_partitioned || expected == Grants::Never, "a sole voter must serve without the others");
     frozen.iter().for_each(|position| cluster.signal(*position, Signal::CONT));
 
-    if matches!(expected, Grants::Always | Grants::UntilRestart) {
+    if expected == Grants::Always {
         cluster.await_tool("status", 1, "split brain: 2 separate clusters");
     }
     match expected {
         Grants::Never => assert!(!cluster.grants_lock(0), "two clients hold the lock"),
         Grants::WhilePartitioned | Grants::UntilCalled => cluster.await_stop(0),
-        Grants::UntilRestart => {
-            cluster.kill(0);
-            cluster.restart(0);
-            cluster.await_stop(0);
-        }
         Grants::Always => _ = cluster.await_tool("member verify", 1, "split brain"),
     }
     // The other two members go on, with the lock.
@@ -247,6 +286,118 @@ fn each_way_to_build_a_cluster_meets_each_mishap() {
             }
         }
     }
+}
+
+/// Plays one row of [`SINGLES`].
+#[cfg(target_os = "linux")]
+fn play_singles(restart: Restart, names: Names, order: [usize; 3]) {
+    println!("{restart:?} {names:?} {order:?}");
+    let survivor = SINGLES.iter().find(|row| (row.0, row.1) == (restart, names)).expect("a row").2;
+    let (mut cluster, stalls) = (Cluster::three_singles(), crate::stalls::Stalls::build());
+    let list = [0, 1, 2].map(|position| format!("kv{position}.test:{}", cluster.address(position).port()));
+    cluster.set_members(&[]);
+    cluster.set_shell_prelude(&stalls.prelude());
+    if names == Names::AtOnce {
+        stalls.resolve_names();
+    }
+    if restart != Restart::Rolling {
+        (0..3).for_each(|position| cluster.kill(position));
+    }
+    for position in order {
+        if restart == Restart::Rolling {
+            cluster.kill(position);
+        }
+        cluster.spawn(position, &["--insecure", "--advertise", &list[position], "--members", &list.join(",")]);
+        let is_survivor = survivor.is_some_and(|turn| order[turn] == position);
+        if restart != Restart::Together && names == Names::AtOnce && !is_survivor {
+            wait_until("it stops serving", || cluster.has_stopped(position).then_some(()));
+        } else if restart != Restart::Together {
+            assert!(!cluster.has_stopped(position));
+        }
+        if is_survivor {
+            // Servers compare their uptimes in whole seconds.
+            cluster.await_uptime(position, 3);
+        }
+    }
+    if names == Names::Late {
+        assert!((0..3).all(|position| cluster.grants_lock(position)), "a single server must serve without the others");
+        stalls.resolve_names();
+    }
+    let serving = || Vec::from_iter((0..3).filter(|position| !cluster.has_stopped(*position)));
+    wait_until("at most one serves", || (serving().len() <= 1).then_some(()));
+    if let Some(turn) = survivor {
+        cluster.await_uptime(order[turn], 3);
+        assert_eq!(serving(), [order[turn]]);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+#[ignore = "slow"]
+fn single_servers_with_one_list_start_in_every_order() {
+    for (restart, names, _) in SINGLES {
+        for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+            play_singles(restart, names, order);
+        }
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn at_most_one_single_server_serves_once_their_names_resolve() {
+    play_singles(Restart::Together, Names::Late, [0, 1, 2]);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn stray_servers_whose_names_resolve_late_do_not_stop_the_one_in_use() {
+    play_singles(Restart::InTurn, Names::Late, [1, 0, 2]);
+}
+
+#[test]
+fn servers_that_have_stopped_serving_do_not_stop_one_that_restarts_to_grow() {
+    let mut cluster = Cluster::three_singles();
+    cluster.list_running();
+    for position in 1..3 {
+        cluster.kill(position);
+        cluster.restart(position);
+        cluster.await_stop(position);
+    }
+    cluster.kill(0);
+    cluster.restart(0);
+    assert!(cluster.grants_lock(0));
+    for position in 1..3 {
+        cluster.await_stop(position);
+        cluster.kill(position);
+        cluster.wipe(position);
+        cluster.restart(position);
+    }
+    cluster.assert_works();
+    assert!(!cluster.log(0).contains("stopped serving"));
+}
+
+#[test]
+fn a_voter_and_its_standby_that_have_both_lost_their_directories_are_told_the_way_out() {
+    let mut cluster = Cluster::built(Way::Standby);
+    cluster.list_running();
+    (0..2).for_each(|position| cluster.kill(position));
+    (0..2).for_each(|position| cluster.wipe(position));
+    let [voter, standby] = [0, 1].map(|position| cluster.address(position));
+    cluster.restart(0);
+    cluster.set_members(&[voter]);
+    cluster.spawn(1, &["--learner", "--join", &voter.to_string()]);
+    cluster.await_log(0, &format!("{standby} is empty too, but has --join"));
+    cluster.await_log(0, "If it is a standby, restart this server without it in --members");
+
+    cluster.kill(0);
+    cluster.restart(0);
+    cluster.await_tool("status", 0, "learner");
+    cluster.list_running();
+    cluster.kill(0);
+    cluster.restart(0);
+    assert!(cluster.grants_lock(0));
+    cluster.await_value(1, "lock", "held");
 }
 
 #[test]
@@ -282,7 +433,7 @@ fn a_rebuilt_voter_serves_again_once_its_forgotten_standby_is_stopped() {
 
 #[test]
 fn single_servers_with_one_list_stop_serving_and_the_data_of_one_can_be_kept() {
-    let (mut cluster, probes) = (Cluster::three_singles(), free_addresses(3));
+    let (mut cluster, probes) = (Cluster::three_singles(), free_addresses(2));
     let report = cluster.await_tool("status", 1, "split brain: 3 separate clusters");
     assert!(report.contains(&format!("{} with 0 keys", cluster.address(2))) && !report.contains("no member"));
     cluster.await_tool("member verify", 1, "3 separate clusters");
@@ -294,6 +445,10 @@ fn single_servers_with_one_list_stop_serving_and_the_data_of_one_can_be_kept() {
         assert_eq!(cluster.client(position).submit(&["WAIT", "1", "0"]), Value::Integer(0));
     }
     await_readiness(&probes, 503, "To keep this data");
+    // The last one finds only servers that have stopped serving.
+    cluster.kill(2);
+    cluster.restart(2);
+    assert!(cluster.grants_lock(2));
     (0..3).for_each(|position| cluster.kill(position));
     (1..3).for_each(|position| cluster.wipe(position));
     (0..3).for_each(|position| cluster.restart(position));

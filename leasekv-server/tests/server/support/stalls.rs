@@ -1,4 +1,4 @@
-//! Makes a running server's syncs slow, or lets them or the opening of a file hang.
+//! Makes a running server's syncs slow, lets them or the opening of a file hang, or lets its names resolve late.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,8 +12,10 @@ use crate::child;
 const SOURCE: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <netdb.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <string.h>
 #include <unistd.h>
 
 static int stall(const char *name, int file) {
@@ -34,6 +36,14 @@ int open64(const char *path, int flags, ...) {
     if (access(marker, X_OK) != 0)
         while (access(marker, F_OK) == 0) usleep(10000);
     return ((int (*)(const char *, int, ...))dlsym(RTLD_NEXT, "open64"))(path, flags, mode);
+}
+
+int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **found) {
+    if (name && strstr(name, ".test")) {
+        if (access(DIRECTORY "/names", F_OK) != 0) return EAI_NONAME;
+        name = "127.0.0.1";
+    }
+    return ((__typeof__(&getaddrinfo))dlsym(RTLD_NEXT, "getaddrinfo"))(name, service, hints, found);
 }
 "#;
 
@@ -68,6 +78,12 @@ impl Stalls {
 
     pub(crate) fn release_syncs(&self) {
         fs::remove_file(self.0.path().join("hang")).expect("they hang");
+    }
+
+    /// From now on, names in the domain `test` resolve to 127.0.0.1.
+    #[allow(dead_code, reason = "only `server` uses it")]
+    pub(crate) fn resolve_names(&self) {
+        fs::write(self.0.path().join("names"), "").expect("a file");
     }
 
     /// Lets the opening of a file hang until the returned marker is removed.

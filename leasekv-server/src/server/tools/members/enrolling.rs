@@ -10,13 +10,16 @@
 //! A founder answers that it is empty until it has a log, and the first election needs all founders. So the founders
 //! need not decide at the same moment, and one that loses its directory before that election can found again.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use log::info;
 
 use super::asking::{Cluster, TIMED_OUT, TIMEOUT, explained};
+use crate::member::peers::split_brain::HAS_STOPPED;
 use crate::redis::number::hex;
 use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
@@ -24,6 +27,7 @@ use crate::server::process::node::Node;
 use crate::server::session::commands::members::{COMMAND, State};
 use crate::server::storage::identity;
 use crate::server::tools::remote::{ErrorReply, RequestError, Server};
+use crate::server::tools::resp::info_field;
 use leasekv::disk::DirectoryOwner;
 use leasekv::text::printable;
 
@@ -31,16 +35,40 @@ use leasekv::text::printable;
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long a request to the leader is retried within one round.
 const ROUND: Duration = Duration::from_secs(2);
+/// How long a server counts as waiting to join after its last request.
+const JOINER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A listed address, and the state of its server or the reason why that is unknown.
 type Answer<'a> = (&'a str, Result<State, String>);
 
+/// The listed servers that have asked to join this empty one, each with the time of its last request. With `--join`, a server
+/// does not listen until it has joined, so its requests are the only sign of it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Joiners(Arc<Mutex<BTreeMap<String, Instant>>>);
+
+impl Joiners {
+    pub(crate) fn note(&self, address: &[u8], settings: &Settings) {
+        if let Some(listed) = settings.members.iter().find(|it| it.as_bytes() == address) {
+            self.0.lock().expect("no holder panics").insert(listed.clone(), Instant::now());
+        }
+    }
+
+    fn contains(&self, address: &str) -> bool {
+        self.0.lock().expect("no holder panics").get(address).is_some_and(|at| at.elapsed() < JOINER_TIMEOUT)
+    }
+}
+
 /// Runs rounds until this server has an identity, as a founder or a learner. `report` gets the reason for each delay.
 /// With a `refusal` to found a cluster, it only joins one.
-pub(crate) fn find_identity(settings: &Settings, refusal: Option<&str>, report: impl Fn(String)) -> DirectoryOwner {
+pub(crate) fn find_identity(
+    settings: &Settings,
+    refusal: Option<&str>,
+    joiners: &Joiners,
+    report: impl Fn(String),
+) -> DirectoryOwner {
     let ticket = rand::random();
     loop {
-        match round(settings, refusal, ticket) {
+        match round(settings, refusal, joiners, ticket) {
             Ok(owner) => return owner,
             Err(reason) => report(format!("this directory is empty, and {}", printable(&reason))),
         }
@@ -48,12 +76,12 @@ pub(crate) fn find_identity(settings: &Settings, refusal: Option<&str>, report: 
     }
 }
 
-fn round(settings: &Settings, refusal: Option<&str>, ticket: u64) -> Result<DirectoryOwner, String> {
+fn round(settings: &Settings, refusal: Option<&str>, joiners: &Joiners, ticket: u64) -> Result<DirectoryOwner, String> {
     let answers = ask_others(settings);
     let members = answers.iter().filter(|(_, state)| *state == Ok(State::Member));
     let members: Vec<String> = members.map(|(address, _)| (*address).to_owned()).collect();
     if members.is_empty() {
-        let obstacles: Vec<String> = answers.iter().filter_map(|answer| obstacle(answer, settings)).collect();
+        let obstacles: Vec<String> = answers.iter().filter_map(|answer| obstacle(answer, settings, joiners)).collect();
         if let Some(refusal) = refusal {
             return Err([vec![refusal.to_owned()], obstacles].concat().join("; "));
         }
@@ -96,11 +124,26 @@ fn ask_others(settings: &Settings) -> Vec<Answer<'_>> {
     })
 }
 
-/// Whether a member answers at `address`, other than the process with this `run_id`, which may have several names.
-pub(crate) fn is_other_member(address: &str, settings: &Settings, run_id: &[u8]) -> bool {
-    Server::resolve_and_connect(address, settings, TIMEOUT).is_ok_and(|mut server| {
-        server.request(&[COMMAND, "STATE"]).is_ok_and(|text| State::parse(&text) == Some(State::Member))
-            && !server.info(&["server"]).is_ok_and(|info| info.contains(&hex(run_id)))
+/// A server that belongs to a cluster, and has not stopped serving.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OtherMember {
+    /// False, for example, while it starts or has no leader.
+    pub is_ready: bool,
+    pub uptime_seconds: u64,
+}
+
+/// Returns the member at `address`, unless it has stopped serving, or is the process with this `run_id`, which may have
+/// several names.
+pub(crate) fn find_other_member(address: &str, settings: &Settings, run_id: &[u8]) -> Option<OtherMember> {
+    let mut server = Server::resolve_and_connect(address, settings, TIMEOUT).ok()?;
+    State::parse(&server.request(&[COMMAND, "STATE"]).ok()?).filter(|it| *it == State::Member)?;
+    // A server that is starting holds commands on keys, but answers `INFO`.
+    let info = server.info(&["server", "replication"]).ok()?;
+    let field = |name| info_field(info.as_bytes(), name).unwrap_or_default();
+    let is_other = field("run_id") != hex(run_id) && !field("not_ready_reason").contains(HAS_STOPPED);
+    is_other.then(|| OtherMember {
+        is_ready: field("ready") == "1",
+        uptime_seconds: field("uptime_in_seconds").parse().unwrap_or(0),
     })
 }
 
@@ -119,8 +162,13 @@ fn ask(address: &str, settings: &Settings) -> Result<State, String> {
 }
 
 /// Why an answer does not allow this server to found a cluster.
-fn obstacle((asked, state): &Answer<'_>, settings: &Settings) -> Option<String> {
+fn obstacle((asked, state): &Answer<'_>, settings: &Settings, joiners: &Joiners) -> Option<String> {
     match state {
+        Err(_) if joiners.contains(asked) => Some(format!(
+            "{asked} is empty too, but has --join, and so waits for this server. If it is a standby, restart this server \
+             without it in --members, and list it again once it has joined. If it is to vote, restart it with this --members \
+             in place of --join"
+        )),
         Err(problem) => Some(problem.clone()),
         Ok(State::Member) => Some(format!("{asked} belongs to a cluster")),
         Ok(State::Empty { address, .. }) if address != asked => {
