@@ -184,7 +184,9 @@ impl Cluster {
     /// Asks a server for the lock as soon as it listens.
     fn grants_lock(&self, position: usize) -> bool {
         let ask = || Client::connect_with(self.address(position), None).ok()?.try_submit(&LOCK).ok();
-        wait_until("it answers", ask) == Value::ok()
+        // An empty server refuses clients until it has asked the others once, even if it lists none.
+        let is_decided = |reply: &Value| !matches!(reply, Value::Error(text) if text.ends_with("for their state"));
+        wait_until("it answers", || ask().filter(is_decided)) == Value::ok()
     }
 
     fn has_stopped(&self, position: usize) -> bool {
