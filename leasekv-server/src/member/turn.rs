@@ -163,7 +163,11 @@ impl Member {
         loop {
             let mut agenda = self.agenda();
             let Member { core, requests, forwarding: Forwarding { inbox, .. }, proposer, space, reads, .. } = self;
-            agenda.may_try &= !(has_applied && inbox.is_slow_turn(!requests.gathered().is_empty()));
+            let is_slow = inbox.is_slow_turn(!requests.gathered().is_empty());
+            agenda.may_try &= !(has_applied && is_slow);
+            // Earlier requests must get their replies before slow ones run. And this turn's entries must leave first,
+            // because any trial may turn out to be slow.
+            agenda.redo_at.take_if(|_| is_slow || core.last_index() > last);
             match proposer.next_step(agenda, core, requests, inbox, space) {
                 Step::AppendPart => requests.propose_part(|it| core.propose(it)),
                 Step::Append if proposer.append(agenda, core, requests, inbox, space, clock) => reads.note_entry(),
@@ -184,18 +188,22 @@ impl Member {
 
     fn agenda(&self) -> Agenda {
         let core = &self.core;
+        let next_entry_at = self.configurator.next_entry_at(core);
         Agenda {
             upgrade: self.format.upgrade(core),
             must_inform_successor: self.succession.must_inform_successor(core),
             must_renew: self.reads.must_renew(core) || self.freshness.must_renew(&core.consensus),
             may_read: self.reads.may_run(core),
             may_try: self.clients.replies.bytes() < core.options.max_gathered_bytes,
-            next_entry_at: self.configurator.next_entry_at(core),
+            next_entry_at,
+            // If commits are quick, waiting for them costs less than repeating entries.
+            redo_at: next_entry_at.map(|_| self.proposer.rests_until),
         }
     }
 
     fn assert_invariants(&self) {
         assert!(self.core.applied() <= self.commit_index());
+        assert!(!self.keyspace().has_savepoint(), "between turns, the keys hold only committed data");
         let Member { core: Core { leadership, .. }, requests, .. } = self;
         assert!(!requests.has_proposed() || leadership.term().is_some(), "only a leader's requests are in the log");
         let is_known = matches!(leadership, Leadership::Leading(_) | Leadership::Following(_));

@@ -46,6 +46,12 @@ pub(crate) struct Core {
     pub disk: DiskState,
     /// Whether reads ignore the lease. A new leader still waits out its predecessor's, which may have used it.
     pub has_quorum_reads: bool,
+    /// The tried entries in flight, each with the snapshot at the end of its trial.
+    #[cfg(test)]
+    tried_states: Vec<(LogId, Vec<u8>)>,
+    /// How many trials have run on top of entries in flight.
+    #[cfg(test)]
+    pub stacked_trials: u64,
 }
 
 impl Core {
@@ -65,6 +71,10 @@ impl Core {
             options,
             disk: DiskState::Works,
             has_quorum_reads: false,
+            #[cfg(test)]
+            tried_states: Vec::new(),
+            #[cfg(test)]
+            stacked_trials: 0,
         }
     }
 
@@ -172,7 +182,20 @@ impl Core {
             self.log_time.note_applied(&self.consensus, id, self.store.keyspace.clock());
         }
         self.store.applied = id.index;
+        #[cfg(test)]
+        for (entry, state) in self.tried_states.extract_if(.., |(entry, _)| entry.index <= id.index) {
+            let is_same = || Some(state) == self.store.keyspace.small_snapshot();
+            assert!(entry != id || is_same(), "applying {id} does not give the state of its trial");
+        }
         batch.map_or(0, |batch| batch.requests.len())
+    }
+
+    /// Makes [`apply`](Self::apply) check that the entry which is proposed next gives `state`.
+    #[cfg(test)]
+    pub(crate) fn expect_state(&mut self, state: Option<Vec<u8>>) {
+        let entry = LogId { term: self.consensus.term(), index: self.last_index().next() };
+        self.stacked_trials += u64::from(!self.has_applied_all());
+        allocation_counter::opt_out(|| self.tried_states.extend(state.map(|state| (entry, state))));
     }
 
     pub(crate) fn update_log_time(&mut self, wall_ms: u64) {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::space::Space;
-use super::trying::try_group;
+use super::trying::{can_redo_unapplied, try_group};
 use crate::member::clients::{Group, Load, Requests};
 use crate::member::forwarding::Inbox;
 use crate::member::log::batch::Record;
@@ -22,6 +22,9 @@ const TIMESTAMP_INTERVAL_MS: u64 = 1_000;
 const OLD_ENTRY_MS: u64 = 200;
 /// How many small entries may be in flight in place of a full one.
 const SMALL_PER_FULL: usize = 4;
+/// After a trial, the next one waits for the entries in flight for this many times the trial's duration. So repeating
+/// those entries takes only a part of a busy leader's time, and a slow command is rarely repeated.
+const REST_PER_WORK: u32 = 2;
 
 /// What the member's other components have to say about the next entry.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +40,8 @@ pub(crate) struct Agenda {
     pub may_try: bool,
     /// From when an entry need not wait for those in flight.
     pub next_entry_at: Option<Time>,
+    /// From when a trial may run on top of the entries in flight; `None` if it must wait for them.
+    pub redo_at: Option<Time>,
 }
 
 impl Agenda {
@@ -57,6 +62,11 @@ impl Agenda {
         in_flight < core.options.max_in_flight || (is_due || is_full) && has_room_after(in_flight, core, requests)
     }
 
+    fn may_try_now(self, core: &Core) -> bool {
+        let may_redo = || self.redo_at.is_some_and(|at| at <= core.now()) && can_redo_unapplied(core);
+        self.may_try && (core.has_applied_all() || may_redo())
+    }
+
     /// Whether an idle leader has a reason to append an entry. One reason is to free the parts of an outcome that an
     /// earlier leader has left unfinished.
     fn needs_empty_entry(self, core: &Core) -> bool {
@@ -72,7 +82,8 @@ impl Agenda {
 
     /// The time at which queued requests get their entry, if that lies ahead.
     pub(crate) fn next_entry_wakeup(self, core: &Core, requests: &Requests, inbox: &Inbox) -> Option<Time> {
-        self.next_entry_at.filter(|at| *at > core.now() && core.is_leading() && has_queued(requests, inbox))
+        let next = [self.next_entry_at, self.redo_at].into_iter().flatten().filter(|at| *at > core.now()).min();
+        next.filter(|_| core.is_leading() && has_queued(requests, inbox))
     }
 
     /// The time at which this leader must wake up and create an entry to expire keys. `None` if no key has a TTL, this
@@ -108,6 +119,8 @@ pub(crate) struct Proposer {
     checkpoint_wanted: Option<u64>,
     /// Whether a link has opened since the last turn, or the leadership has changed.
     may_send_old_entries: bool,
+    /// The end of the [rest](REST_PER_WORK) after the last trial.
+    pub rests_until: Time,
 }
 
 impl Proposer {
@@ -191,12 +204,13 @@ impl Proposer {
             inbox.pack(parcels, &mut group.writes);
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             VecDeque::from([core.log_time.stamp(now, version, checkpoint, &group.writes)])
-        } else if core.has_applied_all() && agenda.may_try {
+        } else if agenda.may_try_now(core) {
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             let first = core.log_time.stamp(now, version, checkpoint, &[]);
             let entries = try_group(&mut group, parcels, &first, core, requests, inbox, space);
             core.set_clock(clock());
             core.progress.note(core.now());
+            self.rests_until = core.now() + REST_PER_WORK * core.now().since(now);
             entries
         } else {
             requests.put_back(group);

@@ -3,18 +3,34 @@
 use std::collections::VecDeque;
 
 use super::space::Space;
+use crate::budget::Budget;
 use crate::member::clients::tracking::Tried;
 use crate::member::clients::{Group, Requests, TriedReplies};
 use crate::member::forwarding::Inbox;
 use crate::member::log::{Batch, Core};
 use crate::member::options::WORK_PER_TURN;
 use crate::redis::Reply;
+use crate::redis::keyspace::can_redo;
+
+/// The most bytes of entries in flight that a trial runs before its own requests.
+const MAX_REDONE_BYTES: Budget = Budget { usual: 64 << 10, least: 1 << 10 };
+
+/// Whether a trial can run on top of the entries that are not applied. They must be short, whole, of this leader's term,
+/// and in the present format.
+pub(super) fn can_redo_unapplied(core: &Core) -> bool {
+    let entries = || core.consensus.log().entries_from(core.applied().next());
+    let is_plain = |batch: &Batch| batch.part().is_none() && batch.version().is_none() && can_redo(batch.writes());
+    let batches = || entries().filter_map(|entry| entry.command());
+    entries().all(|entry| Some(entry.term) == core.leadership.term() && entry.command().is_some())
+        && batches().map(|batch| batch.requests.len()).sum::<usize>() <= MAX_REDONE_BYTES.get()
+        && batches().all(is_plain)
+}
 
 /// Tries the requests of `group` until one entry has had enough work. The others go back to the front of the queue.
 /// Then does the same with the next `parcels` in the inbox.
 /// Returns the entries with the outcome. `first` is an entry without requests, which has their time.
 ///
-/// All earlier entries must be applied.
+/// All earlier entries must be applied, unless [`can_redo_unapplied`].
 pub(super) fn try_group(
     group: &mut Group,
     parcels: usize,
@@ -24,16 +40,22 @@ pub(super) fn try_group(
     inbox: &mut Inbox,
     space: &Space,
 ) -> VecDeque<Batch> {
-    let disk_room = space.disk_room(core.keyspace());
+    let unapplied = core.consensus.log().entries_from(core.applied().next());
     let keyspace = &mut core.store.keyspace;
-    let (mut clock, key_bytes, memory) = (keyspace.clock(), keyspace.key_bytes(), keyspace.used_memory());
+    let mut clock = keyspace.clock();
+    let earlier = Vec::from_iter(unapplied.into_iter().filter_map(|entry| entry.command()).map(|batch| {
+        batch.update_clock(&mut clock);
+        (clock, batch.writes())
+    }));
     first.update_clock(&mut clock);
     let stopwatch = keyspace.limits().stopwatch.clone();
     let (started, options) = (stopwatch.read(), &core.options);
     let (mut tried, mut count, mut growth) = (TriedReplies::default(), 0, 0);
-    let parts = keyspace.trial(clock, options.entry_bytes, |trial| {
-        trial.lacks_disk = space.lacks_disk;
-        trial.disk_room = disk_room;
+    #[cfg(test)]
+    let mut state = None;
+    let parts = keyspace.trial_after(&earlier, clock, options.entry_bytes, |trial| {
+        let (key_bytes, memory) = (trial.keyspace().key_bytes(), trial.keyspace().used_memory());
+        (trial.lacks_disk, trial.disk_room) = (space.lacks_disk, space.disk_room(trial.keyspace()));
         for (request, args) in group.each(&group.writes) {
             let start = request.interest.is_any().then(|| trial.outcome_bytes());
             request.interest.needs_calls().then(|| trial.keyspace().record_calls());
@@ -67,7 +89,11 @@ pub(super) fn try_group(
         // The growth counts against both the disk and the memory.
         let after = trial.keyspace();
         growth = after.key_bytes().saturating_sub(key_bytes).max(after.used_memory().saturating_sub(memory));
+        #[cfg(test)]
+        (state = after.small_snapshot());
     });
+    #[cfg(test)]
+    core.expect_state(state.filter(|_| parts.len() == 1 && !core.keyspace().has_parts()));
     requests.put_back(group.split_off(count));
     tried.replies.shrink();
     (group.tried, group.growth) = (Some(tried), growth);

@@ -7,6 +7,7 @@
 //! | `functions` | loads, lists and deletes libraries of functions |
 //! | `old_scripts` | runs scripts as log versions up to 4 do |
 //! | [`trial`] | runs requests before they are logged, and undoes them |
+//! | `savepoint` | undoes changes, and runs the entries in flight under a trial |
 //! | [`outcome`] | the writes of a trial, in parts for the log |
 //! | [`waiting`] | the keys and timeouts of blocking requests |
 //! | `sizes` | estimates of the length of values and replies, and statistics |
@@ -21,6 +22,7 @@ mod functions;
 mod old_scripts;
 pub mod outcome;
 pub(super) mod prefetch;
+pub(super) mod savepoint;
 mod scripts;
 pub(super) mod sizes;
 mod transactions;

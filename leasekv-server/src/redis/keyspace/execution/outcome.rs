@@ -48,6 +48,10 @@ impl OutcomeWriter {
         self.parts[full].truncate(len - full * self.part_bytes);
     }
 
+    pub(super) fn to_vec(&self) -> Vec<u8> {
+        self.parts.concat()
+    }
+
     pub(super) fn into_parts(self) -> Vec<Vec<u8>> {
         self.parts
     }

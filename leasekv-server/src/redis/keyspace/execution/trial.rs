@@ -6,11 +6,15 @@
 //!
 //! Applying the outcome must give the state that the trial had. So every write passes through `Trial::log`, failed
 //! ones too: random choices depend on the number of earlier writes in the entry.
+//!
+//! A trial need not wait for the entries in flight. It runs them first, and undoes them with its own changes. Its
+//! replies leave only when its own entry is applied, so no client sees what may not commit.
 
 use std::sync::Arc;
 
 use super::dispatch::run_or_reply_error;
 use super::outcome::{OutcomeWriter, PART_BYTES};
+use super::savepoint::Savepoint;
 use super::scripts::{Host, Program, run_program};
 use super::transactions;
 use crate::redis::channels::ChannelKind;
@@ -21,9 +25,7 @@ use crate::redis::keyspace::commands::expiry::FarExpiry;
 use crate::redis::keyspace::commands::streams::entries::ExactTrim;
 use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
 use crate::redis::keyspace::storage::clock::Clock;
-use crate::redis::keyspace::storage::events::Setting;
-use crate::redis::keyspace::storage::known_scripts::{KnownScripts, Origin};
-use crate::redis::keyspace::storage::libraries::Libraries;
+use crate::redis::keyspace::storage::known_scripts::Origin;
 use crate::redis::keyspace::storage::tokens;
 use crate::redis::marks::{Mark, Ticket};
 use crate::redis::op::Op;
@@ -37,68 +39,35 @@ use crate::redis::table::{Kind, Spec, look_up};
 /// The memory that a request which moves data may add although memory is full. A job that leaves its queue needs a new
 /// key, or a few fields.
 const MOVING_BYTES: usize = 1 << 10;
+/// The largest buffer for a forwarded request's reply that is kept for the next one.
+const MAX_SPARE_BYTES: usize = 16 << 10;
 
-/// What is needed to undo changes, besides the journals of the databases.
-#[derive(Debug)]
-struct Savepoint {
-    clock: Clock,
-    event_setting: Setting,
-    writes_in_entry: u64,
-    tokens: usize,
-    scripts: KnownScripts,
-    libraries: Libraries,
-    #[cfg(test)]
-    snapshot: Option<Vec<u8>>,
-}
+/// A log entry that is not applied yet: the clock that it sets, and its writes.
+pub(crate) type InFlight<'w> = (Clock, &'w [u8]);
 
 impl Keyspace {
-    fn save(&mut self) -> Savepoint {
-        self.replicated.databases.begin_journal();
-        Savepoint {
-            clock: self.clock(),
-            event_setting: self.event_setting(),
-            writes_in_entry: self.writes_in_entry,
-            tokens: self.replicated.tokens.all().len(),
-            scripts: self.replicated.scripts.clone(),
-            libraries: self.replicated.libraries.clone(),
-            #[cfg(test)]
-            snapshot: (self.bytes() < 128 << 10).then(|| self.first_chunk()),
-        }
-    }
-
-    /// Undoes all changes since `savepoint`, which must be the latest one.
-    fn restore(&mut self, savepoint: Savepoint) {
-        self.replicated.databases.undo_journal();
-        for items in self.replicated.databases.all_mut() {
-            (items.clock, items.event_setting) = (savepoint.clock, savepoint.event_setting);
-            items.activity.changed.clear();
-        }
-        self.writes_in_entry = savepoint.writes_in_entry;
-        self.replicated.tokens.truncate(savepoint.tokens);
-        self.replicated.scripts = savepoint.scripts;
-        self.replicated.libraries = savepoint.libraries;
-        #[cfg(test)]
-        assert!(savepoint.snapshot.is_none_or(|it| it == self.first_chunk()), "an undone trial changes the snapshot");
-    }
-
-    /// The whole snapshot of a small keyspace. Tests compare it after every undoing.
-    #[cfg(test)]
-    fn first_chunk(&self) -> Vec<u8> {
-        let mut chunk = Vec::new();
-        // Other tests count the server's allocations, and these are not its own.
-        allocation_counter::opt_out(|| chunk = self.freeze().encode_chunk(0, 1 << 20).0);
-        chunk
-    }
-
     /// Lets `run` try requests as a log entry that sets `clock` would run them. Returns the parts of their outcome, of
     /// `part_bytes` each. Afterwards, the keyspace is as it was before.
     pub fn trial(&mut self, clock: Clock, part_bytes: usize, run: impl FnOnce(&mut Trial<'_>)) -> Vec<Vec<u8>> {
-        let savepoint = self.save();
+        self.trial_after(&[], clock, part_bytes, run)
+    }
+
+    /// Like [`trial`](Self::trial), on top of the `earlier` entries, which are undone with it.
+    pub(crate) fn trial_after(
+        &mut self,
+        earlier: &[InFlight<'_>],
+        clock: Clock,
+        part_bytes: usize,
+        run: impl FnOnce(&mut Trial<'_>),
+    ) -> Vec<Vec<u8>> {
+        let committed = self.save();
+        earlier.iter().for_each(|(clock, writes)| self.redo(*clock, writes));
         self.set_clock(clock);
         let mut trial = Trial::new(self, part_bytes);
+        trial.base = Some(Base { committed: &committed, earlier, clock });
         run(&mut trial);
         let parts = trial.outcome.into_parts();
-        self.restore(savepoint);
+        self.restore(committed);
         parts
     }
 
@@ -131,10 +100,21 @@ struct Usage {
     structure_bytes: usize,
 }
 
+/// What a trial has started from. With it, a request can be undone without a savepoint of its own, which would copy a hot
+/// collection for each request.
+#[derive(Debug)]
+struct Base<'k> {
+    committed: &'k Savepoint,
+    earlier: &'k [InFlight<'k>],
+    clock: Clock,
+}
+
 /// A running trial. See the module's documentation.
 #[derive(Debug)]
 pub struct Trial<'k> {
     keyspace: &'k mut Keyspace,
+    /// `None` if each request that may reach a limit gets a savepoint.
+    base: Option<Base<'k>>,
     outcome: OutcomeWriter,
     usage: Usage,
     /// Whether to refuse requests that need disk space.
@@ -147,6 +127,7 @@ pub struct Trial<'k> {
     logs_reply: bool,
     /// Who has sent the present request.
     requester: Option<Arc<Requester>>,
+    spare_reply: Vec<u8>,
 }
 
 impl Trial<'_> {
@@ -154,11 +135,13 @@ impl Trial<'_> {
         Trial {
             bytes_at_start: keyspace.bytes(),
             keyspace,
+            base: None,
             outcome: OutcomeWriter::new(part_bytes),
             usage: Usage::default(),
             lacks_disk: false,
             logs_reply: false,
             requester: None,
+            spare_reply: Vec::new(),
             disk_room: DiskRoom::UNLIMITED,
         }
     }
@@ -196,7 +179,7 @@ impl Trial<'_> {
         let is_rewritten = spec.is_costly(args) || matches!(spec.op, Op::Exec | Op::Once);
         let start = self.outcome.len();
         self.mark(Mark::Place(ticket, u64::from(!is_rewritten)));
-        let (marked, mut reply) = (self.outcome.len(), Vec::new());
+        let (marked, mut reply) = (self.outcome.len(), std::mem::take(&mut self.spare_reply));
         self.logs_reply = is_rewritten;
         self.request_as(requester, spec, args, &mut Reply::new(protocol, &mut reply));
         self.logs_reply = false;
@@ -206,6 +189,10 @@ impl Trial<'_> {
         }
         if is_rewritten || has_no_effect {
             self.mark(Mark::Reply(ticket, &reply));
+        }
+        if reply.capacity() <= MAX_SPARE_BYTES {
+            reply.clear();
+            self.spare_reply = reply;
         }
     }
 
@@ -245,16 +232,23 @@ impl Trial<'_> {
             outcome_before: self.outcome.len(),
             ..Usage::default()
         };
-        let (savepoint, start) = (self.keyspace.save(), reply.position());
+        let needs_savepoint = self.base.is_none() || is_full || self.lacks_disk;
+        let (savepoint, start) = (needs_savepoint.then(|| self.keyspace.save()), reply.position());
         reply.guard = Some(Guard::new(&self.keyspace.local.limits));
         self.run(spec, args, reply);
         let guard = reply.guard.take().expect("the guard was set above");
         let reply_bytes = if self.logs_reply { reply.position() - start } else { 0 };
         let Some(limit) = guard.reached().or_else(|| self.lacking_space(reply_bytes)) else {
-            return self.keyspace.replicated.databases.keep_journal();
+            if savepoint.is_some() {
+                self.keyspace.replicated.databases.keep_journal();
+            }
+            return;
         };
-        self.keyspace.restore(savepoint);
         self.outcome.truncate(self.usage.outcome_before);
+        match savepoint {
+            Some(savepoint) => self.keyspace.restore(savepoint),
+            None => self.start_again(),
+        }
         // A transaction ends its watches, whatever its result.
         if let (Op::Exec, [_, _, watches]) = (spec.op, split_prefix(args).1) {
             self.log_quietly(spec, &[b"exec", b"", watches]);
@@ -265,6 +259,14 @@ impl Trial<'_> {
             Limit::Disk if !is_costly => Error::DISK_FULL,
             _ => guard.limits().error(limit),
         });
+    }
+
+    /// Undoes all changes, and repeats those in the outcome. Later requests get savepoints, so a trial does this only once.
+    fn start_again(&mut self) {
+        let Base { committed, earlier, clock } = self.base.take().expect("the request had no savepoint");
+        self.keyspace.return_to(committed);
+        earlier.iter().for_each(|(clock, writes)| self.keyspace.redo(*clock, writes));
+        self.keyspace.redo(clock, &self.outcome.to_vec());
     }
 
     /// The disk space that is left once the outcome has `logged` bytes, and the keyspace has a size of `bytes`.
