@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use super::clients::{Clients, Group};
 use super::forwarding::Origin;
 use super::log::{Audience, Words, run_each};
-use crate::redis::{Keyspace, Kind, Spec};
+use crate::redis::marks::Mark;
+use crate::redis::{Keyspace, Spec};
 
 /// This member's clients, while one entry is applied.
 pub(super) struct Answering<'m> {
@@ -20,6 +21,8 @@ pub(super) struct Answering<'m> {
     pub now_ms: u64,
     /// Whether this member has caught up with a leader since its start.
     pub has_caught_up: bool,
+    /// Whether the marks so far show that the next write is a request by itself, and no part of a transaction or a script.
+    pub is_between_requests: bool,
 }
 
 impl Audience for Answering<'_> {
@@ -34,7 +37,7 @@ impl Audience for Answering<'_> {
         let Some(group) = self.group.as_ref().filter(|group| group.tried.is_none()) else {
             return 0;
         };
-        let mut requests = group.each(writes);
+        let mut requests = group.each(&writes[group.logged.start..]);
         let next = |words: &mut Words<'r>| {
             let (request, args) = requests.next()?;
             words.extend_from_slice(&args);
@@ -49,17 +52,25 @@ impl Audience for Answering<'_> {
             if self.clients.must_pause(request, args) && last_writes.get(&request.connection) < Some(&number) {
                 return self.clients.paused.push((*request).clone(), args);
             }
-            self.clients.run(request, args, keyspace, |keyspace, reply| match spec.kind {
-                Kind::Write => keyspace.write(spec, args, reply),
-                Kind::Read | Kind::Connection => request.read(args, keyspace, self.now_ms, reply),
+            self.clients.run(request, args, &mut *keyspace, |keyspace, reply| match request.is_write() {
+                true => keyspace.write(spec, args, reply),
+                false => request.read(args, keyspace, self.now_ms, reply),
             });
+            self.clients.serve_readers(keyspace);
         });
-        group.logged_bytes
+        group.logged.end
     }
 
     #[inline]
     fn intercept(&mut self, keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]]) -> bool {
         self.clients.tracking.before_write(args, keyspace);
+        let mark = Mark::decode(spec, args);
+        if self.is_between_requests || matches!(mark, Some(Mark::Place(..))) {
+            self.clients.serve_readers(keyspace);
+        }
+        if let Some(mark) = mark {
+            self.is_between_requests = !matches!(mark, Mark::Place(_, 0));
+        }
         self.origin.intercept(keyspace, spec, args, self.clients)
     }
 

@@ -1,17 +1,19 @@
 //! Takes the clients' requests, sends each on its way, and gives out the replies.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ::log::debug;
 
 use super::clients::tracking::Mode;
 use super::clients::{
-    ConnectionId, Delivery, Interest, Outgoing, Packed, REPLY_BYTES_PER_TURN, Request, Route, Submitted, Viewers,
-    may_wait,
+    ConnectionId, Delivery, Interest, NOBODY, Outgoing, Packed, Port, REPLY_BYTES_PER_TURN, Request, Route, Submitted,
+    Viewers, may_wait,
 };
 use super::log::{Leadership, is_confirmed};
 use super::state::Member;
 use crate::redis::keyspace::observing::Calls;
+use crate::redis::keyspace::waiting::empty_poll;
 use crate::redis::op::Op;
 use crate::redis::rights::Requester;
 use crate::redis::{Error, unpack};
@@ -62,17 +64,44 @@ impl Member {
             !is_restricted || self.core.version().has_rights(),
             "an earlier release could lead, and ignore the rights"
         );
-        let request = Submitted::new(request, interest, requester);
+        let mut request = Submitted::new(request, interest, requester);
         // Check who leads before serving the request. A write on the leader can skip the check: the write is only
         // queued here, and the turn checks before appending it to the log.
-        if !(request.is_write() && self.core.is_leading()) {
+        if !(request.is_write() && self.core.is_leading()) || request.spec.may_block() {
             self.core.set_clock(request.arrived_at);
             self.update_leadership();
         }
         if may_wait(request.spec, args) {
             self.clients.blocked.assign_position(&request, self.core.applied());
+            self.admit_pop(&mut request, args);
         }
         self.dispatch(request, args, true);
+    }
+
+    /// Decides whether a new blocking pop [only looks](Submitted::only_looks).
+    fn admit_pop(&mut self, request: &mut Submitted, args: &[&[u8]]) {
+        let (keyspace, version) = (self.core.keyspace(), self.core.version());
+        let Some(wait) = keyspace.blocking_pop(request.spec, args).filter(|_| version.has_trials()) else {
+            return;
+        };
+        let is_pipelined = self.clients.has_waiting(request.connection);
+        // A late member does not wake it, and it must not time out beside elements that it has seen.
+        if !self.clients.blocked.admit(request, args, wait, is_pipelined, keyspace) || self.defers_pops() {
+            return;
+        }
+        let (route, _) = self.clients.route(request, version);
+        (request.only_looks, request.is_readonly) = (true, false);
+        if let Some(poll) = empty_poll(request.spec, args) {
+            let connection = if route == Route::Forwarded { NOBODY } else { ConnectionId(0) };
+            let Submitted { protocol, spec, arrived_at, .. } = *request;
+            self.submit(Request { connection, protocol, is_readonly: false, spec, arrived_at }, &poll);
+        }
+    }
+
+    /// Records that the read which was just submitted had waited for `delay` in its socket.
+    pub(crate) fn note_read_late(&mut self, connection: ConnectionId, delay: Duration) {
+        let now_ms = self.core.log_time.us_at(self.core.now()) / 1_000;
+        self.forwarding.origin.note_read_late(connection, delay, now_ms);
     }
 
     /// Dispatches a request that has waited.
@@ -111,7 +140,7 @@ impl Member {
     /// A read must see every write that was acknowledged before it arrived. So it runs at once only if:
     /// 1. no earlier request of its connection is waiting;
     /// 2. the lease, or a round sent since its arrival, confirms that this member leads;
-    /// 3. all committed entries are applied, no pop from its keys is pending, and the turn has time left;
+    /// 3. all committed entries are applied, and the turn has time left;
     /// 4. its result does not depend on the time since the last entry, as that of an expired key does.
     ///
     /// Otherwise it waits, or goes to the leader. Only a `READONLY` connection may read a follower's older keys.
@@ -132,7 +161,7 @@ impl Member {
         } else if !is_confirmed(request.arrived_at, core) || is_new && core.is_behind() {
             // A new read also waits until this turn has applied what is committed. If that is not all, it joins an entry.
             Way::AwaitRound
-        } else if !self.reads.may_run(core) || self.awaits_pop(route, request, args) {
+        } else if !self.reads.may_run(core) {
             Way::JoinEntry { needs_later_time: false }
         } else if core.keyspace().read_needs_entry(request.spec, args, core.log_ms()) {
             Way::JoinEntry { needs_later_time: true }
@@ -152,20 +181,6 @@ impl Member {
             }
             Leadership::Following(leader) => Way::Redirect(leader),
             Leadership::Doubting(_) | Leadership::Leaderless => Way::Hold,
-        }
-    }
-
-    /// Whether `read` must wait for a pending pop from one of its keys. When a push wakes a blocked client such as a
-    /// `BLPOP`, Redis runs the pop at once. So no read may see the state between the push and the pop.
-    fn awaits_pop(&self, route: Route, read: &Submitted, args: &[&[u8]]) -> bool {
-        let (keyspace, popping) = (self.keyspace(), &self.clients.blocked.popping);
-        match route {
-            Route::Forwarded => self.forwarding.origin.awaits_pop(read, args, keyspace),
-            Route::Direct => {
-                !popping.is_empty()
-                    && self.requests.waiting_for_log() > 0
-                    && keyspace.key_ids(read.spec, args).any(|key| popping.contains_key(&key))
-            }
         }
     }
 
@@ -236,13 +251,8 @@ impl Member {
     pub(super) fn wake(&mut self, blocked: Vec<Packed>) {
         for (request, args) in blocked {
             let (args, _) = unpack(&args).expect("this process packed the request");
-            if request.is_write() {
-                let next = self.core.last_index().next();
-                let keys = self.core.keyspace().key_ids(request.spec, &args);
-                match self.clients.route(&request, self.core.version()).0 {
-                    Route::Forwarded => self.forwarding.origin.note_popping(keys),
-                    Route::Direct => self.clients.blocked.popping.extend(keys.map(|key| (key, next))),
-                }
+            if request.is_write() && self.clients.route(&request, self.core.version()).0 == Route::Forwarded {
+                self.forwarding.origin.note_popping(self.core.keyspace().key_ids(request.spec, &args));
             }
             self.serve(Submitted { arrived_at: self.core.now(), ..request }, &args);
         }
@@ -264,6 +274,9 @@ impl Member {
             return;
         }
         self.proposer.note_leadership_changed();
+        if before.term() != leadership.term() {
+            self.clients.close_served(|_, port| port == Port::Listen);
+        }
         let again = self.requests.take_all(before.term() != leadership.term(), &mut self.clients);
         if !again.is_empty() {
             debug!("requests to process again: {}; the leadership is now {leadership:?}", again.len());

@@ -7,7 +7,7 @@ use super::clients::Clients;
 use super::forwarding::Forwarding;
 use super::log::{Core, Leadership};
 use super::options::{APPLIED_AT_ONCE, WORK_PER_TURN};
-use super::proposing::{Agenda, Step};
+use super::proposing::{Agenda, Sources, Step};
 use super::state::Member;
 use crate::redis::RequestLimits;
 use leasekv::consensus::Time;
@@ -123,7 +123,10 @@ impl Member {
             // A leader's own entries are new, also before the turn of its first commit has ended.
             let has_caught_up = has_caught_up || core.leadership.term() == Some(entry.term);
             let (group, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
-            bytes += core.apply(&mut Answering { clients, origin, group, now_ms, has_caught_up }, observer);
+            origin.fix_stream_starts(core);
+            let mut answering = Answering { clients, origin, group, now_ms, has_caught_up, is_between_requests: false };
+            bytes += core.apply(&mut answering, observer);
+            clients.settle_served(entry, core.keyspace());
             if core.version() != version {
                 format.log_switch(entry, core.version());
             }
@@ -151,6 +154,10 @@ impl Member {
         progress.note(consensus.follower_busy_at());
         progress.note_turn(consensus.now(), is_awaited);
         self.clients.time_out_blocked(consensus.now());
+        let is_late = |tried_at| progress.timeout_at(tried_at, options.commit_timeout) <= consensus.now();
+        if self.clients.served.first_tried().is_some_and(is_late) {
+            self.clients.close_served(|request, _| is_late(request.arrived_at));
+        }
         self.requests.handle_timeouts(consensus.now(), options, progress, &mut self.clients);
     }
 
@@ -162,7 +169,9 @@ impl Member {
         let last = self.core.last_index();
         loop {
             let mut agenda = self.agenda();
-            let Member { core, requests, forwarding: Forwarding { inbox, .. }, proposer, space, reads, .. } = self;
+            let Member {
+                core, clients, requests, forwarding: Forwarding { inbox, .. }, proposer, space, reads, ..
+            } = self;
             let is_slow = inbox.is_slow_turn(!requests.gathered().is_empty());
             agenda.may_try &= !(has_applied && is_slow);
             // Earlier requests must get their replies before slow ones run. And this turn's entries must leave first,
@@ -170,7 +179,9 @@ impl Member {
             agenda.redo_at.take_if(|_| is_slow || core.last_index() > last);
             match proposer.next_step(agenda, core, requests, inbox, space) {
                 Step::AppendPart => requests.propose_part(|it| core.propose(it)),
-                Step::Append if proposer.append(agenda, core, requests, inbox, space, clock) => reads.note_entry(),
+                Step::Append if proposer.append(agenda, core, Sources { clients, requests, inbox }, space, clock) => {
+                    reads.note_entry()
+                }
                 Step::Read => {
                     for group in requests.take_gathered(&mut self.clients) {
                         group.each_read().for_each(|(request, args)| self.serve(request.clone(), &args));
@@ -181,6 +192,9 @@ impl Member {
                     }
                 }
                 Step::Append | Step::Rest => break,
+            }
+            if let Some(last) = self.requests.proposed().next_back().filter(|_| self.requests.unfinished().is_none()) {
+                self.clients.served.note_logged(last);
             }
         }
         self.proposer.end_turn(last, &mut self.core, &mut self.requests);
@@ -195,6 +209,7 @@ impl Member {
             must_renew: self.reads.must_renew(core) || self.freshness.must_renew(&core.consensus),
             may_read: self.reads.may_run(core),
             may_try: self.clients.replies.bytes() < core.options.max_gathered_bytes,
+            may_serve: core.version().has_trials() && self.clients.blocked.has_pops() && !self.defers_pops(),
             next_entry_at,
             // If commits are quick, waiting for them costs less than repeating entries.
             redo_at: next_entry_at.map(|_| self.proposer.rests_until),
@@ -214,8 +229,13 @@ impl Member {
 
     /// The time of the next [turn](Self::advance_timed) if no input arrives first.
     pub fn deadline(&self) -> Time {
-        let Member { core, clients: Clients { blocked, .. }, requests, forwarding: Forwarding { inbox, .. }, .. } =
-            self;
+        let Member {
+            core,
+            clients: Clients { blocked, served, .. },
+            requests,
+            forwarding: Forwarding { inbox, .. },
+            ..
+        } = self;
         let agenda = self.agenda();
         if core.is_behind()
             || core.store.has_garbage()
@@ -229,6 +249,7 @@ impl Member {
             requests.next_timeout(&core.options, &core.progress),
             core.progress.deadline(),
             blocked.next_timeout(),
+            served.first_tried().map(|at| core.progress.timeout_at(at, core.options.commit_timeout)),
             agenda.next_entry_wakeup(core, requests, inbox),
             agenda.next_expiry_wakeup(core, requests, inbox),
             self.forwarding.deadline(core, &self.clients),

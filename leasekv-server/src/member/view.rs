@@ -119,7 +119,7 @@ impl Member {
 
     /// The number of requests on both routes that wait for an entry to be applied, or for a round.
     pub(super) fn waiting_for_log(&self) -> usize {
-        self.requests.waiting_for_log() + self.forwarding.origin.len()
+        self.requests.waiting_for_log() + self.forwarding.origin.len() + self.clients.served.len()
     }
 
     #[cfg(test)]
@@ -149,7 +149,8 @@ impl Member {
         // All waiting requests may have to be held, so stay below that limit.
         let Member { core: Core { options, .. }, clients, requests, forwarding, .. } = self;
         self.waiting_for_log() + requests.held() < options.max_held_requests / 4 * 3
-            && requests.bytes() + forwarding.origin.bytes() + clients.replies.bytes() < options.max_gathered_bytes
+            && requests.bytes() + forwarding.origin.bytes() + clients.replies.bytes() + clients.served.bytes()
+                < options.max_gathered_bytes
             && self.reads.has_time()
     }
 
@@ -157,7 +158,9 @@ impl Member {
     /// requests left to answer. Unless it is the only voter, it must also have stopped leading.
     pub fn has_resigned(&self) -> bool {
         let Member { core, clients, requests, forwarding, succession, .. } = self;
-        let has_answered = !requests.has_proposed() && forwarding.origin.len() == 0 && clients.replies.is_empty();
+        let has_answered = !requests.has_proposed()
+            && forwarding.origin.len() + clients.served.len() == 0
+            && clients.replies.is_empty();
         let is_relieved = match self.is_sole_voter() {
             true => !has_queued(requests, &forwarding.inbox),
             false => core.leadership.term().is_none(),
@@ -168,9 +171,7 @@ impl Member {
     /// Whether a request is unanswered. The leader's own entries, such as those for a lease, do not count.
     pub(crate) fn has_requests(&self) -> bool {
         let Member { clients, requests, forwarding, .. } = self;
-        requests.waiting_for_log() + forwarding.origin.len() > 0
-            || !clients.replies.is_empty()
-            || has_queued(requests, &forwarding.inbox)
+        self.waiting_for_log() > 0 || !clients.replies.is_empty() || has_queued(requests, &forwarding.inbox)
     }
 
     /// Whether this member is handing over the leadership, for whatever reason.
@@ -226,6 +227,12 @@ impl Member {
     #[cfg(test)]
     pub(crate) fn must_check_blocked(&self) -> bool {
         self.clients.blocked.has_changes()
+    }
+
+    /// The blocking requests that are neither in line nor answered, and how many of those a trial has served.
+    #[cfg(test)]
+    pub(crate) fn running_blocked(&self) -> (usize, usize) {
+        (self.clients.blocked.running(), self.clients.served.len())
     }
 
     /// Whether a client's blocking request waits for data.

@@ -14,6 +14,12 @@ pub struct Ticket {
     pub number: u64,
 }
 
+impl Ticket {
+    /// No origin has this run. Such a [place](Mark::Place) only shows where the leader's own requests begin, so that
+    /// other members can answer an `XREAD` between them.
+    pub(crate) const NONE: Ticket = Ticket { run: 0, number: 0 };
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark<'a> {
     /// This is the place of a request. It is the first of so many whose replies the origin computes itself: the writes

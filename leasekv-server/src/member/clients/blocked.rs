@@ -1,8 +1,14 @@
 //! Blocking requests that wait for data, such as a `BLPOP` on an empty list.
 //!
-//! Waiting requests are not replicated. When an applied entry changes a key, the requests blocked on that key are
-//! *woken*, oldest first. A woken request runs again like a new one, so its pop goes through the log. If another client
-//! gets the element first, the request goes back to its old place in the queue.
+//! Waiting requests are not replicated. They stand in a *line* at each of their keys, and leave it in three ways:
+//!
+//! - The leader [serves](super::served) a pop of its own clients in the trial of the write that makes its key ready.
+//! - Any member answers an `XREAD` while it applies the entry that adds to the stream.
+//! - Any other request is *woken* once an applied entry has changed its key. It runs again like a new one, so its pop
+//!   goes through the log. If it finds nothing, it goes back to its old place.
+//!
+//! A pop runs only if there is an element for it and for each older one: those in line, those that are running, and
+//! the [claims](super::claims) of other members. Otherwise a new pop [only looks](Submitted::only_looks), and joins the line.
 //!
 //! A connection has at most one blocking request, because the server holds back later requests until that one is
 //! answered.
@@ -16,7 +22,7 @@ use crate::redis::database::split_prefix;
 use crate::redis::keyspace::streams::reading::XreadArgs;
 use crate::redis::keyspace::waiting::{BlockingRequest, KeyId, has_destination};
 use crate::redis::reply::Shape;
-use crate::redis::{Error, Keyspace, Spec, unpack};
+use crate::redis::{Error, Keyspace, Kind, Spec, unpack};
 use leasekv::consensus::{Index, Time};
 
 /// A request's position in the queue. Earlier requests have lower numbers.
@@ -41,6 +47,10 @@ struct Line {
 
 impl Line {
     const FIRST: Line = Line { kind: "", group: 0, pops: false };
+
+    fn of(spec: &Spec, wait: &BlockingRequest) -> Line {
+        Line { kind: spec.group, group: group_id(&wait.group), pops: spec.kind == Kind::Write }
+    }
 }
 
 /// The findings of one look at the changed keys.
@@ -59,7 +69,7 @@ struct Waiter {
     wait: BlockingRequest,
     line: Line,
     until: Time,
-    /// The applied index when the request arrived. It tells its age to other members.
+    /// It tells the request's age to other members: see [`Claims::since`].
     since: Index,
 }
 
@@ -74,6 +84,15 @@ impl Waiter {
     }
 }
 
+/// A request that is not in line, and has no reply yet.
+#[derive(Debug)]
+struct Running {
+    position: Position,
+    wait: BlockingRequest,
+    line: Line,
+    has_waited: bool,
+}
+
 /// The blocking requests that wait for a change of their keys.
 #[derive(Debug, Default)]
 pub(crate) struct Blocked {
@@ -81,37 +100,92 @@ pub(crate) struct Blocked {
     /// request that wakes up but finds no data can return to its old place, with its old deadline.
     positions: BTreeMap<ConnectionId, (Position, Time, Index)>,
     last_position: Position,
-    /// The woken requests that are running again, as they were while they waited.
-    woken: BTreeMap<ConnectionId, BlockingRequest>,
+    running: BTreeMap<ConnectionId, Running>,
+    /// The running pops that have yet to take their element, by their lines.
+    underway: BTreeMap<(KeyId, Line), BTreeMap<Position, ConnectionId>>,
     /// The errors for cancelled requests, which get them unless they are under way and find data.
     pub refusals: BTreeMap<ConnectionId, Error>,
     waiters: BTreeMap<Position, Waiter>,
+    /// How many of the waiters pop.
+    pops: usize,
     by_key: BTreeSet<(KeyId, Line, Position)>,
     by_timeout: BTreeSet<(Time, Position)>,
     /// The keys that may have changed. Requests that are blocked on them must be checked again.
     changed: BTreeSet<KeyId>,
     /// The changed keys whose pops are checked only when pops are no longer deferred.
     deferred: BTreeSet<KeyId>,
-    /// The keys that a woken request, such as a `BLPOP`, is about to pop from, each with the pop's expected log index.
-    ///
-    /// Reads of these keys wait for the pop. In Redis, no read can run between a push and the pop that it triggers.
-    pub popping: BTreeMap<KeyId, Index>,
     pub claims: Claims,
-    /// The requests that have begun to wait in this turn, and may have to be announced as claims.
+    /// The requests that have begun to wait since the keys were last checked. They cannot time out before that.
     newcomers: Vec<Position>,
 }
 
+/// Arrivals and departures.
 impl Blocked {
     pub(crate) fn len(&self) -> usize {
         self.waiters.len()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn running(&self) -> usize {
+        self.running.len()
     }
 
     /// Assigns the next queue position to a new blocking request.
     pub(crate) fn assign_position(&mut self, request: &Submitted, applied: Index) {
         self.last_position += 1;
         self.refusals.remove(&request.connection);
-        self.woken.remove(&request.connection);
-        self.positions.insert(request.connection, (self.last_position, request.arrived_at, applied));
+        self.end_run(request.connection);
+        let since = self.claims.since(applied);
+        self.positions.insert(request.connection, (self.last_position, request.arrived_at, since));
+    }
+
+    /// Records the pop that has just got its position. Returns whether it must only look, because the keys have no
+    /// element for it. One without rivals runs if it `is_pipelined`, because it may follow its own client's push.
+    pub(crate) fn admit(
+        &mut self,
+        request: &Submitted,
+        args: &[&[u8]],
+        wait: BlockingRequest,
+        is_pipelined: bool,
+        keyspace: &Keyspace,
+    ) -> bool {
+        let (line, supply) =
+            (Line::of(request.spec, &wait), keyspace.servable_clients(request.spec, args).unwrap_or(0));
+        let older_at = |&key: &KeyId| {
+            let local = self.waiting_in(key, line).map(drop);
+            let others = local.chain(self.claims.rivals(key, line.group).map(drop)).take(supply.max(1)).count();
+            others + self.underway.get(&(key, line)).map_or(0, BTreeMap::len)
+        };
+        let older: usize = wait.keys.iter().map(older_at).sum();
+        let running = Running { position: self.last_position, wait, line, has_waited: false };
+        self.begin_run(request.connection, running, true);
+        supply <= older && (older > 0 || !is_pipelined)
+    }
+
+    fn begin_run(&mut self, connection: ConnectionId, running: Running, is_underway: bool) {
+        for key in running.wait.keys.iter().filter(|_| is_underway && running.line.pops) {
+            self.underway.entry((*key, running.line)).or_default().insert(running.position, connection);
+        }
+        self.running.insert(connection, running);
+    }
+
+    /// Records that a connection's request no longer runs. What it has left in its keys goes to the next ones.
+    pub(super) fn note_ended(&mut self, connection: ConnectionId) {
+        self.end_run(connection);
+    }
+
+    fn end_run(&mut self, connection: ConnectionId) -> Option<Running> {
+        let running = self.running.remove(&connection)?;
+        for key in &running.wait.keys {
+            if let Some(line) = self.underway.get_mut(&(*key, running.line)) {
+                line.remove(&running.position);
+                if line.is_empty() {
+                    self.underway.remove(&(*key, running.line));
+                }
+            }
+        }
+        self.note_changes(running.wait.keys.iter().copied().map(Some));
+        Some(running)
     }
 
     /// Whether the connection's latest blocking request has not been cancelled.
@@ -123,10 +197,7 @@ impl Blocked {
     pub(crate) fn cancel(&mut self, connection: ConnectionId) -> Option<Submitted> {
         let (position, ..) = self.positions.remove(&connection)?;
         self.claims.release(position);
-        // A woken request may never run now, so its element must go to the next one.
-        if let Some(wait) = self.woken.remove(&connection) {
-            self.note_changes(wait.keys.into_iter().map(Some));
-        }
+        self.end_run(connection);
         Some(self.remove(position)?.request)
     }
 
@@ -138,13 +209,12 @@ impl Blocked {
     /// Handles the reply to a command such as `BLPOP`. If the command found no data and has not been
     /// cancelled, puts the request in the wait queue and returns `true`.
     pub(crate) fn note_run(&mut self, request: Submitted, wait: BlockingRequest, reply: Shape) -> bool {
+        let running = self.end_run(request.connection);
         // A key of another type is an error only when the request arrives. Later it is just a key without data.
-        let woken = self.woken.remove(&request.connection);
+        let has_waited = running.as_ref().is_some_and(|it| it.has_waited);
         let is_empty = reply == Shape::Null
-            || woken.is_some() && !has_destination(request.spec) && wait.group.is_empty() && reply == Shape::WrongType;
-        let wait = woken.unwrap_or(wait);
-        // This command may have left data in its keys, so recheck the other requests that are blocked on them.
-        self.note_changes(wait.keys.iter().copied().map(Some));
+            || has_waited && !has_destination(request.spec) && wait.group.is_empty() && reply == Shape::WrongType;
+        let wait = running.map_or(wait, |it| it.wait);
         let Some(&(position, arrived_at, since)) = self.positions.get(&request.connection) else {
             return false;
         };
@@ -153,10 +223,12 @@ impl Blocked {
             return false;
         }
         let until = if wait.timeout.is_zero() { Time::NEVER } else { arrived_at + wait.timeout };
-        let line = Line { kind: request.spec.group, group: group_id(&wait.group), pops: request.is_write() };
+        let (line, request) = (Line::of(request.spec, &wait), Submitted { only_looks: false, ..request });
+        // The keys may have data: the request has only looked, or later requests of its entry have added some.
+        self.changed.extend(&wait.keys);
         self.by_key.extend(wait.keys.iter().map(|key| (*key, line, position)));
-        self.by_timeout.insert((until, position));
-        self.newcomers.extend(request.is_write().then_some(position));
+        self.newcomers.push(position);
+        self.pops += usize::from(line.pops);
         self.waiters.insert(position, Waiter { request, wait, line, until, since });
         true
     }
@@ -167,28 +239,87 @@ impl Blocked {
             self.by_key.remove(&(*key, waiter.line, position));
         }
         self.by_timeout.remove(&(waiter.until, position));
+        self.pops -= usize::from(waiter.line.pops);
         Some(waiter)
     }
 
-    /// Removes a request so that it can run again. `narrowed` replaces its arguments for this one run.
-    fn wake(&mut self, position: Position, narrowed: Option<Vec<u8>>) -> Option<Packed> {
-        let Waiter { request, wait, .. } = self.remove(position)?;
+    /// Removes a request so that it can run again. `narrowed` replaces its arguments for this one run. It
+    /// `is_underway` unless it runs at once.
+    fn wake(&mut self, position: Position, narrowed: Option<Vec<u8>>, is_underway: bool) -> Option<Packed> {
+        let Waiter { request, wait, line, .. } = self.remove(position)?;
         let args = narrowed.unwrap_or_else(|| wait.request.clone());
-        self.woken.insert(request.connection, wait);
+        self.begin_run(request.connection, Running { position, wait, line, has_waited: true }, is_underway);
         Some((request, args))
+    }
+
+    /// Removes and returns all requests but those of the connections that `stays` selects, oldest first.
+    pub(crate) fn take_all(&mut self, stays: impl Fn(ConnectionId) -> bool) -> Vec<Packed> {
+        let leaving = self.waiters.iter().filter(|(_, waiter)| !stays(waiter.request.connection));
+        let leaving: Vec<Position> = leaving.map(|(position, _)| *position).collect();
+        leaving.into_iter().filter_map(|position| self.wake(position, None, true)).collect()
+    }
+
+    /// Removes and returns a request that has timed out.
+    pub(crate) fn take_timed_out(&mut self, now: Time) -> Option<Submitted> {
+        let &(_, position) = self.by_timeout.first().filter(|(until, _)| *until <= now)?;
+        self.claims.release(position);
+        Some(self.remove(position)?.request)
+    }
+
+    /// The time at which the next request times out, or stops leaving an element to another member.
+    pub(crate) fn next_timeout(&self) -> Option<Time> {
+        self.by_timeout.first().map(|(until, _)| *until).into_iter().chain(self.claims.deadline()).min()
+    }
+}
+
+/// Who gets the data.
+impl Blocked {
+    pub(crate) fn has_pops(&self) -> bool {
+        self.pops > 0
+    }
+
+    pub(crate) fn has_readers(&self) -> bool {
+        self.waiters.len() > self.pops
+    }
+
+    /// Whether some requests must be checked again.
+    pub(crate) fn has_changes(&self) -> bool {
+        !self.changed.is_empty()
     }
 
     /// Marks keys as changed, so that requests blocked on them are checked again. A `None` marks all keys.
     pub(crate) fn note_changes(&mut self, keys: impl Iterator<Item = Option<KeyId>>) {
-        if self.waiters.is_empty() {
-            return;
+        if !self.waiters.is_empty() {
+            let awaited = self.awaited(keys);
+            self.changed.extend(awaited);
         }
+    }
+
+    /// Those of `keys` at which requests wait, in the same order. A `None` stands for all keys.
+    pub(crate) fn awaited(&self, keys: impl Iterator<Item = Option<KeyId>>) -> Vec<KeyId> {
+        let mut awaited = Vec::new();
         for key in keys {
-            let Some(key) = key else {
-                return self.changed.extend(self.by_key.iter().map(|(key, ..)| *key));
-            };
-            self.changed.insert(key);
+            match key {
+                Some(key) => awaited.extend(self.lines(key).next().map(|_| key)),
+                None => awaited.extend(self.by_key.iter().map(|(key, ..)| *key)),
+            }
         }
+        awaited.dedup();
+        awaited
+    }
+
+    /// Whether a pop waits at `key`.
+    pub(crate) fn has_pop_at(&self, key: KeyId) -> bool {
+        self.lines(key).any(|line| line.pops)
+    }
+
+    fn lines(&self, key: KeyId) -> impl Iterator<Item = Line> {
+        let line_from = move |start| self.by_key.range(start..).next().filter(|it| it.0 == key).map(|it| it.1);
+        std::iter::successors(line_from((key, Line::FIRST, 0)), move |line| line_from((key, *line, Position::MAX)))
+    }
+
+    fn waiting_in(&self, key: KeyId, line: Line) -> impl Iterator<Item = Position> {
+        self.by_key.range((key, line, 0)..=(key, line, Position::MAX)).map(|(.., position)| *position)
     }
 
     /// Removes and returns the blocked requests for which data has arrived, oldest first.
@@ -207,7 +338,9 @@ impl Blocked {
         may_claim: impl Fn(ConnectionId) -> bool,
     ) -> Vec<Packed> {
         for position in self.newcomers.drain(..) {
-            if let Some(waiter) = self.waiters.get(&position).filter(|it| may_claim(it.request.connection)) {
+            let Some(waiter) = self.waiters.get(&position) else { continue };
+            self.by_timeout.insert((waiter.until, position));
+            if waiter.line.pops && may_claim(waiter.request.connection) {
                 self.claims.claim(position, waiter.since, &waiter.wait, now);
             }
         }
@@ -218,15 +351,13 @@ impl Blocked {
         }
         let mut round = Round::default();
         for key in std::mem::take(&mut self.changed) {
-            let (mut left_for, mut next) = (None, Some((key, Line::FIRST, 0)));
-            while let Some(&(_, line, _)) = next.and_then(|it| self.by_key.range(it..).next()).filter(|it| it.0 == key)
-            {
-                next = Some((key, line, Position::MAX));
+            let mut left_for = None;
+            for line in Vec::from_iter(self.lines(key)) {
                 if defers_pops && line.pops {
                     self.deferred.insert(key);
                     continue;
                 }
-                let Some((position, has_yielded)) = self.examine(key, line, keyspace, &mut round) else {
+                let Some((position, has_yielded)) = self.examine(key, line, usize::MAX, keyspace, &mut round) else {
                     continue;
                 };
                 let oldest = self.claims.rivals(key, line.group).next().filter(|_| has_yielded);
@@ -244,15 +375,54 @@ impl Blocked {
             self.claims.release(position);
             replies.add(request.connection, request.protocol, |reply| reply.error(&error));
         }
-        round.ready.into_iter().filter_map(|(position, narrowed)| self.wake(position, narrowed)).collect()
+        round.ready.into_iter().filter_map(|(position, narrowed)| self.wake(position, narrowed, true)).collect()
     }
 
-    /// Decides which requests in one line at `key` are woken or fail. Requests that pop are examined only up to the first
-    /// one that gets nothing. Returns that one, and whether it leaves an element to another member's client.
-    fn examine(&self, key: KeyId, line: Line, keyspace: &Keyspace, round: &mut Round) -> Option<(Position, bool)> {
+    /// Removes and returns the `XREAD`s at `keys` that have data. The caller must run them at once.
+    pub(crate) fn take_readers(&mut self, keys: &[KeyId], keyspace: &Keyspace) -> Vec<Packed> {
+        let mut round = Round::default();
+        for &key in keys {
+            for line in self.lines(key).filter(|line| !line.pops) {
+                self.examine(key, line, usize::MAX, keyspace, &mut round);
+            }
+        }
+        round.ready.into_iter().filter_map(|(position, narrowed)| self.wake(position, narrowed, false)).collect()
+    }
+
+    /// Removes and returns the pop at `key` whose turn it is, with its error if it must fail. The caller must run it at
+    /// once.
+    pub(crate) fn take_pop(&mut self, key: KeyId, keyspace: &Keyspace) -> Option<(Packed, Option<Error>)> {
+        let mut round = Round::default();
+        // An element in a pop's other key goes by the line there. A stream that is gone ends the wait.
+        for line in self.lines(key).filter(|line| line.pops && (line.kind == "stream" || keyspace.has_key(key))) {
+            self.examine(key, line, 1, keyspace, &mut round);
+            if !round.ready.is_empty() || !round.failed.is_empty() {
+                break;
+            }
+        }
+        let failed = round.failed.pop_first().map(|(position, error)| (position, None, Some(error)));
+        let (position, narrowed, error) = failed.or_else(|| round.ready.pop_first().map(|it| (it.0, it.1, None)))?;
+        Some((self.wake(position, narrowed, false)?, error))
+    }
+
+    /// Decides which requests in one line at `key` are woken or fail, until `most` are in `round`. Requests that pop
+    /// are examined only up to the first one that gets nothing. Returns that one, and whether it leaves an element to
+    /// another member's client.
+    fn examine(
+        &self,
+        key: KeyId,
+        line: Line,
+        most: usize,
+        keyspace: &Keyspace,
+        round: &mut Round,
+    ) -> Option<(Position, bool)> {
         let mut rivals = self.claims.rivals(key, line.group).peekable();
-        let (mut woken, mut left, mut unserved) = (0, 0, None);
-        for &(.., position) in self.by_key.range((key, line, 0)..=(key, line, Position::MAX)) {
+        let mut underway = self.underway.get(&(key, line)).into_iter().flat_map(BTreeMap::keys).peekable();
+        let (mut taken, mut left, mut unserved) = (0, 0, None);
+        for position in self.waiting_in(key, line) {
+            if round.ready.len() + round.failed.len() >= most {
+                break;
+            }
             let waiter = &self.waiters[&position];
             // Skip a request that was decided under another of its keys, or equals one that has just found no data.
             let is_decided = round.ready.contains_key(&position) || round.failed.contains_key(&position);
@@ -266,44 +436,33 @@ impl Blocked {
                     continue;
                 }
             };
-            while line.pops && woken + left < supply && rivals.next_if(|(since, _)| *since < waiter.since).is_some() {
+            while taken + left < supply && underway.next_if(|older| **older < position).is_some() {
+                taken += 1;
+            }
+            while line.pops && taken + left < supply && rivals.next_if(|(since, _)| *since < waiter.since).is_some() {
                 left += 1;
             }
-            if woken + left < supply {
-                woken += usize::from(line.pops);
+            if taken + left < supply {
+                taken += usize::from(line.pops);
                 round.ready.insert(position, narrowed);
                 continue;
             }
             round.waiting.insert(position, (supply, narrowed));
             if line.pops {
-                return Some((position, woken < supply));
+                return Some((position, taken < supply));
             }
             unserved = Some(&waiter.wait.request);
         }
         None
     }
 
-    /// Removes and returns all requests but those of the connections that `stays` selects, oldest first.
-    pub(crate) fn take_all(&mut self, stays: impl Fn(ConnectionId) -> bool) -> Vec<Packed> {
-        let leaving = self.waiters.iter().filter(|(_, waiter)| !stays(waiter.request.connection));
-        let leaving: Vec<Position> = leaving.map(|(position, _)| *position).collect();
-        leaving.into_iter().filter_map(|position| self.wake(position, None)).collect()
-    }
-
-    /// Removes and returns a request that has timed out.
-    pub(crate) fn take_timed_out(&mut self, now: Time) -> Option<Submitted> {
-        let &(_, position) = self.by_timeout.first().filter(|(until, _)| *until <= now)?;
-        self.claims.release(position);
-        Some(self.remove(position)?.request)
-    }
-
-    /// The time at which the next request times out, or stops leaving an element to another member.
-    pub(crate) fn next_timeout(&self) -> Option<Time> {
-        self.by_timeout.first().map(|(until, _)| *until).into_iter().chain(self.claims.deadline()).min()
-    }
-
-    /// Whether some requests must be checked again.
-    pub(crate) fn has_changes(&self) -> bool {
-        !self.changed.is_empty()
+    /// The connections of the oldest `count` pops that have waited for a value of this `kind` at `key`.
+    pub(super) fn oldest_pops(&self, key: KeyId, kind: &'static str, count: usize) -> Vec<ConnectionId> {
+        let line = Line { kind, group: group_id(b""), pops: true };
+        let waiting = self.waiting_in(key, line).map(|position| (position, self.waiters[&position].request.connection));
+        let underway = self.underway.get(&(key, line)).into_iter().flatten().map(|(position, id)| (*position, *id));
+        let woken = underway.filter(|(_, connection)| self.running[connection].has_waited);
+        let oldest = BTreeMap::from_iter(waiting.take(count).chain(woken.take(count)));
+        oldest.into_values().take(count).collect()
     }
 }

@@ -23,7 +23,7 @@ const MAX_KEYS: usize = 100_000;
 /// A client that waits to pop from one of these keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// The index that its member had applied when the request arrived.
+    /// When the request arrived: see [`Claims::since`].
     since: Index,
     keys: Vec<KeyId>,
     /// Its consumer group, if any.
@@ -63,9 +63,18 @@ pub(crate) struct Claims {
     honoured: BTreeMap<KeyId, (Rival, Time)>,
     /// The keys of dropped claims. The requests that are blocked on them must be checked again.
     pub freed: Vec<KeyId>,
+    /// The lowest [`since`](Self::since) for a new request.
+    earliest: Index,
 }
 
 impl Claims {
+    /// The age of a request that arrives now: the `applied` index, but later than all claims that this member has heard of.
+    /// So an idle log, or a member that lags, does not let a new request pass an older one.
+    pub(crate) fn since(&mut self, applied: Index) -> Index {
+        self.earliest = self.earliest.max(applied);
+        self.earliest
+    }
+
     /// Announces a blocked request that has found no data, unless that was just done.
     pub(crate) fn claim(&mut self, position: u64, since: Index, wait: &BlockingRequest, now: Time) {
         if self.own.get(&position).is_none_or(|at| now.since(*at) >= PATIENCE) {
@@ -83,6 +92,7 @@ impl Claims {
     }
 
     pub(crate) fn add(&mut self, claimant: Claimant, claim: Claim) {
+        self.earliest = self.earliest.max(Index(claim.since.0.saturating_add(1)));
         let standing = Standing { since: claim.since, keys: claim.keys, group: group_id(&claim.group) };
         if self.others.get(&claimant) == Some(&standing) {
             return;

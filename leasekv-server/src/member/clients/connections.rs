@@ -14,12 +14,13 @@ use super::group::TriedReplies;
 use super::paused::Paused;
 use super::replies::Replies;
 use super::request::{ConnectionId, NOBODY, Packed, Port, Submitted};
+use super::served::Served;
 use super::tracking::{Scripts, Tracking};
 use crate::member::log::Core;
 use crate::redis::keyspace::waiting::BlockingRequest;
 use crate::redis::reply::Shape;
-use crate::redis::{Error, Keyspace, LogVersion, Reply};
-use leasekv::consensus::Time;
+use crate::redis::{Error, Keyspace, LogVersion, Reply, unpack};
+use leasekv::consensus::{LogId, Time};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
@@ -71,6 +72,7 @@ impl Table {
 pub(crate) struct Clients {
     table: Table,
     pub blocked: Blocked,
+    pub served: Served,
     pub paused: Paused,
     pub replies: Replies,
     pub tracking: Tracking,
@@ -83,6 +85,7 @@ impl Clients {
         Clients {
             table: Table::default(),
             blocked: Blocked::default(),
+            served: Served::default(),
             paused: Paused::default(),
             replies: Replies::default(),
             tracking: Tracking::default(),
@@ -251,6 +254,43 @@ impl Clients {
         }
     }
 
+    /// Answers the [served](super::served) clients whose fate is known, now that the entry `applied` is.
+    pub(crate) fn settle_served(&mut self, applied: LogId, keyspace: &Keyspace) {
+        while let Some((pop, has_committed)) = self.served.take_settled(applied) {
+            self.add_reply(
+                &pop.request,
+                |reply| if has_committed { reply.encoded(&pop.reply) } else { reply.null_array() },
+            );
+            self.block_if_empty(&pop.request, &unpack(&pop.args).expect("this process packed the request").0, keyspace);
+        }
+    }
+
+    /// Closes the connections of the served clients that `is_lost` selects, because their pops may commit unnoticed.
+    pub(crate) fn close_served(&mut self, is_lost: impl Fn(&Submitted, Port) -> bool) {
+        for connection in self.served.give_up(|request| is_lost(request, self.table.get(request.connection).port)) {
+            self.remove(connection);
+            if !self.replies.is_closed(connection) {
+                self.replies.close(connection);
+            }
+        }
+    }
+
+    /// Answers the blocked `XREAD`s that have data. Call this while an entry is applied, but only between two requests.
+    pub(crate) fn serve_readers(&mut self, keyspace: &mut Keyspace) {
+        if !self.blocked.has_readers() {
+            return;
+        }
+        let keys = self.blocked.awaited(keyspace.changed_keys());
+        keyspace.forget_changed_keys();
+        for (request, args) in self.blocked.take_readers(&keys, keyspace) {
+            let (args, _) = unpack(&args).expect("this process packed the request");
+            self.run(&request, &args, &*keyspace, |keyspace, reply| {
+                request.read(&args, keyspace, keyspace.time_ms(), reply);
+            });
+        }
+        self.blocked.note_changes(keys.into_iter().map(Some));
+    }
+
     /// If a blocking request such as `BLPOP` has just run and found nothing, withdraws that reply and lets the request
     /// wait for data.
     fn block_if_empty(&mut self, request: &Submitted, args: &[&[u8]], keyspace: &Keyspace) {
@@ -293,25 +333,39 @@ impl Clients {
     }
 
     pub(crate) fn refuse(&mut self, request: &Submitted, error: &Error) {
+        self.note_unrun(request);
         self.replies.add(request.connection, request.protocol, |reply| reply.error(error));
     }
 
     /// Sends a client to the leader. One at the standalone port can only be disconnected.
     pub(crate) fn redirect(&mut self, request: &Submitted, moved: &Error) {
+        self.note_unrun(request);
         match self.table.is_standalone(request.connection) {
             true => self.replies.close(request.connection),
             false => self.replies.redirect(request.connection, request.protocol, moved),
         }
     }
 
+    fn note_unrun(&mut self, request: &Submitted) {
+        if request.spec.may_block() {
+            self.blocked.note_ended(request.connection);
+        }
+    }
+
     /// Tells caches and blocked requests what an entry has changed. Its requests must have their replies.
     pub(crate) fn note_entry(&mut self, keyspace: &mut Keyspace) {
         self.tracking.end_entry(keyspace, &mut self.replies);
+        self.serve_readers(keyspace);
         self.blocked.note_changes(keyspace.changed_keys());
+        // These clients would have got an element in Redis. After the reply of a timeout, their libraries try again.
+        for (key, kind, elements) in keyspace.expired_queues() {
+            self.blocked.oldest_pops(key, kind, elements).into_iter().for_each(|connection| self.unblock(connection));
+        }
     }
 
     /// Tells caches and blocked requests that a snapshot has replaced all keys.
     pub(crate) fn note_snapshot(&mut self, keyspace: &mut Keyspace) {
+        self.close_served(|_, _| true);
         self.blocked.note_changes([None].into_iter());
         self.tracking.note_snapshot(keyspace, &mut self.replies);
     }
@@ -324,7 +378,8 @@ impl Clients {
     /// Removes and returns the blocked requests for which data has arrived. Forwarded ones take turns with those at
     /// other members.
     pub(crate) fn take_ready(&mut self, core: &Core, defers_pops: bool) -> Vec<Packed> {
-        self.blocked.popping.retain(|_, index| *index > core.applied());
+        // No element is kept for a client that does not read its replies.
+        self.paused.connections().for_each(|connection| self.blocked.note_ended(connection));
         let may_claim = |it| core.version().has_forwarding() && self.table.is_standalone(it);
         self.blocked.take_ready(core.keyspace(), &mut self.replies, core.now(), defers_pops, may_claim)
     }

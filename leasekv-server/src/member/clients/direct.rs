@@ -93,7 +93,7 @@ impl Requests {
     }
 
     /// The last entry of each group that was proposed and not applied yet.
-    pub(crate) fn proposed(&self) -> impl ExactSizeIterator<Item = LogId> {
+    pub(crate) fn proposed(&self) -> impl ExactSizeIterator<Item = LogId> + DoubleEndedIterator {
         self.proposed.iter().map(|proposal| proposal.last)
     }
 
@@ -229,7 +229,7 @@ impl Requests {
         let is_done = |first: &mut Proposal| first.last == entry && first.unsent.is_empty();
         let Proposal { group, .. } = self.proposed.pop_front_if(is_done)?;
         clients.finish_direct(&group.requests);
-        (!group.is_empty()).then_some(group)
+        (!group.is_empty() || group.tried.is_some()).then_some(group)
     }
 
     /// The time at which the requests of `group` have waited too long for a commit; `None` if it has none.
@@ -413,6 +413,7 @@ mod tests {
             arrived_at: Time::ZERO,
             interest: Interest::default(),
             requester: None,
+            only_looks: false,
         }
     }
 

@@ -1,5 +1,7 @@
 //! A group: the requests that share one log entry, or one outcome of several entries.
 
+use std::ops::Range;
+
 use super::replies::Replies;
 use super::request::Submitted;
 use super::tracking::Tried;
@@ -46,8 +48,8 @@ pub(crate) struct Group {
     pub requests: Vec<Submitted>,
     /// The encoded arguments of all write requests. They are dropped when the entry is proposed.
     pub writes: Vec<u8>,
-    /// Their length in the entry. Forwarded requests may follow them there.
-    pub logged_bytes: usize,
+    /// Where they are among the entry's writes. A mark may precede them there, and forwarded requests may follow.
+    pub logged: Range<usize>,
     /// The arguments of all read requests, encoded one after the other.
     reads: Vec<u8>,
     /// The most padding, in bytes, that this group's `SETRANGE` commands can add by writing past the end of a value.

@@ -7,6 +7,7 @@
 //! | `tracking` | tells clients with caches which keys have changed |
 //! | `claims` | lets blocked clients at different members take turns |
 //! | `blocked` | blocking requests that wait for a change of their keys |
+//! | `served` | pops that the leader has run in a trial, until their entry is applied |
 //! | `paused` | reads that wait until their client has taken earlier replies |
 //! | `group` | the requests that share a log entry |
 //! | `connections` | the connections of both ports, and the routes of their requests |
@@ -21,9 +22,11 @@ mod group;
 mod paused;
 mod replies;
 mod request;
+mod served;
 pub(crate) mod tracking;
 mod unconfirmed;
 
+pub(super) use blocked::Blocked;
 pub(crate) use blocked::may_wait;
 pub use claims::Claim;
 pub(super) use connections::{Clients, Route};
@@ -35,3 +38,4 @@ pub use replies::{Outgoing, SHORT_REPLY_BYTES};
 pub use request::{ConnectionId, NOBODY, Request};
 pub(super) use request::{Interest, Packed, Submitted};
 pub(crate) use request::{Port, Viewers};
+pub(super) use served::Pop;

@@ -79,22 +79,27 @@ pub(crate) struct Submitted {
     pub interest: Interest,
     /// `None` unless it is a client's request with a script.
     pub requester: Option<Arc<Requester>>,
+    /// Whether it is a blocking pop that runs as a read: it checks its arguments and keys, and then joins the line.
+    pub only_looks: bool,
 }
 
 impl Submitted {
     pub(crate) fn new(request: Request, interest: Interest, requester: Option<Arc<Requester>>) -> Submitted {
         let Request { connection, protocol, is_readonly, spec, arrived_at } = request;
-        Submitted { connection, protocol, is_readonly, spec, arrived_at, interest, requester }
+        Submitted { connection, protocol, is_readonly, spec, arrived_at, interest, requester, only_looks: false }
     }
 
     /// Runs this read, with the rights of its client.
     #[inline]
     pub(crate) fn read(&self, args: &[&[u8]], keyspace: &Keyspace, now_ms: u64, reply: &mut Reply<'_>) {
-        keyspace.read_as(self.requester.as_deref(), self.spec, args, now_ms, reply);
+        match self.only_looks {
+            true => keyspace.check_pop(self.spec, args, reply),
+            false => keyspace.read_as(self.requester.as_deref(), self.spec, args, now_ms, reply),
+        }
     }
 
     pub(crate) fn is_write(&self) -> bool {
-        self.spec.kind == Kind::Write
+        self.spec.kind == Kind::Write && !self.only_looks
     }
 
     /// Records how long the request has run, unless the server itself has made it.

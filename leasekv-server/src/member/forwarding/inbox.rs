@@ -197,6 +197,12 @@ impl Inbox {
         self.queues_of(true).next().is_some() && (!self.was_slow || self.queues_of(false).next().is_none())
     }
 
+    /// The writes in the `count` parcels of the [plan](Self::plan).
+    pub(crate) fn planned_writes(&self, count: usize) -> impl Iterator<Item = &[u8]> {
+        let parcels = self.queues_of(self.has_slow_parcels_next()).flat_map(|queue| &queue.parcels);
+        parcels.take(count).map(|parcel| &parcel.writes[parcel.logged..])
+    }
+
     /// Takes the queue whose turn it is, among the slow origins or the others.
     fn take_queue(&mut self, is_slow: bool) -> Queue {
         let position = self.queues.iter().position(|queue| self.slow.contains(&queue.from) == is_slow);
@@ -252,6 +258,7 @@ impl Inbox {
         entry_bytes: usize,
         own_work: Option<Duration>,
         work: impl Fn() -> Duration,
+        mut after_each: impl FnMut(&mut Trial<'_>),
     ) {
         let is_slow = self.has_slow_parcels_next();
         if let Some(own_work) = own_work {
@@ -276,6 +283,7 @@ impl Inbox {
                 }
                 tried_in_parcel += 1;
                 self.try_request(queue.from, parcel, trial);
+                after_each(trial);
                 if parcel.items.is_empty() {
                     self.bytes -= parcel.load.bytes;
                     queue.parcels.pop_front();

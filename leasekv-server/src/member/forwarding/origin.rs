@@ -11,6 +11,7 @@ use super::mistakes::{Mistake, makes};
 use crate::budget::Budget;
 use crate::member::clients::tracking::{Accesses, Scripts};
 use crate::member::clients::{Clients, ConnectionId, Interest, NOBODY, Submitted, may_wait};
+use crate::member::log::Core;
 use crate::member::message::{Appendix, Item, Message, Parcel, Restrictions};
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::split_prefix;
@@ -20,7 +21,7 @@ use crate::redis::keyspace::{PREFETCHED_REQUESTS, padding_bytes};
 use crate::redis::marks::{Mark, Ticket};
 use crate::redis::op::Op;
 use crate::redis::packed::unpack_with;
-use crate::redis::{Args, Keyspace, Protocol, Reply, Spec, pack};
+use crate::redis::{Args, Keyspace, Kind, Protocol, Reply, Spec, pack};
 use leasekv::consensus::{Index, Term, Time};
 use leasekv::id::Id;
 
@@ -29,6 +30,9 @@ const MAX_SPARE_BUFFERS: usize = 4_096;
 const MAX_SPARE_BYTES: usize = 512;
 /// While the requests take more bytes than this, the [`Accesses`] that the leader reports are dropped.
 const MAX_BYTES_WITH_ACCESSES: Budget = Budget { usual: 64 << 20, least: 64 };
+
+/// How much later than estimated a request may have arrived: the system counts in ticks, and a follower's time lags.
+const ARRIVAL_MARGIN: Duration = Duration::from_millis(50);
 
 /// What happens at a request's place in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +98,9 @@ pub(crate) struct Origin {
     run: Option<Run>,
     /// The other reads, oldest first. Each runs at its point, or at the place of a later request if that comes first.
     reads: VecDeque<Pending>,
+    /// The serial numbers of the `XREAD`s among them whose `$` is not resolved. If one has reached this member late, also
+    /// the timestamp after which entries are surely later than it.
+    stream_reads: VecDeque<(u64, Option<u64>)>,
     /// The costly reads that may run now. They are kept out of the entries, whose work must be bounded.
     costly: VecDeque<Pending>,
     /// The keys from which woken requests in the queue will pop, each with the last such request's serial number.
@@ -126,6 +133,7 @@ impl Origin {
             queue: VecDeque::new(),
             run: None,
             reads: VecDeque::new(),
+            stream_reads: VecDeque::new(),
             costly: VecDeque::new(),
             popping: BTreeMap::new(),
             bytes: 0,
@@ -155,7 +163,7 @@ impl Origin {
         self.bytes
     }
 
-    pub(crate) fn awaits_pop(&self, read: &Submitted, args: &[&[u8]], keyspace: &Keyspace) -> bool {
+    fn awaits_pop(&self, read: &Submitted, args: &[&[u8]], keyspace: &Keyspace) -> bool {
         !self.popping.is_empty() && keyspace.key_ids(read.spec, args).any(|key| self.popping.contains_key(&key))
     }
 
@@ -171,6 +179,9 @@ impl Origin {
         let mut packed = self.spare.pop().unwrap_or_default();
         packed.reserve_exact(args.iter().map(|arg| arg.len() + 2).sum::<usize>() + 4);
         pack(args, &mut packed);
+        if !is_queued && request.spec.may_block() && request.spec.kind == Kind::Read && args.contains(&&b"$"[..]) {
+            self.stream_reads.push_back((self.next_serial, None));
+        }
         let pending = self.pending(request, packed, role);
         match is_queued {
             true => self.queue.push_back(pending),
@@ -263,6 +274,8 @@ impl Origin {
         self.old_below = self.next_serial;
         let oldest = self.queue.front().map_or(self.next_serial, |first| first.serial);
         self.popping.retain(|_, serial| *serial >= oldest);
+        let oldest = self.reads.front().map_or(self.next_serial, |first| first.serial);
+        while self.stream_reads.pop_front_if(|(serial, _)| *serial < oldest).is_some() {}
     }
 
     /// The message that lets the leader of `term` notice a lost parcel.
@@ -332,6 +345,37 @@ impl Origin {
             for read in self.reads.range_mut(answered..).take_while(|read| read.serial < serial) {
                 read.point = Some((index, at_ms));
             }
+        }
+    }
+
+    /// Records that the last read, if it is of `connection`, has arrived `delay` before the log's time was `now_ms`.
+    pub(crate) fn note_read_late(&mut self, connection: ConnectionId, delay: Duration, now_ms: u64) {
+        let last = self.reads.back().filter(|last| last.request.connection == connection).map(|last| last.serial);
+        if let Some((_, limit_ms)) = self.stream_reads.back_mut().filter(|(serial, _)| Some(*serial) == last)
+            && let Some(surely) = delay.checked_sub(ARRIVAL_MARGIN)
+        {
+            *limit_ms = Some(now_ms.saturating_sub(surely.as_millis() as u64));
+        }
+    }
+
+    /// Replaces `$` by the stream's last ID in each `XREAD` that has arrived before the next entry was committed.
+    /// Otherwise a member that applies many entries at once would skip what they add.
+    pub(crate) fn fix_stream_starts(&mut self, core: &Core) {
+        while let Some(&(serial, limit_ms)) = self.stream_reads.front() {
+            if let Ok(position) = self.reads.binary_search_by_key(&serial, |read| read.serial) {
+                let (read, next) = (&mut self.reads[position], core.consensus.log().entry(core.applied().next()));
+                let next_ms = next.and_then(|entry| entry.command()).map(|batch| batch.at_ms);
+                let has_point = read.point.is_some_and(|(index, _)| index <= core.applied());
+                if !has_point && limit_ms.zip(next_ms).is_none_or(|(limit_ms, next_ms)| next_ms <= limit_ms) {
+                    return;
+                }
+                let wait = core.keyspace().blocking_request(read.request.spec, &read.args());
+                if let Some(wait) = wait {
+                    self.bytes = self.bytes - read.args.len() + wait.request.len();
+                    read.args = wait.request;
+                }
+            }
+            self.stream_reads.pop_front();
         }
     }
 

@@ -3,12 +3,15 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `space` | decides whether writes have room in memory and on the disks |
+//! | `serving` | serves blocked clients right after the write that makes their key ready |
 //! | `trying` | runs scripts and other costly requests before they are logged |
 //! | `proposer` | decides when the leader creates a log entry, and what it holds |
 
 mod proposer;
+mod serving;
 mod space;
 mod trying;
 
 pub(super) use proposer::{Agenda, Proposer, Step, has_queued};
 pub(super) use space::Space;
+pub(super) use trying::Sources;

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::serving::{mark_requests, may_serve_pops};
 use super::space::Space;
-use super::trying::{can_redo_unapplied, try_group};
+use super::trying::{Sources, can_redo_unapplied, try_group};
 use crate::member::clients::{Group, Load, Requests};
 use crate::member::forwarding::Inbox;
 use crate::member::log::batch::Record;
@@ -38,6 +39,8 @@ pub(crate) struct Agenda {
     pub may_read: bool,
     /// Whether the driver has taken any long replies, so that a trial may add more.
     pub may_try: bool,
+    /// Whether this member has blocked pops, and may [serve](super::serving) them.
+    pub may_serve: bool,
     /// From when an entry need not wait for those in flight.
     pub next_entry_at: Option<Time>,
     /// From when a trial may run on top of the entries in flight; `None` if it must wait for them.
@@ -185,8 +188,7 @@ impl Proposer {
         &mut self,
         agenda: Agenda,
         core: &mut Core,
-        requests: &mut Requests,
-        inbox: &mut Inbox,
+        Sources { clients, requests, inbox }: Sources<'_>,
         space: &Space,
         clock: &impl Fn() -> Time,
     ) -> bool {
@@ -198,16 +200,29 @@ impl Proposer {
             Upgrade::None | Upgrade::Awaited => (LogVersion::FIRST, inbox.plan(own_bytes, core.options.entry_bytes)),
         };
         let mut group = if has_own { requests.next_group() } else { Group::default() };
-        let mut entries = if !space.needs_trial(group.load() + forwarded, core, requests) {
+        let serves = || {
+            let mut all = std::iter::once(&group.writes[..]).chain(inbox.planned_writes(parcels));
+            agenda.may_serve && all.any(|writes| may_serve_pops(writes, &clients.blocked, core.keyspace()))
+        };
+        let mut entries = if !space.needs_trial(group.load() + forwarded, core, requests) && !serves() {
             Requests::refuse_too_new_writes(&mut group, core.log_time.version());
-            (group.logged_bytes, group.growth) = (group.writes.len(), group.growth + forwarded.growth);
+            let start = if core.has_trials() { mark_requests(&mut group) } else { 0 };
+            (group.logged, group.growth) = (start..group.writes.len(), group.growth + forwarded.growth);
             inbox.pack(parcels, &mut group.writes);
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             VecDeque::from([core.log_time.stamp(now, version, checkpoint, &group.writes)])
         } else if agenda.may_try_now(core) {
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             let first = core.log_time.stamp(now, version, checkpoint, &[]);
-            let entries = try_group(&mut group, parcels, &first, core, requests, inbox, space);
+            let entries = try_group(
+                &mut group,
+                parcels,
+                &first,
+                agenda.may_serve,
+                core,
+                Sources { clients, requests, inbox },
+                space,
+            );
             core.set_clock(clock());
             core.progress.note(core.now());
             self.rests_until = core.now() + REST_PER_WORK * core.now().since(now);

@@ -2,18 +2,28 @@
 
 use std::collections::VecDeque;
 
+use super::serving::serve_pops;
 use super::space::Space;
 use crate::budget::Budget;
 use crate::member::clients::tracking::Tried;
-use crate::member::clients::{Group, Requests, TriedReplies};
+use crate::member::clients::{Clients, Group, Requests, TriedReplies};
 use crate::member::forwarding::Inbox;
 use crate::member::log::{Batch, Core};
 use crate::member::options::WORK_PER_TURN;
 use crate::redis::Reply;
 use crate::redis::keyspace::can_redo;
+use crate::redis::keyspace::trial::Trial;
+use crate::redis::marks::{Mark, Ticket};
 
 /// The most bytes of entries in flight that a trial runs before its own requests.
 const MAX_REDONE_BYTES: Budget = Budget { usual: 64 << 10, least: 1 << 10 };
+
+/// Where the requests of an entry come from.
+pub(crate) struct Sources<'m> {
+    pub clients: &'m mut Clients,
+    pub requests: &'m mut Requests,
+    pub inbox: &'m mut Inbox,
+}
 
 /// Whether a trial can run on top of the entries that are not applied. They must be short, whole, of this leader's term,
 /// and in the present format.
@@ -28,18 +38,25 @@ pub(super) fn can_redo_unapplied(core: &Core) -> bool {
 
 /// Tries the requests of `group` until one entry has had enough work. The others go back to the front of the queue.
 /// Then does the same with the next `parcels` in the inbox.
-/// Returns the entries with the outcome. `first` is an entry without requests, which has their time.
+/// Returns the entries with the outcome. `first` is an entry without requests, which has their time. With `may_serve`,
+/// each request is followed by the blocked pops that it makes ready.
 ///
 /// All earlier entries must be applied, unless [`can_redo_unapplied`].
 pub(super) fn try_group(
     group: &mut Group,
     parcels: usize,
     first: &Batch,
+    may_serve: bool,
     core: &mut Core,
-    requests: &mut Requests,
-    inbox: &mut Inbox,
+    Sources { clients, requests, inbox }: Sources<'_>,
     space: &Space,
 ) -> VecDeque<Batch> {
+    let (term, now) = (core.consensus.term(), core.now());
+    let mut serve = |trial: &mut Trial<'_>, observed: &mut Vec<Tried>| {
+        if may_serve {
+            serve_pops(trial, clients, observed, term, now);
+        }
+    };
     let unapplied = core.consensus.log().entries_from(core.applied().next());
     let keyspace = &mut core.store.keyspace;
     let mut clock = keyspace.clock();
@@ -60,7 +77,10 @@ pub(super) fn try_group(
             let start = request.interest.is_any().then(|| trial.outcome_bytes());
             request.interest.needs_calls().then(|| trial.keyspace().record_calls());
             let timer = trial.keyspace().statistics().start(request.spec);
-            let run = |reply: &mut Reply| trial.request_as(request.requester.clone(), request.spec, &args, reply);
+            let run = |reply: &mut Reply| match request.only_looks {
+                true => request.read(&args, trial.keyspace(), clock.ms(), reply),
+                false => trial.request_as(request.requester.clone(), request.spec, &args, reply),
+            };
             (tried.replies).add(request.connection, request.protocol, run);
             request.stop_timer(timer, &args, trial.keyspace());
             if let Some(start) = start {
@@ -75,6 +95,10 @@ pub(super) fn try_group(
                     true
                 });
             }
+            if trial.take_has_added_entries() {
+                trial.mark(Mark::Place(Ticket::NONE, 0));
+            }
+            serve(trial, &mut tried.observed);
             count += 1;
             if trial.outcome_bytes() >= options.entry_bytes
                 || tried.replies.bytes() >= options.max_gathered_bytes
@@ -85,7 +109,10 @@ pub(super) fn try_group(
         }
         let own_end = stopwatch.read();
         let own_work = (count > 0).then(|| own_end.saturating_sub(started));
-        inbox.try_parcels(parcels, trial, options.entry_bytes, own_work, || stopwatch.read().saturating_sub(own_end));
+        let work = || stopwatch.read().saturating_sub(own_end);
+        inbox.try_parcels(parcels, trial, options.entry_bytes, own_work, work, |trial| {
+            serve(trial, &mut tried.observed)
+        });
         // The growth counts against both the disk and the memory.
         let after = trial.keyspace();
         growth = after.key_bytes().saturating_sub(key_bytes).max(after.used_memory().saturating_sub(memory));

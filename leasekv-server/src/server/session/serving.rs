@@ -12,7 +12,8 @@ use super::shared::Shared;
 use super::{greeting, look_ahead, places};
 use crate::member::ConnectionId;
 use crate::redis::op::Op;
-use crate::redis::{self, Error, Limits};
+use crate::redis::{self, Error, Kind, Limits};
+use crate::server::process::system;
 use leasekv::consensus::Time;
 
 pub use super::admission::{Admission, must_wait};
@@ -40,7 +41,7 @@ const LONG_READ_BYTES: usize = 4 << 10;
 /// If the connection is not a client's.
 pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now: Time) -> usize {
     let others_bytes = shared.connections.buffer_usage.replies - connection.measured_usage.replies;
-    let Connection { remote: Remote::Client(client), output, .. } = connection else {
+    let Connection { remote: Remote::Client(client), output, stream, .. } = connection else {
         panic!("only clients make requests");
     };
     // Move the parser out of `client`, so that `client` can be modified while parsed arguments borrow the parser.
@@ -94,6 +95,11 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                 note_command(caller.client, &request, now);
                 is_closing = dispatch::run(caller, spec, args, sent, shared, now);
                 shared.metrics.commands += 1;
+                // For `XREAD`, `$` means the moment at which the request has arrived, also if this member was busy.
+                if spec.may_block() && spec.kind == Kind::Read && !shared.member().is_leader() {
+                    let delay = system::time_since_input(stream.socket());
+                    shared.node.member.note_read_late(ConnectionId(caller.connection_id), delay);
+                }
             }
             Decision::Hold(reason) => {
                 hold(caller, &request, reason, shared, now);

@@ -104,6 +104,11 @@ pub(crate) fn reset_on_close(socket: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
+/// As on a system that does not tell.
+pub(crate) fn time_since_input(_: &TcpStream) -> std::time::Duration {
+    std::time::Duration::ZERO
+}
+
 pub(crate) fn undelivered_bytes(socket: &TcpStream) -> usize {
     with_network(|network| network.undelivered_bytes(socket.0))
 }

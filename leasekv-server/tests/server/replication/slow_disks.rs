@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use crate::addresses::free_addresses;
-use crate::child;
 use crate::client::{Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::operations::probes_and_signals::http;

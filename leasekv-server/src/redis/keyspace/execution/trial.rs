@@ -17,6 +17,7 @@ use super::outcome::{OutcomeWriter, PART_BYTES};
 use super::savepoint::Savepoint;
 use super::scripts::{Host, Program, run_program};
 use super::transactions;
+use super::waiting::may_add_entries;
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::errors::Error;
@@ -128,6 +129,7 @@ pub struct Trial<'k> {
     /// Who has sent the present request.
     requester: Option<Arc<Requester>>,
     spare_reply: Vec<u8>,
+    has_added_entries: bool,
 }
 
 impl Trial<'_> {
@@ -142,6 +144,7 @@ impl Trial<'_> {
             logs_reply: false,
             requester: None,
             spare_reply: Vec::new(),
+            has_added_entries: false,
             disk_room: DiskRoom::UNLIMITED,
         }
     }
@@ -154,6 +157,16 @@ impl Trial<'_> {
     /// The length of the outcome so far, in bytes.
     pub fn outcome_bytes(&self) -> usize {
         self.outcome.len()
+    }
+
+    /// Whether a write [may have added entries](may_add_entries) to a stream since the last call.
+    pub(crate) fn take_has_added_entries(&mut self) -> bool {
+        std::mem::take(&mut self.has_added_entries)
+    }
+
+    /// See [`Keyspace::forget_changed_keys`].
+    pub(crate) fn forget_changed_keys(&mut self) {
+        self.keyspace.forget_changed_keys();
     }
 
     /// Adds a mark to the outcome.
@@ -376,6 +389,7 @@ impl Trial<'_> {
     /// Runs a write, and adds it to the outcome.
     fn log(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         self.outcome.push(args);
+        self.has_added_entries |= may_add_entries(spec);
         match (spec.op, split_prefix(args).1) {
             // Subscribers get the message when the entry is applied.
             (Op::Publish | Op::Spublish, [_, channel, text]) if channel.len().max(text.len()) <= MAX_VALUE_BYTES => {

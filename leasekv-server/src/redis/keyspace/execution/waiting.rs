@@ -5,14 +5,18 @@
 
 use std::time::Duration;
 
+use super::dispatch::run_or_reply_error;
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::commands::arguments::timeout;
 use crate::redis::keyspace::commands::streams::reading::XreadArgs;
+use crate::redis::keyspace::storage::items::Items;
+use crate::redis::op::Op;
 use crate::redis::packed::pack;
+use crate::redis::reply::Reply;
 use crate::redis::specs::Group;
-use crate::redis::table::{Kind, Spec};
+use crate::redis::table::{Handler, Kind, Spec};
 use crate::redis::types::{List, SortedSet, Stream};
 
 /// A key's database number and hash.
@@ -40,7 +44,86 @@ pub fn has_destination(spec: &Spec) -> bool {
     spec.keys == (1, 2, 1)
 }
 
+/// Whether a write may give a stream new entries.
+pub(crate) fn may_add_entries(spec: &Spec) -> bool {
+    matches!(spec.op, Op::Xadd | Op::Rename | Op::Renamenx | Op::Copy | Op::Move | Op::Once)
+}
+
+/// For an `XREADGROUP`, a request that delivers nothing, but creates the consumer and resets its idle time.
+pub(crate) fn empty_poll<'a>(spec: &Spec, prefixed: &'a [&'a [u8]]) -> Option<Vec<&'a [u8]>> {
+    const LAST_ID: &[u8] = b"18446744073709551615-18446744073709551615";
+    let (_, args) = split_prefix(prefixed);
+    let reading = XreadArgs::parse(args).ok().filter(|_| spec.properties.group == Group::Stream)?;
+    let (group, consumer) = reading.group_and_consumer?;
+    let mut words = prefixed[..=prefixed.len() - args.len()].to_vec();
+    words.extend([b"GROUP", group, consumer, b"STREAMS"]);
+    words.extend(reading.keys.iter().copied().chain(reading.keys.iter().map(|_| LAST_ID)));
+    Some(words)
+}
+
 impl Keyspace {
+    /// Like [`blocking_request`](Self::blocking_request), for a write that finds nothing unless its keys have new
+    /// elements. It may be called before the request runs.
+    pub(crate) fn blocking_pop(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<BlockingRequest> {
+        let reads_history = || XreadArgs::parse(split_prefix(prefixed).1).is_ok_and(|it| !it.wants_only_new());
+        let is_pop = spec.kind == Kind::Write && !(spec.properties.group == Group::Stream && reads_history());
+        is_pop.then(|| self.blocking_request(spec, prefixed))?
+    }
+
+    /// Gives a [blocking pop](Self::blocking_pop) the error that it would get now, or else null. It pops nothing.
+    pub(crate) fn check_pop(&self, spec: &Spec, prefixed: &[&[u8]], reply: &mut Reply) {
+        let (database, args) = split_prefix(prefixed);
+        let items = self.replicated.databases.get(database);
+        let check = |reply: &mut Reply| {
+            let (Handler::Write(run), Group::List | Group::Other) = (spec.handler, spec.properties.group) else {
+                XreadArgs::parse(args)?.start_ids(items)?;
+                reply.null_array();
+                return Ok(());
+            };
+            // Without keys, only the arguments can be wrong.
+            let mut empty = Items::new(0);
+            empty.clock = self.clock();
+            run(&mut empty, args, reply)?;
+            let keys = Vec::from_iter(sources(spec, args));
+            match spec.properties.group {
+                Group::List => items.first_existing::<List>(&keys).map(drop),
+                _ => items.first_existing::<SortedSet>(&keys).map(drop),
+            }
+        };
+        run_or_reply_error(check, reply);
+    }
+
+    /// Whether a write that is not costly may give elements to a key that `is_awaited` selects, or remove its stream.
+    pub(crate) fn may_fill(&self, spec: &Spec, prefixed: &[&[u8]], is_awaited: impl Fn(KeyId) -> bool) -> bool {
+        let (database, args) = split_prefix(prefixed);
+        let (spec, args) = spec.inner(args);
+        let is_relevant = match spec.group {
+            "list" | "sorted-set" | "stream" => spec.properties.may_add,
+            group => group == "generic",
+        };
+        let hash = |key| self.replicated.databases.get(0).hash(key);
+        // `MOVE` fills a key of another database.
+        is_relevant && (spec.op == Op::Move || spec.keys(args).any(|key| is_awaited((database, hash(key)))))
+    }
+
+    /// Whether a key with this ID is stored.
+    pub(crate) fn has_key(&self, (database, hash): KeyId) -> bool {
+        self.replicated.databases.get(database).has_hash(hash)
+    }
+
+    /// The lists and sorted sets that have expired in the latest log entry, each with the [group](Spec::group) of its
+    /// commands and the number of its elements.
+    pub(crate) fn expired_queues(&self) -> impl Iterator<Item = (KeyId, &'static str, usize)> {
+        self.replicated.databases.all().flat_map(|(database, items)| {
+            items.activity.expired_queues.iter().map(move |&(hash, group, len)| ((database, hash), group, len))
+        })
+    }
+
+    /// Lets [`changed_keys`](Self::changed_keys) list only later changes.
+    pub(crate) fn forget_changed_keys(&mut self) {
+        self.replicated.databases.all_mut().for_each(|items| items.activity.changed.clear());
+    }
+
     /// Returns the keys and the timeout of a blocking request such as `BLPOP`, or `None` if the request cannot block.
     /// Call this right after running the request, so that XREAD's `$` is resolved against the same data.
     pub fn blocking_request(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<BlockingRequest> {

@@ -66,6 +66,9 @@ pub(in crate::redis::keyspace) struct Activity {
     /// The hashes of the keys whose collections were changed by the current log entry; `None` stands for all keys. Used
     /// to wake clients that are blocked in a command such as BLPOP.
     pub(in crate::redis::keyspace) changed: Vec<Option<u64>>,
+    /// The lists and sorted sets that have expired in the current log entry: the hash of each key, the group of its
+    /// commands, and the number of its elements.
+    pub(in crate::redis::keyspace) expired_queues: Vec<(u64, &'static str, usize)>,
     /// A running total of the work spent on examining elements. Used to enforce the work limit of Lua scripts.
     pub(in crate::redis::keyspace) visit_steps: AtomicUsize,
     /// How often an item has become smaller or was removed.
@@ -143,6 +146,10 @@ impl Items {
     /// Looks up a key's position in the trie. Also finds a key that has expired but is still stored.
     pub(in crate::redis::keyspace) fn locate(&self, key: &[u8]) -> Position {
         self.trie.find(self.hash(key), key)
+    }
+
+    pub(in crate::redis::keyspace) fn has_hash(&self, hash: u64) -> bool {
+        self.trie.with_hash(hash).next().is_some()
     }
 
     /// Warms the CPU cache for looking up these keys: see [`Trie::prefetch`].

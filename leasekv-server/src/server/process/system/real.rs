@@ -1,9 +1,9 @@
 //! The real operating system.
 
-use std::ffi::c_int;
+use std::ffi::{c_int, c_void};
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -90,6 +90,25 @@ pub(crate) fn undelivered_bytes(socket: impl AsFd) -> usize {
     #[expect(unsafe_code, reason = "rustix has no function for this request")]
     let bytes = IS_KNOWN.then(|| unsafe { ioctl(socket, Getter::<SIOCOUTQ, c_int>::new()) });
     bytes.and_then(|bytes| bytes.ok()?.try_into().ok()).unwrap_or(0)
+}
+
+/// How long ago the last bytes have arrived at a TCP socket. Zero if the system does not tell, as only Linux does.
+pub(crate) fn time_since_input(socket: &TcpStream) -> Duration {
+    const IPPROTO_TCP: c_int = 6;
+    const TCP_INFO: c_int = 11;
+    // The beginning of `struct tcp_info`, up to `tcpi_last_data_recv`.
+    let mut info = [0_u32; 14];
+    let mut len = size_of_val(&info) as u32;
+    // SAFETY: this is the declaration in POSIX, and the call writes at most `len` bytes to `info`.
+    #[expect(unsafe_code, reason = "rustix has no function for this option")]
+    let is_known = cfg!(target_os = "linux")
+        && unsafe {
+            unsafe extern "C" {
+                fn getsockopt(socket: c_int, level: c_int, name: c_int, value: *mut c_void, len: *mut u32) -> c_int;
+            }
+            getsockopt(socket.as_raw_fd(), IPPROTO_TCP, TCP_INFO, info.as_mut_ptr().cast(), &raw mut len) == 0
+        };
+    Duration::from_millis(if is_known { info[13].into() } else { 0 })
 }
 
 /// Reads the clock that stands still while the machine is suspended.

@@ -60,7 +60,7 @@ impl<'a> XreadArgs<'a> {
     }
 
     /// For each stream, the entry ID after which reading starts. This resolves the special IDs `$`, `+` and `>`.
-    fn start_ids(&self, items: &Items) -> Result<Vec<EntryId>, Error> {
+    pub(crate) fn start_ids(&self, items: &Items) -> Result<Vec<EntryId>, Error> {
         // A request may repeat a key very often, and the group's name may be long.
         let mut groups = BTreeMap::new();
         let start = |(key, arg): (&'a &'a [u8], &&[u8])| {
@@ -84,6 +84,11 @@ impl<'a> XreadArgs<'a> {
             }
         };
         self.keys.iter().zip(self.ids).map(start).collect()
+    }
+
+    /// Whether XREADGROUP asks only for entries that its group has not read.
+    pub(crate) fn wants_only_new(&self) -> bool {
+        self.ids.iter().all(|id| *id == b">")
     }
 
     /// The IDs with which XREAD is retried after a wait. `$` means the stream's last ID now, or a retry would skip the

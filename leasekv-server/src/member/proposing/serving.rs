@@ -1,0 +1,67 @@
+//! What a leader does for blocked clients when it makes an entry.
+//!
+//! Redis serves a blocked client right after the request that makes its key ready. So a write to the key of a pop that
+//! is blocked at the leader gets a trial, and the pop follows it there. The leader never pops for another member's
+//! client, because that member may have failed. It only marks where requests end, so that each member can answer its
+//! own `XREAD`s between them.
+
+use std::collections::VecDeque;
+
+use crate::member::clients::tracking::Tried;
+use crate::member::clients::{Blocked, Clients, Group, Pop, Submitted};
+use crate::redis::keyspace::any_write;
+use crate::redis::keyspace::trial::Trial;
+use crate::redis::keyspace::waiting::may_add_entries;
+use crate::redis::marks::{Mark, Ticket};
+use crate::redis::{Keyspace, Reply, pack, unpack};
+use leasekv::consensus::{Term, Time};
+
+/// Whether any of these `writes`, none of which is costly, may make the key of a blocked pop ready.
+pub(super) fn may_serve_pops(writes: &[u8], blocked: &Blocked, keyspace: &Keyspace) -> bool {
+    any_write(writes, |spec, args| keyspace.may_fill(spec, args, |key| blocked.has_pop_at(key)))
+}
+
+/// Runs the blocked pops that the trial's last request has made ready, and those that they make ready in turn.
+pub(super) fn serve_pops(
+    trial: &mut Trial<'_>,
+    clients: &mut Clients,
+    observed: &mut Vec<Tried>,
+    term: Term,
+    now: Time,
+) {
+    let mut keys = VecDeque::new();
+    loop {
+        keys.extend(clients.blocked.awaited(trial.keyspace().changed_keys()));
+        trial.forget_changed_keys();
+        let Some(key) = keys.pop_front() else { return };
+        while let Some(((request, packed), error)) = clients.blocked.take_pop(key, trial.keyspace()) {
+            let (args, _) = unpack(&packed).expect("this process packed the request");
+            let (start, mut bytes) = (trial.outcome_bytes(), Vec::new());
+            let (timer, reply) =
+                (trial.keyspace().statistics().start(request.spec), &mut Reply::new(request.protocol, &mut bytes));
+            match error {
+                Some(error) => reply.error(&error),
+                None => trial.request(request.spec, &args, reply),
+            }
+            request.stop_timer(timer, &args, trial.keyspace());
+            if request.interest.is_any() {
+                observed.push(Tried::new(request.clone(), &args, &bytes, None, start..trial.outcome_bytes()));
+            }
+            drop(args);
+            clients
+                .served
+                .add(Pop { request: Submitted { arrived_at: now, ..request }, args: packed, reply: bytes }, term);
+        }
+    }
+}
+
+/// Puts a mark before the writes of an untried group, if an `XREAD` may have to be answered between them. Returns the
+/// mark's length.
+pub(super) fn mark_requests(group: &mut Group) -> usize {
+    let mut mark = Vec::new();
+    if group.requests.split_last().is_some_and(|(_, earlier)| earlier.iter().any(|it| may_add_entries(it.spec))) {
+        Mark::Place(Ticket::NONE, group.requests.len() as u64).encode(|words| pack(words, &mut mark));
+        group.writes.splice(..0, mark.iter().copied());
+    }
+    mark.len()
+}
