@@ -16,6 +16,7 @@ mod harness {
     pub(crate) mod cluster;
     pub(crate) mod operator;
     pub(crate) mod proxy;
+    pub(crate) mod slow_syncs;
     pub(crate) mod stalls;
 }
 

@@ -84,9 +84,9 @@ impl Member {
         let Some(wait) = keyspace.blocking_pop(request.spec, args).filter(|_| version.has_trials()) else {
             return;
         };
-        let is_pipelined = self.clients.has_waiting(request.connection);
-        // A late member does not wake it, and it must not time out beside elements that it has seen.
-        if !self.clients.blocked.admit(request, args, wait, is_pipelined, keyspace) || self.defers_pops() {
+        // It may follow its own client's push. And a late member would not wake it for elements that it finds.
+        let prefers_log = self.clients.has_waiting(request.connection) || self.defers_pops();
+        if !self.clients.blocked.admit(request, args, wait, prefers_log, keyspace) {
             return;
         }
         let (route, _) = self.clients.route(request, version);

@@ -128,6 +128,11 @@ impl Member {
             && self.configurator.next_entry_at(&self.core).is_some()
     }
 
+    #[cfg(test)]
+    pub(crate) fn has_stacked_trials(&self) -> bool {
+        self.core.stacked_trials > 0
+    }
+
     pub(crate) fn tracking_stats(&self) -> TrackingStats {
         self.clients.tracking.stats()
     }

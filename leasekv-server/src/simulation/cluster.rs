@@ -325,6 +325,13 @@ impl Cluster {
         if self.member(index).has_paced_entries() {
             self.coverage.count(Case::PacedEntries);
         }
+        if self.member(index).has_stacked_trials() {
+            self.coverage.count(Case::StackedTrial);
+        }
+        if self.member(index).running_blocked().1 > 0 {
+            let is_leader = self.member(index).is_leader();
+            self.coverage.count(if is_leader { Case::ServedWithPush } else { Case::ServedAcrossFailover });
+        }
         let log = self.member(index).consensus().log();
         if self.plan.is_varied && log.id_at(log.commit_index()).map(|it| it.term) < self.leader_term(index) {
             self.schedule(Duration::ZERO, Event::NewLeader { index });

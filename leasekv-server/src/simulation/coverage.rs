@@ -60,6 +60,14 @@ pub(crate) enum Case {
     PopRefused,
     /// The same, but the pop was under way, and has delivered its job.
     JobAfterLostRight,
+    /// A leader has served a blocked pop in a trial.
+    ServedWithPush,
+    /// The same, and it has lost the leadership before it has applied the entry.
+    ServedAcrossFailover,
+    /// A worker has sent its pop while a job was on its way to an older one.
+    Latecomer,
+    /// A trial has run on top of entries in flight.
+    StackedTrial,
     /// A read has missed a field of a hash that had expired.
     FieldExpired,
     /// Such a field has aborted a transaction.

@@ -102,6 +102,7 @@ fn miscount(Shared { connections, node, .. }: &Shared) -> Option<&'static str> {
         (connections.count() != connections.iter().count(), "connections"),
         (connections.buffer_usage.bytes() != buffered, "buffered bytes"),
         (stats.blocked > connections.iter().filter(|it| it.is_blocking()).count(), "blocked clients"),
+        (node.member.running_blocked().0 > stats.waiting + stats.held, "running pops"),
         (is_unanswered && stats.waiting + stats.held + stats.blocked == 0, "unanswered requests"),
         (tracking.clients != clients().filter(|it| it.tracking.is_some()).count(), "tracking clients"),
         (tracking.clients == 0 && tracking.prefixes > 0, "tracked prefixes"),

@@ -20,6 +20,7 @@
 //! | an inline `POST` or `Host:` | closes the connection | sends an error, and then closes the connection |
 
 mod answers;
+mod blocking;
 mod connections;
 mod events;
 mod field_lifetimes;
@@ -64,6 +65,15 @@ pub(crate) fn trials() -> Vec<Trial> {
         against_redis("corrupt_hyperloglogs_are_refused_alike", values::compare_corrupt_sketches),
         against_redis("streams_are_trimmed_alike", values::compare_trimming),
         against_redis("the_same_collections_are_compact", values::compare_encodings),
+        against_redis("blocked_clients_are_served_alike_by_one_server", || blocking::compare(1, 0, 200)),
+        against_redis("blocked_clients_are_served_alike_by_a_leader", || blocking::compare(3, 0, 200)),
+        against_redis("blocked_clients_are_served_alike_with_slow_syncs", || blocking::compare(3, 10, 100)),
+        crate::needs::slow(against_redis("blocked_clients_in_1000_rounds_at_one_server", || {
+            blocking::compare(1, 0, 1_000)
+        })),
+        crate::needs::slow(against_redis("blocked_clients_in_1000_rounds_at_a_leader", || {
+            blocking::compare(3, 0, 1_000)
+        })),
         against_redis("watched_keys_are_compared_alike", watches::compare),
         against_redis("scripts_are_answered_alike_in_resp2", || scripts::compare(Protocol::Resp2)),
         against_redis("scripts_are_answered_alike_in_resp3", || scripts::compare(Protocol::Resp3)),

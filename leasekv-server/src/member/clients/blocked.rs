@@ -140,13 +140,13 @@ impl Blocked {
     }
 
     /// Records the pop that has just got its position. Returns whether it must only look, because the keys have no
-    /// element for it. One without rivals runs if it `is_pipelined`, because it may follow its own client's push.
+    /// element for it. One without rivals runs all the same if it `prefers_log`.
     pub(crate) fn admit(
         &mut self,
         request: &Submitted,
         args: &[&[u8]],
         wait: BlockingRequest,
-        is_pipelined: bool,
+        prefers_log: bool,
         keyspace: &Keyspace,
     ) -> bool {
         let (line, supply) =
@@ -159,7 +159,7 @@ impl Blocked {
         let older: usize = wait.keys.iter().map(older_at).sum();
         let running = Running { position: self.last_position, wait, line, has_waited: false };
         self.begin_run(request.connection, running, true);
-        supply <= older && (older > 0 || !is_pipelined)
+        supply <= older && (older > 0 || !prefers_log)
     }
 
     fn begin_run(&mut self, connection: ConnectionId, running: Running, is_underway: bool) {

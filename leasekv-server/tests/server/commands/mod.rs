@@ -2,6 +2,7 @@
 
 mod bitmaps_sort_and_copy;
 mod blocking;
+mod blocking_at_followers;
 mod costly_requests;
 mod databases;
 mod functions;

@@ -1,10 +1,12 @@
 //! Tests of `member verify`, which compares the keys of all members.
 
 use std::fs;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::certificates::Authority;
 use crate::child;
+use crate::client::{Value, request};
 use crate::cluster::Cluster;
 use crate::operator::{member_command, run_with_status};
 
@@ -98,4 +100,26 @@ fn members_are_compared_with_a_password_and_tls() {
 #[test]
 fn a_held_cluster_is_refused_with_the_reason() {
     Cluster::held_at_version_4().assert_member_fails("verify", 1, "--hold-version");
+}
+
+/// Each entry is then the outcome of a trial, so the checkpoint must travel with one.
+#[test]
+fn verify_passes_under_a_steady_load_of_scripts() {
+    let cluster = Cluster::with_slow_syncs(3, &[], 5);
+    let (mut client, is_done) = (cluster.leader_client(), AtomicBool::new(false));
+    let script = request(&["EVAL", "return redis.call('RPUSH', 'list', math.random(100))", "0"]);
+    client.send(&script.repeat(2_000)).expect("it is read");
+    let verified = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                assert!(matches!(client.read(), Ok(Value::Integer(_))));
+                client.send(&script).expect("it is read");
+            }
+        });
+        let verify = || (0..3).for_each(|_| drop(cluster.run_member("verify")));
+        let verified = std::panic::catch_unwind(AssertUnwindSafe(verify));
+        is_done.store(true, Ordering::Relaxed);
+        verified
+    });
+    assert!(verified.is_ok());
 }

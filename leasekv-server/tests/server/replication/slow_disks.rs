@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use crate::addresses::free_addresses;
@@ -11,27 +10,10 @@ use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::operations::probes_and_signals::http;
 use crate::stalls::Stalls;
 
-/// The source of a C library that delays `fsync` and `fdatasync` by `SYNC_MS`.
-const SLOW_SYNCS: &str = include_str!("../support/slow_syncs.c");
-
-/// Compiles [`SLOW_SYNCS`] and returns the path of the library. The server's build needs `cc`, too.
-fn build(directory: &Path) -> PathBuf {
-    let (source, library) = (directory.join("slow.c"), directory.join("slow.so"));
-    fs::write(&source, SLOW_SYNCS).expect("a file");
-    let mut cc = child::command("cc");
-    cc.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source);
-    let status = cc.arg("-ldl").status().expect("a C compiler");
-    assert!(status.success(), "cc: {status}");
-    library
-}
-
 fn survives_its_leader(sync_ms: u32) {
-    let directory = tempfile::tempdir().expect("a directory");
-    let library = build(directory.path());
     let mut cluster = Cluster::launch(3, &[], None);
     (0..3).for_each(|position| cluster.kill(position));
-    let library = library.display();
-    cluster.set_shell_prelude(&format!("export LD_PRELOAD='{library}' SYNC_MS={sync_ms}; "));
+    cluster.delay_syncs(sync_ms);
     (0..3).for_each(|position| cluster.restart(position));
     assert_eq!(cluster.submit_with_retries(&["SET", "before", "1"]), Value::ok());
     let leader = cluster.leader();
@@ -56,7 +38,7 @@ fn a_cluster_survives_its_leader_with_syncs_of_a_second() {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_follower_that_stores_a_long_snapshot_is_catching_up_and_its_disk_does_not_hang() {
-    let (directory, mut cluster) = (tempfile::tempdir().expect("a directory"), Cluster::with_data(3, &[]));
+    let mut cluster = Cluster::with_data(3, &[]);
     let follower = (cluster.leader() + 1) % 3;
     cluster.kill(follower);
     // The snapshot takes eight syncs, and the leader drops the log before it.
@@ -64,7 +46,7 @@ fn a_follower_that_stores_a_long_snapshot_is_catching_up_and_its_disk_does_not_h
         cluster.submit_with_retries(&["SET", &format!("large{}", number % 32), &"x".repeat(1 << 20)]);
     }
     cluster.submit_with_retries(&["SET", "last", "1"]);
-    cluster.set_shell_prelude(&format!("export LD_PRELOAD='{}' SYNC_MS=800; ", build(directory.path()).display()));
+    cluster.delay_syncs(800);
     cluster.restart(follower);
     cluster.await_value(follower, "last", "1");
 

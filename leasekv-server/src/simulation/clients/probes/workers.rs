@@ -2,6 +2,7 @@
 //!
 //! - No worker stays blocked beside a job, or beyond its timeout. None times out early.
 //! - Each job is delivered once, or is still there. Only a pop that was under way when its worker was lost may lose one.
+//! - No worker gets a job while one that was blocked at its member before it came still is.
 //! - A change of rights loses no job. A worker that has lost its right does not stay blocked, and the others notice nothing.
 
 use std::time::Duration;
@@ -28,6 +29,7 @@ const KINDS: [[&str; 3]; 4] = [
 ];
 /// How long a member leaves a job to a worker at another member, which may claim it twice.
 const TIME_FOR_RIVAL: Duration = Duration::from_millis(2 * 220);
+const MAX_WORKERS: usize = 5;
 /// The manual's bound for a member that may soon step aside.
 const MAX_DEFERRAL: Duration = Duration::from_secs(15);
 
@@ -52,6 +54,8 @@ struct Worker {
     id: ConnectionId,
     state: State,
     login: Login,
+    /// The workers that were blocked at its member when it came.
+    older: Vec<ConnectionId>,
     /// When its user has lost the right to the queue, or was disabled.
     revoked_at: Option<Duration>,
     /// Zero if it waits for ever.
@@ -85,32 +89,48 @@ pub(super) struct Workers {
 impl Round {
     fn begin(cluster: &mut Cluster, owner: Owner, queue: String) -> Round {
         let (kind, home) = (*KINDS.choose(&mut cluster.rng).expect("there are some"), cluster.ready_member());
-        let mut workers = Vec::new();
-        for _ in 0..cluster.rng.random_range(2..=3) {
-            let member = if cluster.rng.random_bool(0.8) { home } else { cluster.ready_member() };
-            let ms = if cluster.rng.random_bool(0.7) { 0 } else { cluster.rng.random_range(1..300) };
-            let timeout = Duration::from_millis(ms);
-            if let Some(id) = connect(cluster, owner, member) {
-                let mut login = Login::None;
-                if cluster.rng.random() && cluster.reload_worker(member, WORKER) {
-                    send(cluster, id, &["AUTH worker secret"]);
-                    login = Login::Sent;
-                }
-                send(cluster, id, &[kind[1].replace('@', &queue).replace('~', &timeout.as_secs_f64().to_string())]);
-                let (state, overlooked_for, deferred_for) = (State::Waiting, Duration::ZERO, Duration::ZERO);
-                workers.push(Worker {
-                    id,
-                    state,
-                    login,
-                    revoked_at: None,
-                    timeout,
-                    blocked_at: None,
-                    overlooked_for,
-                    deferred_for,
-                });
-            }
+        let mut round = Round {
+            queue,
+            kind,
+            home,
+            workers: Vec::new(),
+            pusher: None,
+            sent: 0,
+            acknowledged: 0,
+            delivered: Vec::new(),
+        };
+        (0..cluster.rng.random_range(2..=3)).for_each(|_| round.add_worker(cluster, owner));
+        round
+    }
+
+    fn add_worker(&mut self, cluster: &mut Cluster, owner: Owner) {
+        let is_home = cluster.rng.random_bool(0.8) && cluster.machines[self.home].takes_part(cluster.now);
+        let member = if is_home { self.home } else { cluster.ready_member() };
+        let ms = if cluster.rng.random_bool(0.7) { 0 } else { cluster.rng.random_range(1..300) };
+        let timeout = Duration::from_millis(ms);
+        let Some(id) = connect(cluster, owner, member) else { return };
+        let mut login = Login::None;
+        // Granting the right again would end the revocation for the earlier workers.
+        if cluster.rng.random()
+            && self.workers.iter().all(|it| it.revoked_at.is_none())
+            && cluster.reload_worker(member, WORKER)
+        {
+            send(cluster, id, &["AUTH worker secret"]);
+            login = Login::Sent;
         }
-        Round { queue, kind, home, workers, pusher: None, sent: 0, acknowledged: 0, delivered: Vec::new() }
+        send(cluster, id, &[self.kind[1].replace('@', &self.queue).replace('~', &timeout.as_secs_f64().to_string())]);
+        let is_older = |it: &&Worker| cluster.connections[it.id].member == member && cluster.is_blocked(it.id);
+        self.workers.push(Worker {
+            id,
+            state: State::Waiting,
+            login,
+            older: self.waiting().filter(is_older).map(|it| it.id).collect(),
+            revoked_at: None,
+            timeout,
+            blocked_at: None,
+            overlooked_for: Duration::ZERO,
+            deferred_for: Duration::ZERO,
+        });
     }
 
     fn jobs(&self, keyspace: &Keyspace) -> usize {
@@ -202,6 +222,24 @@ impl Round {
                 .iter_mut()
                 .for_each(|worker| (worker.overlooked_for, worker.deferred_for) = Default::default());
             send(cluster, id, &[self.kind[0].replace('@', &self.queue).replace('%', &format!("job{}", self.sent))]);
+            self.race_with_push(cluster, owner);
+        }
+    }
+
+    /// A job is on its way. Sometimes another worker comes now, one leaves or loses its right, or the leader is cut off
+    /// before it can commit.
+    fn race_with_push(&mut self, cluster: &mut Cluster, owner: Owner) {
+        let (leader, may_cut) =
+            (cluster.leader(), cluster.plan.has_faults && cluster.plan.is_short && !cluster.is_calm);
+        match cluster.rng.random_range(0..10) {
+            0..4 if self.workers.len() < MAX_WORKERS => {
+                cluster.coverage.count(Case::Latecomer);
+                self.add_worker(cluster, owner);
+            }
+            4 => self.leave(cluster),
+            5 => self.change_rights(cluster),
+            6 | 7 if may_cut && leader == self.home => cluster.cut_off(leader),
+            _ => {}
         }
     }
 
@@ -284,6 +322,9 @@ impl Probe for Workers {
             !worker.timeout.is_zero() && cluster.now > cluster.connections[id].opened_at + worker.timeout * 9 / 10;
         match reply.lines().find(|line| line.starts_with("job")).map(str::to_owned) {
             Some(job) if round.delivered.contains(&job) => return Err((id, format!("{job} is delivered twice"))),
+            Some(_) if worker.older.iter().any(|older| cluster.is_blocked(*older)) => {
+                return Err((id, "a worker overtakes an older one".to_owned()));
+            }
             Some(job) => {
                 worker.revoked_at.inspect(|_| cluster.coverage.count(Case::JobAfterLostRight));
                 round.delivered.push(job);

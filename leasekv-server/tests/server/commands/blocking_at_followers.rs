@@ -1,0 +1,129 @@
+//! Blocked clients at the standalone ports of all members: they take turns, and miss nothing silently.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use crate::client::{Client, Value, request};
+use crate::cluster::{Cluster, STANDALONE, wait_until};
+
+fn await_blocked(cluster: &Cluster, position: usize, count: usize) {
+    let (mut client, line) = (cluster.client(position), format!("blocked_clients:{count}\r"));
+    wait_until(&line, || client.submit_line("INFO clients").text().contains(&line).then_some(()));
+}
+
+/// Returns a client whose request is the only blocked one at its member.
+fn block(cluster: &Cluster, position: usize, line: &str) -> Client {
+    await_blocked(cluster, position, 0);
+    let mut client = cluster.standalone_client(position);
+    send(&mut client, line);
+    await_blocked(cluster, position, 1);
+    client
+}
+
+/// Sends the requests, which are separated by semicolons, at once.
+fn send(client: &mut Client, lines: &str) {
+    client.send(format!("{}\r\n", lines.replace("; ", "\r\n")).as_bytes()).expect("it is read");
+}
+
+fn pipeline(client: &mut Client, lines: &str) {
+    send(client, lines);
+    lines.split("; ").for_each(|_| drop(client.read().expect("a reply")));
+}
+
+/// All strings in a reply, separated by spaces.
+fn flat(value: &Value) -> String {
+    match value {
+        Value::List(items) => Vec::from_iter(items.iter().map(flat)).join(" "),
+        Value::Null => "null".to_owned(),
+        other => other.text(),
+    }
+}
+
+fn reply(client: &mut Client) -> String {
+    flat(&client.read().expect("a reply"))
+}
+
+#[test]
+fn an_element_that_expires_at_once_is_served_at_the_leader_and_ends_the_wait_at_a_follower() {
+    let cluster = Cluster::with_slow_syncs(3, &[STANDALONE], 20);
+    let (leader, mut writer) = (cluster.leader(), cluster.leader_client());
+    let unlock = ["EVAL", "redis.call('LPUSH', 'k', 'x') redis.call('PEXPIRE', 'k', 1)", "0"];
+    for (position, expected) in [(leader, "k x"), ((leader + 1) % 3, "null")] {
+        let mut client = block(&cluster, position, "BLPOP k 0");
+        writer.submit(&unlock);
+        assert_eq!(reply(&mut client), expected);
+    }
+}
+
+#[test]
+fn a_new_pop_does_not_overtake_an_older_one() {
+    let cluster = Cluster::with_slow_syncs(3, &[STANDALONE], 20);
+    let (leader, follower) = (cluster.leader(), (cluster.leader() + 1) % 3);
+    // Other members wait for a follower's client only for a limited time, which a slow machine may exceed.
+    for (older_at, newer_at) in [(leader, leader), (follower, follower), (leader, follower)] {
+        let mut older = block(&cluster, older_at, "BLPOP token 0");
+        let mut newer = cluster.standalone_client(newer_at);
+        send(&mut newer, "RPUSH token first; BLPOP token 0");
+        assert_eq!(newer.read().expect("a reply"), Value::Integer(1));
+        cluster.standalone_client(newer_at).submit_line("RPUSH token second");
+        assert_eq!([reply(&mut older), reply(&mut newer)], ["token first", "token second"], "{older_at}, {newer_at}");
+    }
+}
+
+#[test]
+fn xread_gets_an_entry_that_the_next_request_deletes_but_no_half_of_a_transaction() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let writers = || [cluster.leader_client(), cluster.standalone_client(0), cluster.standalone_client(1)];
+    for (position, mut writer) in (0..3).flat_map(|position| writers().map(|writer| (position, writer))) {
+        // A transaction gives the entry a trial.
+        for before in ["PING", "MULTI; XADD s 1 f half; DEL s; EXEC"] {
+            let mut reader = block(&cluster, position, "XREAD BLOCK 0 STREAMS s $");
+            pipeline(&mut writer, &format!("{before}; XADD s 2 f whole; DEL s"));
+            assert_eq!(reply(&mut reader), "s 2-0 f whole");
+        }
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_dollar_of_xread_means_the_arrival_at_a_busy_follower() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let (follower, mut writer) = ((cluster.leader() + 1) % 3, cluster.leader_client());
+    let mut reader = cluster.standalone_client(follower);
+    cluster.signal(follower, Signal::STOP);
+    writer.submit_line("XADD s 1 f before");
+    sleep(Duration::from_millis(100));
+    send(&mut reader, "XREAD BLOCK 10000 STREAMS s $");
+    sleep(Duration::from_millis(300));
+    writer.submit_line("XADD s 2 f after");
+    cluster.signal(follower, Signal::CONT);
+    assert_eq!(reply(&mut reader), "s 2-0 f after");
+}
+
+#[test]
+fn a_consumer_that_waits_behind_others_is_created() {
+    let cluster = Cluster::with_data(1, &[STANDALONE]);
+    let mut client = cluster.leader_client();
+    client.submit_line("XGROUP CREATE s g 0 MKSTREAM");
+    let _consumer = block(&cluster, 0, "XREADGROUP GROUP g worker BLOCK 0 STREAMS s >");
+    let is_created = |reply| matches!(reply, Value::List(consumers) if consumers.len() == 1);
+    wait_until("the consumer", || is_created(client.submit_line("XINFO CONSUMERS s g")).then_some(()));
+}
+
+#[test]
+fn a_pop_on_empty_keys_gets_the_errors_of_its_arguments_and_types() {
+    let cluster = Cluster::with_data(1, &[STANDALONE]);
+    let mut client = cluster.standalone_client(0);
+    for (line, error) in [
+        ("BLMOVE a b UP LEFT 0", "ERR syntax"),
+        ("BLMPOP 0 1 a LEFT COUNT 0", "ERR count"),
+        ("BLPOP a first 0", "WRONGTYPE"),
+        ("BZPOPMIN first 0", "WRONGTYPE"),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS a >", "NOGROUP No such key"),
+    ] {
+        client.send(&request(&Vec::from_iter(line.split(' ')))).expect("it is read");
+        assert!(reply(&mut client).starts_with(error), "{line}");
+    }
+}
