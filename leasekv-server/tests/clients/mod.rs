@@ -11,11 +11,12 @@
 //! several writers, the duplicate could overwrite a newer value and break linearizability.
 //!
 //! Further tests cover a dead follower, a frozen leader, and higher-level libraries such as job queues. The libraries
-//! run both with Sentinel and with a plain URL.
+//! run both with Sentinel and with a plain URL. Limiters, locks and semaphores also run under [`contention`].
 //!
 //! A test is ignored if its client is not installed. `.ci/install` installs all of them in `target/clients`. Name
 //! that directory in `PYTHONPATH`, and its `node_modules` in `NODE_PATH`.
 
+mod contention;
 mod embedded;
 mod haproxy;
 mod log;
@@ -139,8 +140,9 @@ pub(crate) fn trials() -> Vec<Trial> {
         large_library_trial("redis-om", "redis_om", "redis_om_fields.py"),
         traefik::trial(),
     ]);
-    // The tests of job queue libraries are slow, so start them first.
-    let trials = queues::trials().chain(haproxy::trials()).chain(users::trials()).chain(trials);
+    // The tests of job queue libraries and of contention are slow, so start them first.
+    let first = queues::trials().chain(contention::trials(python_libraries, node_libraries));
+    let trials = first.chain(haproxy::trials()).chain(users::trials()).chain(trials);
     trials.collect()
 }
 

@@ -16,7 +16,13 @@ pub(crate) struct Members {
 impl Members {
     /// Starts the members, and waits until all of them serve applications.
     pub(crate) fn start() -> Members {
+        Members::start_after("")
+    }
+
+    /// Like [`start`](Self::start), with shell commands that run before each member starts.
+    pub(crate) fn start_after(prelude: &str) -> Members {
         let (mut cluster, addresses) = (Cluster::launch(0, &[], None), free_addresses(3));
+        cluster.set_shell_prelude(prelude);
         cluster.set_members(&addresses);
         let mut members = Members { cluster, standalone: free_addresses(3) };
         for address in addresses {

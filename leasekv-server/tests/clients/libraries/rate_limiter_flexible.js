@@ -4,7 +4,8 @@
 const assert = require("node:assert");
 const { randomUUID } = require("node:crypto");
 const { Redis } = require("ioredis");
-const { RateLimiterRedis } = require("rate-limiter-flexible");
+const { RateLimiterRedis, RateLimiterRes } = require("rate-limiter-flexible");
+const { HOUR_MS, assertAdmits } = require("../contention");
 const { connection } = require("../members");
 
 const storeClient = new Redis(connection);
@@ -18,3 +19,11 @@ exports.use = async () => {
   await limiter.delete(user);
   await limiter.consume(user, 2);
 };
+
+exports.contend = (clients) => assertAdmits(10, clients.map((storeClient) => {
+  const limiter = new RateLimiterRedis({ storeClient, points: 10, duration: HOUR_MS / 1000 });
+  return () => limiter.consume("contended").then(() => true, (refusal) => {
+    if (refusal instanceof RateLimiterRes) return false;
+    throw refusal;
+  });
+}));

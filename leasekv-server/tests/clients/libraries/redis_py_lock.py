@@ -1,6 +1,8 @@
 """redis-py: its lock, its default pipeline, and `transaction()`."""
 
+from contention import HOUR_S, assert_excludes, together
 from members import connect
+from redis import Redis
 from redis.client import Pipeline
 
 client = connect(decode_responses=True)
@@ -22,3 +24,9 @@ def use() -> None:
         assert not client.lock("my-lock").acquire(blocking=False)
         assert lock.extend(5) and lock.reacquire() and lock.owned()
     assert not client.exists("my-lock")
+
+
+def contend(clients: list[Redis]) -> None:
+    assert_excludes(clients, lambda client: client.lock("my-lock", timeout=HOUR_S))
+    together(clients, lambda client: client.transaction(increment, "sequence"))
+    assert client.get("sequence") == str(len(clients)), "an increment is lost"

@@ -4,6 +4,7 @@ const assert = require("node:assert");
 const { randomUUID } = require("node:crypto");
 const { Redis } = require("ioredis");
 const { MultiSemaphore, Mutex, Semaphore } = require("redis-semaphore");
+const { HOUR_MS, assertAdmits, assertHolders } = require("../contention");
 const { connection } = require("../members");
 
 const client = new Redis(connection);
@@ -23,4 +24,24 @@ exports.use = async () => {
   for (const holder of holders) await holder.release();
   assert.equal(await late.tryAcquire(), true);
   await late.release();
+};
+
+exports.contend = async (clients) => {
+  const patient = { lockTimeout: HOUR_MS, acquireTimeout: HOUR_MS, retryInterval: 100 };
+  const kinds = [
+    [1, (client, key, options) => new Mutex(client, key, options)],
+    [3, (client, key, options) => new Semaphore(client, key, 3, options)],
+    // Each holder takes two of seven permits.
+    [3, (client, key, options) => new MultiSemaphore(client, key, 7, 2, options)],
+  ];
+  for (const [limit, create] of kinds) {
+    const [kept, shared] = [randomUUID(), randomUUID()];
+    const once = { ...patient, acquireAttemptsLimit: 1, retryInterval: 0 };
+    await assertAdmits(limit, clients.map((client) => () => create(client, kept, once).tryAcquire()));
+    await assertHolders(limit, clients, async (client) => {
+      const holder = create(client, shared, patient);
+      await holder.acquire();
+      return () => holder.release();
+    });
+  }
 };

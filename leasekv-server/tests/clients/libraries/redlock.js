@@ -3,6 +3,7 @@
 const assert = require("node:assert");
 const { Redis } = require("ioredis");
 const Redlock = require("redlock");
+const { HOUR_MS, assertHolders } = require("../contention");
 const { connection } = require("../members");
 
 const client = new Redis(connection);
@@ -15,3 +16,8 @@ exports.use = async () => {
   lock = await lock.extend(1000);
   await lock.unlock();
 };
+
+exports.contend = (clients) => assertHolders(1, clients, async (client) => {
+  const lock = await new Redlock([client], { retryCount: -1 }).lock("locks:account:322456", HOUR_MS);
+  return () => lock.unlock();
+});

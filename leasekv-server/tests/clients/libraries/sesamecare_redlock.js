@@ -3,6 +3,7 @@
 const assert = require("node:assert");
 const { Redis } = require("ioredis");
 const { Redlock } = require("@sesamecare-oss/redlock");
+const { HOUR_MS, assertHolders } = require("../contention");
 const { connection } = require("../members");
 
 const client = new Redis(connection);
@@ -17,3 +18,8 @@ exports.use = async () => {
   const lock = await redlock.acquire(["{users}a"], 5000);
   await lock.release();
 };
+
+exports.contend = (clients) => assertHolders(1, clients, async (client) => {
+  const lock = await new Redlock([client], { retryCount: -1 }).acquire(["{users}a", "{users}b"], HOUR_MS);
+  return () => lock.release();
+});
