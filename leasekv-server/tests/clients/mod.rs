@@ -67,7 +67,7 @@ const PYTHON_LIBRARIES: [&str; 13] = [
     "redis_lock",
     "redlock",
 ];
-const NODE_LIBRARIES: [&str; 17] = [
+const NODE_LIBRARIES: [&str; 18] = [
     "@fastify/rate-limit",
     "@keyv/redis",
     "@sesamecare-oss/redlock",
@@ -83,6 +83,7 @@ const NODE_LIBRARIES: [&str; 17] = [
     "rate-limiter-flexible",
     "redis-semaphore",
     "redlock",
+    "sliding-window-rate-limiter",
     "socket.io",
     "socket.io-client",
 ];
