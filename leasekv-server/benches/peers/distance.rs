@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use comfy_table::Table;
 use comfy_table::presets::ASCII_MARKDOWN;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
 
 use crate::KEYS;
 use crate::load::{Load, Until};
@@ -16,6 +18,13 @@ use crate::systems::{Kind, System};
 
 const WORKERS: usize = 16;
 const SCRIPT: &str = "redis.call('hincrby',KEYS[1],'n',1) return redis.call('set',KEYS[2],ARGV[1])";
+
+#[derive(Clone, Copy)]
+enum Request {
+    Set,
+    Script,
+    Transaction,
+}
 
 /// Passes the connections to `from` on to `to`, with this round trip.
 pub(crate) fn relay(from: SocketAddr, to: SocketAddr, round_trip: Duration) {
@@ -48,23 +57,31 @@ fn pass(from: &TcpStream, to: &TcpStream, delay: Duration) {
     });
 }
 
-/// The mean latency in milliseconds of workers that each send one request after the other.
-fn mean_latency(system: &System, member: usize, is_script: bool, duration: Duration) -> f64 {
+/// The mean latency in milliseconds of workers that each send one request after the other. They pause at random for up to
+/// `pause`, because they would otherwise move in step and share their round trips.
+fn mean_latency(system: &System, member: usize, kind: Request, pause: Duration, duration: Duration) -> f64 {
     let work = |worker: usize| {
         let client = redis::Client::open(format!("redis://{}", system.standalone_addresses()[member]));
         let mut connection = client.and_then(|it| it.get_connection()).expect("a connection");
         let (mut request, key, value) = (redis::pipe(), format!("key:{worker}"), "x".repeat(256));
-        match is_script {
-            true => request.cmd("EVAL").arg(&[SCRIPT, "2", &format!("hash:{worker}"), &key, &value]),
-            false => request.set(&key, &value),
+        let hash = format!("hash:{worker}");
+        match kind {
+            Request::Set => request.set(&key, &value),
+            Request::Script => request.cmd("EVAL").arg(&[SCRIPT, "2", &hash, &key, &value]),
+            Request::Transaction => request.cmd("MULTI").hincr(&hash, "n", 1).set(&key, &value).cmd("EXEC"),
         };
         if system.kind != Kind::Leasekv {
             request.cmd("WAIT").arg(&[1, 0]);
         }
-        let began = Instant::now();
-        let replies = std::iter::repeat_with(|| request.exec(&mut connection).expect("a reply"));
-        let count = 1 + replies.take_while(|()| began.elapsed() < duration).count();
-        began.elapsed().as_secs_f64() * 1e3 / count as f64
+        let (began, mut rng) = (Instant::now(), Xoshiro256PlusPlus::seed_from_u64(worker as u64));
+        let (mut count, mut waited) = (0, Duration::ZERO);
+        while began.elapsed() < duration {
+            thread::sleep(pause.mul_f64(rng.random()));
+            let sent = Instant::now();
+            request.exec(&mut connection).expect("a reply");
+            (count, waited) = (count + 1, waited + sent.elapsed());
+        }
+        (waited / count).as_secs_f64() * 1e3
     };
     thread::scope(|scope| {
         let workers: Vec<_> = (0..WORKERS).map(|worker| scope.spawn(move || work(worker))).collect();
@@ -75,7 +92,7 @@ fn mean_latency(system: &System, member: usize, is_script: bool, duration: Durat
 /// The part `distance`.
 pub(crate) fn latencies(duration: Duration) -> Table {
     let mut table = Table::new();
-    let header = ["mean latency of 16 workers, ms", "SET", "script", "SET at a follower", "script at a follower"];
+    let header = ["mean latency of 16 workers, ms", "SET", "script", "MULTI", "SET at a follower", "script", "MULTI"];
     table.load_style(ASCII_MARKDOWN).set_header(header);
     let release = std::env::var("BENCH_RELEASE").ok();
     let kinds = [Kind::Leasekv, Kind::ValkeyReplicated(Wait::Receipt), Kind::Etcd].into_iter();
@@ -88,11 +105,12 @@ pub(crate) fn latencies(duration: Duration) -> Table {
                 Load { is_put: true, connections: WORKERS, pipeline: 1, keys: KEYS, until: Until::Elapsed(duration) };
             vec![WORKERS as f64 * 1e3 / system.load(&load).per_second]
         } else {
-            let leader = system.leader();
+            let (leader, pause) = (system.leader(), Duration::from_millis(ms));
             // leasekv first measures its commits.
-            mean_latency(&system, leader, false, duration);
+            mean_latency(&system, leader, Request::Set, pause, duration);
             let members = [leader, (leader + 1) % 3].into_iter().take(if kind == Kind::Leasekv { 2 } else { 1 });
-            members.flat_map(|at| [false, true].map(|it| mean_latency(&system, at, it, duration))).collect()
+            let requests = [Request::Set, Request::Script, Request::Transaction];
+            members.flat_map(|at| requests.map(|it| mean_latency(&system, at, it, pause, duration))).collect()
         };
         table.add_row([format!("{ms} ms: {name}")].into_iter().chain(figures.iter().map(|it| format!("{it:.1}"))));
     }

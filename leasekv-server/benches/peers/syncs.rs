@@ -53,6 +53,27 @@ fn measure(system: &System, sync: Duration, duration: Duration) -> [f64; 2] {
     [latencies.iter().sum::<f64>() / latencies.len() as f64, latencies[latencies.len() * 99 / 100]]
 }
 
+/// The mean time from a push until a blocked client has its element, in syncs.
+fn wake_up(system: &System, sync: Duration) -> [f64; 1] {
+    const PUSHES: u32 = 20;
+    let connect =
+        || redis::Client::open(format!("redis://{}", system.leader_address())).and_then(|it| it.get_connection());
+    let [mut worker, mut producer] = [connect(), connect()].map(|it| it.expect("a connection"));
+    let mut push = || {
+        worker.send_packed_command(&redis::cmd("BRPOP").arg(&["jobs", "0"]).get_packed_command()).expect("it is sent");
+        thread::sleep(4 * sync);
+        let began = Instant::now();
+        producer
+            .send_packed_command(&redis::cmd("LPUSH").arg(&["jobs", "job"]).get_packed_command())
+            .expect("it is sent");
+        worker.recv_response().expect("the job");
+        let took = began.elapsed();
+        producer.recv_response().expect("a reply");
+        took
+    };
+    [((0..PUSHES).map(|_| push()).sum::<Duration>() / PUSHES).div_duration_f64(sync)]
+}
+
 pub(crate) fn latencies(duration: Duration) -> Table {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let library = directory.path().join("slow.so");
@@ -67,6 +88,8 @@ pub(crate) fn latencies(duration: Duration) -> Table {
             let [means, tails] = take_turns(&mut systems, ROUNDS, |_, system| measure(system, sync, duration));
             results.add(&format!("{what}: mean latency of SET, in syncs of {sync:?}"), &means, "");
             results.add("  p99", &tails, "");
+            let [wake_ups] = take_turns(&mut systems, ROUNDS, |_, system| wake_up(system, sync));
+            results.add("  from LPUSH until BRPOP returns", &wake_ups, "");
         }
     }
     results.table

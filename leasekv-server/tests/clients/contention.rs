@@ -3,19 +3,15 @@
 //! Only concurrent requests share a log entry, and the slower the syncs are, the more of them do. `contention.py` and
 //! `contention.js` have the checks.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use libtest_mimic::Trial;
 
 use super::standalone::{self, Members};
 use super::{interpreter, path_of};
-use crate::child;
 use crate::client::Value;
+use crate::harness::slow_syncs::slow_syncs_prelude;
 use crate::needs::Need;
-
-/// The source of a C library that delays `fsync` and `fdatasync` by `SYNC_MS`.
-const SLOW_SYNCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/support/slow_syncs.c");
 
 pub(super) fn trials(python: &Need, node: &Need) -> Vec<Trial> {
     let mut trials = Vec::new();
@@ -27,20 +23,12 @@ pub(super) fn trials(python: &Need, node: &Need) -> Vec<Trial> {
 }
 
 fn with_slow_syncs(program: &str, script: &str) {
-    let (directory, delay) = (tempfile::tempdir().expect("a directory"), Duration::from_millis(20));
+    let (directory, delay) = (tempfile::tempdir().expect("a directory"), 20);
     let members = Members::start_after(&slow_syncs_prelude(directory.path(), delay));
     let start = Instant::now();
     assert_eq!(members.cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
-    assert!(start.elapsed() >= delay, "the syncs are not delayed");
+    assert!(start.elapsed() >= Duration::from_millis(delay.into()), "the syncs are not delayed");
     contend(&members, program, script);
-}
-
-/// Compiles [`SLOW_SYNCS`] into `directory`, and returns the shell commands that make a server use it.
-fn slow_syncs_prelude(directory: &Path, delay: Duration) -> String {
-    let library = directory.join("slow.so");
-    let status = child::command("cc").args(["-shared", "-fPIC", SLOW_SYNCS, "-ldl", "-o"]).arg(&library).status();
-    assert!(status.expect("a C compiler").success());
-    format!("export LD_PRELOAD='{}' SYNC_MS={}; ", library.display(), delay.as_millis())
 }
 
 fn contend(members: &Members, program: &str, script: &str) {
