@@ -9,7 +9,8 @@
 //! Why the old leader's lease ends before a new leader commits, so that no read is stale:
 //! 1. The old leader's lease rests on a committed entry e, created at time c. The lease ends at c + Δ.
 //! 2. The new leader has e in its log (leader completeness), and received e at some time r ≥ c.
-//! 3. The new leader commits nothing before r + W.
+//! 3. The new leader commits nothing before r + W, because it received its last inherited entry no earlier than e.
+//!    Neither do its followers: until then its appends are marked `deferred` (`replication/forwarding.rs`).
 //! 4. W on the new leader's clock is longer than Δ on the old leader's clock, so r + W is after c + Δ.
 //!
 //! The clocks need not agree on the time, only on its rate.

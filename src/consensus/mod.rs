@@ -34,8 +34,8 @@
 //! its last inherited entry for Δ, plus a margin for the drift of clocks. So while a lease lasts, no later leader has
 //! committed anything that a read could miss. Elections need not wait for a lease. `lease.rs` has the proof.
 //!
-//! Without a lease, a read waits for a new entry to commit (`kv/reads.rs`), or in the server for a round of empty
-//! appends (`rounds.rs`).
+//! Heartbeats do not renew the lease, so an idle leader loses it. Without a lease, a read waits for a new entry to
+//! commit (`kv/reads.rs`), or in the server for a round of empty appends (`rounds.rs`).
 //!
 //! # Other departures from the paper
 //!
@@ -43,11 +43,11 @@
 //! | --- | --- | --- |
 //! | with [`routes`](crate::routes), followers pass an append on, along a *route* | fewest messages | Raft commits by who holds an entry, however it got there; a receipt counts only in the term of its append |
 //! | the last follower on a route commits first | it can answer the client one hop earlier | it applies the leader's rules to the receipts of a quorum (`replication/forwarding.rs`) |
-//! | a follower can report a higher commit index | receipts get lost | the leader accepts it only for entries that it has sent to a quorum |
+//! | a follower can report a higher commit index | receipts get lost | the follower has committed by the same rules; the leader only checks that the index is plausible |
 //! | a *suspicion* that the leader has failed makes pre-votes easier to get | failures are noticed sooner | pre-votes bind nobody |
 //! | a pre-candidate waits for replicas with longer logs, and yields to a rival | an entry that only one follower has is kept; votes are not split | it only waits |
-//! | a leader without a quorum does not step down, but is *in doubt* | an election would not help its side | its appends say so, and do not keep followers from voting |
-//! | a replica that starts empty draws a random *incarnation* | it may have lost its votes and entries | peers that knew another incarnation ignore it, so it counts for no quorum |
+//! | a leader without a quorum does not step down, but is *in doubt* | an election would not help its side | it commits nothing, so its lease ends; its appends show the doubt, and do not keep followers from voting |
+//! | a replica that starts empty draws a random *incarnation* | it may have lost its votes and entries | peers that knew another incarnation ignore it; in an existing cluster, it votes only once it has caught up |
 //! | a leader that hands over its role gives up its lease | the successor need not wait | it serves no more reads by its lease, and earlier leases ended before its first commit |
 //!
 //! Only the server changes its members: one voter at a time, and as soon as the entry is appended (thesis §4.1).

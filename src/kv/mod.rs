@@ -1,15 +1,23 @@
 //! The key-value store: it applies the log's commands and serves clients.
 //!
-//! It defines the commands in the log of [`consensus`](crate::consensus). From there it reads who leads in which term,
-//! what is committed, and whether there is a lease. It must not depend on votes or on Raft's messages and, like
-//! consensus, it must not use sockets, clocks or threads.
+//! - **A put** goes to the leader (`serve_put` in `service.rs`). Its entry names an *answerer*, usually a follower,
+//!   which sends `ok` when it applies the entry. A put that is known to be answered is *settled*. If the answerer seems
+//!   to have failed, the leader logs a *take-over* and answers in its place (`replies/answers.rs`).
+//! - **A get** is answered from the leader's store (`serve_get`). It needs a lease, or else the commit of a new entry.
+//!   Even with a lease, it waits for earlier puts to its key, which a follower may already have answered (`reads.rs`).
+//! - Other replicas redirect a request to the leader, or hold it until they know one.
+//!
+//! This module defines the commands in the log of [`consensus`](crate::consensus). From there it reads who leads in
+//! which term, what is committed, and whether there is a lease. It must not depend on votes or on Raft's messages and,
+//! like consensus, it must not use sockets, clocks or threads.
 //!
 //! It also depends on [`routes`](crate::routes), because the last follower on a put's route answers the client:
 //! - It asks where the next route ends, who is silent, and whether the leader doubts its quorum or is idle.
-//! - It tells which followers still owe answers, and how many gets wait. It also has a take-over sent to a follower
-//!   that seems dead.
+//! - It tells which followers still owe answers, and how many gets wait. It also asks `routes` to send a take-over
+//!   to the answerer that it replaces, if that one seems dead.
 //!
-//! With `plan=star` there are no routes, and the leader answers all puts, as in plain Raft.
+//! With the option `plan=star` there are no routes, and the leader answers puts, as in plain Raft. Only after a change
+//! of leader can the former one still be the answerer.
 //!
 //! | file | content |
 //! | --- | --- |

@@ -412,7 +412,8 @@ impl Service {
         (self.replies.count_unsettled() >= self.options.limits.max_unsettled).then_some("too many are unanswered")
     }
 
-    /// Adds waiting puts to the log, in the order of arrival. An idle leader first sends an empty entry.
+    /// Adds waiting puts to the log, in the order of arrival. A leader that has replicated nothing for a while may
+    /// have lost its quorum unnoticed, so it first replicates a no-op.
     fn admit_puts(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
         if !self.waiting.held.is_empty() && routes.is_idle(consensus) {
             consensus.renew_lease().expect("only a leader admits puts");
@@ -429,12 +430,11 @@ impl Service {
             unreachable!("only puts enter the log");
         };
         // In the paper, the leader answers (§5.3). Here the entry names the one replica that does, so that the client
-        // gets one answer, and all know whose answer may be missing after a failure. The first that applies is chosen:
+        // gets one answer, and all know whose answer may be missing after a failure. In order of preference, it is:
         // 1. The replica that still owes this client an answer for this key, or that earlier put would never get one.
-        // 2. The answerer of the latest unanswered put, unless it seems away. That keeps the answers in the log's
-        // order.
+        // 2. The answerer of the latest unanswered put, unless it seems away. That keeps the answers in order.
         // 3. The replica that is the first to know of the commit: the last on the route, or with `plan=star` the
-        // leader. The leader also stands in for a follower that has just restarted.
+        //    leader. The leader also stands in for a follower that has just restarted.
         let last_on_route = self.replies.unless_restarting(routes.end_of_next_route(consensus));
         let answerer = self.replies.answerer_of_key(client, &key).or_else(|| self.replies.answerer(consensus, routes));
         let put = Arc::new(Put { key, value, client, mid, answerer: answerer.unwrap_or(last_on_route) });

@@ -2,7 +2,7 @@
 //!
 //! By default, [`consensus`](crate::consensus) sends new entries to every follower. This module sends them along a
 //! *route* instead: a chain of just enough followers for a quorum. Each follower forwards the entries to the next, and
-//! the last one responds for all.
+//! the last one responds for all. The other followers get the entries later, with their heartbeats.
 //!
 //! Resending unacknowledged entries saves time but costs messages. The leader resends only if the gain outweighs the
 //! cost.

@@ -55,6 +55,7 @@ pub(super) fn forward<C: Command>(core: &mut Core<C>, leader: Id, outcome: Appen
 /// must be from the current term (Raft §5.4.2).
 ///
 /// If logs are stored on disk, the leader does not count towards the quorum, because its copy may not be durable yet.
+/// Otherwise it does, so among three replicas a follower commits even an append that has no route.
 pub(super) fn commit_on_route<C: Command>(core: &mut Core<C>, leader: Id, receipts: &[Receipt], matched: Index) {
     // A follower may commit on its own only if membership is fixed. With an outdated list of voters, it could miscount
     // the quorum.

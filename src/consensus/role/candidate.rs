@@ -97,7 +97,8 @@ impl Campaign {
 }
 
 /// A replica in the pre-vote phase: it asks whether it could win an election before raising its term. This keeps a
-/// partitioned replica from running up its term and deposing the leader once the partition heals.
+/// partitioned replica from running up its term and deposing the leader once the partition heals. Its requests carry
+/// its current term, not the next one.
 #[derive(Clone, Debug)]
 pub(crate) struct PreCandidate {
     pub(super) campaign: Campaign,
