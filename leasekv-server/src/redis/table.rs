@@ -94,7 +94,12 @@ pub struct Spec {
 /// # Panics
 /// If `args` is empty.
 pub fn look_up(args: &[&[u8]]) -> Result<&'static Spec, Error> {
-    let spec = find(args[0]).filter(|spec| !spec.is_subcommand()).ok_or_else(|| Error::unknown_command(args))?;
+    resolve(find(args[0]), args)
+}
+
+/// Like [`look_up`], if the first word's command has already been `found`.
+pub(crate) fn resolve(found: Option<&'static Spec>, args: &[&[u8]]) -> Result<&'static Spec, Error> {
+    let spec = found.filter(|spec| !spec.is_subcommand()).ok_or_else(|| Error::unknown_command(args))?;
     let spec = match args.get(1) {
         Some(second) if spec.has_subcommands() => {
             (spec.subcommands().find(|sub| sub.subcommand_name().as_bytes().eq_ignore_ascii_case(second)))
@@ -128,7 +133,10 @@ pub fn all() -> &'static [Spec] {
 /// Looks up a command name that was read from the log. Returns `None` unless it names a write, EXEC, WATCH or one of
 /// the internal writes.
 pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
-    let Some(spec) = find(name) else {
+    // Each forwarded script has two marks.
+    let Some(spec) =
+        (name != MARK_PLACE.name.as_bytes() && name != MARK_REPLY.name.as_bytes()).then(|| find(name)).flatten()
+    else {
         let internal = [&MARK_PLACE, &MARK_REPLY, &KEEP_TOKEN, &KEEP_SCRIPT, &FORGET_SCRIPTS, &SET_EVENTS];
         return internal.into_iter().chain([&KEEP_LIBRARY, &FORGET_LIBRARIES]).find(|it| it.name.as_bytes() == name);
     };
@@ -401,7 +409,7 @@ impl Spec {
     }
 
     pub(super) fn is_subcommand(&self) -> bool {
-        self.name.contains('|')
+        self.properties.is_subcommand
     }
 
     fn subcommand_name(&self) -> &'static str {

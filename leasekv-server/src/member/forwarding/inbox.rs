@@ -26,8 +26,9 @@ use crate::redis::keyspace::trial::Trial;
 use crate::redis::marks::{Mark, Ticket};
 use crate::redis::op::Op;
 use crate::redis::rights::Requester;
+use crate::redis::table::resolve;
 use crate::redis::transaction::{self, SCRIPT_READ};
-use crate::redis::{Kind, Spec, find_write, look_up, pack, unpack};
+use crate::redis::{Kind, Spec, find, find_write, pack, unpack};
 use leasekv::consensus::{Index, Term};
 use leasekv::id::Id;
 
@@ -354,10 +355,11 @@ fn measure(items: &[Item], mut writes: &[u8]) -> Option<Load> {
 /// The command of a forwarded write; `None` if no client's request looks like this. Does not look into a transaction.
 fn spec_of(args: &[&[u8]]) -> Option<&'static Spec> {
     let args = split_prefix(args).1;
-    let logged = find_write(args[0]);
-    match logged.map(|spec| spec.op) {
-        Some(Op::Exec | Op::Watch | Op::SetEvents) => logged,
-        _ => look_up(args).ok().and_then(|spec| match spec.op {
+    let found = find(args[0]);
+    match found.map(|spec| spec.op) {
+        Some(Op::Exec | Op::Watch) => find_write(args[0]),
+        None => find_write(args[0]).filter(|spec| spec.op == Op::SetEvents),
+        _ => resolve(found, args).ok().and_then(|spec| match spec.op {
             Op::ScriptExists | Op::ScriptFlush | Op::ScriptLoad => Some(&SCRIPT_READ),
             _ => Some(spec).filter(|spec| spec.kind == Kind::Write),
         }),

@@ -138,6 +138,14 @@ pub fn sha1(text: &[u8]) -> String {
     hex(digest(&SHA1_FOR_LEGACY_USE_ONLY, text).as_ref())
 }
 
+/// A SHA-1 from a request, in the form in which scripts are looked up.
+pub(crate) fn lower_case(sha1: &[u8]) -> Cow<'_, str> {
+    match str::from_utf8(sha1) {
+        Ok(text) if !sha1.iter().fold(false, |found, byte| found | byte.is_ascii_uppercase()) => Cow::Borrowed(text),
+        _ => Cow::Owned(String::from_utf8_lossy(sha1).to_ascii_lowercase()),
+    }
+}
+
 /// Checks a script, as `SCRIPT LOAD` does.
 ///
 /// # Errors

@@ -52,6 +52,7 @@ pub(crate) enum Group {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Properties {
+    pub(crate) is_subcommand: bool,
     /// The flag `write`. SORT has it also where it runs as a read.
     pub(crate) may_write: bool,
     /// The flag `denyoom`.
@@ -89,6 +90,7 @@ impl Properties {
 
     const fn of(flags: &str, categories: &str, key_flags: &str, group: &str, syntax: &str) -> Properties {
         Properties {
+            is_subcommand: false,
             may_write: has(flags, "write"),
             may_add: has(flags, "denyoom"),
             is_admin: has(flags, "admin"),
@@ -118,6 +120,11 @@ impl Properties {
 /// Returns `spec` with the properties that its texts state, and with the public `command` for its `op`.
 pub(super) const fn derived(spec: Spec) -> Spec {
     let mut properties = Properties::of(spec.flags, spec.categories, spec.key_flags, spec.group, spec.syntax);
+    let mut at = 0;
+    while at < spec.name.len() {
+        properties.is_subcommand |= spec.name.as_bytes()[at] == b'|';
+        at += 1;
+    }
     // The texts are those of Redis 7.0, but rights follow 7.4.
     if matches!(spec.op, Op::Wait | Op::Waitaof) {
         properties.categories |= category_bits("blocking");

@@ -3,7 +3,7 @@
 from threading import Timer
 from uuid import uuid4
 
-from contention import HOUR_S, assert_excludes
+from contention import assert_excludes
 from members import connect
 from redis import Redis
 from redis_lock import Lock
@@ -22,7 +22,5 @@ def use() -> None:
 
 
 def contend(clients: list[Redis]) -> None:
-    # A release wakes a waiter through a list that expires, by default after a second. Unlike Redis, the server pops it
-    # in a later write, so a stall of a second would leave all waiters blocked: see `docs/server/clients.md`.
-    # The waiters have no timeout, so any other lost wake-up fails the test.
-    assert_excludes(clients, lambda client: Lock(client, "contended", signal_expire=HOUR_S * 1000))
+    # The waiters have no timeout, so a lost wake-up fails the test.
+    assert_excludes(clients, lambda client: Lock(client, "contended"))

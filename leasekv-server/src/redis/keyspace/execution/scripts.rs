@@ -1,5 +1,6 @@
 //! Runs scripts in a keyspace, and finds their texts. For log versions up to 4, see `old_scripts`.
 
+use std::borrow::Cow;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use crate::redis::database::{self, with_prefix};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::limits::Outcome;
+use crate::redis::keyspace::storage::known_scripts::KnownScript;
 use crate::redis::op::Op;
 use crate::redis::reply::Reply;
 use crate::redis::request_limits::{Guard, Limit};
@@ -142,7 +144,9 @@ impl Runner for Run<'_> {
 
 /// What `EVAL`, `FCALL` or a relative runs.
 pub(super) enum Program {
-    /// Its SHA-1 and its text.
+    /// A script that all members know.
+    Known(Arc<KnownScript>),
+    /// Any other script: its SHA-1 and its text.
     Script(String, Arc<[u8]>),
     /// Its library, and its position there.
     Function(Arc<Library>, usize),
@@ -161,6 +165,9 @@ pub(super) fn run_program(
     let unix_us = keyspace.clock().to_unix_us(keyspace.ticks().take(host.now_ms().saturating_mul(1_000)));
     let rules = Rules { is_readonly, unix_us, random_seed: keyspace.local.chance.next() };
     run_lua(host, database, reply, |runner, reply| match program {
+        Program::Known(known) => {
+            script::run_under(Script { sha1: &known.sha1, text: &known.text }, args, rules, runner, reply)
+        }
         Program::Script(sha1, text) => script::run_under(Script { sha1, text }, args, rules, runner, reply),
         Program::Function(library, position) => library.call(&library.functions[*position], args, rules, runner, reply),
     })
@@ -215,11 +222,14 @@ impl Keyspace {
             return Ok(Program::Function(library, position));
         }
         let sha1 = match spec.op {
-            Op::Eval | Op::EvalRo => self.script_cache().add(arg),
-            _ => lower_case(arg),
+            Op::Eval | Op::EvalRo => Cow::Owned(self.script_cache().add(arg)),
+            _ => script::lower_case(arg),
         };
-        let text = self.script_text(&sha1).ok_or(NO_SCRIPT)?;
-        Ok(Program::Script(sha1, text))
+        if let Some(known) = self.replicated.scripts.get(&sha1) {
+            return Ok(Program::Known(Arc::clone(known)));
+        }
+        let text = self.script_cache().get(&sha1).ok_or(NO_SCRIPT)?;
+        Ok(Program::Script(sha1.into_owned(), text))
     }
 
     /// Runs EVAL_RO, EVALSHA_RO or FCALL_RO. `now_ms` is the caller's estimate of the time on the keyspace's clock.
@@ -256,7 +266,7 @@ impl Keyspace {
         match look_up(args)?.op {
             Op::ScriptExists => {
                 reply.array(args.len() - 2);
-                for sha1 in args[2..].iter().map(|arg| lower_case(arg)) {
+                for sha1 in args[2..].iter().map(|arg| script::lower_case(arg)) {
                     let is_known = self.replicated.scripts.get(&sha1).is_some() || self.script_cache().has(&sha1);
                     reply.integer(is_known.into());
                 }
@@ -303,8 +313,4 @@ impl Keyspace {
         }
         text
     }
-}
-
-fn lower_case(sha1: &[u8]) -> String {
-    String::from_utf8_lossy(sha1).to_ascii_lowercase()
 }

@@ -40,7 +40,7 @@ impl Origin {
 
 #[derive(Debug)]
 pub(in crate::redis::keyspace) struct KnownScript {
-    sha1: String,
+    pub(in crate::redis::keyspace) sha1: String,
     pub(in crate::redis::keyspace) origin: Origin,
     pub(in crate::redis::keyspace) text: Arc<[u8]>,
 }
@@ -77,8 +77,8 @@ impl KnownScripts {
         self.by_sha1.search(|script| script.sha1.as_str().cmp(sha1))
     }
 
-    pub(in crate::redis::keyspace) fn get(&self, sha1: &str) -> Option<&KnownScript> {
-        self.search(sha1).ok().map(|(_, script)| &**script)
+    pub(in crate::redis::keyspace) fn get(&self, sha1: &str) -> Option<&Arc<KnownScript>> {
+        self.search(sha1).ok().map(|(_, script)| script)
     }
 
     /// Whether adding this script would change nothing.

@@ -6,8 +6,9 @@
 
 use std::sync::Arc;
 
-use super::caller::{Caller, text};
+use super::caller::Caller;
 use crate::redis::op::Op;
+use crate::redis::script::lower_case;
 use crate::redis::transaction::SCRIPT_READ;
 use crate::redis::{Args, Spec, find};
 use crate::server::session::shared::Shared;
@@ -40,9 +41,9 @@ pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Op
     let keyspace = shared.keyspace();
     match find(name)?.op {
         // The leader does not know a script that `EVAL_RO` has run here.
-        Op::Evalsha if has_trials => keyspace.own_script_text(&sha1(script)),
+        Op::Evalsha if has_trials => keyspace.own_script_text(&lower_case(script)),
         _ if has_trials => None,
-        Op::Evalsha | Op::EvalshaRo => keyspace.script_cache().get(&sha1(script)),
+        Op::Evalsha | Op::EvalshaRo => keyspace.script_cache().get(&lower_case(script)),
         Op::Eval | Op::EvalRo => {
             keyspace.script_cache().add(script);
             None
@@ -72,10 +73,6 @@ pub(super) fn has_got_source(args: &[&[u8]], sent: &[&[u8]]) -> bool {
 pub(super) fn restore_name(args: &mut [&[u8]]) {
     let position = name_position(args);
     args[position] = if args[position] == b"eval" { b"evalsha" } else { b"evalsha_ro" };
-}
-
-fn sha1(arg: &[u8]) -> String {
-    text(arg).to_ascii_lowercase()
 }
 
 /// Whether the member must handle this command in the order of the connection's reads and writes. A leader logs `SCRIPT
