@@ -1,4 +1,4 @@
-//! Scenarios in which a member is cut off together with the leader, and so goes on getting heartbeats.
+//! Scenarios in which a member is cut off: a distant one, or one together with the leader, so that it goes on getting heartbeats.
 
 use std::time::Duration;
 
@@ -6,6 +6,9 @@ use super::changes::join;
 use crate::simulation::SECOND;
 use crate::simulation::clients::connection::{Owner, Port, words};
 use crate::simulation::clients::direct::quiet_world;
+use crate::simulation::cluster::id;
+use crate::simulation::system::network::Speed;
+use crate::simulation::system::with_network;
 use crate::simulation::world::{Plan, World};
 
 /// The manual's bound for the age of a cached value.
@@ -47,5 +50,25 @@ fn a_member_that_is_cut_off_with_the_leader_closes_caches_in_time_and_stays_unre
         world.cluster.heal();
         world.run_for(4 * SECOND);
         assert!(has_working_leader(&world, member) && world.cluster.is_fresh(member));
+    }
+}
+
+#[test]
+fn a_distant_member_reconnects_after_a_partition() {
+    for (seed, round_trip_ms) in (0..).zip([650, 750, 1_200]) {
+        let mut world = quiet_world(seed, Plan::default());
+        let leader = world.cluster.leader();
+        let far = (leader + 1) % 3;
+        let speed = Speed { bytes_a_second: 100 << 20, latency: Duration::from_millis(round_trip_ms / 2) };
+        let ways = (0..3).filter(|near| *near != far).flat_map(|near| [((near, far), speed), ((far, near), speed)]);
+        with_network(|network| network.speeds.extend(ways));
+        world.cluster.cut_off(far);
+        world.run_for(8 * SECOND);
+        let is_linked =
+            |world: &World| world.cluster.machines[far].node().expect("it runs").peers.is_linked(id(leader));
+        assert!(!is_linked(&world));
+        world.cluster.heal();
+        world.run_for(15 * SECOND);
+        assert!(is_linked(&world), "{round_trip_ms} ms");
     }
 }
