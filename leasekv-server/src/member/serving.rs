@@ -98,9 +98,9 @@ impl Member {
         }
     }
 
-    /// Records that the read which was just submitted had waited for `delay` in its socket.
-    pub(crate) fn note_read_late(&mut self, connection: ConnectionId, delay: Duration) {
-        let now_ms = self.core.log_time.us_at(self.core.now()) / 1_000;
+    /// Records that the read which was just submitted has arrived at its socket `delay` before `now`.
+    pub(crate) fn note_read_late(&mut self, connection: ConnectionId, delay: Duration, now: Time) {
+        let now_ms = self.core.log_time.us_at(now) / 1_000;
         self.forwarding.origin.note_read_late(connection, delay, now_ms);
     }
 

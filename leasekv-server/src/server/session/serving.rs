@@ -97,8 +97,8 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                 shared.metrics.commands += 1;
                 // For `XREAD`, `$` means the moment at which the request has arrived, also if this member was busy.
                 if spec.may_block() && spec.kind == Kind::Read && !shared.member().is_leader() {
-                    let delay = system::time_since_input(stream.socket());
-                    shared.node.member.note_read_late(ConnectionId(caller.connection_id), delay);
+                    let (delay, now) = (system::time_since_input(stream.socket()), shared.node.now());
+                    shared.node.member.note_read_late(ConnectionId(caller.connection_id), delay, now);
                 }
             }
             Decision::Hold(reason) => {

@@ -3,8 +3,6 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use rustix::process::Signal;
-
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 
@@ -92,13 +90,15 @@ fn the_dollar_of_xread_means_the_arrival_at_a_busy_follower() {
     let cluster = Cluster::with_data(3, &[STANDALONE]);
     let (follower, mut writer) = ((cluster.leader() + 1) % 3, cluster.leader_client());
     let mut reader = cluster.standalone_client(follower);
-    cluster.signal(follower, Signal::STOP);
+    let (mut busy, script) =
+        (cluster.standalone_client(follower), "local at = os.clock() + 1.5 while os.clock() < at do end");
+    busy.send(&request(&["EVAL_RO", script, "0"])).expect("it is read");
+    sleep(Duration::from_millis(100));
     writer.submit_line("XADD s 1 f before");
     sleep(Duration::from_millis(100));
     send(&mut reader, "XREAD BLOCK 10000 STREAMS s $");
-    sleep(Duration::from_millis(300));
+    sleep(Duration::from_millis(700));
     writer.submit_line("XADD s 2 f after");
-    cluster.signal(follower, Signal::CONT);
     assert_eq!(reply(&mut reader), "s 2-0 f after");
 }
 
