@@ -91,7 +91,7 @@ impl Member {
         }
         let (route, _) = self.clients.route(request, version);
         (request.only_looks, request.is_readonly) = (true, false);
-        if let Some(poll) = empty_poll(request.spec, args) {
+        if let Some(poll) = empty_poll(request.spec, args).filter(|_| version.has_polling_consumers()) {
             let connection = if route == Route::Forwarded { NOBODY } else { ConnectionId(0) };
             let Submitted { protocol, spec, arrived_at, .. } = *request;
             self.submit(Request { connection, protocol, is_readonly: false, spec, arrived_at }, &poll);
