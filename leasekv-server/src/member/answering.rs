@@ -7,8 +7,12 @@ use std::collections::BTreeMap;
 use super::clients::{Clients, Group};
 use super::forwarding::Origin;
 use super::log::{Audience, Words, run_each};
+use crate::redis::keyspace::waiting::may_add_entries;
 use crate::redis::marks::Mark;
 use crate::redis::{Keyspace, Spec};
+
+/// Readers may wait for IDs in the future. Once so many were examined in vain, all wait for the end of the entry.
+const MAX_EXAMINED_IN_VAIN: usize = 1_000;
 
 /// This member's clients, while one entry is applied.
 pub(super) struct Answering<'m> {
@@ -21,8 +25,26 @@ pub(super) struct Answering<'m> {
     pub now_ms: u64,
     /// Whether this member has caught up with a leader since its start.
     pub has_caught_up: bool,
+    pub readers: Readers,
+}
+
+/// Decides where in an entry blocked `XREAD`s are answered.
+#[derive(Default)]
+pub(super) struct Readers {
     /// Whether the marks so far show that the next write is a request by itself, and no part of a transaction or a script.
-    pub is_between_requests: bool,
+    is_between_requests: bool,
+    /// Whether a write may have added to a stream since they were last examined.
+    may_have_data: bool,
+    examined_in_vain: usize,
+}
+
+impl Readers {
+    /// Call this between two requests.
+    fn serve(&mut self, clients: &mut Clients, keyspace: &mut Keyspace) {
+        if self.examined_in_vain < MAX_EXAMINED_IN_VAIN && std::mem::take(&mut self.may_have_data) {
+            self.examined_in_vain += clients.serve_readers(keyspace);
+        }
+    }
 }
 
 impl Audience for Answering<'_> {
@@ -34,6 +56,8 @@ impl Audience for Answering<'_> {
 
     /// Runs and answers the direct requests, unless a trial has done that: their writes, and the reads between them.
     fn run_first<'r>(&'r mut self, keyspace: &mut Keyspace, writes: &'r [u8]) -> usize {
+        // A pop that joins the line in this entry has come too late for those elements.
+        self.clients.note_expired(keyspace);
         let Some(group) = self.group.as_ref().filter(|group| group.tried.is_none()) else {
             return 0;
         };
@@ -56,7 +80,8 @@ impl Audience for Answering<'_> {
                 true => keyspace.write(spec, args, reply),
                 false => request.read(args, keyspace, self.now_ms, reply),
             });
-            self.clients.serve_readers(keyspace);
+            self.readers.may_have_data |= may_add_entries(spec);
+            self.readers.serve(self.clients, keyspace);
         });
         group.logged.end
     }
@@ -65,11 +90,12 @@ impl Audience for Answering<'_> {
     fn intercept(&mut self, keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]]) -> bool {
         self.clients.tracking.before_write(args, keyspace);
         let mark = Mark::decode(spec, args);
-        if self.is_between_requests || matches!(mark, Some(Mark::Place(..))) {
-            self.clients.serve_readers(keyspace);
+        if self.readers.is_between_requests || matches!(mark, Some(Mark::Place(..))) {
+            self.readers.serve(self.clients, keyspace);
         }
+        self.readers.may_have_data |= may_add_entries(spec);
         if let Some(mark) = mark {
-            self.is_between_requests = !matches!(mark, Mark::Place(_, 0));
+            self.readers.is_between_requests = !matches!(mark, Mark::Place(_, 0));
         }
         self.origin.intercept(keyspace, spec, args, self.clients)
     }
@@ -86,5 +112,8 @@ impl Audience for Answering<'_> {
             None => {}
         }
         self.clients.note_entry(keyspace);
+        self.clients.note_expired(keyspace);
+        self.readers.examined_in_vain = 0;
+        self.readers.serve(self.clients, keyspace);
     }
 }

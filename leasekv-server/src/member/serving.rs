@@ -7,7 +7,7 @@ use ::log::debug;
 
 use super::clients::tracking::Mode;
 use super::clients::{
-    ConnectionId, Delivery, Interest, NOBODY, Outgoing, Packed, Port, REPLY_BYTES_PER_TURN, Request, Route, Submitted,
+    ConnectionId, Delivery, Interest, NOBODY, Outgoing, Packed, REPLY_BYTES_PER_TURN, Request, Route, Submitted,
     Viewers, may_wait,
 };
 use super::log::{Leadership, is_confirmed};
@@ -274,9 +274,6 @@ impl Member {
             return;
         }
         self.proposer.note_leadership_changed();
-        if before.term() != leadership.term() {
-            self.clients.close_served(|_, port| port == Port::Listen);
-        }
         let again = self.requests.take_all(before.term() != leadership.term(), &mut self.clients);
         if !again.is_empty() {
             debug!("requests to process again: {}; the leadership is now {leadership:?}", again.len());

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::answering::Answering;
+use super::answering::{Answering, Readers};
 use super::clients::Clients;
 use super::forwarding::Forwarding;
 use super::log::{Core, Leadership};
 use super::options::{APPLIED_AT_ONCE, WORK_PER_TURN};
-use super::proposing::{Agenda, Sources, Step};
+use super::proposing::{Agenda, Sources, Step, has_queued};
 use super::state::Member;
 use crate::redis::RequestLimits;
 use leasekv::consensus::Time;
@@ -117,16 +117,17 @@ impl Member {
     fn apply_committed(&mut self, clock: &impl Fn() -> Time) {
         let Member { core, clients, requests, forwarding, freshness, format, observer, .. } = self;
         let (started, has_caught_up) = (core.now(), freshness.has_caught_up());
-        let (mut bytes, mut work) = (0, Duration::ZERO);
+        let (mut bytes, mut work, mut has_undone_pops) = (0, Duration::ZERO, false);
         while core.is_behind() && bytes < APPLIED_AT_ONCE.get() && work < WORK_PER_TURN {
             let (entry, version, now_ms) = (core.next_to_apply(), core.version(), core.log_ms());
             // A leader's own entries are new, also before the turn of its first commit has ended.
             let has_caught_up = has_caught_up || core.leadership.term() == Some(entry.term);
             let (group, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
             origin.fix_stream_starts(core);
-            let mut answering = Answering { clients, origin, group, now_ms, has_caught_up, is_between_requests: false };
+            let mut answering =
+                Answering { clients, origin, group, now_ms, has_caught_up, readers: Readers::default() };
             bytes += core.apply(&mut answering, observer);
-            clients.settle_served(entry, core.keyspace());
+            has_undone_pops |= clients.settle_served(entry, core.keyspace());
             if core.version() != version {
                 format.log_switch(entry, core.version());
             }
@@ -134,6 +135,11 @@ impl Member {
             work = core.now().since(started);
             // The followers apply the same entries after the leader, and may be slower.
             core.progress.note(core.now() + 2 * work);
+        }
+        // Clients of the cluster port must now wait at the new leader.
+        if has_undone_pops {
+            let direct = self.clients.take_blocked_direct(self.core.version());
+            self.wake(direct);
         }
     }
 
@@ -156,7 +162,7 @@ impl Member {
         self.clients.time_out_blocked(consensus.now());
         let is_late = |tried_at| progress.timeout_at(tried_at, options.commit_timeout) <= consensus.now();
         if self.clients.served.first_tried().is_some_and(is_late) {
-            self.clients.close_served(|request, _| is_late(request.arrived_at));
+            self.clients.close_served(|request| is_late(request.arrived_at));
         }
         self.requests.handle_timeouts(consensus.now(), options, progress, &mut self.clients);
     }
@@ -195,6 +201,9 @@ impl Member {
             }
             if let Some(last) = self.requests.proposed().next_back().filter(|_| self.requests.unfinished().is_none()) {
                 self.clients.served.note_logged(last);
+                if !has_queued(&self.requests, &self.forwarding.inbox) {
+                    self.clients.blocked.note_all_logged();
+                }
             }
         }
         self.proposer.end_turn(last, &mut self.core, &mut self.requests);

@@ -37,7 +37,7 @@ pub(crate) fn may_wait(spec: &Spec, args: &[&[u8]]) -> bool {
 
 /// What the requests at a key have in common that compete for the same elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Line {
+pub(crate) struct Line {
     /// The type of value that they wait for, as the `group` of their commands.
     kind: &'static str,
     group: GroupId,
@@ -71,13 +71,15 @@ struct Waiter {
     until: Time,
     /// It tells the request's age to other members: see [`Claims::since`].
     since: Index,
+    /// Whether it has found its keys empty. Otherwise it has only made way for older pops.
+    has_found_nothing: bool,
 }
 
 impl Waiter {
     /// Returns how many such requests could be served now, and the request without its keys of other types, if it has any.
     fn supply(&self, keyspace: &Keyspace) -> Result<(usize, Option<Vec<u8>>), Error> {
         let (args, _) = unpack(&self.wait.request).expect("this process packed the request");
-        let narrowed = keyspace.without_other_types(self.request.spec, &args);
+        let narrowed = keyspace.narrowed(self.request.spec, &args, self.has_found_nothing);
         let packed = narrowed.as_ref().unwrap_or(&self.wait.request);
         let supply = keyspace.servable_clients(self.request.spec, &unpack(packed).expect("it was just packed").0)?;
         Ok((supply, narrowed))
@@ -91,6 +93,8 @@ struct Running {
     wait: BlockingRequest,
     line: Line,
     has_waited: bool,
+    /// For a new pop that has an element: how often all requests had been logged when it came.
+    admitted_in: Option<u64>,
 }
 
 /// The blocking requests that wait for a change of their keys.
@@ -103,6 +107,8 @@ pub(crate) struct Blocked {
     running: BTreeMap<ConnectionId, Running>,
     /// The running pops that have yet to take their element, by their lines.
     underway: BTreeMap<(KeyId, Line), BTreeMap<Position, ConnectionId>>,
+    /// How often a leader has put all queued requests into the log.
+    loggings: u64,
     /// The errors for cancelled requests, which get them unless they are under way and find data.
     pub refusals: BTreeMap<ConnectionId, Error>,
     waiters: BTreeMap<Position, Waiter>,
@@ -157,9 +163,15 @@ impl Blocked {
             others + self.underway.get(&(key, line)).map_or(0, BTreeMap::len)
         };
         let older: usize = wait.keys.iter().map(older_at).sum();
-        let running = Running { position: self.last_position, wait, line, has_waited: false };
+        let admitted_in = (supply > older).then_some(self.loggings);
+        let running = Running { position: self.last_position, wait, line, has_waited: false, admitted_in };
         self.begin_run(request.connection, running, true);
         supply <= older && (older > 0 || !prefers_log)
+    }
+
+    /// Records that all running pops are in the log, so that a later trial sees what they have taken.
+    pub(crate) fn note_all_logged(&mut self) {
+        self.loggings += 1;
     }
 
     fn begin_run(&mut self, connection: ConnectionId, running: Running, is_underway: bool) {
@@ -223,13 +235,14 @@ impl Blocked {
             return false;
         }
         let until = if wait.timeout.is_zero() { Time::NEVER } else { arrived_at + wait.timeout };
+        let has_found_nothing = !request.only_looks;
         let (line, request) = (Line::of(request.spec, &wait), Submitted { only_looks: false, ..request });
         // The keys may have data: the request has only looked, or later requests of its entry have added some.
         self.changed.extend(&wait.keys);
         self.by_key.extend(wait.keys.iter().map(|key| (*key, line, position)));
         self.newcomers.push(position);
         self.pops += usize::from(line.pops);
-        self.waiters.insert(position, Waiter { request, wait, line, until, since });
+        self.waiters.insert(position, Waiter { request, wait, line, until, since, has_found_nothing });
         true
     }
 
@@ -248,7 +261,11 @@ impl Blocked {
     fn wake(&mut self, position: Position, narrowed: Option<Vec<u8>>, is_underway: bool) -> Option<Packed> {
         let Waiter { request, wait, line, .. } = self.remove(position)?;
         let args = narrowed.unwrap_or_else(|| wait.request.clone());
-        self.begin_run(request.connection, Running { position, wait, line, has_waited: true }, is_underway);
+        self.begin_run(
+            request.connection,
+            Running { position, wait, line, has_waited: true, admitted_in: None },
+            is_underway,
+        );
         Some((request, args))
     }
 
@@ -338,7 +355,8 @@ impl Blocked {
         may_claim: impl Fn(ConnectionId) -> bool,
     ) -> Vec<Packed> {
         for position in self.newcomers.drain(..) {
-            let Some(waiter) = self.waiters.get(&position) else { continue };
+            let Some(waiter) = self.waiters.get_mut(&position) else { continue };
+            waiter.has_found_nothing = waiter.has_found_nothing || matches!(waiter.supply(keyspace), Ok((0, _)));
             self.by_timeout.insert((waiter.until, position));
             if waiter.line.pops && may_claim(waiter.request.connection) {
                 self.claims.claim(position, waiter.since, &waiter.wait, now);
@@ -357,7 +375,7 @@ impl Blocked {
                     self.deferred.insert(key);
                     continue;
                 }
-                let Some((position, has_yielded)) = self.examine(key, line, usize::MAX, keyspace, &mut round) else {
+                let Some((position, has_yielded)) = self.examine(key, line, false, keyspace, &mut round) else {
                     continue;
                 };
                 let oldest = self.claims.rivals(key, line.group).next().filter(|_| has_yielded);
@@ -370,6 +388,15 @@ impl Blocked {
             }
             self.claims.honour(key, left_for, now);
         }
+        // A timeout would claim that the keys were empty. So a pop that has only made way tries its luck first.
+        for &(_, position) in self.by_timeout.iter().take_while(|(until, _)| *until <= now && !defers_pops) {
+            let waiter = &self.waiters[&position];
+            if !waiter.has_found_nothing
+                && let Ok((1.., narrowed)) = waiter.supply(keyspace)
+            {
+                round.ready.insert(position, narrowed);
+            }
+        }
         for (position, error) in round.failed {
             let Waiter { request, .. } = self.remove(position).expect("it was just examined");
             self.claims.release(position);
@@ -378,49 +405,59 @@ impl Blocked {
         round.ready.into_iter().filter_map(|(position, narrowed)| self.wake(position, narrowed, true)).collect()
     }
 
+    /// The number of `XREAD`s that wait at `keys`.
+    pub(crate) fn count_readers(&self, keys: &[KeyId]) -> usize {
+        let at = |&key: &KeyId| self.lines(key).filter(|it| !it.pops).flat_map(|it| self.waiting_in(key, it)).count();
+        keys.iter().map(at).sum()
+    }
+
     /// Removes and returns the `XREAD`s at `keys` that have data. The caller must run them at once.
     pub(crate) fn take_readers(&mut self, keys: &[KeyId], keyspace: &Keyspace) -> Vec<Packed> {
         let mut round = Round::default();
         for &key in keys {
             for line in self.lines(key).filter(|line| !line.pops) {
-                self.examine(key, line, usize::MAX, keyspace, &mut round);
+                self.examine(key, line, false, keyspace, &mut round);
             }
         }
         round.ready.into_iter().filter_map(|(position, narrowed)| self.wake(position, narrowed, false)).collect()
     }
 
-    /// Removes and returns the pop at `key` whose turn it is, with its error if it must fail. The caller must run it at
-    /// once.
-    pub(crate) fn take_pop(&mut self, key: KeyId, keyspace: &Keyspace) -> Option<(Packed, Option<Error>)> {
+    /// The lines of pops at `key`.
+    pub(crate) fn pop_lines(&self, key: KeyId) -> Vec<Line> {
+        self.lines(key).filter(|line| line.pops).collect()
+    }
+
+    /// Removes and returns the pop in a line whose turn it is in a trial, with its error if it must fail. The caller
+    /// must run it at once.
+    pub(crate) fn take_pop(&mut self, key: KeyId, line: Line, keyspace: &Keyspace) -> Option<(Packed, Option<Error>)> {
         let mut round = Round::default();
         // An element in a pop's other key goes by the line there. A stream that is gone ends the wait.
-        for line in self.lines(key).filter(|line| line.pops && (line.kind == "stream" || keyspace.has_key(key))) {
-            self.examine(key, line, 1, keyspace, &mut round);
-            if !round.ready.is_empty() || !round.failed.is_empty() {
-                break;
-            }
+        if line.kind == "stream" || keyspace.has_key(key) {
+            self.examine(key, line, true, keyspace, &mut round);
         }
         let failed = round.failed.pop_first().map(|(position, error)| (position, None, Some(error)));
         let (position, narrowed, error) = failed.or_else(|| round.ready.pop_first().map(|it| (it.0, it.1, None)))?;
         Some((self.wake(position, narrowed, false)?, error))
     }
 
-    /// Decides which requests in one line at `key` are woken or fail, until `most` are in `round`. Requests that pop
-    /// are examined only up to the first one that gets nothing. Returns that one, and whether it leaves an element to
-    /// another member's client.
+    /// Decides which requests in one line at `key` are woken or fail, or only the first one `in_trial`. Requests that
+    /// pop are examined only up to the first one that gets nothing. Returns that one, and whether it leaves an element
+    /// to another member's client.
     fn examine(
         &self,
         key: KeyId,
         line: Line,
-        most: usize,
+        in_trial: bool,
         keyspace: &Keyspace,
         round: &mut Round,
     ) -> Option<(Position, bool)> {
         let mut rivals = self.claims.rivals(key, line.group).peekable();
-        let mut underway = self.underway.get(&(key, line)).into_iter().flat_map(BTreeMap::keys).peekable();
+        let has_popped = |id| in_trial && self.running[id].admitted_in.is_some_and(|it| it < self.loggings);
+        let underway = self.underway.get(&(key, line)).into_iter().flatten();
+        let mut underway = underway.filter(|(_, id)| !has_popped(*id)).map(|(position, _)| position).peekable();
         let (mut taken, mut left, mut unserved) = (0, 0, None);
         for position in self.waiting_in(key, line) {
-            if round.ready.len() + round.failed.len() >= most {
+            if in_trial && round.ready.len() + round.failed.len() > 0 {
                 break;
             }
             let waiter = &self.waiters[&position];

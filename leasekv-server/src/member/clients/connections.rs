@@ -254,20 +254,24 @@ impl Clients {
         }
     }
 
-    /// Answers the [served](super::served) clients whose fate is known, now that the entry `applied` is.
-    pub(crate) fn settle_served(&mut self, applied: LogId, keyspace: &Keyspace) {
+    /// Answers the [served](super::served) clients whose fate is known, now that the entry `applied` is. Returns
+    /// whether any pop has not committed.
+    pub(crate) fn settle_served(&mut self, applied: LogId, keyspace: &Keyspace) -> bool {
+        let mut is_any_undone = false;
         while let Some((pop, has_committed)) = self.served.take_settled(applied) {
+            is_any_undone |= !has_committed;
             self.add_reply(
                 &pop.request,
                 |reply| if has_committed { reply.encoded(&pop.reply) } else { reply.null_array() },
             );
             self.block_if_empty(&pop.request, &unpack(&pop.args).expect("this process packed the request").0, keyspace);
         }
+        is_any_undone
     }
 
     /// Closes the connections of the served clients that `is_lost` selects, because their pops may commit unnoticed.
-    pub(crate) fn close_served(&mut self, is_lost: impl Fn(&Submitted, Port) -> bool) {
-        for connection in self.served.give_up(|request| is_lost(request, self.table.get(request.connection).port)) {
+    pub(crate) fn close_served(&mut self, is_lost: impl Fn(&Submitted) -> bool) {
+        for connection in self.served.give_up(is_lost) {
             self.remove(connection);
             if !self.replies.is_closed(connection) {
                 self.replies.close(connection);
@@ -276,9 +280,10 @@ impl Clients {
     }
 
     /// Answers the blocked `XREAD`s that have data. Call this while an entry is applied, but only between two requests.
-    pub(crate) fn serve_readers(&mut self, keyspace: &mut Keyspace) {
+    /// Returns how many were examined in vain.
+    pub(crate) fn serve_readers(&mut self, keyspace: &mut Keyspace) -> usize {
         if !self.blocked.has_readers() {
-            return;
+            return 0;
         }
         let keys = self.blocked.awaited(keyspace.changed_keys());
         keyspace.forget_changed_keys();
@@ -288,7 +293,8 @@ impl Clients {
                 request.read(&args, keyspace, keyspace.time_ms(), reply);
             });
         }
-        self.blocked.note_changes(keys.into_iter().map(Some));
+        self.blocked.note_changes(keys.iter().copied().map(Some));
+        self.blocked.count_readers(&keys)
     }
 
     /// If a blocking request such as `BLPOP` has just run and found nothing, withdraws that reply and lets the request
@@ -355,17 +361,20 @@ impl Clients {
     /// Tells caches and blocked requests what an entry has changed. Its requests must have their replies.
     pub(crate) fn note_entry(&mut self, keyspace: &mut Keyspace) {
         self.tracking.end_entry(keyspace, &mut self.replies);
-        self.serve_readers(keyspace);
         self.blocked.note_changes(keyspace.changed_keys());
-        // These clients would have got an element in Redis. After the reply of a timeout, their libraries try again.
-        for (key, kind, elements) in keyspace.expired_queues() {
+    }
+
+    /// Ends the waits for elements that have just expired. In Redis, these clients would have got them. After the reply of
+    /// a timeout, their libraries try again.
+    pub(crate) fn note_expired(&mut self, keyspace: &mut Keyspace) {
+        for (key, kind, elements) in keyspace.take_expired_queues() {
             self.blocked.oldest_pops(key, kind, elements).into_iter().for_each(|connection| self.unblock(connection));
         }
     }
 
     /// Tells caches and blocked requests that a snapshot has replaced all keys.
     pub(crate) fn note_snapshot(&mut self, keyspace: &mut Keyspace) {
-        self.close_served(|_, _| true);
+        self.close_served(|_| true);
         self.blocked.note_changes([None].into_iter());
         self.tracking.note_snapshot(keyspace, &mut self.replies);
     }

@@ -31,10 +31,14 @@ pub(super) fn serve_pops(
 ) {
     let mut keys = VecDeque::new();
     loop {
-        keys.extend(clients.blocked.awaited(trial.keyspace().changed_keys()));
-        trial.forget_changed_keys();
+        trial.take_changed_keys(|changed| keys.extend(clients.blocked.awaited(changed)));
         let Some(key) = keys.pop_front() else { return };
-        while let Some(((request, packed), error)) = clients.blocked.take_pop(key, trial.keyspace()) {
+        let mut lines = clients.blocked.pop_lines(key).into_iter().peekable();
+        while let Some(&line) = lines.peek() {
+            let Some(((request, packed), error)) = clients.blocked.take_pop(key, line, trial.keyspace()) else {
+                lines.next();
+                continue;
+            };
             let (args, _) = unpack(&packed).expect("this process packed the request");
             let (start, mut bytes) = (trial.outcome_bytes(), Vec::new());
             let (timer, reply) =

@@ -3,6 +3,8 @@
 use std::thread::sleep;
 use std::time::Duration;
 
+use rustix::process::Signal;
+
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 
@@ -126,4 +128,38 @@ fn a_pop_on_empty_keys_gets_the_errors_of_its_arguments_and_types() {
         client.send(&request(&Vec::from_iter(line.split(' ')))).expect("it is read");
         assert!(reply(&mut client).starts_with(error), "{line}");
     }
+}
+
+#[test]
+fn pops_that_come_together_keep_the_priority_of_their_keys() {
+    let cluster = Cluster::with_slow_syncs(3, &[STANDALONE], 20);
+    for position in 0..3 {
+        let mut workers = [(); 6].map(|()| cluster.standalone_client(position));
+        pipeline(&mut cluster.leader_client(), "RPUSH low 1 2; RPUSH high 1 2 3 4 5 6");
+        workers.iter_mut().for_each(|worker| send(worker, "BLPOP high low 0"));
+        workers.iter_mut().for_each(|worker| assert!(reply(worker).starts_with("high")));
+    }
+}
+
+#[test]
+fn a_short_pop_does_not_time_out_beside_an_element_that_a_frozen_follower_has_claimed() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let (follower, mut client) = ((cluster.leader() + 1) % 3, cluster.leader_client());
+    let _frozen = block(&cluster, follower, "BLPOP k 0");
+    cluster.standalone_client(follower).submit_line("INCR after-the-claim");
+    cluster.signal(follower, Signal::STOP);
+    client.submit_line("RPUSH k x");
+    assert_eq!(flat(&client.submit_line("BLPOP k 0.01")), "k x");
+}
+
+#[test]
+fn a_pop_waits_on_if_its_key_has_expired_before_it_came() {
+    let cluster = Cluster::with_slow_syncs(1, &[], 50);
+    let mut client = cluster.leader_client();
+    pipeline(&mut client, "MULTI; RPUSH k old; PEXPIRE k 1; EXEC");
+    let mut worker = cluster.leader_client();
+    send(&mut worker, "BLPOP k 0");
+    await_blocked(&cluster, 0, 1);
+    client.submit_line("RPUSH k new");
+    assert_eq!(reply(&mut worker), "k new");
 }

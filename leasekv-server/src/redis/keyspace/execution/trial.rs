@@ -17,7 +17,7 @@ use super::outcome::{OutcomeWriter, PART_BYTES};
 use super::savepoint::Savepoint;
 use super::scripts::{Host, Program, run_program};
 use super::transactions;
-use super::waiting::may_add_entries;
+use super::waiting::{KeyId, may_add_entries, may_end_waits};
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::errors::Error;
@@ -130,6 +130,7 @@ pub struct Trial<'k> {
     requester: Option<Arc<Requester>>,
     spare_reply: Vec<u8>,
     has_added_entries: bool,
+    may_end_waits: bool,
 }
 
 impl Trial<'_> {
@@ -145,6 +146,7 @@ impl Trial<'_> {
             requester: None,
             spare_reply: Vec::new(),
             has_added_entries: false,
+            may_end_waits: false,
             disk_room: DiskRoom::UNLIMITED,
         }
     }
@@ -164,8 +166,12 @@ impl Trial<'_> {
         std::mem::take(&mut self.has_added_entries)
     }
 
-    /// See [`Keyspace::forget_changed_keys`].
-    pub(crate) fn forget_changed_keys(&mut self) {
+    /// Passes the [keys that have changed](Keyspace::changed_keys) since the last call to `take`, if any of the writes
+    /// [may have ended a wait](may_end_waits).
+    pub(crate) fn take_changed_keys(&mut self, take: impl FnOnce(&mut dyn Iterator<Item = Option<KeyId>>)) {
+        if std::mem::take(&mut self.may_end_waits) {
+            take(&mut self.keyspace.changed_keys());
+        }
         self.keyspace.forget_changed_keys();
     }
 
@@ -389,6 +395,7 @@ impl Trial<'_> {
     /// Runs a write, and adds it to the outcome.
     fn log(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         self.outcome.push(args);
+        self.may_end_waits |= may_end_waits(spec);
         self.has_added_entries |= may_add_entries(spec);
         match (spec.op, split_prefix(args).1) {
             // Subscribers get the message when the entry is applied.

@@ -49,6 +49,11 @@ pub(crate) fn may_add_entries(spec: &Spec) -> bool {
     matches!(spec.op, Op::Xadd | Op::Rename | Op::Renamenx | Op::Copy | Op::Move | Op::Once)
 }
 
+/// Whether a write may end the wait of a blocked pop. What consumers of streams send does not.
+pub(super) fn may_end_waits(spec: &Spec) -> bool {
+    spec.properties.group != Group::Stream || spec.op == Op::Xadd || spec.name.starts_with("xgroup")
+}
+
 /// For an `XREADGROUP`, a request that delivers nothing, but creates the consumer and resets its idle time.
 pub(crate) fn empty_poll<'a>(spec: &Spec, prefixed: &'a [&'a [u8]]) -> Option<Vec<&'a [u8]>> {
     const LAST_ID: &[u8] = b"18446744073709551615-18446744073709551615";
@@ -111,11 +116,11 @@ impl Keyspace {
         self.replicated.databases.get(database).has_hash(hash)
     }
 
-    /// The lists and sorted sets that have expired in the latest log entry, each with the [group](Spec::group) of its
-    /// commands and the number of its elements.
-    pub(crate) fn expired_queues(&self) -> impl Iterator<Item = (KeyId, &'static str, usize)> {
-        self.replicated.databases.all().flat_map(|(database, items)| {
-            items.activity.expired_queues.iter().map(move |&(hash, group, len)| ((database, hash), group, len))
+    /// Takes the lists and sorted sets that have expired in the present log entry, each with the [group](Spec::group) of
+    /// its commands and the number of its elements.
+    pub(crate) fn take_expired_queues(&mut self) -> impl Iterator<Item = (KeyId, &'static str, usize)> {
+        self.replicated.databases.numbered_mut().flat_map(|(database, items)| {
+            items.activity.expired_queues.drain(..).map(move |(hash, group, len)| ((database, hash), group, len))
         })
     }
 
@@ -156,6 +161,11 @@ impl Keyspace {
     /// data in the others. As in Redis, the list or sorted set that was filled first comes first. Returns `None` if
     /// that would change nothing, or remove all keys.
     pub fn without_other_types(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<Vec<u8>> {
+        self.narrowed(spec, prefixed, true)
+    }
+
+    /// Like [`without_other_types`](Self::without_other_types). The keys keep their order unless they `were_empty`.
+    pub(crate) fn narrowed(&self, spec: &Spec, prefixed: &[&[u8]], were_empty: bool) -> Option<Vec<u8>> {
         let (database, args) = split_prefix(prefixed);
         let items = self.replicated.databases.get(database);
         let keys: Vec<&[u8]> = sources(spec, args).collect();
@@ -167,8 +177,10 @@ impl Keyspace {
         };
         let mut kept: Vec<usize> = (0..keys.len()).filter(|at| fits(keys[*at])).collect();
         let serial = |at: &usize| items.at(&items.locate(keys[*at]))?.serial();
-        let is_in_order =
-            kept.len() < 2 || spec.properties.group == Group::Stream || kept.iter().filter_map(serial).is_sorted();
+        let is_in_order = !were_empty
+            || kept.len() < 2
+            || spec.properties.group == Group::Stream
+            || kept.iter().filter_map(serial).is_sorted();
         if kept.is_empty() || kept.len() == keys.len() && is_in_order {
             return None;
         }
