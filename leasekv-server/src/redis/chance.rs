@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use siphasher::sip::SipHasher13;
 
 /// A generator for reads and scripts. What the log replays must not use it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Chance {
     seed: u64,
     draws: AtomicU64,

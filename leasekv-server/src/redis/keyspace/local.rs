@@ -33,7 +33,8 @@ pub(super) struct Local {
     pub(super) flushes: Vec<Flush>,
     pub(super) refuses_flushes: bool,
     pub(super) ticks: Ticks,
-    pub(super) chance: Chance,
+    /// `None` unless a member has seeded it.
+    pub(super) chance: Option<Chance>,
 }
 
 impl Local {

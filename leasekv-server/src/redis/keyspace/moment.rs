@@ -41,7 +41,8 @@ impl Ticks {
 pub(crate) struct Moment<'k> {
     /// The caller's estimate of the time on the keyspace's clock, which itself stands still between log entries.
     pub(super) now_ms: u64,
-    /// `None` in the log versions whose entries have reads, which must draw the same on all members.
+    /// `None` in the log versions whose entries have reads, which must draw the same on all members, and in a
+    /// keyspace without a member.
     pub(super) chance: Option<&'k Chance>,
 }
 
@@ -54,7 +55,7 @@ impl Moment<'_> {
 
 impl Keyspace {
     pub(super) fn moment(&self, now_ms: u64) -> Moment<'_> {
-        Moment { now_ms, chance: self.clock().log_version().has_trials().then_some(&self.local.chance) }
+        Moment { now_ms, chance: self.local.chance.as_ref().filter(|_| self.clock().log_version().has_trials()) }
     }
 
     pub(crate) fn ticks(&self) -> &Ticks {
@@ -63,7 +64,7 @@ impl Keyspace {
 
     /// Seeds the random numbers of reads and scripts. Each process needs a seed of its own.
     pub(crate) fn seed_chance(&mut self, seed: u64) {
-        self.local.chance = Chance::new(seed);
+        self.local.chance = Some(Chance::new(seed));
     }
 }
 

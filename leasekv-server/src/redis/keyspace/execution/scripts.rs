@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::redis::answer_command;
+use crate::redis::chance::Chance;
 use crate::redis::database::{self, with_prefix};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
@@ -163,7 +164,8 @@ pub(super) fn run_program(
 ) -> Outcome {
     let keyspace = host.keyspace();
     let unix_us = keyspace.clock().to_unix_us(keyspace.ticks().take(host.now_ms().saturating_mul(1_000)));
-    let rules = Rules { is_readonly, unix_us, random_seed: keyspace.local.chance.next() };
+    let random_seed = keyspace.local.chance.as_ref().unwrap_or(&Chance::new(unix_us)).next();
+    let rules = Rules { is_readonly, unix_us, random_seed };
     run_lua(host, database, reply, |runner, reply| match program {
         Program::Known(known) => {
             script::run_under(Script { sha1: &known.sha1, text: &known.text }, args, rules, runner, reply)
