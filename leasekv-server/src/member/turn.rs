@@ -57,7 +57,10 @@ impl Member {
         // A deposed leader gives up its proposals before it applies the entries that may have replaced them.
         self.update_leadership();
         self.forwarding.begin_turn(has_skipped, &mut self.core, &mut self.clients);
-        self.apply_committed(clock);
+        // After a long read, clients were not heard in this turn. An `XREAD` with `$` must come before later entries.
+        if self.core.consensus.is_leader() || !self.forwarding.has_filled_last_turn() {
+            self.apply_committed(clock);
+        }
         let has_applied = self.core.applied() != before;
         if has_applied && self.awaits_trial() {
             // The last outcome must not take memory beside the next trial's.

@@ -153,6 +153,11 @@ impl Forwarding {
         std::mem::take(&mut self.has_skipped)
     }
 
+    /// Whether a costly read has taken all the time of the last turn.
+    pub(super) fn has_filled_last_turn(&self) -> bool {
+        self.turn_filled_by.is_some()
+    }
+
     pub(super) fn availability(&self) -> Availability {
         self.patience.availability
     }

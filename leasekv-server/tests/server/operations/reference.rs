@@ -142,7 +142,7 @@ const LIMITS: &[[&str; 4]] = &[
     ["guarantees", "unread messages | #", "server/session/commands/channels", "MAX_UNREAD_BYTES"],
     ["earlier-releases", "stopped after # steps", "redis/script/legacy/budget", "MAX_STEPS"],
     ["earlier-releases", "for instructions, up to #", "redis/script/legacy/budget", "MAX_CREDIT"],
-    ["commands", "can have # levels of tables", "redis/script/replies", "MAX_DEPTH"],
+    ["commands", "can have # levels of tables", "redis/script/engine/values", "MAX_DEPTH"],
     ["commands", "JSON and MessagePack #.", "redis/script/msgpack", "MAX_UNPACKED_DEPTH"],
     ["commands", "up to # functions", "redis/script/functions", "MAX_FUNCTIONS"],
     ["commands", "functions and # of texts", "redis/script/functions", "MAX_BYTES"],
