@@ -19,6 +19,8 @@ async function start(client, options) {
   app.use(rateLimit({ ...options, store, keyGenerator: (request) => request.get("user") }));
   app.get("/", (_, response) => response.send("hello"));
   const server = app.listen(0, "127.0.0.1");
+  // Closing an idle connection could reset a request that a slow machine sends just then.
+  server.keepAliveTimeout = 0;
   await once(server, "listening");
   return `http://127.0.0.1:${server.address().port}/`;
 }
