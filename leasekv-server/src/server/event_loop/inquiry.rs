@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
+use log::warn;
+
 use crate::member::peers::split_brain::Standing;
 use crate::server::config::settings::Settings;
 use crate::server::process::system::Waker;
@@ -18,11 +20,13 @@ use leasekv::consensus::Time;
 /// The pause before an address is asked again. It doubles each time.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
+/// The pause after a refused login or TLS handshake, each of which the other server logs.
+const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 /// If two servers serve, the one that was started later gets this long to stop first.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// A position in [`Inquiry::listed`], and the member that was found there.
-type Answer = (usize, Option<OtherMember>);
+/// A position in [`Inquiry::listed`], and the member that was found there, or the refusal.
+type Answer = (usize, Result<Option<OtherMember>, String>);
 
 #[derive(Debug)]
 pub(super) struct Inquiry {
@@ -39,21 +43,31 @@ struct Listed {
     ask_at: Time,
     pause: Duration,
     was_asked: bool,
+    was_refused: bool,
     /// Since when each answer has come from a member that serves.
     serves_since: Option<Time>,
 }
 
 impl Listed {
     /// Records the result of asking, and returns whether this server must stop serving.
-    fn note(&mut self, other: Option<OtherMember>, is_starting: bool, now: Time) -> bool {
-        (self.was_asked, self.ask_at) = (true, now + self.pause);
+    fn note(&mut self, answer: Result<Option<OtherMember>, String>, is_starting: bool, now: Time) -> bool {
+        if let Err(problem) = &answer
+            && !self.was_refused
+        {
+            let (address, problem) = (&self.address, problem.escape_debug());
+            warn!("cannot check whether {address} in --members serves another cluster: {problem}");
+        }
+        self.was_refused = answer.is_err();
+        (self.was_asked, self.ask_at) = (true, now + if self.was_refused { REFUSED_PAUSE } else { self.pause });
         self.pause = MAX_PAUSE.min(self.pause * 2);
+        let other = answer.unwrap_or_default();
         self.serves_since = other.filter(|it| it.is_ready).map(|_| self.serves_since.unwrap_or(now));
         let Some(other) = other else {
             return false;
         };
         let is_younger = other.uptime_seconds < now.since_epoch().as_secs();
-        is_starting || self.serves_since.is_some_and(|since| !is_younger || now.since(since) >= GRACE)
+        // A younger one without --members never stops by itself, but it does no harm while it is empty.
+        is_starting || self.serves_since.is_some_and(|since| !is_younger || other.has_keys && now.since(since) >= GRACE)
     }
 }
 
@@ -65,6 +79,7 @@ impl Inquiry {
             ask_at: Time::ZERO,
             pause: MIN_PAUSE,
             was_asked: false,
+            was_refused: false,
             serves_since: None,
         }));
         Inquiry { answers: sync_channel(listed.len()), listed, waker }

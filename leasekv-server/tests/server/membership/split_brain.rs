@@ -600,3 +600,21 @@ fn a_sole_voter_and_its_standby_work_after_hundreds_of_crashes() {
     assert!(cluster.grants_lock(0));
     cluster.await_value(1, "lock", "held");
 }
+
+#[test]
+fn an_empty_stray_without_a_list_stops_the_server_in_use_only_once_it_has_keys() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    let stray = cluster.add(free_addresses(1)[0]);
+    cluster.kill(0);
+    cluster.set_members(&[cluster.address(0), cluster.address(stray)]);
+    cluster.restart(0);
+    cluster.await_value(0, "first", "kept");
+    // Uptimes are compared in whole seconds.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    cluster.set_members(&[]);
+    cluster.restart(stray);
+    std::thread::sleep(std::time::Duration::from_secs(9));
+    assert_eq!(cluster.client(0).submit(&["GET", "first"]), Value::bulk("kept"));
+    wait_until("a write", || (cluster.client(stray).submit(&["SET", "lock", "x"]) == Value::ok()).then_some(()));
+    cluster.await_log(0, "has stopped serving");
+}

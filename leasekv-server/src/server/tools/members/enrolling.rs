@@ -129,20 +129,39 @@ fn ask_others(settings: &Settings) -> Vec<Answer<'_>> {
 pub(crate) struct OtherMember {
     /// False, for example, while it starts or has no leader.
     pub is_ready: bool,
+    pub has_keys: bool,
     pub uptime_seconds: u64,
 }
 
 /// Returns the member at `address`, unless it has stopped serving, or is the process with this `run_id`, which may have
 /// several names.
-pub(crate) fn find_other_member(address: &str, settings: &Settings, run_id: &[u8]) -> Option<OtherMember> {
-    let mut server = Server::resolve_and_connect(address, settings, TIMEOUT).ok()?;
+///
+/// # Errors
+/// If the server there refuses this one's password or TLS.
+pub(crate) fn find_other_member(
+    address: &str,
+    settings: &Settings,
+    run_id: &[u8],
+) -> Result<Option<OtherMember>, String> {
+    let is_about_login =
+        |error: &str| matches!(ErrorReply::parse(error), ErrorReply::NeedsPassword | ErrorReply::WrongPassword);
+    match Server::resolve_and_connect(address, settings, TIMEOUT) {
+        Ok(server) => Ok(other_member(server, run_id)),
+        Err(RequestError::Tls(problem)) => Err(problem),
+        Err(RequestError::Reply(error)) if is_about_login(&error) => Err(error),
+        Err(_) => Ok(None),
+    }
+}
+
+fn other_member(mut server: Server, run_id: &[u8]) -> Option<OtherMember> {
     State::parse(&server.request(&[COMMAND, "STATE"]).ok()?).filter(|it| *it == State::Member)?;
     // A server that is starting holds commands on keys, but answers `INFO`.
-    let info = server.info(&["server", "replication"]).ok()?;
+    let info = server.info(&["server", "replication", "keyspace"]).ok()?;
     let field = |name| info_field(info.as_bytes(), name).unwrap_or_default();
     let is_other = field("run_id") != hex(run_id) && !field("not_ready_reason").contains(HAS_STOPPED);
     is_other.then(|| OtherMember {
         is_ready: field("ready") == "1",
+        has_keys: info.contains(":keys="),
         uptime_seconds: field("uptime_in_seconds").parse().unwrap_or(0),
     })
 }
