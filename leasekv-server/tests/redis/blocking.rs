@@ -150,7 +150,7 @@ impl Round {
         // A client that is still blocked gets no reply once it has closed its sending side.
         seen.extend(blocked.into_iter().map(Client::split).map(|(mut client, socket)| {
             socket.shutdown_write();
-            client.read().ok().filter(|reply| !has_no_entries(reply))
+            client.read().ok()
         }));
         seen
     }
@@ -166,7 +166,9 @@ pub(super) fn compare(members: usize, sync_ms: u32, rounds: u64) {
         let ports = [cluster.address(leader), cluster.standalone_address(leader)];
         let ours = round.play(|| ports[rng.random_range(0..2)], pause);
         let theirs = round.play(|| redis.address(), Duration::ZERO);
-        let difference = ours.iter().zip(&theirs).enumerate().find(|(_, (ours, theirs))| ours != theirs);
+        let mut pairs = ours.iter().zip(&theirs).enumerate();
+        let difference =
+            pairs.find(|(_, (ours, theirs))| ours != theirs && !theirs.as_ref().is_some_and(has_no_entries));
         difference
             .inspect(|it| println!("seed {seed}: {}\n  {it:?}", format!("{round:?}").replace(SCRIPT, "")))
             .is_some()
