@@ -156,7 +156,7 @@ impl Member {
         let (route, is_next_read) = self.clients.route(request, core.version());
         // A leader passes `SCRIPT` on to the other members by a log entry.
         let is_logged = request.spec.op == Op::Script && core.has_trials();
-        let as_leader = if !is_next_read || is_logged {
+        let as_leader = if !is_next_read || is_logged || request.follows_poll() {
             Way::JoinEntry { needs_later_time: false }
         } else if !is_confirmed(request.arrived_at, core) || is_new && core.is_behind() {
             // A new read also waits until this turn has applied what is committed. If that is not all, it joins an entry.

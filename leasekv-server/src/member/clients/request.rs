@@ -98,6 +98,12 @@ impl Submitted {
         }
     }
 
+    /// Whether it is an `XREADGROUP` that only looks. It takes its place in the log behind the write that creates its
+    /// consumer, so that the consumer exists when the client gets a reply.
+    pub(crate) fn follows_poll(&self) -> bool {
+        self.only_looks && self.spec.group == "stream"
+    }
+
     pub(crate) fn is_write(&self) -> bool {
         self.spec.kind == Kind::Write && !self.only_looks
     }

@@ -174,7 +174,7 @@ impl Origin {
 
     pub(crate) fn add(&mut self, request: Submitted, args: &[&[u8]], keyspace: &Keyspace, clients: &mut Clients) {
         let role = if needs_leader(&request) { Role::Write } else { Role::Read };
-        let needs_place = role == Role::Write || self.awaits_pop(&request, args, keyspace);
+        let needs_place = role == Role::Write || request.follows_poll() || self.awaits_pop(&request, args, keyspace);
         let is_queued = clients.add_forwarded(request.connection, role == Role::Write, needs_place);
         let mut packed = self.spare.pop().unwrap_or_default();
         packed.reserve_exact(args.iter().map(|arg| arg.len() + 2).sum::<usize>() + 4);

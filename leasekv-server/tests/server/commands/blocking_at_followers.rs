@@ -115,6 +115,17 @@ fn a_consumer_that_waits_behind_others_is_created() {
 }
 
 #[test]
+fn a_consumer_exists_after_a_timeout_that_is_shorter_than_a_sync() {
+    let cluster = Cluster::with_slow_syncs(3, &[STANDALONE], 20);
+    let clients = (0..3).map(|position| cluster.standalone_client(position)).chain([cluster.leader_client()]);
+    for (number, mut client) in clients.enumerate() {
+        client.submit_line(&format!("XGROUP CREATE s{number} g 0 MKSTREAM"));
+        assert_eq!(client.submit_line(&format!("XREADGROUP GROUP g worker BLOCK 1 STREAMS s{number} >")), Value::Null);
+        assert!(flat(&client.submit_line(&format!("XINFO CONSUMERS s{number} g"))).starts_with("name worker"));
+    }
+}
+
+#[test]
 fn a_pop_on_empty_keys_gets_the_errors_of_its_arguments_and_types() {
     let cluster = Cluster::with_data(1, &[STANDALONE]);
     let mut client = cluster.standalone_client(0);
