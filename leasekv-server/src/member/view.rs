@@ -240,6 +240,13 @@ impl Member {
         (self.clients.blocked.running(), self.clients.served.len())
     }
 
+    /// Whether a client that a trial has served still waits, although an entry of a later term is applied.
+    #[cfg(test)]
+    pub(crate) fn has_outdated_pop(&self) -> bool {
+        let applied = self.core.consensus.log().id_at(self.core.applied());
+        self.clients.served.first_term().zip(applied).is_some_and(|(term, applied)| term < applied.term)
+    }
+
     /// Whether a client's blocking request waits for data.
     pub fn is_blocked(&self, connection: ConnectionId) -> bool {
         self.clients.blocked.has(connection)

@@ -222,6 +222,7 @@ impl Cluster {
         let undone = first_broken([
             (member.stats().applied < consensus.log().commit_index(), "it has entries to apply"),
             (member.must_check_blocked(), "a blocked client may have data"),
+            (member.has_outdated_pop(), "it knows whether a served client's pop has committed"),
             (shared.connections.iter().any(is_wait_over), "the timeout of a WAIT has passed"),
             (!is_stopping && owes_expiry(member, machine.member_time(self.now)), "a key has expired"),
             (is_stopping && is_standalone_open(index), "its standalone port is open after SIGTERM"),

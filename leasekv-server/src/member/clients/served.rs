@@ -34,6 +34,12 @@ impl Served {
         self.bytes
     }
 
+    /// The term in which the oldest pop was tried.
+    #[cfg(test)]
+    pub(crate) fn first_term(&self) -> Option<Term> {
+        self.pops.front().map(|(_, term, _)| *term)
+    }
+
     /// When the oldest pop was tried.
     pub(crate) fn first_tried(&self) -> Option<Time> {
         self.pops.front().map(|(pop, ..)| pop.request.arrived_at)
