@@ -167,6 +167,8 @@ fn a_follower_that_answers_gets_is_blamed_before_an_early_ok() {
     let edits = [
         ("if self.leader == BROADCAST:", answers),
         ("self.pending[request[\"MID\"]] =", acknowledges),
+        // If a majority had the put, that alone would clear the early `ok`.
+        ("first + BATCH]", "first + BATCH] if peer == self.peers[0] else []"),
         REDIRECTS_SLOWLY,
     ];
     // After a kill, clients ask a random replica.
