@@ -174,7 +174,7 @@ fn a_follower_that_answers_gets_is_blamed_before_an_early_ok() {
     // After a kill, clients ask a random replica.
     let changes = json!({"replicas": 5, "requests": 60, "mix": 0.7, "events": events(&[("kill_leader", 1.0)])});
     let output = Student::new(CLASS, &edits).play(&changes);
-    assert_says(why(&output), &[" with an empty value", " as `leader`"], &["before a quorum"]);
+    assert_says(why(&output), &[" with an empty value", " as `leader`"], &["before a quorum", "must log a put first"]);
 }
 
 fn an_attempt_that_is_under_way_at_the_end_is_not_blamed() {

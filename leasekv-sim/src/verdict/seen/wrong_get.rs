@@ -49,7 +49,10 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
         .iter()
         .filter(|it| it.broken.point.time <= point.time)
         .find(|it| it.values.contains(&value) || it.broken.point.id == id && it.until >= put.time);
-    notes.broke(view, checks::commit(view, puts, put).filter(|it| it.point.time <= point.time));
+    // A follower's store lags behind, however long the leader waits.
+    let is_from_follower = roles.reign_at(point).is_none()
+        && cause.guesses.iter().any(|it| it.claims.contains(&Claim::FollowerAnswersGets));
+    notes.broke(view, checks::commit(view, puts, put).filter(|it| !is_from_follower && it.point.time <= point.time));
     if let Some(difference) = difference {
         notes.broke(view, Some(difference.broken.clone()));
     } else {
