@@ -25,6 +25,7 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_follower_that_answers_gets_is_blamed_before_an_early_ok,
             an_attempt_that_is_under_way_at_the_end_is_not_blamed,
             the_ok_for_gets_does_not_explain_unanswered_puts,
+            a_getter_may_build_the_ok_for_puts,
             the_verdict_comes_before_the_only_replay_and_outlasts_ctrl_c,
         ]
     ))
@@ -206,6 +207,19 @@ fn the_ok_for_gets_does_not_explain_unanswered_puts() {
         let output = Student::new(&source, &edits).play(&json!({"requests": 15}));
         assert_says(why(&output), &["no put was ever answered"], &["never ran", " | "]);
     }
+}
+
+fn a_getter_may_build_the_ok_for_puts() {
+    let (before, rest) = CLASS.split_once("if request and entry[\"op\"] == \"put\":").unwrap();
+    let answer = "if request:\n                self.send(request['src'], **self.get_response(request))\n";
+    let source = format!("{before}{answer}{}", &rest[rest.find("        # After an entry").unwrap()..]);
+    let getter = "def get_response(self, request):
+        return {'kind': 'ok', 'MID': request['MID'], 'value': self.store.get(request['key'], '')}
+
+    def reset_timer(";
+    let edits = [("def reset_timer(", getter), ("index > self.commit_index", "index < self.commit_index")];
+    let output = Student::new(&source, &edits).play(&json!({"requests": 10}));
+    assert_says(why(&output), &["| if index < self.commit_index", "never ran"], &[]);
 }
 
 fn a_timeout_is_no_role() {

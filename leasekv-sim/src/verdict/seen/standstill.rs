@@ -186,8 +186,10 @@ fn serves_gets(view: &View<'_>, statement: &Statement, depth: usize) -> bool {
         get != put && if matches { get } else { put && at == 0 }
     });
     let mut callers = view.code.callers(&statement.function).peekable();
+    // A function such as `get_response` may build every answer, so only its callers tell.
+    let is_getter = statement.function.trim_start_matches('_').starts_with("get_") && callers.peek().is_some();
     is_guarded
-        || has_part(&statement.function, "get") && !has_part(&statement.function, "put")
+        || !is_getter && has_part(&statement.function, "get") && !has_part(&statement.function, "put")
         || depth < MAX_CALLS && callers.peek().is_some() && callers.all(|it| serves_gets(view, it, depth + 1))
 }
 
