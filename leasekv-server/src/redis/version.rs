@@ -49,7 +49,7 @@ impl LogVersion {
     }
 
     /// The format that a data directory needs for a log of this version.
-    pub(crate) fn disk_format(self) -> u32 {
+    pub(crate) const fn disk_format(self) -> u32 {
         self.0 + 1
     }
 

@@ -17,6 +17,7 @@ use super::replay::Replay;
 use super::replay::marker::Marker;
 use super::submissions::{RaftWrite, Submissions};
 use crate::member::{Member, Recovered};
+use crate::redis::LogVersion;
 use crate::server::config::fatal::Fatal;
 use crate::server::config::safeguards::Retention;
 use leasekv::consensus::Time;
@@ -25,6 +26,11 @@ use leasekv::stored::opening::{self, Contents};
 use leasekv::stored::{codec, jobs};
 
 pub use super::submissions::Ticket;
+
+const _: () = assert!(
+    LogVersion::LATEST.disk_format() <= disk::header::LATEST_FORMAT,
+    "a new log version needs a new `LATEST_FORMAT`; see docs/code/extending.md"
+);
 
 /// What a frame of the log takes besides its batches, in bytes.
 const FRAME_BYTES: usize = 32;

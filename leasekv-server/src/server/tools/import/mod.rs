@@ -34,14 +34,13 @@
 //! | `operator` | the request to finish |
 //! | `following` | `--follow`: passes, rounds and the finish |
 //! | `restoring` | checks and restores a backup |
-//! | `deprecated` | released items that nothing here uses |
+//! | `released` | released items that nothing here uses |
 
 mod activity;
 mod comparing;
 mod compatibility;
 mod connection;
 mod copying;
-mod deprecated;
 mod error;
 mod eviction;
 mod extras;
@@ -56,6 +55,7 @@ mod ownership;
 mod pace;
 mod plain;
 mod reading;
+mod released;
 mod report;
 mod restoring;
 mod selection;
@@ -70,14 +70,14 @@ mod writer;
 
 use std::collections::BTreeMap;
 
-#[allow(deprecated)]
-pub use deprecated::from_file;
 use error::Error;
 use eviction::Doubt;
 use libraries::Libraries;
 use mirror::Mirror;
 use operator::Operator;
 use origin::Origin;
+#[allow(deprecated)]
+pub use released::from_file;
 use report::Report;
 pub use restoring::BackupFile;
 use restoring::restore;
