@@ -462,8 +462,10 @@ impl Blocked {
             }
             let waiter = &self.waiters[&position];
             // Skip a request that was decided under another of its keys, or equals one that has just found no data.
-            let is_decided = round.ready.contains_key(&position) || round.failed.contains_key(&position);
-            if is_decided || unserved == Some(&waiter.wait.request) {
+            let is_woken = round.ready.contains_key(&position);
+            if is_woken || round.failed.contains_key(&position) || unserved == Some(&waiter.wait.request) {
+                // It may pop from this key. If it does not, the key is examined again when it ends.
+                taken += usize::from(is_woken && line.pops);
                 continue;
             }
             let (supply, narrowed) = match round.waiting.remove(&position).map_or_else(|| waiter.supply(keyspace), Ok) {

@@ -162,6 +162,25 @@ fn workers_at_different_members_get_jobs_in_the_order_of_their_arrival() {
 }
 
 #[test]
+fn one_job_wakes_only_the_oldest_of_the_workers_with_two_keys() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let follower = (leader + 1) % 3;
+    // If both of the leader's workers were woken, the one at the cluster port would be quicker.
+    let workers = [world.connect_standalone(follower), world.connect_standalone(leader), world.connect(leader)];
+    for worker in workers {
+        world.send(worker, "BLPOP urgent jobs 0");
+        world.run_for(SECOND / 50);
+    }
+    // The frozen member's claim runs out on both keys at once.
+    world.cluster.freeze(follower, 2 * SECOND);
+    let producer = world.connect(leader);
+    world.send(producer, "RPUSH jobs a");
+    world.run_for(SECOND / 2);
+    assert_eq!(workers.map(|it| world.replies(it).len()), [0, 1, 0]);
+}
+
+#[test]
 fn reads_of_a_consumer_group_without_block_outlast_a_failover() {
     let mut world = quiet_world(1, Plan::default());
     let leader = world.cluster.leader();
