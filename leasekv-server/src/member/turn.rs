@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::answering::{Answering, Readers};
-use super::clients::Clients;
+use super::clients::{Clients, SERVED_TIMEOUT};
 use super::forwarding::Forwarding;
 use super::log::{Core, Leadership};
 use super::options::{APPLIED_AT_ONCE, WORK_PER_TURN};
@@ -163,7 +163,7 @@ impl Member {
         progress.note(consensus.follower_busy_at());
         progress.note_turn(consensus.now(), is_awaited);
         self.clients.time_out_blocked(consensus.now());
-        let is_late = |tried_at| progress.timeout_at(tried_at, options.commit_timeout) <= consensus.now();
+        let is_late = |tried_at| progress.timeout_at(tried_at, SERVED_TIMEOUT) <= consensus.now();
         if self.clients.served.first_tried().is_some_and(is_late) {
             self.clients.close_served(|request| is_late(request.arrived_at));
         }
@@ -221,7 +221,11 @@ impl Member {
             must_renew: self.reads.must_renew(core) || self.freshness.must_renew(&core.consensus),
             may_read: self.reads.may_run(core),
             may_try: self.clients.replies.bytes() < core.options.max_gathered_bytes,
-            may_serve: core.version().has_trials() && self.clients.blocked.has_pops() && !self.defers_pops(),
+            // Without a majority, the entry may commit long after the served client has gone.
+            may_serve: core.version().has_trials()
+                && self.clients.blocked.has_pops()
+                && self.forwarding.is_linked
+                && !self.defers_pops(),
             next_entry_at,
             // If commits are quick, waiting for them costs less than repeating entries.
             redo_at: next_entry_at.map(|_| self.proposer.rests_until),
@@ -261,7 +265,7 @@ impl Member {
             requests.next_timeout(&core.options, &core.progress),
             core.progress.deadline(),
             blocked.next_timeout(),
-            served.first_tried().map(|at| core.progress.timeout_at(at, core.options.commit_timeout)),
+            served.first_tried().map(|at| core.progress.timeout_at(at, SERVED_TIMEOUT)),
             agenda.next_entry_wakeup(core, requests, inbox),
             agenda.next_expiry_wakeup(core, requests, inbox),
             self.forwarding.deadline(core, &self.clients),

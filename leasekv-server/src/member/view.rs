@@ -1,6 +1,7 @@
 //! What the driver can ask a member. Nothing here changes it.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::clients::tracking::TrackingStats;
@@ -250,6 +251,11 @@ impl Member {
     /// Whether a client's blocking request waits for data.
     pub fn is_blocked(&self, connection: ConnectionId) -> bool {
         self.clients.blocked.has(connection)
+    }
+
+    /// The connections whose blocked pop is in the uncommitted entry of a push.
+    pub(crate) fn served_connections(&self) -> BTreeSet<ConnectionId> {
+        self.clients.served.connections()
     }
 
     /// The connections with a transaction that waits for its trial.

@@ -38,4 +38,4 @@ pub use replies::{Outgoing, SHORT_REPLY_BYTES};
 pub use request::{ConnectionId, NOBODY, Request};
 pub(super) use request::{Interest, Packed, Submitted};
 pub(crate) use request::{Port, Viewers};
-pub(super) use served::Pop;
+pub(super) use served::{Pop, SERVED_TIMEOUT};

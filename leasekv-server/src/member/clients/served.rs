@@ -2,11 +2,18 @@
 //!
 //! The pop is in that write's log entry, and its reply waits here. If the entry commits, the client gets the reply. If
 //! a later leader replaces the entry, the pop has never happened, and the client goes back to its place in line.
+//!
+//! Closing the connection before then could lose the element. So it stays open when a leader without a majority
+//! disconnects its other clients, for up to [`SERVED_TIMEOUT`].
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use super::request::{ConnectionId, Submitted};
 use leasekv::consensus::{Index, LogId, Term, Time};
+
+/// How long a served client waits while nothing is committed. After that, it is better off at another member.
+pub(crate) const SERVED_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(crate) struct Pop {
@@ -32,6 +39,10 @@ impl Served {
     /// The size of the replies.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    pub(crate) fn connections(&self) -> BTreeSet<ConnectionId> {
+        self.pops.iter().map(|(pop, ..)| pop.request.connection).collect()
     }
 
     /// The term in which the oldest pop was tried.

@@ -81,7 +81,7 @@ pub(super) struct Forwarding {
     probed: Term,
     probe_at: Time,
     /// Whether this member has the links that it needs to its leader, or as the leader.
-    is_linked: bool,
+    pub is_linked: bool,
     /// Whether a snapshot has been installed since the driver last asked.
     has_skipped: bool,
     /// The connection whose queued costly read has used up the last turn. No request is admitted after such a turn, so
@@ -426,7 +426,10 @@ impl Forwarding {
             Closing::All => warn!("closing the standalone connections: this member has had no leader for too long"),
             Closing::Unanswered => warn!("closing the standalone connections that wait: nothing is committed"),
         }
-        let connections = self.origin.busy().chain(clients.standalone().filter(|_| closing == Closing::All)).collect();
+        // The driver closes a served client's connection after its reply.
+        let served = clients.served.connections();
+        let others = clients.standalone().filter(|it| closing == Closing::All && !served.contains(it));
+        let connections = self.origin.busy().chain(others).collect();
         self.origin.forget(&connections);
         requests.close(&connections, clients);
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::closing::cut_off;
 use super::output::Output;
+use crate::member::ConnectionId;
 use crate::server::session::Shared;
 use crate::server::session::commands::tracking;
 use crate::server::session::connections::{Connection, Connections, Remote};
@@ -35,13 +36,15 @@ pub(super) fn disconnect_stranded_clients(now: Time, shared: &mut Shared, output
     let node = &shared.node;
     // A write may still commit on slow disks. Without connections to a majority, waiting for that is no use.
     let is_hopeless = |since: Time| now.since(since) >= STRANDED_TIMEOUT && !node.peers.reaches_majority();
+    // These clients would lose their elements if the majority returned.
+    let served = node.member.served_connections();
     for connection in shared.connections.iter_mut() {
         let Remote::Client(client) = &mut connection.remote else {
             continue;
         };
         let is_misled = node.has_led() && client.needs_leader && !client.is_readonly;
         if is_misled || client.subscriptions.count() > 0 && !client.is_standalone {
-            if client.waiting_since().is_some_and(is_hopeless) {
+            if client.waiting_since().is_some_and(is_hopeless) && !served.contains(&ConnectionId(connection.id)) {
                 client.drop_pending();
             }
             output.end_session(connection);

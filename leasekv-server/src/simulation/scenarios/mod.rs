@@ -10,6 +10,7 @@ mod latency;
 mod reads;
 mod restarts;
 mod round_trips;
+mod served_pops;
 mod slow_disks;
 mod snapshots;
 mod sole_voters;

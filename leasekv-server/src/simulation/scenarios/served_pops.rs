@@ -1,0 +1,72 @@
+//! A leader with blocked clients loses its majority at the moment of a push.
+
+use crate::simulation::SECOND;
+use crate::simulation::clients::connection::ConnectionId;
+use crate::simulation::clients::direct::quiet_world;
+use crate::simulation::cluster::Cluster;
+use crate::simulation::world::{Plan, World};
+
+/// Blocks a worker at each of the leader's ports, calls `fault` with the leader, and pushes two jobs there.
+fn push_after(fault: impl FnOnce(&mut Cluster, usize)) -> (World, usize, [ConnectionId; 2]) {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let workers = [world.connect(leader), world.connect_standalone(leader)];
+    for worker in workers {
+        world.send(worker, "BLPOP jobs 0");
+        world.run_for(SECOND / 10);
+    }
+    fault(&mut world.cluster, leader);
+    world.run_for(SECOND / 50);
+    let producer = world.connect(leader);
+    world.send(producer, "RPUSH jobs a b");
+    (world, leader, workers)
+}
+
+fn jobs_left(world: &mut World) -> String {
+    let client = world.connect_standalone(0);
+    world.send(client, "LLEN jobs");
+    world.run_for(SECOND);
+    world.replies(client).concat()
+}
+
+#[test]
+fn workers_get_their_jobs_when_frozen_followers_return() {
+    for seconds in [2, 8, 25] {
+        let (mut world, _, workers) = push_after(|cluster, leader| cluster.freeze_others(leader, seconds * SECOND));
+        world.run_for((seconds + 5) * SECOND);
+        let jobs = ["a", "b"].map(|job| format!("*2\r\n$4\r\njobs\r\n$1\r\n{job}\r\n"));
+        assert_eq!(workers.map(|it| world.replies(it).remove(0)), jobs, "after {seconds} s");
+        assert_eq!(jobs_left(&mut world), ":0\r\n");
+    }
+}
+
+#[test]
+fn a_leader_whose_followers_have_crashed_pops_nothing() {
+    let followers = |leader: usize| [(leader + 1) % 3, (leader + 2) % 3];
+    let (mut world, leader, _) =
+        push_after(|cluster, leader| followers(leader).into_iter().for_each(|it| cluster.crash(it)));
+    world.run_for(60 * SECOND);
+    // With only one follower, the old leader's log prevails.
+    for follower in followers(leader) {
+        world.cluster.start(follower);
+        world.run_for(5 * SECOND);
+    }
+    assert_eq!(jobs_left(&mut world), ":2\r\n");
+}
+
+#[test]
+fn workers_are_disconnected_after_thirty_seconds_of_a_partition() {
+    let (mut world, _, workers) = push_after(Cluster::cut_off);
+    world.run_for(31 * SECOND);
+    assert_eq!(workers.map(|it| world.replies(it)), [["closed"]; 2]);
+}
+
+#[test]
+fn workers_are_disconnected_as_soon_as_the_push_is_known_to_be_lost() {
+    let (mut world, _, workers) = push_after(Cluster::cut_off);
+    world.run_for(12 * SECOND);
+    world.cluster.heal();
+    world.run_for(5 * SECOND);
+    assert_eq!(workers.map(|it| world.replies(it)), [["closed"]; 2]);
+    assert_eq!(jobs_left(&mut world), ":0\r\n");
+}
