@@ -35,6 +35,13 @@ pub(super) struct Inquiry {
     waker: Arc<Waker>,
 }
 
+/// The state of the server that asks.
+#[derive(Clone, Copy, Debug)]
+struct Own {
+    is_starting: bool,
+    has_keys: bool,
+}
+
 /// Each address is asked on its own schedule, so that one that hangs delays no other.
 #[derive(Debug)]
 struct Listed {
@@ -50,7 +57,7 @@ struct Listed {
 
 impl Listed {
     /// Records the result of asking, and returns whether this server must stop serving.
-    fn note(&mut self, answer: Result<Option<OtherMember>, String>, is_starting: bool, now: Time) -> bool {
+    fn note(&mut self, answer: Result<Option<OtherMember>, String>, own: Own, now: Time) -> bool {
         if let Err(problem) = &answer
             && !self.was_refused
         {
@@ -66,8 +73,12 @@ impl Listed {
             return false;
         };
         let is_younger = other.uptime_seconds < now.since_epoch().as_secs();
-        // A younger one without --members never stops by itself, but it does no harm while it is empty.
-        is_starting || self.serves_since.is_some_and(|since| !is_younger || other.has_keys && now.since(since) >= GRACE)
+        let must_yield = |since| match other.has_keys {
+            true => !is_younger || now.since(since) >= GRACE,
+            // An empty server without --members never stops by itself, but it does no harm while it is empty.
+            false => !is_younger && !own.has_keys,
+        };
+        own.is_starting || self.serves_since.is_some_and(must_yield)
     }
 }
 
@@ -90,10 +101,11 @@ impl Inquiry {
     ///
     /// Call this only once the server listens. Then, of two that start together, at least one finds the other.
     pub(super) fn advance(&mut self, shared: &mut Shared) -> bool {
-        let node = &mut shared.node;
-        let (now, is_starting, evidence) = (node.now(), node.standing == Standing::Starting, &mut node.peers.evidence);
+        let (has_keys, node) = (!shared.keyspace().is_empty(), &mut shared.node);
+        let own = Own { is_starting: node.standing == Standing::Starting, has_keys };
+        let (now, evidence) = (node.now(), &mut node.peers.evidence);
         for (position, other) in self.answers.1.try_iter() {
-            if self.listed[position].note(other, is_starting, now) {
+            if self.listed[position].note(other, own, now) {
                 evidence.listed_member = Some(self.listed[position].address.clone());
             }
         }

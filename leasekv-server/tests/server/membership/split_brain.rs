@@ -357,6 +357,30 @@ fn stray_servers_whose_names_resolve_late_do_not_stop_the_one_in_use() {
     play_singles(Restart::InTurn, Names::Late, [1, 0, 2]);
 }
 
+/// Only the first server has a key. The second lists the first, and the third lists none.
+#[cfg(target_os = "linux")]
+#[test]
+fn empty_strays_that_have_started_earlier_do_not_stop_the_server_in_use() {
+    let (mut cluster, stalls) = (Cluster::three_singles(), crate::stalls::Stalls::build());
+    let list = [0, 1, 2].map(|position| format!("kv{position}.test:{}", cluster.address(position).port()));
+    cluster.set_members(&[]);
+    cluster.set_shell_prelude(&stalls.prelude());
+    for position in [1, 0] {
+        cluster.kill(position);
+        let members = list[..3 - position].join(",");
+        cluster.spawn(position, &["--insecure", "--advertise", &list[position], "--members", &members]);
+        assert!(!cluster.has_stopped(position));
+        // Servers compare their uptimes in whole seconds.
+        cluster.await_uptime(position, 2);
+    }
+    stalls.resolve_names();
+    wait_until("one stops serving", || (cluster.has_stopped(0) || cluster.has_stopped(1)).then_some(()));
+    assert_eq!(cluster.client(0).submit(&["GET", "first"]), Value::bulk("kept"));
+
+    assert!(cluster.grants_lock(2));
+    cluster.await_stop(0);
+}
+
 #[test]
 fn servers_that_have_stopped_serving_do_not_stop_one_that_restarts_to_grow() {
     let mut cluster = Cluster::three_singles();
