@@ -2,6 +2,7 @@
 
 mod busy_follower;
 mod changes;
+mod checkpoints;
 mod cut_off;
 mod expiry;
 mod failover;
