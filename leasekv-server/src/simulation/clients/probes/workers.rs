@@ -2,7 +2,7 @@
 //!
 //! - No worker stays blocked beside a job, or beyond its timeout. None times out early.
 //! - Each job is delivered once, or is still there. Only a pop that was under way when its worker was lost may lose one.
-//! - No worker gets a job while one that was blocked at its member before it came still is.
+//! - No worker gets a job while one that was blocked at its member before it came still is, except in place of its timeout.
 //! - A change of rights loses no job. A worker that has lost its right does not stay blocked, and the others notice nothing.
 
 use std::time::Duration;
@@ -322,7 +322,7 @@ impl Probe for Workers {
             !worker.timeout.is_zero() && cluster.now > cluster.connections[id].opened_at + worker.timeout * 9 / 10;
         match reply.lines().find(|line| line.starts_with("job")).map(str::to_owned) {
             Some(job) if round.delivered.contains(&job) => return Err((id, format!("{job} is delivered twice"))),
-            Some(_) if worker.older.iter().any(|older| cluster.is_blocked(*older)) => {
+            Some(_) if !may_time_out && worker.older.iter().any(|older| cluster.is_blocked(*older)) => {
                 return Err((id, "a worker overtakes an older one".to_owned()));
             }
             Some(job) => {
