@@ -105,6 +105,19 @@ fn an_invalidation_follows_the_reply_that_it_invalidates() {
 }
 
 #[test]
+fn a_blocked_move_gets_its_reply_before_the_invalidation_of_its_destination() {
+    on_each_route(|client, writer| {
+        let cache = &mut tracker(client, "");
+        let lines = [&["LLEN", "taken"][..], &["BLMOVE", "jobs", "taken", "LEFT", "LEFT", "0"]];
+        cache.send(&lines.map(request).concat()).expect("it is open");
+        assert_eq!(next(cache), Value::Integer(0));
+        submit(writer, "SET after-the-move-has-arrived 1");
+        submit(writer, "RPUSH jobs a");
+        assert_eq!([next(cache), next(cache)], [Value::bulk("a"), invalidation(&["taken"])]);
+    });
+}
+
+#[test]
 fn the_reads_of_a_transaction_are_tracked_at_their_place_and_a_trial_invalidates_nothing() {
     on_each_route(|client, writer| {
         let cache = &mut tracker(client, "");
