@@ -343,7 +343,7 @@ impl Blocked {
     ///
     /// Also fails requests that have become invalid, such as an `XREADGROUP` whose consumer group was deleted.
     ///
-    /// With `defers_pops`, requests that pop stay blocked. They still time out.
+    /// With `defers_pops`, requests that pop stay blocked until their timeout.
     ///
     /// `may_claim` tells the connections whose requests are announced to the other members.
     pub(crate) fn take_ready(
@@ -388,8 +388,8 @@ impl Blocked {
             }
             self.claims.honour(key, left_for, now);
         }
-        // A timeout would claim that the keys were empty. So a pop that has only made way tries its luck first.
-        for &(_, position) in self.by_timeout.iter().take_while(|(until, _)| *until <= now && !defers_pops) {
+        // A timeout would claim that the keys were empty. So a pop that has never found them empty runs first.
+        for &(_, position) in self.by_timeout.iter().take_while(|(until, _)| *until <= now) {
             let waiter = &self.waiters[&position];
             if !waiter.has_found_nothing
                 && let Ok((1.., narrowed)) = waiter.supply(keyspace)

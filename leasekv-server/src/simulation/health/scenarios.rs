@@ -99,6 +99,27 @@ fn a_deferred_pop_times_out() {
 }
 
 #[test]
+fn a_pop_does_not_time_out_beside_a_job_that_its_late_member_has_missed() {
+    for tenths in 5..40 {
+        let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+        let late = (leader + 1) % 3;
+        let worker = send(&mut world, late, "PING");
+        world.cluster.cut_off(late);
+        let producer = send(&mut world, leader, "RPUSH jobs first");
+        assert_eq!(world.replies(producer), [":1\r\n"]);
+        world.send(worker, "BLPOP jobs 0.1");
+        world.run_for(SECOND / 10 * tenths);
+        world.cluster.heal();
+        world.run_for(3 * SECOND);
+        assert_eq!(
+            world.replies(worker)[1],
+            "*2\r\n$4\r\njobs\r\n$5\r\nfirst\r\n",
+            "after {tenths} tenths of a second"
+        );
+    }
+}
+
+#[test]
 fn a_deferred_pop_gets_its_job_when_the_link_has_drained() {
     let job = "*2\r\n$4\r\njobs\r\n$5\r\nfirst\r\n".to_owned();
     assert_eq!(pop_at_late_member("BLPOP jobs 0", 2, None), (job, false));
