@@ -120,6 +120,25 @@ fn a_pop_does_not_time_out_beside_a_job_that_its_late_member_has_missed() {
 }
 
 #[test]
+fn a_new_pop_at_a_late_member_does_not_wait_for_its_timeout_behind_deferred_ones() {
+    const BYTES_A_SECOND: usize = 20_000;
+    let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+    let late = (leader + 1) % 3;
+    let deferred = send(&mut world, late, "BLPOP jobs 0");
+    with_network(|network| network.defects.narrow([(leader, late)].into(), BYTES_A_SECOND));
+    write(&mut world, leader, 3 * BYTES_A_SECOND);
+    send(&mut world, leader, "RPUSH jobs first");
+    write(&mut world, leader, 3 * BYTES_A_SECOND);
+    world.run_for(2 * SECOND);
+
+    send(&mut world, late, "BLPOP jobs 60");
+    world.run_for(SECOND / 2);
+    let observer = send(&mut world, leader, "LLEN jobs");
+    assert_eq!(world.replies(observer), [":0\r\n"]);
+    assert!(world.replies(deferred).is_empty());
+}
+
+#[test]
 fn a_deferred_pop_gets_its_job_when_the_link_has_drained() {
     let job = "*2\r\n$4\r\njobs\r\n$5\r\nfirst\r\n".to_owned();
     assert_eq!(pop_at_late_member("BLPOP jobs 0", 2, None), (job, false));

@@ -119,7 +119,11 @@ impl Round {
             login = Login::Sent;
         }
         send(cluster, id, &[self.kind[1].replace('@', &self.queue).replace('~', &timeout.as_secs_f64().to_string())]);
-        let is_older = |it: &&Worker| cluster.connections[it.id].member == member && cluster.is_blocked(it.id);
+        let is_older = |it: &&Worker| {
+            cluster.connections[it.id].member == member
+                && cluster.is_blocked(it.id)
+                && !skips_line(cluster, id, timeout)
+        };
         self.workers.push(Worker {
             id,
             state: State::Waiting,
@@ -264,6 +268,11 @@ impl Round {
     }
 }
 
+/// A pop with a timeout need not wait behind those that its late member defers.
+fn skips_line(cluster: &Cluster, id: ConnectionId, timeout: Duration) -> bool {
+    !timeout.is_zero() && cluster.machines[cluster.connections[id].member].member().is_some_and(|it| it.defers_pops())
+}
+
 impl Probe for Workers {
     fn take_turn(&mut self, cluster: &mut Cluster, owner: Owner) -> Result<(), Complaint> {
         let interval = (cluster.now - std::mem::replace(&mut self.last_turn, cluster.now)).min(super::MAX_PAUSE);
@@ -320,9 +329,10 @@ impl Probe for Workers {
         worker.state = State::Answered;
         let may_time_out =
             !worker.timeout.is_zero() && cluster.now > cluster.connections[id].opened_at + worker.timeout * 9 / 10;
+        let may_overtake = may_time_out || skips_line(cluster, id, worker.timeout);
         match reply.lines().find(|line| line.starts_with("job")).map(str::to_owned) {
             Some(job) if round.delivered.contains(&job) => return Err((id, format!("{job} is delivered twice"))),
-            Some(_) if !may_time_out && worker.older.iter().any(|older| cluster.is_blocked(*older)) => {
+            Some(_) if !may_overtake && worker.older.iter().any(|older| cluster.is_blocked(*older)) => {
                 return Err((id, "a worker overtakes an older one".to_owned()));
             }
             Some(job) => {
