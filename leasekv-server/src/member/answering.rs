@@ -10,14 +10,12 @@ use super::log::{Audience, Words, run_each};
 use crate::redis::keyspace::waiting::may_add_entries;
 use crate::redis::marks::Mark;
 use crate::redis::{Keyspace, Spec};
-use leasekv::consensus::LogId;
 
 /// Readers may wait for IDs in the future. Once so many were examined in vain, all wait for the end of the entry.
 const MAX_EXAMINED_IN_VAIN: usize = 1_000;
 
 /// This member's clients, while one entry is applied.
 pub(super) struct Answering<'m> {
-    pub entry: LogId,
     pub clients: &'m mut Clients,
     /// The forwarded requests. Marks in the entry show their places.
     pub origin: &'m mut Origin,
@@ -104,11 +102,7 @@ impl Audience for Answering<'_> {
 
     fn end_entry(&mut self, keyspace: &mut Keyspace) {
         match self.group.take() {
-            Some(group) => {
-                group.tried.into_iter().for_each(|tried| self.clients.answer_tried(tried));
-                // As in Redis, a served pop's reply comes before the invalidations that it causes.
-                self.clients.settle_served(self.entry, keyspace);
-            }
+            Some(group) => group.tried.into_iter().for_each(|tried| self.clients.answer_tried(tried)),
             // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their messages, which
             // may predate the current subscriptions. Its last process has also counted the expired keys.
             None if !self.has_caught_up => {

@@ -128,7 +128,7 @@ impl Member {
             let (group, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
             origin.fix_stream_starts(core);
             let mut answering =
-                Answering { entry, clients, origin, group, now_ms, has_caught_up, readers: Readers::default() };
+                Answering { clients, origin, group, now_ms, has_caught_up, readers: Readers::default() };
             bytes += core.apply(&mut answering, observer);
             has_undone_pops |= clients.settle_served(entry, core.keyspace());
             if core.version() != version {

@@ -360,7 +360,7 @@ impl Clients {
 
     /// Tells caches and blocked requests what an entry has changed. Its requests must have their replies.
     pub(crate) fn note_entry(&mut self, keyspace: &mut Keyspace) {
-        self.tracking.end_entry(keyspace, &mut self.replies);
+        self.tracking.end_entry(keyspace, &mut self.replies, &self.served);
         self.blocked.note_changes(keyspace.changed_keys());
     }
 

@@ -6,10 +6,13 @@
 //! Closing the connection before then could lose the element. So it stays open when a leader without a majority
 //! disconnects its other clients, for up to [`SERVED_TIMEOUT`].
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::request::{ConnectionId, Submitted};
+use crate::redis::database::split_prefix;
+use crate::redis::keyspace::waiting::has_destination;
+use crate::redis::unpack;
 use leasekv::consensus::{Index, LogId, Term, Time};
 
 /// How long a served client waits while nothing is committed. After that, it is better off at another member.
@@ -43,6 +46,13 @@ impl Served {
 
     pub(crate) fn connections(&self) -> BTreeSet<ConnectionId> {
         self.pops.iter().map(|(pop, ..)| pop.request.connection).collect()
+    }
+
+    /// The keys to which pops such as `BLMOVE` move their elements.
+    pub(super) fn destinations(&self) -> BTreeMap<ConnectionId, &[u8]> {
+        let moves = self.pops.iter().map(|(pop, ..)| pop).filter(|pop| has_destination(pop.request.spec));
+        let destination = |args| split_prefix(&unpack(args).expect("this process packed the request").0).1[2];
+        moves.map(|pop| (pop.request.connection, destination(&pop.args))).collect()
     }
 
     /// The term in which the oldest pop was tried.

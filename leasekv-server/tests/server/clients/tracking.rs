@@ -118,6 +118,21 @@ fn a_blocked_move_gets_its_reply_before_the_invalidation_of_its_destination() {
 }
 
 #[test]
+fn a_blocked_worker_is_told_of_earlier_writes_before_it_gets_its_job() {
+    on_each_route(|client, writer| {
+        let cache = &mut tracker(client, "");
+        let lines = [&["EXISTS", "task"][..], &["BLMOVE", "jobs", "taken", "LEFT", "LEFT", "0"]];
+        cache.send(&lines.map(request).concat()).expect("it is open");
+        assert_eq!(next(cache), Value::Integer(0));
+        submit(writer, "SET after-the-move-has-arrived 1");
+        for line in ["MULTI", "SET task new", "RPUSH jobs a", "EXEC"] {
+            submit(writer, line);
+        }
+        assert_eq!([next(cache), next(cache)], [invalidation(&["task"]), Value::bulk("a")]);
+    });
+}
+
+#[test]
 fn the_reads_of_a_transaction_are_tracked_at_their_place_and_a_trial_invalidates_nothing() {
     on_each_route(|client, writer| {
         let cache = &mut tracker(client, "");

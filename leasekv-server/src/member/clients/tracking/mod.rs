@@ -23,6 +23,7 @@ use std::ops::Range;
 
 use super::replies::Replies;
 use super::request::{ConnectionId, Submitted, Viewers};
+use super::served::Served;
 use crate::redis::keyspace::observing::{Calls, Change};
 use crate::redis::packed::packed_len;
 use crate::redis::{Keyspace, pack, unpack};
@@ -260,8 +261,11 @@ impl Tracking {
         }
     }
 
-    /// Call this once an entry is applied, and its requests have their replies.
-    pub(crate) fn end_entry(&mut self, keyspace: &Keyspace, replies: &mut Replies) {
+    /// Call this once an entry is applied, and its requests have their replies, except the `served` pops.
+    ///
+    /// As in Redis, a served client is told of the entry's changes before it gets its element. Only the invalidation of
+    /// its own move's destination stays due, so that it follows the reply.
+    pub(crate) fn end_entry(&mut self, keyspace: &Keyspace, replies: &mut Replies, served: &Served) {
         if self.applied_bytes.take().is_some() {
             self.reach(usize::MAX, keyspace);
         }
@@ -269,7 +273,11 @@ impl Tracking {
             self.author = None;
             self.collect(keyspace);
             self.broadcasts.take_invalidations(&mut self.due);
+            let destinations = served.destinations();
+            let own = |to: &_| destinations.get(to).map(|key| Invalidation::Keys([Key::from(*key)].into()));
+            let held = self.due.extract_if(.., |(to, what)| own(to).as_ref() == Some(what)).collect();
             self.deliver(replies);
+            self.due = held;
         }
     }
 
