@@ -39,7 +39,8 @@ pub(super) struct Inquiry {
 #[derive(Clone, Copy, Debug)]
 struct Own {
     is_starting: bool,
-    has_keys: bool,
+    /// See [`OtherMember::is_used`].
+    is_used: bool,
 }
 
 /// Each address is asked on its own schedule, so that one that hangs delays no other.
@@ -73,10 +74,10 @@ impl Listed {
             return false;
         };
         let is_younger = other.uptime_seconds < now.since_epoch().as_secs();
-        let must_yield = |since| match other.has_keys {
+        let must_yield = |since| match other.is_used {
             true => !is_younger || now.since(since) >= GRACE,
-            // An empty server without --members never stops by itself, but it does no harm while it is empty.
-            false => !is_younger && !own.has_keys,
+            // A server without --members never stops by itself, but it does no harm until it is used.
+            false => !is_younger && !own.is_used,
         };
         own.is_starting || self.serves_since.is_some_and(must_yield)
     }
@@ -101,8 +102,8 @@ impl Inquiry {
     ///
     /// Call this only once the server listens. Then, of two that start together, at least one finds the other.
     pub(super) fn advance(&mut self, shared: &mut Shared) -> bool {
-        let (has_keys, node) = (!shared.keyspace().is_empty(), &mut shared.node);
-        let own = Own { is_starting: node.standing == Standing::Starting, has_keys };
+        let (is_used, node) = (shared.metrics.peak_bytes.get() > 0, &mut shared.node);
+        let own = Own { is_starting: node.standing == Standing::Starting, is_used };
         let (now, evidence) = (node.now(), &mut node.peers.evidence);
         for (position, other) in self.answers.1.try_iter() {
             if self.listed[position].note(other, own, now) {

@@ -377,7 +377,9 @@ fn empty_strays_that_have_started_earlier_do_not_stop_the_server_in_use() {
     wait_until("one stops serving", || (cluster.has_stopped(0) || cluster.has_stopped(1)).then_some(()));
     assert_eq!(cluster.client(0).submit(&["GET", "first"]), Value::bulk("kept"));
 
+    // A lock that is released at once counts too, although nobody sees it.
     assert!(cluster.grants_lock(2));
+    assert_eq!(cluster.client(2).submit(&["DEL", LOCK[1]]), Value::Integer(1));
     cluster.await_stop(0);
 }
 

@@ -129,7 +129,8 @@ fn ask_others(settings: &Settings) -> Vec<Answer<'_>> {
 pub(crate) struct OtherMember {
     /// False, for example, while it starts or has no leader.
     pub is_ready: bool,
-    pub has_keys: bool,
+    /// Whether it has had any data since its start. A server for locks has none most of the time.
+    pub is_used: bool,
     pub uptime_seconds: u64,
 }
 
@@ -156,12 +157,12 @@ pub(crate) fn find_other_member(
 fn other_member(mut server: Server, run_id: &[u8]) -> Option<OtherMember> {
     State::parse(&server.request(&[COMMAND, "STATE"]).ok()?).filter(|it| *it == State::Member)?;
     // A server that is starting holds commands on keys, but answers `INFO`.
-    let info = server.info(&["server", "replication", "keyspace"]).ok()?;
+    let info = server.info(&["server", "replication", "memory"]).ok()?;
     let field = |name| info_field(info.as_bytes(), name).unwrap_or_default();
     let is_other = field("run_id") != hex(run_id) && !field("not_ready_reason").contains(HAS_STOPPED);
     is_other.then(|| OtherMember {
         is_ready: field("ready") == "1",
-        has_keys: info.contains(":keys="),
+        is_used: field("used_memory_peak").parse().is_ok_and(|bytes: u64| bytes > 0),
         uptime_seconds: field("uptime_in_seconds").parse().unwrap_or(0),
     })
 }
