@@ -86,8 +86,8 @@ impl Member {
         };
         // It may follow its own client's push. And a late member would not wake it for elements that it finds.
         let prefers_log = self.clients.has_waiting(request.connection) || self.defers_pops();
-        // Behind deferred pops, it would run only at its timeout. By the time of the reply, its client may have given up.
-        let skips_line = self.defers_pops() && !wait.timeout.is_zero();
+        // Looking first costs a second round trip. If the client gives up during that one, the element is lost.
+        let skips_line = self.has_slow_link() && !wait.timeout.is_zero();
         if !self.clients.blocked.admit(request, args, wait, prefers_log, keyspace) || skips_line {
             return;
         }

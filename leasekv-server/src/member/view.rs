@@ -283,6 +283,11 @@ impl Member {
         self.forwarding.health.sick_link()
     }
 
+    /// Whether a round trip to the leader takes so long that clients may not wait for a second one.
+    pub(crate) fn has_slow_link(&self) -> bool {
+        self.forwarding.health.is_slow(self.term(), self.core.now())
+    }
+
     /// Whether blocked pops must stay blocked. If this member closed its port before their replies, the elements would be lost.
     pub(crate) fn defers_pops(&self) -> bool {
         self.forwarding.health.is_late(self.term(), self.core.now()) && !makes(Mistake::WakesWhileLate)

@@ -343,7 +343,7 @@ impl Blocked {
     ///
     /// Also fails requests that have become invalid, such as an `XREADGROUP` whose consumer group was deleted.
     ///
-    /// With `defers_pops`, requests that pop stay blocked until their timeout.
+    /// With `defers_pops`, requests that pop stay blocked. Those with a timeout still time out, or run if they have only made way.
     ///
     /// `may_claim` tells the connections whose requests are announced to the other members.
     pub(crate) fn take_ready(
@@ -389,7 +389,9 @@ impl Blocked {
             self.claims.honour(key, left_for, now);
         }
         // A timeout would claim that the keys were empty. So a pop that has never found them empty runs first.
-        for &(_, position) in self.by_timeout.iter().take_while(|(until, _)| *until <= now) {
+        // Over a late link it runs at once, because a reply long after the timeout may find its client gone.
+        let is_due = |until| until <= now || defers_pops && until != Time::NEVER;
+        for &(_, position) in self.by_timeout.iter().take_while(|(until, _)| is_due(*until)) {
             let waiter = &self.waiters[&position];
             if !waiter.has_found_nothing
                 && let Ok((1.., narrowed)) = waiter.supply(keyspace)

@@ -156,6 +156,11 @@ impl Health {
         self.link.as_ref().filter(|_| matches!(self.state, State::Sick { .. })).map(|link| link.leader)
     }
 
+    /// Whether an echo is late, for whatever reason and however long that has lasted.
+    pub(crate) fn is_slow(&self, term: Term, now: Time) -> bool {
+        self.link_in(term).is_some_and(|link| has_waited(link, LATE_AFTER, now))
+    }
+
     /// Whether this voter may be about to become sick: it has witnesses, and an echo is late without an excuse. It then
     /// wakes no blocked pop, whose element would be lost with the connection.
     pub(crate) fn is_late(&self, term: Term, now: Time) -> bool {

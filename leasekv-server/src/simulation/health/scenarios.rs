@@ -119,23 +119,38 @@ fn a_pop_does_not_time_out_beside_a_job_that_its_late_member_has_missed() {
     }
 }
 
-#[test]
-fn a_new_pop_at_a_late_member_does_not_wait_for_its_timeout_behind_deferred_ones() {
+/// A follower's link is three seconds behind for `lag_seconds`, and stays so. Then a job is pushed, and a pop with a timeout
+/// comes to that follower, where an older one waits. Returns whether the job has been taken after `seconds`.
+fn is_popped_over_slow_link(lag_seconds: usize, seconds: usize) -> bool {
     const BYTES_A_SECOND: usize = 20_000;
     let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
     let late = (leader + 1) % 3;
-    let deferred = send(&mut world, late, "BLPOP jobs 0");
+    let keep_full = |world: &mut World, seconds| {
+        for _ in 0..5 * seconds {
+            write(world, leader, BYTES_A_SECOND / 5);
+            world.run_for(SECOND / 6);
+        }
+    };
+    send(&mut world, late, "BLPOP jobs 0");
     with_network(|network| network.defects.narrow([(leader, late)].into(), BYTES_A_SECOND));
     write(&mut world, leader, 3 * BYTES_A_SECOND);
+    keep_full(&mut world, lag_seconds);
     send(&mut world, leader, "RPUSH jobs first");
-    write(&mut world, leader, 3 * BYTES_A_SECOND);
-    world.run_for(2 * SECOND);
-
     send(&mut world, late, "BLPOP jobs 60");
-    world.run_for(SECOND / 2);
+    keep_full(&mut world, seconds);
     let observer = send(&mut world, leader, "LLEN jobs");
-    assert_eq!(world.replies(observer), [":0\r\n"]);
-    assert!(world.replies(deferred).is_empty());
+    world.replies(observer) == [":0\r\n"]
+}
+
+#[test]
+fn a_new_pop_with_a_timeout_takes_one_round_trip_over_a_slow_link() {
+    assert!(is_popped_over_slow_link(3, 1));
+    assert!(is_popped_over_slow_link(18, 1), "the member no longer defers pops");
+}
+
+#[test]
+fn a_pop_that_finds_a_job_as_its_link_becomes_slow_does_not_wait_for_its_timeout() {
+    assert!(is_popped_over_slow_link(0, 5));
 }
 
 #[test]

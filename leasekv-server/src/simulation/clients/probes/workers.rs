@@ -268,9 +268,9 @@ impl Round {
     }
 }
 
-/// A pop with a timeout need not wait behind those that its late member defers.
+/// A pop with a timeout need not wait for its turn at a member with a slow link.
 fn skips_line(cluster: &Cluster, id: ConnectionId, timeout: Duration) -> bool {
-    !timeout.is_zero() && cluster.machines[cluster.connections[id].member].member().is_some_and(|it| it.defers_pops())
+    !timeout.is_zero() && cluster.machines[cluster.connections[id].member].member().is_some_and(|it| it.has_slow_link())
 }
 
 impl Probe for Workers {
