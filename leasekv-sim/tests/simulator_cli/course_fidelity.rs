@@ -131,10 +131,12 @@ fn what_was_sent_to_the_leader_at_the_moment_of_its_kill_is_doomed() {
     let (text, result) = puppets.end();
     assert!(text.contains("kills the leader, replica 0000"), "{text}");
     // One request is sent to the leader just as it is killed, and so is lost ("doomed"). If the simulator runs late, it
-    // sends two requests at once, and both are lost.
+    // sends a burst of requests, and all are lost.
     let doomed = result["doomed"].as_u64().unwrap();
-    assert!((1..=2).contains(&doomed), "{result}");
-    assert_eq!(result["unanswered"], doomed, "{result}");
+    assert!(result["bursts"].get(doomed.to_string()).is_some(), "{result}");
+    // If this test runs late, the kill also cuts off its answers to earlier requests. Those are not doomed.
+    let unanswered = result["unanswered_attempts"].as_array().unwrap();
+    assert!(unanswered.iter().filter(|it| it["to"] == "0000").count() as u64 >= doomed, "{result}");
     let said = format!("Unanswered because doomed:               {doomed}\n");
     assert!(text.contains(&said), "{text}");
 }
