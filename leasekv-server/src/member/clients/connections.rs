@@ -289,9 +289,11 @@ impl Clients {
         keyspace.forget_changed_keys();
         for (request, args) in self.blocked.take_readers(&keys, keyspace) {
             let (args, _) = unpack(&args).expect("this process packed the request");
+            let author = self.tracking.interrupt(request.connection, keyspace, &mut self.replies);
             self.run(&request, &args, &*keyspace, |keyspace, reply| {
                 request.read(&args, keyspace, keyspace.time_ms(), reply);
             });
+            self.tracking.resume(author);
         }
         self.blocked.note_changes(keys.iter().copied().map(Some));
         self.blocked.count_readers(&keys)

@@ -133,6 +133,24 @@ fn a_blocked_worker_is_told_of_earlier_writes_before_it_gets_its_job() {
 }
 
 #[test]
+fn a_blocked_reader_is_told_of_earlier_writes_also_if_a_worker_is_served_with_it() {
+    let cluster = Cluster::with_data(1, &[STANDALONE]);
+    let [mut reader, mut worker] = ["", "NOLOOP"].map(|options| tracker(cluster.standalone_client(0), options));
+    let mut writer = cluster.standalone_client(0);
+    assert_eq!(submit(&mut reader, "EXISTS task"), Value::Integer(0));
+    assert_eq!(submit(&mut worker, "LLEN taken"), Value::Integer(0));
+    reader.send(&request(&["XREAD", "BLOCK", "0", "STREAMS", "events", "0"])).expect("it is open");
+    worker.send(&request(&["BLMOVE", "jobs", "taken", "LEFT", "LEFT", "0"])).expect("it is open");
+    wait_until("both are blocked", || {
+        submit(&mut writer, "INFO clients").text().contains("blocked_clients:2").then_some(())
+    });
+    exchange(&mut writer, "MULTI | SET task new | XADD events * a b | RPUSH jobs a | EXEC");
+    assert_eq!(next(&mut reader), invalidation(&["task"]));
+    assert_eq!(next(&mut worker), Value::bulk("a"));
+    assert_eq!(pushes(&mut worker), [], "the move is its own write");
+}
+
+#[test]
 fn the_reads_of_a_transaction_are_tracked_at_their_place_and_a_trial_invalidates_nothing() {
     on_each_route(|client, writer| {
         let cache = &mut tracker(client, "");

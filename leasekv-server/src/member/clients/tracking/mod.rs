@@ -93,7 +93,7 @@ impl Tried {
 
 /// The tracking client whose request is being applied.
 #[derive(Debug)]
-struct Author {
+pub(super) struct Author {
     connection: ConnectionId,
     skips_own_writes: bool,
     /// The keys that the request has changed, each with whether the client has been told.
@@ -301,6 +301,27 @@ impl Tracking {
         if self.applied_bytes.is_none() {
             std::mem::take(&mut self.due).into_iter().for_each(|(to, what)| replies.invalidate(to, what));
         }
+    }
+
+    /// Call this before a blocked `reader` runs in the middle of an entry, and pass the result to [`resume`](Self::resume).
+    ///
+    /// The reader gets its invalidations so far. It has no tried request whose reply they could overtake.
+    pub(super) fn interrupt(
+        &mut self,
+        reader: ConnectionId,
+        keyspace: &Keyspace,
+        replies: &mut Replies,
+    ) -> Option<Author> {
+        if self.modes.contains_key(&reader) {
+            self.collect(keyspace);
+            self.due.extract_if(.., |(to, _)| *to == reader).for_each(|(to, what)| replies.invalidate(to, what));
+        }
+        self.author.take()
+    }
+
+    /// Goes on with the tried request that had just begun, if any.
+    pub(super) fn resume(&mut self, author: Option<Author>) {
+        self.author = author;
     }
 
     fn collect(&mut self, keyspace: &Keyspace) {
