@@ -87,7 +87,7 @@ impl Member {
         // It may follow its own client's push. And a late member would not wake it for elements that it finds.
         let prefers_log = self.clients.has_waiting(request.connection) || self.defers_pops();
         // Looking first costs a second round trip. If the client gives up during that one, the element is lost.
-        let skips_line = self.has_slow_link() && !wait.timeout.is_zero();
+        let skips_line = self.has_slow_link(wait.timeout);
         if !self.clients.blocked.admit(request, args, wait, prefers_log, keyspace) || skips_line {
             return;
         }

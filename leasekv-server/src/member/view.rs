@@ -283,9 +283,9 @@ impl Member {
         self.forwarding.health.sick_link()
     }
 
-    /// Whether a round trip to the leader takes so long that clients may not wait for a second one.
-    pub(crate) fn has_slow_link(&self) -> bool {
-        self.forwarding.health.is_slow(self.term(), self.core.now())
+    /// Whether a round trip to the leader takes so long that a client with this blocking `timeout` may not wait for a second one.
+    pub(crate) fn has_slow_link(&self, timeout: Duration) -> bool {
+        !timeout.is_zero() && self.forwarding.health.is_slow(timeout / 2, self.term(), self.core.now())
     }
 
     /// Whether blocked pops must stay blocked. If this member closed its port before their replies, the elements would be lost.

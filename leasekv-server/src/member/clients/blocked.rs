@@ -115,6 +115,8 @@ pub(crate) struct Blocked {
     /// How many of the waiters pop.
     pops: usize,
     by_key: BTreeSet<(KeyId, Line, Position)>,
+    /// The part of `by_key` that has not [found its keys empty](Waiter::has_found_nothing).
+    making_way: BTreeSet<(KeyId, Line, Position)>,
     by_timeout: BTreeSet<(Time, Position)>,
     /// The keys that may have changed. Requests that are blocked on them must be checked again.
     changed: BTreeSet<KeyId>,
@@ -240,6 +242,7 @@ impl Blocked {
         // The keys may have data: the request has only looked, or later requests of its entry have added some.
         self.changed.extend(&wait.keys);
         self.by_key.extend(wait.keys.iter().map(|key| (*key, line, position)));
+        self.making_way.extend(wait.keys.iter().filter(|_| !has_found_nothing).map(|key| (*key, line, position)));
         self.newcomers.push(position);
         self.pops += usize::from(line.pops);
         self.waiters.insert(position, Waiter { request, wait, line, until, since, has_found_nothing });
@@ -250,6 +253,7 @@ impl Blocked {
         let waiter = self.waiters.remove(&position)?;
         for key in &waiter.wait.keys {
             self.by_key.remove(&(*key, waiter.line, position));
+            self.making_way.remove(&(*key, waiter.line, position));
         }
         self.by_timeout.remove(&(waiter.until, position));
         self.pops -= usize::from(waiter.line.pops);
@@ -354,9 +358,9 @@ impl Blocked {
         defers_pops: bool,
         may_claim: impl Fn(ConnectionId) -> bool,
     ) -> Vec<Packed> {
-        for position in self.newcomers.drain(..) {
-            let Some(waiter) = self.waiters.get_mut(&position) else { continue };
-            waiter.has_found_nothing = waiter.has_found_nothing || matches!(waiter.supply(keyspace), Ok((0, _)));
+        for position in std::mem::take(&mut self.newcomers) {
+            self.note_if_empty(position, keyspace);
+            let Some(waiter) = self.waiters.get(&position) else { continue };
             self.by_timeout.insert((waiter.until, position));
             if waiter.line.pops && may_claim(waiter.request.connection) {
                 self.claims.claim(position, waiter.since, &waiter.wait, now);
@@ -371,6 +375,9 @@ impl Blocked {
         for key in std::mem::take(&mut self.changed) {
             let mut left_for = None;
             for line in Vec::from_iter(self.lines(key)) {
+                while let Some(&(.., first)) = self.making_way.range((key, line, 0)..=(key, line, Position::MAX)).next()
+                    && self.note_if_empty(first, keyspace)
+                {}
                 if defers_pops && line.pops {
                     self.deferred.insert(key);
                     continue;
@@ -405,6 +412,17 @@ impl Blocked {
             replies.add(request.connection, request.protocol, |reply| reply.error(&error));
         }
         round.ready.into_iter().filter_map(|(position, narrowed)| self.wake(position, narrowed, true)).collect()
+    }
+
+    /// If a pop has so far only made way and its keys are empty now, records that and returns `true`.
+    fn note_if_empty(&mut self, position: Position, keyspace: &Keyspace) -> bool {
+        let is_empty = |it: &&mut Waiter| !it.has_found_nothing && matches!(it.supply(keyspace), Ok((0, _)));
+        let Some(waiter) = self.waiters.get_mut(&position).filter(is_empty) else { return false };
+        waiter.has_found_nothing = true;
+        for key in &waiter.wait.keys {
+            self.making_way.remove(&(*key, waiter.line, position));
+        }
+        true
     }
 
     /// The number of `XREAD`s that wait at `keys`.

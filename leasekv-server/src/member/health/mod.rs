@@ -156,9 +156,10 @@ impl Health {
         self.link.as_ref().filter(|_| matches!(self.state, State::Sick { .. })).map(|link| link.leader)
     }
 
-    /// Whether an echo is late, for whatever reason and however long that has lasted.
-    pub(crate) fn is_slow(&self, term: Term, now: Time) -> bool {
-        self.link_in(term).is_some_and(|link| has_waited(link, LATE_AFTER, now))
+    /// Whether a round trip takes at least `limit`, or an echo is late for whatever reason.
+    pub(crate) fn is_slow(&self, limit: Duration, term: Term, now: Time) -> bool {
+        let limit = limit.min(LATE_AFTER);
+        self.link_in(term).is_some_and(|link| link.round_trip >= limit || has_waited(link, limit, now))
     }
 
     /// Whether this voter may be about to become sick: it has witnesses, and an echo is late without an excuse. It then

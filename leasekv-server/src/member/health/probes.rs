@@ -34,6 +34,8 @@ pub(super) struct Link {
     pub is_open: bool,
     /// When the last echoed probe was sent.
     pub echoed: Option<Time>,
+    /// How long its round trip took.
+    pub round_trip: Duration,
     /// A moving average of what the round trips take beyond the shortest.
     pub queue_time: Duration,
     /// The new connections in either direction since the last echo.
@@ -55,6 +57,7 @@ impl Link {
             term,
             is_open: true,
             echoed: None,
+            round_trip: Duration::ZERO,
             queue_time: Duration::ZERO,
             reconnects: 0,
             received_bytes: 0,
@@ -86,9 +89,9 @@ impl Link {
         if sent <= now.since_epoch() {
             (self.echoed, self.reconnects) = (self.echoed.max(Some(Time::from_epoch(sent))), 0);
             self.unanswered.retain(|probe| probe.sent_at.since_epoch().as_millis() > sent.as_millis());
-            let round_trip = now.since(Time::from_epoch(sent)).min(MAX_ROUND_TRIP);
-            self.shortest_round_trip = self.shortest_round_trip.min(round_trip);
-            self.queue_time = (7 * self.queue_time + round_trip - self.shortest_round_trip) / 8;
+            self.round_trip = now.since(Time::from_epoch(sent)).min(MAX_ROUND_TRIP);
+            self.shortest_round_trip = self.shortest_round_trip.min(self.round_trip);
+            self.queue_time = (7 * self.queue_time + self.round_trip - self.shortest_round_trip) / 8;
         }
     }
 

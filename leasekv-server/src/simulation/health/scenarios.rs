@@ -1,5 +1,7 @@
 //! Single cases of a narrow or broken link.
 
+use std::time::Duration;
+
 use super::sickness::Sickness;
 use super::visitors::{Sign, Visitors, is_open};
 use super::{Condition, routes_from, routes_to};
@@ -8,6 +10,7 @@ use crate::simulation::SECOND;
 use crate::simulation::clients::connection::{ConnectionId, request};
 use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::cluster::id;
+use crate::simulation::system::network::Speed;
 use crate::simulation::system::with_network;
 use crate::simulation::world::{Plan, World};
 
@@ -23,6 +26,10 @@ fn write(world: &mut World, index: usize, bytes: usize) {
     let client = world.connect_standalone(index);
     world.send_all(client, &[request(&["SET", "load", &"v".repeat(bytes)])]);
     world.run_for(SECOND / 20);
+}
+
+fn set_latency(from: usize, to: usize, latency: Duration) {
+    with_network(|network| network.speeds.insert((from, to), Speed { bytes_a_second: 100 << 20, latency }));
 }
 
 pub(super) fn send(world: &mut World, index: usize, line: &str) -> ConnectionId {
@@ -151,6 +158,47 @@ fn a_new_pop_with_a_timeout_takes_one_round_trip_over_a_slow_link() {
 #[test]
 fn a_pop_that_finds_a_job_as_its_link_becomes_slow_does_not_wait_for_its_timeout() {
     assert!(is_popped_over_slow_link(0, 5));
+}
+
+#[test]
+fn a_pop_whose_timeout_is_shorter_than_two_round_trips_takes_only_one() {
+    for round_trip in [700, 1_200, 1_600].map(Duration::from_millis) {
+        let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+        let distant = (leader + 1) % 3;
+        for tenths in 1..=10 {
+            set_latency(leader, distant, round_trip * tenths / 10);
+            world.run_for(SECOND / 2);
+        }
+        for _ in 0..5 {
+            world.run_for(3 * SECOND + SECOND / 23);
+            send(&mut world, leader, "RPUSH jobs first");
+            let worker = send(&mut world, distant, "BLPOP jobs 1");
+            world.run_for(round_trip);
+            assert_eq!(world.replies(worker), ["*2\r\n$4\r\njobs\r\n$5\r\nfirst\r\n"], "{round_trip:?}");
+        }
+    }
+}
+
+#[test]
+fn a_pop_that_has_made_way_is_deferred_once_its_list_has_been_empty() {
+    let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+    let late = (leader + 1) % 3;
+    let older = send(&mut world, late, "BLPOP jobs 120");
+    // The newer pop looks at the list between the push and the older one's pop.
+    set_latency(late, leader, SECOND / 3);
+    let newer = send(&mut world, late, "BLPOP jobs 120");
+    send(&mut world, leader, "RPUSH jobs first");
+    world.run_for(2 * SECOND);
+    assert_eq!([older, newer].map(|it| world.replies(it).len()), [1, 0]);
+
+    with_network(|network| network.speeds.clear());
+    with_network(|network| network.defects.narrow([(leader, late)].into(), 20_000));
+    (0..4).for_each(|_| write(&mut world, leader, 20_000));
+    send(&mut world, leader, "RPUSH jobs second");
+    (0..20).for_each(|_| write(&mut world, leader, 20_000));
+    world.run_for(12 * SECOND);
+    let other = send(&mut world, leader, "LPOP jobs");
+    assert_eq!(world.replies(other), ["$6\r\nsecond\r\n"]);
 }
 
 #[test]

@@ -270,7 +270,7 @@ impl Round {
 
 /// A pop with a timeout need not wait for its turn at a member with a slow link.
 fn skips_line(cluster: &Cluster, id: ConnectionId, timeout: Duration) -> bool {
-    !timeout.is_zero() && cluster.machines[cluster.connections[id].member].member().is_some_and(|it| it.has_slow_link())
+    cluster.machines[cluster.connections[id].member].member().is_some_and(|it| it.has_slow_link(timeout))
 }
 
 impl Probe for Workers {
