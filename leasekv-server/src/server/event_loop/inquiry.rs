@@ -39,7 +39,7 @@ pub(super) struct Inquiry {
 #[derive(Clone, Copy, Debug)]
 struct Own {
     is_starting: bool,
-    /// See [`OtherMember::is_used`].
+    /// See [`enrolling::is_used`].
     is_used: bool,
 }
 
@@ -102,7 +102,9 @@ impl Inquiry {
     ///
     /// Call this only once the server listens. Then, of two that start together, at least one finds the other.
     pub(super) fn advance(&mut self, shared: &mut Shared) -> bool {
-        let (is_used, node) = (shared.metrics.peak_bytes.get() > 0, &mut shared.node);
+        let called = shared.statistics().commands().map(|(spec, _)| spec);
+        let is_used = enrolling::is_used(!shared.keyspace().is_empty(), shared.metrics.peak_bytes.get(), called);
+        let node = &mut shared.node;
         let own = Own { is_starting: node.standing == Standing::Starting, is_used };
         let (now, evidence) = (node.now(), &mut node.peers.evidence);
         for (position, other) in self.answers.1.try_iter() {

@@ -365,6 +365,12 @@ fn empty_strays_that_have_started_earlier_do_not_stop_the_server_in_use() {
     let list = [0, 1, 2].map(|position| format!("kv{position}.test:{}", cluster.address(position).port()));
     cluster.set_members(&[]);
     cluster.set_shell_prelude(&stalls.prelude());
+    // Data from before a restart does not count, although the log replays it. This is more than one turn applies.
+    let value = "v".repeat(1 << 20);
+    for _ in 0..20 {
+        assert_eq!(cluster.client(1).submit(&["SET", "past", &value]), Value::ok());
+    }
+    assert_eq!(cluster.client(1).submit(&["DEL", "past"]), Value::Integer(1));
     for position in [1, 0] {
         cluster.kill(position);
         let members = list[..3 - position].join(",");

@@ -21,6 +21,7 @@ use log::info;
 use super::asking::{Cluster, TIMED_OUT, TIMEOUT, explained};
 use crate::member::peers::split_brain::HAS_STOPPED;
 use crate::redis::number::hex;
+use crate::redis::{Kind, Spec, find};
 use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
 use crate::server::process::node::Node;
@@ -129,7 +130,7 @@ fn ask_others(settings: &Settings) -> Vec<Answer<'_>> {
 pub(crate) struct OtherMember {
     /// False, for example, while it starts or has no leader.
     pub is_ready: bool,
-    /// Whether it has had any data since its start. A server for locks has none most of the time.
+    /// See [`is_used`].
     pub is_used: bool,
     pub uptime_seconds: u64,
 }
@@ -154,15 +155,23 @@ pub(crate) fn find_other_member(
     }
 }
 
+/// Whether a server has keys, or clients have stored some since its start. A server for locks is empty most of the time.
+///
+/// `called` are the commands that clients have sent. The peak of its memory alone may come from replaying the log.
+pub(crate) fn is_used(has_keys: bool, peak_bytes: usize, mut called: impl Iterator<Item = &'static Spec>) -> bool {
+    has_keys || peak_bytes > 0 && called.any(|spec| spec.kind == Kind::Write)
+}
+
 fn other_member(mut server: Server, run_id: &[u8]) -> Option<OtherMember> {
     State::parse(&server.request(&[COMMAND, "STATE"]).ok()?).filter(|it| *it == State::Member)?;
     // A server that is starting holds commands on keys, but answers `INFO`.
-    let info = server.info(&["server", "replication", "memory"]).ok()?;
+    let info = server.info(&["server", "replication", "keyspace", "memory", "commandstats"]).ok()?;
     let field = |name| info_field(info.as_bytes(), name).unwrap_or_default();
     let is_other = field("run_id") != hex(run_id) && !field("not_ready_reason").contains(HAS_STOPPED);
+    let called = info.lines().filter_map(|line| find(line.strip_prefix("cmdstat_")?.split_once(':')?.0.as_bytes()));
     is_other.then(|| OtherMember {
         is_ready: field("ready") == "1",
-        is_used: field("used_memory_peak").parse().is_ok_and(|bytes: u64| bytes > 0),
+        is_used: is_used(info.contains(":keys="), field("used_memory_peak").parse().unwrap_or(0), called),
         uptime_seconds: field("uptime_in_seconds").parse().unwrap_or(0),
     })
 }
