@@ -7,8 +7,12 @@ use crate::cluster::{Cluster, wait_until};
 
 /// Starts three members with `--max-memory 50mb`, whose processes cannot allocate more than 300 MB.
 fn small_cluster(options: &[&str]) -> Cluster {
+    limited_cluster(300_000, options)
+}
+
+fn limited_cluster(limit_kib: usize, options: &[&str]) -> Cluster {
     let mut cluster = Cluster::start(3, &[&["--max-memory", "50mb"], options].concat());
-    cluster.set_shell_prelude("ulimit -d 300000; ");
+    cluster.set_shell_prelude(&format!("ulimit -d {limit_kib}; "));
     restart_all(&mut cluster);
     // During the format upgrade of a new cluster, a pipeline waits at its first read, and other clients overtake it.
     (0..3).for_each(|position| cluster.await_log(position, "contents have version 8"));
@@ -206,11 +210,19 @@ fn many_short_elements_reach_the_limit_before_the_process_does() {
     await_everywhere(&cluster, &["DBSIZE"], &Value::Integer(1));
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn large_outcomes_in_a_pipeline_do_not_add_up() {
-    let cluster = small_cluster(&[]);
+    // The limit also counts mapped memory that is not in use, so it is the manual's worst case.
+    let cluster = limited_cluster(600_000, &[]);
     let script = "local s = string.rep('x', 1000000) for i = 1, 140 do redis.call('SET', 'k', s) end return 1";
     let requests = vec![["EVAL", script, "0"].map(str::to_owned).to_vec(); 2];
     assert_eq!(pipeline(&mut cluster.leader_client(), &requests), [Value::Integer(1), Value::Integer(1)]);
+    for process in cluster.process_ids() {
+        let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it runs");
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+        let peak_kib: usize = peak.expect("a peak").trim().parse().expect("a number");
+        assert!(peak_kib * 1024 < 2 * 140_000_000, "{peak_kib} KiB are resident");
+    }
 }
