@@ -372,10 +372,13 @@ impl Blocked {
             self.changed.append(&mut self.deferred);
         }
         let mut round = Round::default();
+        // A pop comes up under each of its keys, and a check visits all of them.
+        let mut checked = BTreeSet::new();
         for key in std::mem::take(&mut self.changed) {
             let mut left_for = None;
             for line in Vec::from_iter(self.lines(key)) {
                 while let Some(&(.., first)) = self.making_way.range((key, line, 0)..=(key, line, Position::MAX)).next()
+                    && checked.insert(first)
                     && self.note_if_empty(first, keyspace)
                 {}
                 if defers_pops && line.pops {
