@@ -155,7 +155,7 @@ pub(crate) fn find_other_member(
     }
 }
 
-/// Whether a server has keys, or clients have stored some since its start. A server for locks is empty most of the time.
+/// Whether a server has keys, or has had some and has received a write since its start. One for locks is mostly empty.
 ///
 /// `called` are the commands that clients have sent. The peak of its memory alone may come from replaying the log.
 pub(crate) fn is_used(has_keys: bool, peak_bytes: usize, mut called: impl Iterator<Item = &'static Spec>) -> bool {
