@@ -4,10 +4,10 @@
 //! | --- | --- |
 //! | `request` | a request, and the connection that it came from |
 //! | `replies` | replies and invalidations that the driver has not taken yet |
+//! | `served` | pops that the leader has run in a trial, until their entry is applied |
 //! | `tracking` | tells clients with caches which keys have changed |
 //! | `claims` | lets blocked clients at different members take turns |
 //! | `blocked` | blocking requests that wait for a change of their keys |
-//! | `served` | pops that the leader has run in a trial, until their entry is applied |
 //! | `paused` | reads that wait until their client has taken earlier replies |
 //! | `group` | the requests that share a log entry |
 //! | `connections` | the connections of both ports, and the routes of their requests |
