@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 
 use crate::member::clients::tracking::Tried;
 use crate::member::clients::{Blocked, Clients, Group, Pop, Submitted};
+use crate::member::options::{Options, WORK_PER_TURN};
 use crate::redis::keyspace::any_write;
 use crate::redis::keyspace::trial::Trial;
 use crate::redis::keyspace::waiting::may_add_entries;
@@ -22,23 +23,35 @@ pub(super) fn may_serve_pops(writes: &[u8], blocked: &Blocked, keyspace: &Keyspa
 }
 
 /// Runs the blocked pops that the trial's last request has made ready, and those that they make ready in turn.
+///
+/// Stops at an entry's limits of bytes and time. The other pops stay in line, and are woken once the entry is applied.
+/// The request's own size and duration do not count, so a large push or a slow script is still followed by its pop.
 pub(super) fn serve_pops(
     trial: &mut Trial<'_>,
     clients: &mut Clients,
     observed: &mut Vec<Tried>,
+    options: &Options,
     term: Term,
     now: Time,
 ) {
-    let mut keys = VecDeque::new();
+    let (mut keys, outcome_before, mut first_pop_at) = (VecDeque::new(), trial.outcome_bytes(), None);
     loop {
         trial.take_changed_keys(|changed| keys.extend(clients.blocked.awaited(changed)));
         let Some(key) = keys.pop_front() else { return };
         let mut lines = clients.blocked.pop_lines(key).into_iter().peekable();
         while let Some(&line) = lines.peek() {
+            let at = trial.keyspace().limits().stopwatch.read();
+            if clients.served.bytes() >= options.max_gathered_bytes
+                || trial.outcome_bytes() - outcome_before >= options.entry_bytes
+                || first_pop_at.is_some_and(|first| at.saturating_sub(first) >= WORK_PER_TURN)
+            {
+                return;
+            }
             let Some(((request, packed), error)) = clients.blocked.take_pop(key, line, trial.keyspace()) else {
                 lines.next();
                 continue;
             };
+            first_pop_at.get_or_insert(at);
             let (args, _) = unpack(&packed).expect("this process packed the request");
             let (start, mut bytes) = (trial.outcome_bytes(), Vec::new());
             let (timer, reply) =

@@ -51,10 +51,10 @@ pub(super) fn try_group(
     Sources { clients, requests, inbox }: Sources<'_>,
     space: &Space,
 ) -> VecDeque<Batch> {
-    let (term, now) = (core.consensus.term(), core.now());
+    let (term, now, options) = (core.consensus.term(), core.now(), &core.options);
     let mut serve = |trial: &mut Trial<'_>, observed: &mut Vec<Tried>| {
         if may_serve {
-            serve_pops(trial, clients, observed, term, now);
+            serve_pops(trial, clients, observed, options, term, now);
         }
     };
     let unapplied = core.consensus.log().entries_from(core.applied().next());
@@ -66,7 +66,7 @@ pub(super) fn try_group(
     }));
     first.update_clock(&mut clock);
     let stopwatch = keyspace.limits().stopwatch.clone();
-    let (started, options) = (stopwatch.read(), &core.options);
+    let (started, mut withheld_bytes) = (stopwatch.read(), 0);
     let (mut tried, mut count, mut growth) = (TriedReplies::default(), 0, 0);
     #[cfg(test)]
     let mut state = None;
@@ -91,6 +91,7 @@ pub(super) fn try_group(
                 && let Some(wait) = trial.keyspace().blocking_request(request.spec, &args)
             {
                 tried.replies.withhold(|reply| {
+                    withheld_bytes += reply.len();
                     tried.blocking.push((request.clone(), wait, reply.to_vec()));
                     true
                 });
@@ -101,7 +102,7 @@ pub(super) fn try_group(
             serve(trial, &mut tried.observed);
             count += 1;
             if trial.outcome_bytes() >= options.entry_bytes
-                || tried.replies.bytes() >= options.max_gathered_bytes
+                || tried.replies.bytes() + withheld_bytes >= options.max_gathered_bytes
                 || stopwatch.read().saturating_sub(started) >= WORK_PER_TURN
             {
                 break;

@@ -1,7 +1,7 @@
 //! Tests of blocking commands and of messages to subscribers.
 
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 fn list(words: &[&str]) -> Value {
     Value::List(words.iter().map(|word| Value::bulk(word)).collect())
@@ -95,6 +95,39 @@ fn an_entry_reaches_each_reader_and_one_consumer_of_each_group() {
     await_blocked(&cluster, 1);
     submit(&mut client, "FLUSHALL");
     assert!(reply(&mut left).text().starts_with("UNBLOCKED "));
+}
+
+/// The replies take 60 MiB together, and the server buffers at most 40. Each is short enough for its socket's buffer.
+#[test]
+fn a_large_entry_reaches_more_groups_than_the_reply_buffers_hold() {
+    const GROUPS: usize = 240;
+    let cluster = Cluster::with_data(1, &[STANDALONE, "--max-request", "1048576", "--max-buffers", "4194304"]);
+    let mut client = cluster.leader_client();
+    for (key, connect) in [("a", Cluster::client as fn(&Cluster, usize) -> Client), ("b", Cluster::standalone_client)] {
+        let readers = Vec::from_iter((0..GROUPS).map(|group| {
+            let mut reader = connect(&cluster, 0);
+            let create = format!("XGROUP CREATE {key} {group} $ MKSTREAM");
+            let read = format!("XREADGROUP GROUP {group} c BLOCK 0 STREAMS {key} >");
+            reader.send(format!("{create}\r\n{read}\r\n").as_bytes()).expect("a connection");
+            reader
+        }));
+        await_blocked(&cluster, GROUPS);
+        client.submit(&["XADD", key, "1", "field", &"x".repeat(256 << 10)]);
+        let entry = client.submit(&["XREAD", "STREAMS", key, "0"]);
+        for mut reader in readers {
+            assert_eq!(reply(&mut reader), Value::ok());
+            assert!(reply(&mut reader) == entry);
+        }
+    }
+}
+
+#[test]
+fn a_large_push_is_followed_at_once_by_its_pop() {
+    let (cluster, mut client) = start(1);
+    let ([mut worker], job) = (block(&cluster, ["BLPOP a 0"]), "x".repeat(2 << 20));
+    client.send(&[request(&["RPUSH", "a", &job]), request(&["DEL", "a"])].concat()).expect("a connection");
+    assert_eq!([(); 2].map(|()| reply(&mut client)), [1, 0].map(Value::Integer));
+    assert!(reply(&mut worker) == list(&["a", &job]));
 }
 
 #[test]
