@@ -22,6 +22,8 @@ pub(crate) const STOPPED_REPLY: &str =
 pub(crate) const HAS_STOPPED: &str = "has stopped serving";
 /// The part of [`Stop::ForgotPeer`] by which `status` recognizes it.
 pub(crate) const REMEMBERS_ANOTHER: &str = "remembers another directory";
+/// The field of `INFO replication` that has [`Evidence::unchecked`].
+pub(crate) const UNCHECKED_FIELD: &str = "split_brain_warning";
 
 /// What a member knows about a split brain. None of it is stored, so each start decides anew.
 #[derive(Debug, Default)]
@@ -30,6 +32,8 @@ pub(crate) struct Evidence {
     pub(crate) awaits_listed: bool,
     /// One of those addresses, at which a member of another cluster has answered.
     pub(crate) listed_member: Option<String>,
+    /// The warnings about those addresses at which a server answers that cannot be checked.
+    pub(crate) unchecked: Vec<String>,
     /// A leader, and an index at which its log contradicts an entry that this member knows to be committed.
     pub(crate) divergence: Option<(Id, Index)>,
     /// The last caller that remembered another directory for this member, and when it called.
@@ -72,7 +76,7 @@ pub(super) struct Situation {
 
 impl Evidence {
     pub(super) fn standing(&self, now: Time, situation: Situation) -> Standing {
-        let Evidence { awaits_listed, listed_member, divergence, forgotten_peer } = self;
+        let Evidence { awaits_listed, listed_member, divergence, forgotten_peer, unchecked: _ } = self;
         let Situation { was_always_alone, is_sole_voter, is_in_startup_wait, takes_part, refused } = situation;
         // A removed member exits instead.
         let rejected = refused.filter(|it| !matches!(it, Problem::Refused(_, Refusal::Removed)));

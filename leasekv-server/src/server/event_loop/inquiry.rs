@@ -14,8 +14,9 @@ use crate::member::peers::split_brain::Standing;
 use crate::server::config::settings::Settings;
 use crate::server::process::system::Waker;
 use crate::server::session::Shared;
-use crate::server::tools::members::enrolling::{self, OtherMember};
+use crate::server::tools::members::enrolling::{self, CheckError, OtherMember};
 use leasekv::consensus::Time;
+use leasekv::text::excerpt;
 
 /// The pause before an address is asked again. It doubles each time.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
@@ -24,9 +25,11 @@ const MAX_PAUSE: Duration = Duration::from_secs(2);
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 /// If two servers serve, the one that was started later gets this long to stop first.
 const GRACE: Duration = Duration::from_secs(5);
+/// How much of another server's error a warning quotes.
+const MAX_QUOTED_CHARACTERS: usize = 400;
 
-/// A position in [`Inquiry::listed`], and the member that was found there, or the refusal.
-type Answer = (usize, Result<Option<OtherMember>, String>);
+/// A position in [`Inquiry::listed`], and the member that was found there.
+type Answer = (usize, Result<Option<OtherMember>, CheckError>);
 
 #[derive(Debug)]
 pub(super) struct Inquiry {
@@ -51,22 +54,24 @@ struct Listed {
     ask_at: Time,
     pause: Duration,
     was_asked: bool,
-    was_refused: bool,
+    /// `None` unless the last answer was an error.
+    warning: Option<String>,
     /// Since when each answer has come from a member that serves.
     serves_since: Option<Time>,
 }
 
 impl Listed {
     /// Records the result of asking, and returns whether this server must stop serving.
-    fn note(&mut self, answer: Result<Option<OtherMember>, String>, own: Own, now: Time) -> bool {
-        if let Err(problem) = &answer
-            && !self.was_refused
-        {
-            let (address, problem) = (&self.address, problem.escape_debug());
-            warn!("cannot check whether {address} in --members serves another cluster: {problem}");
+    fn note(&mut self, answer: Result<Option<OtherMember>, CheckError>, own: Own, now: Time) -> bool {
+        let warning = answer.as_ref().err().map(|(CheckError::Refused(problem) | CheckError::Unreadable(problem))| {
+            let (address, problem) = (&self.address, excerpt(problem, MAX_QUOTED_CHARACTERS));
+            format!("cannot check whether {address} in --members serves another cluster: {problem}")
+        });
+        if let (None, Some(warning)) = (&self.warning, &warning) {
+            warn!("{warning}");
         }
-        self.was_refused = answer.is_err();
-        (self.was_asked, self.ask_at) = (true, now + if self.was_refused { REFUSED_PAUSE } else { self.pause });
+        let pause = if matches!(answer, Err(CheckError::Refused(_))) { REFUSED_PAUSE } else { self.pause };
+        (self.was_asked, self.ask_at, self.warning) = (true, now + pause, warning);
         self.pause = MAX_PAUSE.min(self.pause * 2);
         let other = answer.unwrap_or_default();
         self.serves_since = other.filter(|it| it.is_ready).map(|_| self.serves_since.unwrap_or(now));
@@ -91,7 +96,7 @@ impl Inquiry {
             ask_at: Time::ZERO,
             pause: MIN_PAUSE,
             was_asked: false,
-            was_refused: false,
+            warning: None,
             serves_since: None,
         }));
         Inquiry { answers: sync_channel(listed.len()), listed, waker }
@@ -111,8 +116,12 @@ impl Inquiry {
             if self.listed[position].note(other, own, now) {
                 evidence.listed_member = Some(self.listed[position].address.clone());
             }
+            evidence.unchecked = self.listed.iter().filter_map(|it| it.warning.clone()).collect();
         }
         let is_over = evidence.listed_member.is_some() || !node.member.was_always_alone();
+        if is_over {
+            evidence.unchecked.clear();
+        }
         evidence.awaits_listed = !is_over && self.listed.iter().any(|it| !it.was_asked);
         for (position, listed) in self.listed.iter_mut().enumerate().filter(|(_, it)| !is_over && it.ask_at <= now) {
             let (address, settings, run_id) = (listed.address.clone(), shared.settings.clone(), shared.metrics.run_id);

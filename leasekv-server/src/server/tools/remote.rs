@@ -15,6 +15,8 @@ use crate::server::process::tls;
 
 /// The maximum size of a reply that is read into memory, in bytes.
 const MAX_BYTES: usize = 16 << 10;
+/// The same for `INFO`, which can have a line for each command and each database.
+const MAX_INFO_BYTES: usize = 1 << 20;
 
 /// The error of a connection on which a read or a write has timed out.
 pub(super) const NO_REPLY: &str = "it does not reply";
@@ -288,6 +290,6 @@ impl Server {
     }
 
     pub(super) fn info(&mut self, sections: &[&str]) -> Result<String, RequestError> {
-        self.request(&[&["INFO"], sections].concat())
+        self.request_up_to(&[&["INFO"], sections].concat(), MAX_INFO_BYTES)
     }
 }

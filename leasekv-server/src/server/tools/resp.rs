@@ -13,6 +13,10 @@ use crate::server::backup::requests::request;
 /// How a TLS server's reply to plain text begins.
 const TLS_ALERT: &[u8] = &[21, 3];
 
+/// The errors for a reply that has arrived, but cannot be read.
+pub(super) const TOO_LONG: &str = "its reply is too long";
+pub(super) const NOT_RESP: &str = "its reply is not in Redis' protocol";
+
 /// The cause of an error at a server that has replied with a TLS alert.
 #[derive(Debug)]
 pub(super) struct UsesTls;
@@ -192,7 +196,7 @@ impl Client {
 
     fn read_text(&mut self, limits: &Limits, length: u64) -> io::Result<Value> {
         let is_long = length > limits.text_bytes as u64;
-        let too_long = || io::Error::new(ErrorKind::InvalidData, "its reply is too long");
+        let too_long = || io::Error::new(ErrorKind::InvalidData, TOO_LONG);
         let mut text = vec![0; if is_long { limits.kept_bytes.ok_or_else(too_long)? } else { length as usize }];
         self.wire
             .read_exact(&mut text)
@@ -218,7 +222,7 @@ fn closed() -> io::Error {
 }
 
 fn invalid() -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, "its reply is not in Redis' protocol")
+    io::Error::new(ErrorKind::InvalidData, NOT_RESP)
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Tests of "Split brain" in `detection.md`: after an operator's mishap, can two clients hold one lock?
 
 use std::fs;
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustix::process::Signal;
@@ -13,6 +14,7 @@ use crate::child;
 use crate::client::{Client, Value};
 use crate::cluster::{Cluster, STANDALONE, users_of_manual, wait_until};
 use crate::operator::run_with_status;
+use crate::proxy::Proxy;
 
 const UNSAFE_OPTIONS: &str = "member 0001 could bootstrap a second cluster";
 
@@ -145,6 +147,15 @@ impl Cluster {
             cluster.restart(position);
             cluster.await_log(position, "contents have version 8");
         }
+        cluster
+    }
+
+    /// Starts a single server with data, which has `other` in its `--members`.
+    fn single_that_lists(other: SocketAddr) -> Cluster {
+        let mut cluster = Cluster::with_data(1, &[STANDALONE]);
+        cluster.kill(0);
+        cluster.set_members(&[cluster.address(0), other]);
+        cluster.restart(0);
         cluster
     }
 
@@ -649,4 +660,60 @@ fn an_empty_stray_without_a_list_stops_the_server_in_use_only_once_it_has_keys()
     assert_eq!(cluster.client(0).submit(&["GET", "first"]), Value::bulk("kept"));
     wait_until("a write", || (cluster.client(stray).submit(&["SET", "lock", "x"]) == Value::ok()).then_some(()));
     cluster.await_log(0, "has stopped serving");
+}
+
+#[test]
+fn a_listed_member_that_has_seen_every_command_stops_a_single_server() {
+    let other = Cluster::with_data(1, &[]);
+    let Value::List(names) = other.client(0).submit_line("COMMAND LIST") else { panic!("expected a list") };
+    for name in names.iter().map(Value::text).filter(|name| name != "shutdown" && name != "config|resetstat") {
+        // A rejected call gets a line, too.
+        other.client(0).submit_line(&name.replace('|', " "));
+    }
+    assert!(other.client(0).submit_line("INFO commandstats").text().len() > 16 << 10);
+    other.client(0).submit(&LOCK);
+    Cluster::single_that_lists(other.address(0)).await_stop(0);
+}
+
+#[test]
+fn an_unreadable_answer_is_reported_stops_nothing_and_is_asked_for_again() {
+    /// Replies to `INFO`, each with the reason that the operator gets.
+    const ANSWERS: [(&str, &str); 4] = [
+        ("$999999999\r\n", "too long"),
+        ("<html>\r\n", "not in Redis' protocol"),
+        ("-ERR not today\r\n", "not today"),
+        ("+OK\r\n", "not that of a leasekv-server"),
+    ];
+    static STEP: AtomicUsize = AtomicUsize::new(0);
+    let other = Cluster::with_data(1, &[]);
+    let proxy = Proxy::start(other.address(0));
+    proxy.change_replies(|reply| {
+        ANSWERS.get(STEP.load(SeqCst)).filter(|_| reply.contains("run_id:")).map(|(answer, _)| (*answer).to_owned())
+    });
+    let single = Cluster::single_that_lists(proxy.address);
+    for (_, reason) in ANSWERS {
+        single.await_tool("status", 0, reason);
+        STEP.fetch_add(1, SeqCst);
+    }
+    single.await_stop(0);
+    assert_eq!(single.log(0).matches(&format!("cannot check whether {}", proxy.address)).count(), 1);
+    assert!(!single.client(0).submit(&["INFO"]).text().contains("cannot check"));
+}
+
+#[test]
+fn status_notes_a_listed_server_with_another_password() {
+    let other = Cluster::with_users(1, users_of_manual(), &[]);
+    let single = Cluster::single_that_lists(other.address(0));
+    single.await_tool("status", 0, &format!("cannot check whether {} in --members", other.address(0)));
+    assert!(single.grants_lock(0));
+}
+
+#[test]
+fn status_ends_with_the_reason_why_a_single_server_has_stopped_and_the_way_out() {
+    let other = Cluster::with_data(1, &[]);
+    let single = Cluster::single_that_lists(other.address(0));
+    single.await_stop(0);
+    let report = single.await_tool("status", 3, "has stopped serving");
+    let verdict = report.lines().last().expect("a line");
+    assert!(verdict.contains("separate cluster") && verdict.contains("To keep this data"), "{verdict}");
 }

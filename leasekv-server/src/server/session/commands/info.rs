@@ -3,6 +3,7 @@
 use std::fmt::{self, Display, Write};
 
 use super::{cluster, sentinel, standalone, versions};
+use crate::member::peers::split_brain::UNCHECKED_FIELD;
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::bootstrap_risk;
 use crate::server::process::machine;
@@ -306,6 +307,10 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
         if let Some(warning) = bootstrap_risk::warning(&shared.settings, node) {
             to.add(bootstrap_risk::FIELD, warning);
         }
+    }
+    let unchecked = &node.peers.evidence.unchecked;
+    if !is_standalone && !unchecked.is_empty() {
+        to.add(UNCHECKED_FIELD, format!("the server at {} {}", node.peers.own_address(), unchecked.join("; it ")));
     }
     if !lags.is_empty() {
         let list = |value: fn(&metrics::Lag) -> u128| {

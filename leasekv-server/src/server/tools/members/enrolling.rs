@@ -28,7 +28,7 @@ use crate::server::process::node::Node;
 use crate::server::session::commands::members::{COMMAND, State};
 use crate::server::storage::identity;
 use crate::server::tools::remote::{ErrorReply, RequestError, Server};
-use crate::server::tools::resp::info_field;
+use crate::server::tools::resp::{NOT_RESP, TOO_LONG, info_field};
 use leasekv::disk::DirectoryOwner;
 use leasekv::text::printable;
 
@@ -135,24 +135,37 @@ pub(crate) struct OtherMember {
     pub uptime_seconds: u64,
 }
 
+/// Why the answers of a server do not tell whether it serves another cluster.
+#[derive(Debug)]
+pub(crate) enum CheckError {
+    /// It refuses this server's password or TLS.
+    Refused(String),
+    Unreadable(String),
+}
+
 /// Returns the member at `address`, unless it has stopped serving, or is the process with this `run_id`, which may have
 /// several names.
 ///
 /// # Errors
-/// If the server there refuses this one's password or TLS.
+/// If a server answers there, but cannot be checked. One that is down or still loading is no error.
 pub(crate) fn find_other_member(
     address: &str,
     settings: &Settings,
     run_id: &[u8],
-) -> Result<Option<OtherMember>, String> {
-    let is_about_login =
-        |error: &str| matches!(ErrorReply::parse(error), ErrorReply::NeedsPassword | ErrorReply::WrongPassword);
-    match Server::resolve_and_connect(address, settings, TIMEOUT) {
-        Ok(server) => Ok(other_member(server, run_id)),
-        Err(RequestError::Tls(problem)) => Err(problem),
-        Err(RequestError::Reply(error)) if is_about_login(&error) => Err(error),
-        Err(_) => Ok(None),
-    }
+) -> Result<Option<OtherMember>, CheckError> {
+    let server = Server::resolve_and_connect(address, settings, TIMEOUT);
+    server.and_then(|server| other_member(server, run_id)).or_else(|error| match error {
+        RequestError::Tls(problem) => Err(CheckError::Refused(problem)),
+        RequestError::Connection(problem) if problem.contains(TOO_LONG) || problem.contains(NOT_RESP) => {
+            Err(CheckError::Unreadable(problem))
+        }
+        RequestError::Connection(_) => Ok(None),
+        RequestError::Reply(error) => match ErrorReply::parse(&error) {
+            ErrorReply::NeedsPassword | ErrorReply::WrongPassword => Err(CheckError::Refused(error)),
+            ErrorReply::NotReady | ErrorReply::TryAgain(_) => Ok(None),
+            _ => Err(CheckError::Unreadable(error)),
+        },
+    })
 }
 
 /// Whether a server has keys, or has had some and has received a write since its start. One for locks is mostly empty.
@@ -162,18 +175,22 @@ pub(crate) fn is_used(has_keys: bool, peak_bytes: usize, mut called: impl Iterat
     has_keys || peak_bytes > 0 && called.any(|spec| spec.kind == Kind::Write)
 }
 
-fn other_member(mut server: Server, run_id: &[u8]) -> Option<OtherMember> {
-    State::parse(&server.request(&[COMMAND, "STATE"]).ok()?).filter(|it| *it == State::Member)?;
+fn other_member(mut server: Server, run_id: &[u8]) -> Result<Option<OtherMember>, RequestError> {
+    let unknown = || RequestError::Reply("its reply is not that of a leasekv-server".to_owned());
+    if State::parse(&server.request(&[COMMAND, "STATE"])?).ok_or_else(unknown)? != State::Member {
+        return Ok(None);
+    }
     // A server that is starting holds commands on keys, but answers `INFO`.
-    let info = server.info(&["server", "replication", "keyspace", "memory", "commandstats"]).ok()?;
+    let info = server.info(&["server", "replication", "keyspace", "memory", "commandstats"])?;
+    let other_run_id = info_field(info.as_bytes(), "run_id").ok_or_else(unknown)?;
     let field = |name| info_field(info.as_bytes(), name).unwrap_or_default();
-    let is_other = field("run_id") != hex(run_id) && !field("not_ready_reason").contains(HAS_STOPPED);
+    let is_other = other_run_id != hex(run_id) && !field("not_ready_reason").contains(HAS_STOPPED);
     let called = info.lines().filter_map(|line| find(line.strip_prefix("cmdstat_")?.split_once(':')?.0.as_bytes()));
-    is_other.then(|| OtherMember {
+    Ok(is_other.then(|| OtherMember {
         is_ready: field("ready") == "1",
         is_used: is_used(info.contains(":keys="), field("used_memory_peak").parse().unwrap_or(0), called),
         uptime_seconds: field("uptime_in_seconds").parse().unwrap_or(0),
-    })
+    }))
 }
 
 fn ask(address: &str, settings: &Settings) -> Result<State, String> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::answer::{Answer, Answers, Failure, Listed};
 use super::{Report, Row, Verdict, sides};
+use crate::member::peers::split_brain::UNCHECKED_FIELD;
 use crate::server::process::bootstrap_risk;
 
 /// A follower with this lag has a problem.
@@ -56,7 +57,9 @@ fn judge_cluster(answers: &Answers) -> Report {
         Some(view) => verdict(view, &rows),
         None => (Verdict::NotServing, "no member answers. If there are others, name them in --at".to_owned()),
     };
-    let risks = answers.values().flatten().filter_map(|it| it.field(bootstrap_risk::FIELD)).map(str::to_owned);
+    let fields = [bootstrap_risk::FIELD, UNCHECKED_FIELD];
+    let risks =
+        answers.values().flatten().flat_map(|it| fields.map(|name| it.field(name))).flatten().map(str::to_owned);
     let notes: BTreeSet<String> = risks.chain(answers.values().flatten().filter_map(certificate_note)).collect();
     Report { rows, notes: notes.into_iter().collect(), verdict, reason }
 }
@@ -172,7 +175,12 @@ fn verdict(view: &Answer, rows: &[Row]) -> (Verdict, String) {
     let leader = view.field("member").unwrap_or("-");
     let sick: Vec<&str> = rows.iter().filter(|row| row.problem.is_some()).filter_map(|row| row.id.as_deref()).collect();
     if !view.has_majority() {
-        (Verdict::NotServing, format!("member {leader} leads, but has no working majority"))
+        // A sole voter is its own majority, so the cause lies with itself.
+        let is_sole_voter = view.number("voters") == Some(1);
+        match view.field("not_ready_reason").filter(|_| is_sole_voter) {
+            Some(reason) => (Verdict::NotServing, reason.to_owned()),
+            None => (Verdict::NotServing, format!("member {leader} leads, but has no working majority")),
+        }
     } else if view.number("commit_wait_ms") >= Some(STUCK_COMMIT_MS) {
         (Verdict::NotServing, format!("member {leader} leads, but completes no write in time"))
     } else if sick.is_empty() {
