@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::Duration;
 
+use rustix::process::Signal;
+
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 const SCRIPT_TIME: [&str; 3] = ["EVAL", "return redis.call('TIME')", "0"];
-/// Runs for 300 ms of the monotonic clock.
-const SLOW_SCRIPT: [&str; 3] = ["EVAL", "local at = os.clock() + 0.3 while os.clock() < at do end", "0"];
 
 fn items(value: Value) -> Vec<Value> {
     match value {
@@ -26,6 +26,11 @@ fn micros(time: Value) -> u64 {
 fn pipeline(client: &mut Client, requests: &[&[&str]]) -> Vec<Value> {
     client.send(&requests.iter().flat_map(|words| request(words)).collect::<Vec<_>>()).expect("it is read");
     requests.iter().map(|_| client.read().expect("a reply")).collect()
+}
+
+fn last_index(client: &mut Client) -> u64 {
+    let info = client.submit(&["INFO"]).text();
+    info.lines().find_map(|line| line.strip_prefix("last_index:")?.parse().ok()).expect("the field")
 }
 
 /// A client of the leader's cluster port, and one of each standalone port.
@@ -59,7 +64,14 @@ fn scripts_functions_and_plain_time_get_increasing_times() {
     let requests: Vec<_> = [kinds; 2].iter().flatten().flat_map(|words| [*words; 100]).collect();
     for mut client in clients(&cluster) {
         let times: Vec<_> = pipeline(&mut client, &requests).into_iter().map(micros).collect();
-        assert_eq!(times.windows(2).position(|pair| pair[0] >= pair[1]), None);
+        assert_eq!(BTreeSet::from_iter(&times).len(), times.len());
+        // A plain `TIME` may pass the scripts before it. Nothing else changes its place.
+        let (mut latest, mut latest_plain) = (0, 0);
+        for (words, time) in requests.iter().zip(times) {
+            let earlier = if *words == ["TIME"] { std::mem::replace(&mut latest_plain, time) } else { latest };
+            assert!(time > earlier, "{words:?}");
+            latest = latest.max(time);
+        }
     }
 }
 
@@ -79,13 +91,33 @@ fn a_later_script_or_stream_id_is_not_before_time() {
 }
 
 #[test]
-fn time_keeps_its_place_in_a_pipeline() {
-    let cluster = Cluster::with_data(1, &[STANDALONE]);
+fn writes_share_log_entries_although_time_is_between_them() {
+    let plain: &[&[&str]] = &[&["TIME"], &["INCR", "n"]];
+    let as_in_rsmq: &[&[&str]] = &[&["MULTI"], &["HMGET", "queue", "delay"], &["TIME"], &["EXEC"], &["INCR", "n"]];
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let mut leader = cluster.leader_client();
     for mut client in clients(&cluster) {
-        let mut replies = pipeline(&mut client, &[&["TIME"], &SLOW_SCRIPT, &["TIME"]]);
-        assert!(micros(replies.remove(2)) >= micros(replies.remove(0)) + 300_000);
-        let mut replies = pipeline(&mut client, &[&["TIME"], &SLOW_SCRIPT, &["MULTI"], &["TIME"], &["EXEC"]]);
-        assert!(micros(items(replies.remove(4)).remove(0)) >= micros(replies.remove(0)) + 300_000);
+        for requests in [plain, as_in_rsmq] {
+            // The leader may add entries of its own meanwhile.
+            wait_until("ten writes take one entry", || {
+                let before = last_index(&mut leader);
+                assert!(matches!(pipeline(&mut client, &requests.repeat(10)).pop(), Some(Value::Integer(_))));
+                (last_index(&mut leader) == before + 1).then_some(())
+            });
+        }
+    }
+}
+
+#[test]
+fn a_write_behind_time_runs_although_its_client_has_closed_without_reading() {
+    let cluster = Cluster::with_data(1, &[STANDALONE]);
+    for (number, mut client) in clients(&cluster).into_iter().enumerate() {
+        // The server must find the connection closed when it sends the first reply.
+        cluster.signal(0, Signal::STOP);
+        client.send(format!("PING\r\nSET a 1\r\nTIME\r\nSET b {number}\r\n").as_bytes()).expect("it is open");
+        drop(client);
+        cluster.signal(0, Signal::CONT);
+        cluster.await_value(0, "b", &number.to_string());
     }
 }
 
@@ -191,10 +223,6 @@ fn idle_times_grow_without_log_entries() {
     sleep(Duration::from_millis(300));
     let pending = "return #redis.call('XPENDING', 's', 'g', 'IDLE', 250, '-', '+', 10)";
     let idle = "return redis.call('XINFO', 'CONSUMERS', 's', 'g')[1][6] >= 250 and 1";
-    let last_index = |client: &mut Client| {
-        let info = client.submit(&["INFO"]).text();
-        info.lines().find(|line| line.starts_with("last_index:")).expect("the field").to_owned()
-    };
     let before = last_index(&mut writer);
     for mut client in clients(&cluster) {
         for script in [pending, idle] {

@@ -36,8 +36,6 @@ pub struct Transaction {
     is_aborted: bool,
     /// Whether it has a command that the server answers itself: see [`is_own`].
     has_own: bool,
-    /// Whether one of those is `TIME`.
-    pub(crate) has_time: bool,
     /// Whether its user's rights have changed since `MULTI`.
     pub(crate) has_new_rights: bool,
     /// The numbers, from 1 on, of the commands in which a script's source has replaced its SHA-1.
@@ -149,7 +147,6 @@ impl Transaction {
         }
         self.count += 1;
         self.has_own |= is_own(spec);
-        self.has_time |= spec.op == Op::Time;
         self.needs_entry |=
             spec.kind == Kind::Write || matches!(spec.op, Op::Select | Op::ScriptFlush | Op::ScriptLoad);
         match self.packed.len() > MAX_BYTES {
