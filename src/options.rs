@@ -122,7 +122,7 @@ impl Options {
     /// # Errors
     ///
     /// One line that names the invalid option, its value and what was expected. If options conflict, the line states
-    /// the violated constraint.
+    /// all violated constraints.
     pub fn from_text(text: &str) -> Result<Options, String> {
         let mut options = Options::default();
         options.set_from_text(text)?;
@@ -380,6 +380,34 @@ mod tests {
         ] {
             let message = Options::from_text(text).expect_err(text);
             assert!(message.contains(part), "{text}: {message}");
+        }
+    }
+
+    #[test]
+    fn one_message_names_all_that_must_change() {
+        let waits = ["heartbeat_interval", "leader_stickiness", "suspected_stickiness", "suspicion_patience"];
+        for (text, expected) in [
+            ("election_timeout=2500ms", &waits[..1]),
+            ("election_timeout=1s", &waits[..2]),
+            ("election_timeout=80ms", &waits),
+            (
+                "lease=0s,burst_routes=0,client_hold=0s,max_unsettled=1",
+                &["lease", "burst_routes", "client_hold", "max_unsettled"],
+            ),
+        ] {
+            let message = Options::from_text(text).expect_err(text);
+            let named: Vec<_> = message.split("; ").filter_map(|it| it.split(' ').next()).collect();
+            assert_eq!(named, expected, "{message}");
+        }
+    }
+
+    #[test]
+    fn the_examples_on_the_page_of_options_are_accepted() {
+        let words = include_str!("../docs/bench/replica.md").split_whitespace();
+        let examples: Vec<_> = words.filter_map(|it| it.strip_prefix("LEASEKV_OPTIONS=")).collect();
+        assert!(examples.iter().any(|it| it.contains("election_timeout")));
+        for text in examples {
+            Options::from_text(text).expect(text);
         }
     }
 

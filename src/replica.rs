@@ -248,11 +248,13 @@ impl Options {
     ///
     /// # Errors
     ///
-    /// The violated constraint, as a sentence.
+    /// All violated constraints, in one line.
     pub fn check(&self) -> Result<(), String> {
-        self.consensus.check()?;
-        self.routes.check()?;
-        self.kv.check()?;
+        let checks = [self.consensus.check(), self.routes.check(), self.kv.check(), self.check_datagram_size()];
+        consensus::options::join_errors(checks.into_iter().filter_map(Result::err))
+    }
+
+    fn check_datagram_size(&self) -> Result<(), String> {
         let entries = self.consensus.limits.max_append_bytes;
         if entries.max(self.kv.limits.max_put_bytes) > MAX_ENTRY_BYTES {
             return Err(format!(

@@ -176,7 +176,7 @@ impl Options {
     ///
     /// # Errors
     ///
-    /// The violated constraint, as a sentence.
+    /// All violated constraints, in one line.
     pub fn check(&self) -> Result<(), String> {
         let (timing, limits) = (&self.timing, &self.limits);
         let constraints = [
@@ -193,8 +193,9 @@ impl Options {
                 "leader_stickiness must be 0, or above heartbeat_interval and at most election_timeout",
             ),
             (
-                timing.suspected_stickiness <= timing.leader_stickiness,
-                "suspected_stickiness must be at most leader_stickiness",
+                // A leader_stickiness above election_timeout must be lowered, and this one with it.
+                timing.suspected_stickiness <= timing.leader_stickiness.min(timing.election_timeout),
+                "suspected_stickiness must be at most leader_stickiness and election_timeout",
             ),
             (
                 timing.suspicion_patience <= timing.election_timeout,
@@ -215,11 +216,13 @@ impl Options {
             ),
             (limits.max_append_entries >= 1, "max_append_entries must be at least 1"),
         ];
-        match constraints.into_iter().find(|(holds, _)| !holds) {
-            None => Ok(()),
-            Some((_, relation)) => Err(relation.to_owned()),
-        }
+        join_errors(constraints.into_iter().filter(|(holds, _)| !holds).map(|(_, relation)| relation.to_owned()))
     }
+}
+
+/// Fails with all `errors` in one line, if there are any, so that the user can correct them in one go.
+pub(crate) fn join_errors(errors: impl Iterator<Item = String>) -> Result<(), String> {
+    errors.reduce(|all, next| format!("{all}; {next}")).map_or(Ok(()), Err)
 }
 
 #[cfg(test)]

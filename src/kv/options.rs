@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::mistakes::Mistake;
+use crate::consensus::options::join_errors;
 
 /// The default of [`Timing::answerer_return`]. It must outlast the course's partitions of 5 s, because a new leader may
 /// ask a partitioned answerer for a response right after its election.
@@ -120,7 +121,7 @@ impl Options {
     ///
     /// # Errors
     ///
-    /// The violated constraint, as a sentence.
+    /// All violated constraints, in one line.
     pub fn check(&self) -> Result<(), String> {
         let (timing, limits) = (&self.timing, &self.limits);
         let constraints = [
@@ -135,9 +136,6 @@ impl Options {
             ),
             (limits.max_unsettled >= 2, "max_unsettled must be at least 2"),
         ];
-        match constraints.into_iter().find(|(holds, _)| !holds) {
-            None => Ok(()),
-            Some((_, relation)) => Err(relation.to_owned()),
-        }
+        join_errors(constraints.into_iter().filter(|(holds, _)| !holds).map(|(_, relation)| relation.to_owned()))
     }
 }
