@@ -125,6 +125,28 @@ fn modules_use_what_the_tables_allow() {
     assert!(all.is_empty(), "\n{}\n", all.join("\n"));
 }
 
+const LOG_MACROS: [&str; 5] = ["error!(", "warn!(", "info!(", "debug!(", "trace!("];
+
+/// The replica warns of a module in `RUST_LOG` that is not in this list.
+#[test]
+fn the_list_of_log_targets_has_the_modules_that_log() {
+    let (folder, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), Vec::new());
+    collect_files(&folder, &mut files);
+    files.retain(|file| LOG_MACROS.iter().any(|name| non_test_code(file).contains(name)));
+    let mut found: Vec<String> = files.iter().map(|file| public_path(file)).collect();
+    found.sort();
+    let list = non_test_code(&folder.join("course/logging.rs"));
+    let listed: Vec<&str> = list.split('"').filter(|it| it.starts_with("leasekv::")).collect();
+    assert_eq!(listed, found, "`TARGETS` in src/course/logging.rs");
+}
+
+/// Such as `leasekv::disk::log` for the file `src/storage/disk/log.rs`.
+fn public_path(file: &Path) -> String {
+    let path = file.strip_prefix(concat!(env!("CARGO_MANIFEST_DIR"), "/src")).expect("below it").with_extension("");
+    let path = GROUPS.iter().find_map(|group| path.strip_prefix(group).ok()).unwrap_or(&path);
+    format!("leasekv::{}", path.to_str().expect("UTF-8").trim_end_matches("/mod").replace('/', "::"))
+}
+
 /// By default, the target of a line of the log has the private folder's name, so `RUST_LOG=leasekv::disk` would miss
 /// it.
 #[test]
@@ -134,11 +156,8 @@ fn log_targets_in_private_folders_are_public_paths() {
         let (folder, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(group), Vec::new());
         collect_files(&folder, &mut files);
         for file in files {
-            let module = file.strip_prefix(&folder).expect("below it").with_extension("");
-            let module = module.to_str().expect("UTF-8").trim_end_matches("/mod").replace('/', "::");
-            let (code, target) = (non_test_code(&file), format!("target: \"leasekv::{module}\""));
-            let macros = ["error!(", "warn!(", "info!(", "debug!(", "trace!("];
-            for arguments in macros.iter().flat_map(|name| code.split(name).skip(1)) {
+            let (code, target) = (non_test_code(&file), format!("target: \"{}\"", public_path(&file)));
+            for arguments in LOG_MACROS.iter().flat_map(|name| code.split(name).skip(1)) {
                 assert!(arguments.trim_start().starts_with(&target), "{} must log with `{target}`", file.display());
                 checked += 1;
             }

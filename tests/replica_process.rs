@@ -1,7 +1,8 @@
 //! Tests of the replica as a process: its command line, its reaction to invalid datagrams, and its exit. The module
 //! `net` stands in for the simulator and routes the datagrams.
 
-use std::process::{Command, Output};
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use leasekv::course::MAX_NUMBER;
@@ -125,6 +126,28 @@ fn a_replica_without_a_simulator_says_so() {
     let output = run(&[&address.port().to_string(), "0000", "0001", "0002"]);
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("no simulator listens"), "{output:?}");
+}
+
+#[test]
+fn the_log_is_ascii_and_begins_with_a_warning_about_an_unknown_module() {
+    let socket = std::net::UdpSocket::bind("127.0.0.1:0").expect("a free port");
+    let port = socket.local_addr().expect("it is bound").port().to_string();
+    let mut command = replica();
+    command.args([&port, "0000", "0001", "0002"]).env("RUST_LOG", "trace,länge=debug").stderr(Stdio::piped());
+    let mut replica = command.spawn().expect("the replica is built");
+    let (_, address) = socket.recv_from(&mut [0; 1_000]).expect("a hello");
+    let put = json!({"src": CLIENT, "dst": "0000", "leader": "FFFF", "type": "put", "MID": "ü\n", "key": "é", "value": "…".repeat(30)});
+    for message in [json!({"src": CLIENT, "dst": "0000", "leader": "FFFF", "type": "ö\u{1b}"}), put] {
+        socket.send_to(message.to_string().as_bytes(), address).expect("it is sent");
+    }
+    let lines = BufReader::new(replica.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+    let lines: Vec<String> = lines.take_while(|line| !line.contains("-> client")).take(500).collect();
+    replica.kill().and_then(|()| replica.wait()).expect("a child");
+    assert!(lines[0].starts_with(r#"leasekv: RUST_LOG: "l\u{e4}nge=debug" selects nothing"#), "{lines:#?}");
+    for level in ["[DEBUG]", "[TRACE]"] {
+        assert!(lines.iter().any(|it| it.starts_with(level) && it.contains(r#""\u{e9}""#)), "{lines:#?}");
+    }
+    assert!(lines.concat().chars().all(|it| matches!(it, ' '..='~')), "{lines:#?}");
 }
 
 #[test]

@@ -149,6 +149,7 @@ fn files_that_the_pages_name_exist() {
 fn options_to_tune_are_in_the_list_of_options() {
     let page = read(&Path::new(ROOT).join("docs/bench/replica.md"));
     let (advice, all) = page.split_once("\n## Options\n").expect("the section");
+    let (_, advice) = advice.split_once("\n## Tune it\n").expect("the section");
     let rows = advice.lines().filter(|line| line.starts_with("| `"));
     let names: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
     assert!(names.len() >= 5, "docs/bench/replica.md has a table of options");

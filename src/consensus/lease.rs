@@ -27,6 +27,8 @@
 
 use std::time::Duration;
 
+use ::log::{Level, debug, log_enabled, trace};
+
 use super::core::Core;
 use super::entry::Command;
 use super::mistakes::Mistake;
@@ -47,6 +49,19 @@ impl Lease {
     /// time.
     pub(super) fn renew(&mut self, created_at: Time) {
         self.start = Some(created_at);
+    }
+
+    /// Logs what the latest commit has made of the lease `before`.
+    pub(super) fn log_renewal<C: Command>(&self, before: Lease, core: &Core<C>) {
+        if log_enabled!(Level::Debug)
+            && let Some(left) = self.remaining(core)
+        {
+            let (index, ms) = (core.log.commit_index(), left.as_millis());
+            match before.remaining(core) {
+                None => debug!("the commit of index {index} starts a lease: {ms} ms left"),
+                Some(_) => trace!("the commit of index {index} extends the lease: {ms} ms left"),
+            }
+        }
     }
 
     /// Whether any entry of the leader's term has been committed.

@@ -30,7 +30,8 @@ Options:
   -V, --version  print the version
 
 Environment:
-  RUST_LOG         the level of the log on stderr: info (roles, terms, leaders, leases), debug (every message)
+  RUST_LOG         the level of the log on stderr: info (roles, terms, leaders), debug (every message, the lease)
+                   or trace; for one module, as in leasekv::consensus=debug
   LEASEKV_OPTIONS  the protocol's options, such as lease=250ms,heartbeat_interval=1s; the same for all
                    replicas of a cluster, or its guarantees do not hold
   REPLICA_DIRECTORY  the directory in which this replica stores its state, so that it survives a restart.

@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | [`program`] | the program's main function |
 //! | [`arguments`] | the course's command line |
+//! | [`logging`] | `RUST_LOG`, and the form of a line of the log |
 //! | [`event_loop`] | waiting for datagrams, and driving the replica |
 //! | `mailbox` | the socket: handling a full buffer, and detecting that the simulator has exited |
 //! | [`storage`], `directory` | stable storage |
@@ -45,6 +46,7 @@ pub mod directory;
 pub mod encode;
 pub mod event_loop;
 mod incoming;
+pub mod logging;
 mod mailbox;
 pub mod program;
 mod quick;

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use super::arguments::{self, Arguments, Command, DIRECTORY_VARIABLE, HELP, OPTIONS_VARIABLE};
 #[cfg(feature = "disk")]
 use super::directory;
-use super::event_loop;
 use super::storage::NoStorage;
+use super::{event_loop, logging};
 use crate::consensus::Storage;
 use crate::replica::Options;
 
@@ -52,10 +52,11 @@ fn serve(arguments: &Arguments) -> ExitCode {
     for warning in arguments::option_warnings(std::env::var_os(OPTIONS_VARIABLE)) {
         print_error(&warning);
     }
-    env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("off"))
-        // The simulator adds the time and the replica's ID to each line.
-        .format(|to, record| writeln!(to, "[{:<5}] {}", record.level(), record.args()))
-        .init();
+    let filter = logging::Filter::from_env();
+    if let Some(warning) = filter.warning() {
+        print_error(&warning);
+    }
+    logging::start(&filter);
     let directory = std::env::var_os(DIRECTORY_VARIABLE).filter(|path| !path.is_empty());
     let served = match directory {
         Some(path) => serve_from(Path::new(&path), arguments, options),

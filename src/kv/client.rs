@@ -56,7 +56,7 @@ struct Shown<'a>(&'a str);
 impl fmt::Display for Shown<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.char_indices().nth(SHOWN_CHARACTERS) {
-            Some((end, _)) => write!(f, "{:?}…", &self.0[..end]),
+            Some((end, _)) => write!(f, "{:?}...", &self.0[..end]),
             None => write!(f, "{:?}", self.0),
         }
     }
@@ -92,6 +92,6 @@ mod tests {
     fn a_request_is_logged_as_one_short_line() {
         let operation = Operation::Put { key: "a\n\u{1b}b".to_owned(), value: "é".repeat(60_000) };
         let line = Request { client: Id(0x17), mid: "7".to_owned(), operation }.to_string();
-        assert_eq!(line, format!("put \"a\\n\\u{{1b}}b\"=\"{}\"… MID=\"7\"", "é".repeat(20)));
+        assert_eq!(line, format!("put \"a\\n\\u{{1b}}b\"=\"{}\"... MID=\"7\"", "é".repeat(20)));
     }
 }

@@ -5,7 +5,7 @@
 use std::hash::Hash;
 use std::sync::Arc;
 
-use ::log::{debug, info};
+use ::log::{Level, debug, info, log_enabled};
 
 use super::client::{Answer, Operation, Outcome, Request};
 use super::command::{Command, Put, text_size_bound};
@@ -350,6 +350,7 @@ impl Service {
         let point = ReadPoint::new(&get, consensus, replies, options);
         let has_lease = consensus.lease_left().is_some();
         if !self.has_apply_backlog && point.is_reached(&get, self.applied, has_lease, replies, options) {
+            log_served(consensus, &get, "get");
             return self.answer_get(consensus, get);
         }
         let reason = if has_lease { "an earlier put is not applied or answered yet" } else { "there is no lease" };
@@ -372,6 +373,7 @@ impl Service {
             .reads
             .take_ready(|held| held.extra.is_reached(&held.request, self.applied, has_lease, replies, options));
         for held in ready {
+            log_served(consensus, &held.request, "held get");
             self.answer_get(consensus, held.request);
         }
         self.renew_lease_for_reads(consensus);
@@ -559,4 +561,16 @@ impl Service {
 /// "1 request", "2 requests" and so on.
 fn requests(count: usize) -> String {
     format!("{count} request{}", if count == 1 { "" } else { "s" })
+}
+
+/// Logs why the leader may answer a get from its store. `what` tells whether the get has waited.
+fn log_served(consensus: &Consensus<Command>, get: &Request, what: &str) {
+    if !log_enabled!(Level::Debug) {
+        return;
+    }
+    let client = get.client;
+    match consensus.lease_left() {
+        Some(left) => debug!("serving the {what} of client {client} under the lease: {} ms left", left.as_millis()),
+        None => debug!("serving the {what} of client {client} without a lease: a majority has stored a later entry"),
+    }
 }

@@ -47,6 +47,12 @@ const EXAMPLES: [(&str, &str); 12] = [
     ("--disk /var/lib/leasekv/0001", "what is in a replica's directory"),
 ];
 
+const ENVIRONMENT: &str = "\
+Environment, for the built-in replica:
+  RUST_LOG         shows the log of a single run: info (elections, faults), debug (every message,
+                   the lease) or trace; for one module, as in leasekv::consensus=debug
+  LEASEKV_OPTIONS  the protocol's options, such as lease=250ms";
+
 const STATUSES: &str = "\
 Exit status: 0 passed (or excused: no replica can pass the seed), 1 a test failed or something is
 worse than the baseline, 2 bad usage, a bad config or a file that could not be written,
@@ -91,7 +97,7 @@ fn examples() -> String {
     let width = widths.max().unwrap_or(0);
     let line = |(arguments, what)| format!("  {program} {arguments:<width$}  {what}\n");
     let lines: String = EXAMPLES.into_iter().map(line).collect();
-    format!("{}\nExamples:\n{lines}\n{STATUSES}", test_names())
+    format!("{}\nExamples:\n{lines}\n{ENVIRONMENT}\n\n{STATUSES}", test_names())
 }
 
 /// Puts a replicated key-value store through the tests of the course: real processes behind UDP

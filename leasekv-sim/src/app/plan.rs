@@ -197,6 +197,15 @@ pub enum ReplicaMode {
 }
 
 impl ReplicaMode {
+    /// Whether the replicas are this project's.
+    pub(super) fn is_own(&self) -> bool {
+        match self {
+            ReplicaMode::Processes(program) => program::is_own(program),
+            ReplicaMode::Embedded(_) => true,
+            ReplicaMode::Python(..) => false,
+        }
+    }
+
     /// Describes the replica program, for the heading of the simulator's output.
     pub fn description(&self) -> String {
         let built_in = format!("the built-in replica {BUILT_IN_REPLICA}");

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::arguments::Options;
 use super::baseline::Baseline;
 use super::configs;
+use super::narrator;
 use super::output_files::{self, OutputFile};
 use super::plan::{BatchOutputs, Grades, Plan, ReplicaMode, Task};
 use super::program;
@@ -117,6 +118,9 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
         None if options.r#virtual => std::thread::available_parallelism().map_or(1, usize::from),
         None => 1,
     };
+    if replicas.is_own() && !options.silence {
+        narrator::warn_if_unusable(!is_suite && !is_sweep && !options.shrink);
+    }
     Ok(Plan {
         tasks,
         is_suite,
@@ -252,7 +256,7 @@ fn task(position: usize, selected: Selected, options: &Options) -> Task {
     }
 }
 
-fn warn(warning: &str) {
+pub(super) fn warn(warning: &str) {
     // Ignore write errors: stderr may be a closed pipe.
     let _ = writeln!(std::io::stderr(), "warning: {warning}");
 }

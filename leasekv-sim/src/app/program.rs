@@ -8,7 +8,7 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::drivers::real::children::BUILT_IN_REPLICA;
+use crate::drivers::real::children::{self, BUILT_IN_REPLICA};
 
 /// The file names that the university courses CS 3700 and CS 4730 require for a student's replica program.
 const COURSE_PROGRAM_NAMES: [&str; 2] = ["3700kvstore", "4730kvstore"];
@@ -63,7 +63,7 @@ pub fn is_built_in_replica_off() -> bool {
 
 /// Whether `program` is one of this project's executables: the running simulator, or `leasekv` in the same directory.
 pub fn is_own(program: &Path) -> bool {
-    simulator_path().is_ok_and(|own| own == program || own.with_file_name(BUILT_IN_REPLICA) == program)
+    children::is_own(program)
 }
 
 /// Formats a program's path for display. A path inside the current directory becomes relative.

@@ -325,6 +325,9 @@ impl ResultCollector<'_> {
         if was_interrupted {
             return;
         }
+        if self.shows_output && self.replicas.is_own() {
+            narrator::warn_if_empty(&report);
+        }
         self.complete += 1;
         self.all_good &= report.earns_credit();
         if let Some(json) = &mut self.json {

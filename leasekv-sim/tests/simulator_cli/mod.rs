@@ -9,6 +9,7 @@ mod draws;
 mod endings;
 mod files;
 mod kept;
+mod logging;
 mod many;
 mod messages;
 mod runs;

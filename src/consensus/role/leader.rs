@@ -83,8 +83,10 @@ impl Leader {
         if !self.lease.was_held() {
             info!("first commit of term {}: through index {held}", core.term);
         }
+        let before = self.lease;
         self.lease.renew(created_at);
         core.log.commit_through(held);
+        self.lease.log_renewal(before, core);
     }
 
     /// The index through which [`commit`](Self::commit) may commit now; `None` if that would be nothing new.

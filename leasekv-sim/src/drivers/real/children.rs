@@ -19,7 +19,7 @@ use super::replica_process::{DRAIN_TIMEOUT, GRACE_PERIOD, ReplicaProcess};
 use super::strays::{self, ProcessTag};
 use super::watchdog::Watchdog;
 use leasekv::course::arguments::DIRECTORY_VARIABLE;
-use leasekv::course::state;
+use leasekv::course::{logging, state};
 use leasekv::id::Id;
 
 /// When the simulator's executable is started with this name as `argv[0]`, it runs as the built-in leasekv replica.
@@ -27,6 +27,11 @@ pub const BUILT_IN_REPLICA: &str = "leasekv";
 
 /// The polling interval while the simulator waits for a replica to exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Whether `program` is the running simulator, or `leasekv` in the same directory.
+pub(crate) fn is_own(program: &Path) -> bool {
+    std::env::current_exe().is_ok_and(|own| own == program || own.with_file_name(BUILT_IN_REPLICA) == program)
+}
 
 /// The arguments with which a replica is started, and restarted.
 #[derive(Clone, Debug)]
@@ -235,6 +240,10 @@ fn command(arguments: &Arguments, reader: &Reader, directory: Option<&Path>) -> 
         // Do not let the replicas inherit a data directory from the simulator's environment: they would all share it.
         None => command.env_remove(DIRECTORY_VARIABLE),
     };
+    if is_own(&arguments.program) {
+        // The bench has warned of the other directives, so that not every replica does.
+        command.env(logging::VARIABLE, logging::Filter::from_env().known());
+    }
     command
 }
 

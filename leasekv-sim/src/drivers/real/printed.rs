@@ -1,7 +1,7 @@
 //! Collects what the replicas print, for the terminal and for the trace.
 //!
 //! A replica may print endlessly, so its output is truncated. The limit is much higher for the trace than for the
-//! terminal.
+//! terminal, unless the user has asked for a log with `RUST_LOG`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,6 +11,7 @@ use crate::record::observed::Printed;
 use crate::record::time::nanoseconds;
 use crate::show::terminal::LineSender;
 use crate::trace::{Output, cut};
+use leasekv::course::logging::Filter;
 use leasekv::id::Id;
 
 /// The limit on how much of each replica's output the terminal shows, per run.
@@ -31,6 +32,7 @@ pub struct OutputSink {
     id: Id,
     /// The handle for printing lines on the terminal. `None` if the replica's output is hidden.
     lines: Option<LineSender>,
+    max_shown: Printed,
     /// Whether the output is kept for the trace.
     keep: bool,
     failure_ns: Arc<AtomicU64>,
@@ -67,8 +69,15 @@ impl Outputs {
         keep: bool,
     ) -> Outputs {
         let failure_ns = Arc::<AtomicU64>::default();
-        let of =
-            |id| OutputSink { id, lines: lines.cloned(), keep, failure_ns: failure_ns.clone(), state: Arc::default() };
+        let max_shown = if Filter::from_env().is_on() { MAX_KEPT } else { MAX_SHOWN };
+        let of = |id| OutputSink {
+            id,
+            lines: lines.cloned(),
+            max_shown,
+            keep,
+            failure_ns: failure_ns.clone(),
+            state: Arc::default(),
+        };
         Outputs { replicas: replicas.map(of).collect(), failure_ns }
     }
 
@@ -94,9 +103,10 @@ impl Outputs {
             let so_far = replica.lock();
             let lines = so_far.all.lines - so_far.shown.lines;
             let bytes = so_far.all.bytes - so_far.shown.bytes;
+            let kept = if so_far.all.is_within(MAX_KEPT) { "them" } else { "the last ones" };
             (so_far.truncation_reported && lines > 0).then(|| {
                 format!(
-                    "replica {} printed {lines} more lines ({:.1} MB) than are shown; --trace keeps them",
+                    "replica {} printed {lines} more lines ({:.1} MB) than are shown; --trace keeps {kept}",
                     replica.id,
                     bytes as f64 / 1e6
                 )
@@ -139,7 +149,7 @@ impl OutputSink {
         }
         let Some(lines) = &self.lines else { return };
         let time = at.as_secs_f64();
-        let said = if so_far.shown.is_within(MAX_SHOWN) {
+        let said = if so_far.shown.is_within(self.max_shown) {
             so_far.shown.add(line);
             format!("[{time:.4}  Replica {}]: {line}", self.id)
         } else if !so_far.truncation_reported {

@@ -92,7 +92,7 @@ fn read_line(pipe: &mut impl BufRead) -> Option<String> {
     }
     let mut cut = "";
     if line.last() != Some(&b'\n') && line.len() as u64 == MAX_LINE_BYTES && pipe.skip_until(b'\n').ok()? > 1 {
-        cut = "… (cut)";
+        cut = "... (cut)";
     }
     while matches!(line.last(), Some(b'\n' | b'\r')) {
         line.pop();
@@ -110,7 +110,7 @@ mod tests {
         let mut pipe = text.as_bytes();
         assert_eq!(read_line(&mut pipe).unwrap(), "one");
         let long = read_line(&mut pipe).unwrap();
-        assert!(long.starts_with(&"x".repeat(4096)) && long.ends_with("… (cut)"), "{long}");
+        assert!(long.starts_with(&"x".repeat(4096)) && long.ends_with("... (cut)"), "{long}");
         assert!(long.len() < 4200);
         assert_eq!(read_line(&mut pipe).unwrap(), "three");
         assert_eq!(read_line(&mut pipe), None);

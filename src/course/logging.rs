@@ -1,0 +1,149 @@
+//! The replica's log: what `RUST_LOG` selects, and the form of a line. The bench uses both for the replicas inside it.
+
+use std::fmt::{self, Write as _};
+use std::io::Write as _;
+
+use log::{LevelFilter, Record};
+
+pub const VARIABLE: &str = "RUST_LOG";
+
+/// The modules that log. The test `architecture` compares the replica's with the code.
+const TARGETS: &[&str] = &[
+    "leasekv::consensus::compaction",
+    "leasekv::consensus::core",
+    "leasekv::consensus::lease",
+    "leasekv::consensus::node",
+    "leasekv::consensus::replication::forwarding",
+    "leasekv::consensus::replication::installing",
+    "leasekv::consensus::replication::replicator",
+    "leasekv::consensus::replication::storing",
+    "leasekv::consensus::role::candidate",
+    "leasekv::consensus::role::follower",
+    "leasekv::consensus::role::leader",
+    "leasekv::consensus::role::voter",
+    "leasekv::course::directory",
+    "leasekv::course::event_loop",
+    "leasekv::course::mailbox",
+    "leasekv::disk::writer",
+    "leasekv::kv::long_waits",
+    "leasekv::kv::replies::answers",
+    "leasekv::kv::replies::proposed",
+    "leasekv::kv::service",
+    "leasekv::kv::store",
+    "leasekv::replica",
+    "leasekv::routes",
+    "leasekv::routes::silence",
+    "leasekv::stored::opening",
+    "leasekv_sim::drivers::virtual_time::speaker",
+    "leasekv_sim::network",
+    "mio::poll",
+];
+
+/// The value of `RUST_LOG`: directives such as `info` or `leasekv::kv=debug` with commas between them, and optionally
+/// `/` and a text that a line must contain.
+///
+/// `env_logger` takes every unknown word for the name of a module, so a typing error would silently select nothing.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Filter(String);
+
+impl Filter {
+    pub fn from_env() -> Filter {
+        Filter(std::env::var_os(VARIABLE).unwrap_or_default().to_string_lossy().into_owned())
+    }
+
+    /// Whether the user asks for any log, even if by a directive that this replica does not know.
+    pub fn is_on(&self) -> bool {
+        self.directives().any(|it| parse(it).is_none_or(|(_, level)| level != LevelFilter::Off))
+    }
+
+    /// One line about the first directive that can select nothing, if there is one.
+    pub fn warning(&self) -> Option<String> {
+        let unknown = self.directives().find(|it| !is_known(it))?;
+        Some(format!(
+            "{VARIABLE}: \"{}\" selects nothing. Give a level (error, warn, info, debug, trace), or a module that logs, \
+             with the prefix leasekv::, as in leasekv::consensus=debug",
+            unknown.escape_default()
+        ))
+    }
+
+    /// The value without the directives that deserve a [`warning`](Self::warning).
+    pub fn known(&self) -> String {
+        let known: Vec<&str> = self.directives().filter(|it| is_known(it)).collect();
+        if known.is_empty() { "off".to_owned() } else { known.join(",") + self.split().1 }
+    }
+
+    fn directives(&self) -> impl Iterator<Item = &str> {
+        self.split().0.split(',').map(str::trim).filter(|it| !it.is_empty())
+    }
+
+    /// The directives, and the rest from `/` on.
+    fn split(&self) -> (&str, &str) {
+        self.0.split_at(self.0.find('/').unwrap_or(self.0.len()))
+    }
+}
+
+/// Reads a directive as `env_logger` does: the prefix of the modules, and their level. `None` if the level is invalid.
+fn parse(directive: &str) -> Option<(&str, LevelFilter)> {
+    match directive.split_once('=') {
+        None => Some(directive.parse().map_or((directive, LevelFilter::Trace), |level| ("", level))),
+        Some((prefix, "")) => Some((prefix, LevelFilter::Trace)),
+        Some((prefix, level)) => Some((prefix, level.trim().parse().ok()?)),
+    }
+}
+
+fn is_known(directive: &str) -> bool {
+    parse(directive)
+        .is_some_and(|(prefix, level)| level == LevelFilter::Off || TARGETS.iter().any(|it| it.starts_with(prefix)))
+}
+
+/// Writes the log to stderr from now on. The simulator adds the time and the replica's ID to each line.
+pub(super) fn start(filter: &Filter) {
+    env_logger::Builder::new()
+        .parse_filters(&filter.known())
+        .format(|to, record| writeln!(to, "{}", line(record)))
+        .init();
+}
+
+/// Formats a record as one line of printable ASCII, with escapes such as `\u{e9}` for all else. The course's simulator
+/// decodes a replica's output in pieces of 1,500 bytes, and crashes if one ends inside a character.
+pub fn line(record: &Record<'_>) -> impl fmt::Display {
+    fmt::from_fn(move |to| write!(Ascii(to), "[{:<5}] {}", record.level(), record.args()))
+}
+
+struct Ascii<W>(W);
+
+impl<W: fmt::Write> fmt::Write for Ascii<W> {
+    fn write_str(&mut self, mut text: &str) -> fmt::Result {
+        while let Some((at, other)) = text.char_indices().find(|(_, it)| !matches!(it, ' '..='~')) {
+            write!(self.0, "{}{}", &text[..at], other.escape_default())?;
+            text = &text[at + other.len_utf8()..];
+        }
+        self.0.write_str(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn valid_filters_are_kept() {
+        for text in ["off", "INFO", "leasekv", "leasekv::kv=", "info,leasekv::routes=debug", "debug/a,b", "info,x=off"]
+        {
+            let filter = Filter(text.to_owned());
+            assert_eq!((filter.warning(), &*filter.known(), filter.is_on()), (None, text, text != "off"));
+        }
+    }
+
+    #[test]
+    fn a_directive_that_selects_nothing_is_named_and_the_others_still_apply() {
+        for wrong in ["inf", "1", "consensus=debug", "leasekv=verbose", "leasekv::kv::reed", "leasekv=info=debug"] {
+            for (text, known) in [(wrong.to_owned(), "off"), (format!("info, {wrong}"), "info")] {
+                let filter = Filter(text);
+                assert!(filter.warning().expect(wrong).contains(&format!("{wrong:?}")));
+                assert_eq!((&*filter.known(), filter.is_on()), (known, true));
+            }
+        }
+    }
+}
