@@ -23,7 +23,7 @@ use super::disk;
 use super::events::{self, PlannedEvent};
 use super::faults::{self, Faults};
 use super::metric::Metric;
-use super::section::{ConfigError, Section, quoted};
+use super::section::{ConfigError, Section, as_number, quoted};
 use crate::input;
 use crate::protocol::roster::{DEFAULT_CLIENTS, Roster};
 use leasekv::machine::disk::DiskFaults;
@@ -233,7 +233,7 @@ fn benchmarks(tests: &Section<'_>) -> Result<[[f64; 3]; 4], ConfigError> {
     let mut benchmarks = [[0.0; 3]; 4];
     for (metric, thresholds) in Metric::ALL.into_iter().zip(&mut benchmarks) {
         let value = section.required(metric.name(), ALLOWED)?;
-        let numbers: Option<Vec<f64>> = value.as_array().and_then(|list| list.iter().map(Value::as_f64).collect());
+        let numbers: Option<Vec<f64>> = value.as_array().and_then(|list| list.iter().map(as_number).collect());
         *thresholds = numbers
             .and_then(|numbers| <[f64; 3]>::try_from(numbers).ok())
             .filter(|[bonus, full, partial]| 0.0 <= *bonus && bonus <= full && full <= partial)

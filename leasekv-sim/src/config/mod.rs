@@ -36,4 +36,5 @@ pub use file::{Config, MIN_LIFETIME_SECONDS};
 pub use metric::Metric;
 pub(crate) use repeated_keys::repeated_keys;
 pub use section::ConfigError;
+pub(crate) use section::as_number;
 pub(crate) use warnings::warnings;

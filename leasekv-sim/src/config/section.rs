@@ -76,8 +76,7 @@ impl<'a> Section<'a> {
             (None, Some(default)) => return Ok(default),
             _ => self.required(key, &allowed)?,
         };
-        value
-            .as_f64()
+        as_number(value)
             .filter(|number| (min..=max).contains(number))
             .ok_or_else(|| self.invalid_value(key, value, &allowed))
     }
@@ -103,13 +102,16 @@ impl<'a> Section<'a> {
             (None, Some(default)) => return Ok(default),
             _ => self.required(key, &allowed)?,
         };
-        // The course's program also reads `5.0` and `"5"`.
-        let whole = value.as_f64().filter(|number| *number >= 0.0 && number.fract() == 0.0).map(|number| number as u64);
-        whole
-            .or_else(|| value.as_str()?.parse().ok())
-            .filter(|number| (min..=max).contains(number))
-            .ok_or_else(|| self.invalid_value(key, value, &allowed))
+        // The course's program also reads `5.0`.
+        let whole =
+            as_number(value).filter(|number| *number >= 0.0 && number.fract() == 0.0).map(|number| number as u64);
+        whole.filter(|number| (min..=max).contains(number)).ok_or_else(|| self.invalid_value(key, value, &allowed))
     }
+}
+
+/// Reads a number, which may be in quotes, as for the course's program.
+pub(crate) fn as_number(value: &Value) -> Option<f64> {
+    value.as_f64().or_else(|| value.as_str()?.trim().parse().ok()).filter(|number| number.is_finite())
 }
 
 /// Formats a value as one short line.

@@ -30,7 +30,7 @@ fn of_keys(config: &Config) -> Vec<String> {
     let mut all = Vec::new();
     if let Some(value) = config.source.get(MISPLACED) {
         let is_courses = *value == COURSES_MISPLACED_VALUE && TESTS.iter().any(|test| test.name == config.name);
-        if !is_courses && value.as_f64() != Some(config.maximum_get_generation_fail_fraction) {
+        if !is_courses && super::as_number(value) != Some(config.maximum_get_generation_fail_fraction) {
             all.push(format!("{MISPLACED} is ignored at the top level; it belongs under tests"));
         }
     }

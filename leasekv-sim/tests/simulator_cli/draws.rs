@@ -179,3 +179,13 @@ fn earlier_results_keep_their_verdict_and_their_failed_runs_are_not_compared() {
     }
     assert!(!merge(&bench, &["old", "--baseline", "old"]).1.contains(note));
 }
+
+#[test]
+fn the_sample_config_of_the_manual_can_be_passed() {
+    let (_, sample) = include_str!("../../../docs/bench/configs.md").split_once("```json").unwrap();
+    let bench = Bench::new(json!({}));
+    bench.write("short.json", sample.split_once("```").unwrap().0);
+    let results = stdout(&bench.run("leasekv".as_ref(), &["--virtual", "--seeds", "50", "--json", "-"]));
+    let passed = results.lines().filter(|line| serde_json::from_str::<Value>(line).unwrap()["passed"] == true);
+    assert_eq!(passed.count(), 50);
+}

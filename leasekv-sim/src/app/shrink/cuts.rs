@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::config::{Config, MIN_LIFETIME_SECONDS};
+use crate::config::{Config, MIN_LIFETIME_SECONDS, as_number};
 use crate::verdict::causes::plural;
 
 /// Pauses between events are not cut below this many seconds, so that an election still fits into them.
@@ -30,7 +30,7 @@ pub(super) const CUTS: [Cut; 5] = [earlier_end, fewer_events, shorter_pauses, fa
 impl Scenario {
     pub(super) fn of(config: &Config) -> Scenario {
         let events = config.source["events"].as_array().into_iter().flatten();
-        let mut events: Vec<_> = events.map(|it| (it["time"].as_f64().unwrap_or(0.0), it.clone())).collect();
+        let mut events: Vec<_> = events.map(|it| (as_number(&it["time"]).unwrap_or(0.0), it.clone())).collect();
         events.sort_by(|a, b| a.0.total_cmp(&b.0));
         Scenario { lifetime: config.lifetime.as_secs_f64(), requests: config.requests, events }
     }

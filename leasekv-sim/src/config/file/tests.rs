@@ -62,6 +62,13 @@ fn a_whole_number_may_have_a_decimal_point_or_quotes() {
 }
 
 #[test]
+fn times_and_shares_may_have_quotes() {
+    let plain = config(json!({"lifetime": 10, "mix": 0.5, "events": [{"type": "kill_leader", "time": 2.5}]}));
+    let quoted = config(json!({"lifetime": "10", "mix": "0.5", "events": [{"type": "kill_leader", "time": "2.5"}]}));
+    assert_eq!(Config { source: plain.source.clone(), ..quoted }, plain);
+}
+
+#[test]
 fn the_stray_key_at_the_top_level_is_accepted_and_ignored() {
     let config = config(json!({"maximum_get_generation_fail_fraction": 0.2}));
     assert_eq!(config.maximum_get_generation_fail_fraction, 0.1);
@@ -88,7 +95,8 @@ fn events_come_in_time_order_and_may_share_a_time() {
 fn every_wrong_value_is_named_with_its_file_its_key_and_what_is_allowed() {
     for (changes, said) in [
         (json!({"lifetime": 4.9}), "f.json: lifetime = 4.9: a number from 5 to 86400 seconds"),
-        (json!({"lifetime": "30"}), "f.json: lifetime = \"30\": a number from 5"),
+        (json!({"lifetime": "3"}), "f.json: lifetime = \"3\": a number from 5"),
+        (json!({"lifetime": "NaN"}), "f.json: lifetime = \"NaN\": a number from 5"),
         (json!({"replicas": 2}), "f.json: replicas = 2: a whole number from 3 to 21"),
         (json!({"replicas": 22}), "f.json: replicas = 22: a whole number from 3 to 21"),
         (json!({"replicas": 5.5}), "f.json: replicas = 5.5: a whole number"),
