@@ -53,7 +53,8 @@ struct StormWatch {
     retries_at_failure: Option<usize>,
     /// The numbers of completed requests and of faults.
     progress: (u64, usize),
-    /// When `progress` last changed, and the number of retries from which those of the stall are counted.
+    /// Since when requests have been open without `progress`, and the number of retries from which those of the stall
+    /// are counted.
     stalled_since: (Duration, usize),
     /// When the last slowed retry is sent.
     paced_until: Duration,
@@ -272,6 +273,12 @@ impl<P: Clone> Simulation<P> {
             }
             Some(Due::Request(_)) => {
                 self.turn.count_request();
+                // The time in which no request was open, such as `start_wait`, is not part of a stall.
+                if let Some(watch) = &mut self.storm_watch
+                    && self.output.counters.completed == self.clients.request_count()
+                {
+                    watch.stalled_since.0 = now;
+                }
                 let alive = self.states.alive();
                 let counters = &mut self.output.counters;
                 let made = self.clients.make_request(now, alive, counters);

@@ -121,10 +121,12 @@ fn a_storm_is_hopeless_only_after_a_long_stall() {
     for _ in 0..2 * RETRIES_IN_STALL {
         (to, request) = requests(&stage.answer(to, &request, AnswerKind::Redirect)).remove(0);
     }
-    assert!(!stage.simulation.is_finished());
+    stage.advance_to(10.9);
+    (to, request) = requests(&stage.answer(to, &request, AnswerKind::Redirect)).remove(0);
+    assert!(!stage.simulation.is_finished(), "the stall counts from the first request");
     stage.advance_to(11.0);
     stage.answer(to, &request, AnswerKind::Redirect);
     let report = stage.report();
-    assert!(report.warnings[0].contains("no completed request for 11 s"), "{:?}", report.warnings);
+    assert!(report.warnings[0].contains("no completed request for 10 s"), "{:?}", report.warnings);
     assert!(report.complete && !report.passed());
 }
