@@ -1,6 +1,7 @@
 //! Tests of what the output says about the inside of Python replicas. Each plays a correct replica of `tests/patches`
 //! with a few edits, and looks for the lines and variables of the mistake.
 
+mod blame;
 mod excerpts;
 mod slices;
 mod storms;
@@ -40,6 +41,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             the_manual_shows_a_real_session
         ]
     ));
+    all.extend(blame::trials());
     all.extend(excerpts::trials());
     all.extend(slices::trials());
     all.extend(storms::trials());

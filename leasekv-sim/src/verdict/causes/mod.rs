@@ -109,6 +109,10 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
         |it: &Diagnosis| it.kind == "unanswered" && refusing_since.is_some_and(|since| it.time_ns() >= Some(since));
     let [explained, unexplained, unanswered] =
         [explained, unexplained, unanswered].map(|it| it.filter(|it| is_open && !is_crowded_out(it)));
+    // Gets that the leader ignores fail the run by themselves, so they come before its `fail`s.
+    let gets = reading.filter(|_| refusing_since.is_some() && knows_answers && is_open);
+    let gets = gets.and_then(|it| silence::unanswered_gets(input, it));
+    let unanswered = unanswered.filter(|_| gets.is_none());
     let names_tell_leaders = reading.is_none_or(Reading::only_leaders_name_themselves);
     let found = [
         hanging::hang(input),
@@ -125,6 +129,7 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
         wrong_value::not_linearizable(input, reading),
         deaf,
         to_itself,
+        gets,
         fails,
         traffic::storm(input, reading),
         standstill::no_leader(input, reading),

@@ -6,7 +6,7 @@ use super::cause::{RuleInput, format_replicas, plural, seconds};
 use super::diagnosis::{Diagnosis, Finding};
 use super::guess::{Claim, Guess};
 use super::reading::{Message, REPLY_TIME, Reading, Role, in_term};
-use super::standstill::{BEFORE_KILL, NEAR};
+use super::standstill::{BEFORE_KILL, NEAR, keeps_failing};
 use super::{elections, replication};
 use crate::protocol::message::Op;
 use crate::record::journal::Fate;
@@ -190,6 +190,27 @@ pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
     };
     let why = reading.filter(|_| worst.answers > 0).and_then(|it| Some(it.guess(explain(input, it, id, waiting)?)));
     Some(Diagnosis::new("unanswered", text).with_guess(why.or(advice)).with_evidence(evidence(id, waiting), count))
+}
+
+/// Reports a replica that leaves enough gets unanswered to fail the run, although it acknowledges later puts. If no get
+/// at all succeeds meanwhile, a full socket does not explain that: it delays or loses gets and puts alike.
+pub(super) fn unanswered_gets(input: &RuleInput<'_>, reading: &Reading<'_>) -> Option<Diagnosis> {
+    let allowed = input.counters.generated_get as f64 * input.config.maximum_get_fail_fraction;
+    let was_refused = |it: &Unanswered| reading.requests.get(it.request as usize).is_some_and(keeps_failing);
+    let by_replica = input.observed.replicas.iter().filter(|it| !it.cut_off).map(|replica| {
+        let gets = left(input, replica).into_iter().filter(|it| it.op == Op::Get && !was_refused(it));
+        (replica.id, gets.collect::<Vec<_>>())
+    });
+    let (id, gets) = by_replica.max_by_key(|(_, gets)| gets.len())?;
+    let since = gets.get(MIN_UNANSWERED - 1)?.time;
+    let later = |op| reading.requests.iter().filter(move |it| it.op == op && it.time > since);
+    let serves = |op| later(op).any(|it| it.ok.is_some_and(|(_, by)| by == id));
+    let answers_gets = serves(Op::Get) || later(Op::Get).any(|it| keeps_failing(it) && it.is_refused);
+    (input.evidence.unanswered_get as f64 > allowed && serves(Op::Put) && !answers_gets).then(|| {
+        let (count, first) = (gets.len() as u64, seconds(gets[0].time));
+        let text = format!("replica {id} left {} unanswered, the first at {first}", plural(count, "get"));
+        Diagnosis::new("unanswered", text).with_evidence(evidence(id, &gets), count)
+    })
 }
 
 /// Says what the requests that `id` left unanswered have in common, if the messages show it.

@@ -249,7 +249,7 @@ pub(super) fn has_refusing_leader(reading: &Reading<'_>) -> bool {
     failed.filter_map(|it| it.first_fail).any(|(time, by)| reading.is_led(by, time, Duration::ZERO))
 }
 
-fn keeps_failing(request: &Request) -> bool {
+pub(super) fn keeps_failing(request: &Request) -> bool {
     request.fails >= MIN_FAILS && request.ok.is_none()
 }
 

@@ -114,6 +114,15 @@ impl<'a> Trail<'a> {
         others.find(|it| layout.has_other(it, index, self.put))
     }
 
+    /// Whether `id` went on leading, without a new election, after each message that another leader sent it since the
+    /// put. It was then no follower, and advice for followers does not concern it.
+    fn kept_leading(&self, id: Id) -> bool {
+        let Some(first) = self.later().find(|it| it.to == id && it.passed) else { return false };
+        let last = self.later().filter(|it| it.to == id && it.passed).last().unwrap_or(first);
+        let own = self.reading.during(first.time, Duration::MAX).iter().filter(|it| it.from == id);
+        own.take_while(|it| it.role != Role::Asks).any(|it| it.role == Role::Leads && it.time > last.time + REPLY_TIME)
+    }
+
     /// Says where the put went, in one clause.
     pub(super) fn summary(&self) -> Option<String> {
         let first = self.legs.first()?;
@@ -155,7 +164,7 @@ impl<'a> Trail<'a> {
         };
         let has_followed = self.later().any(|it| (it.from, it.to, it.term, it.passed) == (leader, by, term, true));
         let had_put = by == first.from || holders.contains(&by);
-        (had_put && has_followed && !has_sent(leader, term)).then(|| {
+        (had_put && has_followed && !self.kept_leading(by) && !has_sent(leader, term)).then(|| {
             let text = format!(
                 "put #{} was never committed: {} sent it{}{}; {leader}, the leader{}, {instead}. {by} \
                  applied the put nevertheless: {MATCH_FIRST}",
@@ -181,7 +190,7 @@ impl<'a> Trail<'a> {
         let mut held = earlier.filter(|it| it.role == Role::Leads && it.term < first.term);
         let old = held
             .rfind(|it| (it.from == by || it.to == by && it.passed) && layout.has_other(it, index, self.put))
-            .filter(|_| first.from != by)?;
+            .filter(|_| first.from != by && !self.kept_leading(by))?;
         let text = format!(
             "{}; {by} may have kept another entry at that index, which {} sent{} at {}: {MATCH_FIRST}",
             self.summary()?,

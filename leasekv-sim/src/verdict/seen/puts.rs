@@ -97,6 +97,18 @@ impl<'a> Holdings<'a> {
         }
         kept
     }
+
+    /// Like [`kept`](Self::kept), but each hold begins when its variable first got `word`. A follower that cuts its log
+    /// and extends it again gets the same put anew with each append.
+    pub(super) fn since_arrival(&self, view: &View<'_>, point: Point, word: &str) -> Vec<Hold> {
+        let mut kept = self.kept(view, point, word);
+        for hold in &mut kept {
+            let first = self.of(word).iter().find(|it| it.variable == hold.variable);
+            hold.gained = first.map_or(hold.gained, |it| it.gained);
+        }
+        kept.sort_by_key(|it| it.gained);
+        kept
+    }
 }
 
 /// Whether a variable is called like `self.log`, `state['log']` or `self.log.entries`.

@@ -272,7 +272,7 @@ fn follow(
 ) -> Option<bool> {
     let end = view.after(id, view.watched_until?);
     let mid = Header::of(&read.text).mid;
-    let mut holds = Holdings::new(view, id, &HashSet::from([mid.as_str()])).kept(view, end, &mid);
+    let mut holds = Holdings::new(view, id, &HashSet::from([mid.as_str()])).since_arrival(view, end, &mid);
     if let Some(value) = request.value.as_ref().filter(|_| view.is_unique(request)) {
         let mut more = watched.puts.of(id).kept(view, end, value);
         more.retain(|it| {

@@ -132,7 +132,7 @@ fn trail(
     notes: &mut Notes,
 ) -> Option<()> {
     let (puts, id, value, number) = (&watched.puts, point.id, put.value.as_deref()?, put.number);
-    let holds = puts.of(id).kept(view, point, value);
+    let holds = puts.of(id).since_arrival(view, point, value);
     let read = view.reads_before(point).iter().find(|it| it.text.contains(value));
     if holds.is_empty() {
         // Without a variable that has the put elsewhere, it may be kept where it cannot be seen.
