@@ -8,6 +8,7 @@ use super::{kept_traces, replay, shrink};
 use crate::config::Metric;
 use crate::show::failure_kinds::{self, FailureKind};
 use crate::trace::Trace;
+use crate::verdict::causes::CauseKind;
 use crate::verdict::report::Report;
 use crate::verdict::samples::Sweep;
 
@@ -42,7 +43,7 @@ impl WorstRuns {
         let mut group_key = cause.map_or_else(|| failure_kinds::normalize(message), failure_kinds::group_key);
         // Wrong values whose texts begin alike may still get different advice.
         if let Some(wrong) = report.observed.wrong_value.as_ref().filter(|wrong| wrong.is_first)
-            && cause.is_some_and(|cause| cause.kind == "incorrect")
+            && cause.is_some_and(|cause| CauseKind::of(cause) == CauseKind::Incorrect)
         {
             group_key += &failure_kinds::wrong_value_key(wrong);
         }

@@ -6,7 +6,7 @@ use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{CellAlignment, ColumnConstraint, ContentArrangement, Table, Width};
 
 use crate::record::observed::{Origin, WrongValue};
-use crate::verdict::causes::Cause;
+use crate::verdict::causes::{Cause, CauseKind};
 use crate::verdict::samples::Sweep;
 
 /// Failures are grouped by this many characters of their text.
@@ -40,8 +40,8 @@ pub struct FailureKind {
 /// The detail is usually the error in a replica's quoted output. For a wrong answer or a broken test rule, it is
 /// the simulator's description of the failure.
 pub fn group_key(cause: &Cause) -> String {
-    let detail = match cause.kind {
-        "incorrect" | "rule" => cause.text.clone(),
+    let detail = match CauseKind::of(cause) {
+        CauseKind::Incorrect | CauseKind::Rule => cause.text.clone(),
         _ => crate::protocol::stderr::error_line(&cause.quote).unwrap_or_default(),
     };
     format!("{}: {}", cause.kind, normalize(&detail))

@@ -15,9 +15,9 @@ use crate::config::Metric;
 use crate::record::host_delays::{HostDelays, Waiter};
 use crate::record::stats::{Counters, mean, median, percentile};
 use crate::trace::Violation;
-use crate::verdict::causes::Diagnosis;
+use crate::verdict::causes::{CauseKind, Diagnosis};
 use crate::verdict::history_check::Linearizability;
-use crate::verdict::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
+use crate::verdict::recovery::DID_NOT_RECOVER;
 use crate::verdict::report::Report;
 use crate::verdict::scoring::{MORE_INCORRECT, Tier, UNPASSABLE, incorrect_count, percent};
 use crate::world::storm::is_storm;
@@ -139,8 +139,10 @@ fn write_checks(
 
 /// Sums up the checks of a run that has passed. The course's rules overlook some problems.
 fn correctness(report: &Report) -> String {
-    let overlooked = [(NO_RECOVERY, DID_NOT_RECOVER), ("early_answer", "puts were acknowledged too early")];
-    let found = overlooked.into_iter().filter(|(kind, _)| report.causes.iter().any(|cause| cause.kind == *kind));
+    let overlooked =
+        [(CauseKind::NoRecovery, DID_NOT_RECOVER), (CauseKind::EarlyAnswer, "puts were acknowledged too early")];
+    let found =
+        overlooked.into_iter().filter(|(kind, _)| report.causes.iter().any(|cause| CauseKind::of(cause) == *kind));
     let found: Vec<&str> = found.map(|(_, text)| text).collect();
     match found.is_empty() {
         false => format!("Correct by the course's rules, but {}.", found.join(", and ")),
@@ -228,10 +230,10 @@ fn headline(report: &Report, cause: &Diagnosis) -> Option<String> {
     .into_iter()
     .filter(|&(_, left, made, limit)| left as f64 > made as f64 * limit);
     Some(match cause.kind {
-        "rule" => return None,
-        "hang" => "a replica hangs".to_owned(),
-        "crash" | "crash_at_start" => "a replica died".to_owned(),
-        "message_storm" if !cause.hint => "too many messages".to_owned(),
+        CauseKind::Rule => return None,
+        CauseKind::Hang => "a replica hangs".to_owned(),
+        CauseKind::Crash | CauseKind::CrashAtStart => "a replica died".to_owned(),
+        CauseKind::MessageStorm if !cause.hint => "too many messages".to_owned(),
         _ if report.observed.wrong_value.as_ref().is_some_and(|it| it.is_first) => {
             "a get returned a wrong value".to_owned()
         }

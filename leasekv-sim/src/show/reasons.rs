@@ -7,7 +7,7 @@ use console::Style;
 
 use super::paint::Paint;
 use crate::config::Metric;
-use crate::verdict::causes::{Diagnosis, Evidence, Finding};
+use crate::verdict::causes::{CauseKind, Diagnosis, Evidence, Finding};
 use crate::verdict::costs;
 use crate::verdict::report::Report;
 
@@ -44,7 +44,7 @@ pub(super) fn write_causes(
             _ if is_main => None,
             Told::All => Some(sentence(cause)),
             // The proof below says the same.
-            Told::Facts if cause.kind == "not_linearizable" => None,
+            Told::Facts if cause.kind == CauseKind::NotLinearizable => None,
             Told::Facts => Some(sanitize(&cause.fact)).filter(|_| !cause.hint),
         };
         if let Some(said) = said {
@@ -85,7 +85,7 @@ pub(super) fn write_rest(
 
 /// Writes the first hint that was seen in the variables, or else the one on followers that store nothing.
 pub(super) fn write_broken_rule(text: &mut String, causes: &[Diagnosis], paint: Paint) -> std::fmt::Result {
-    ["raft_rule", "not_replicated"]
+    [CauseKind::RaftRule, CauseKind::NotReplicated]
         .iter()
         .find_map(|kind| causes.iter().find(|it| it.kind == *kind))
         .map_or(Ok(()), |it| write_hint(text, it, paint))

@@ -5,7 +5,7 @@ use super::paint::Paint;
 use super::reasons::sanitize;
 use super::wrap::pieces;
 use crate::protocol::stderr;
-use crate::verdict::causes::{Diagnosis, join_with_and};
+use crate::verdict::causes::{CauseKind, Diagnosis, join_with_and};
 
 /// What the failures of one cause have in common.
 #[derive(PartialEq)]
@@ -13,14 +13,14 @@ enum Key {
     /// An error, and its line if the replica printed it.
     Crash(String, Option<u32>),
     /// The kind of the cause, and the file and line of its excerpt.
-    Line(&'static str, String, u32),
+    Line(CauseKind, String, u32),
     Text(String),
 }
 
 impl Key {
     fn of(cause: &Diagnosis) -> Key {
         match cause.main_excerpt().and_then(|at| cause.seen[at].excerpt.as_ref()) {
-            _ if matches!(cause.kind, "crash" | "crash_at_start") && !cause.quote.is_empty() => {
+            _ if matches!(cause.kind, CauseKind::Crash | CauseKind::CrashAtStart) && !cause.quote.is_empty() => {
                 let printed: [_; 2] = stderr::split(&cause.quote).into();
                 Key::Crash(group_key(&cause.to_cause()), printed.into_iter().find_map(stderr::place).map(|it| it.line))
             }

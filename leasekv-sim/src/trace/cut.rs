@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::record::{Output, Trace};
+use crate::verdict::causes::CauseKind;
 
 /// Stands in a replica's output where lines are missing, at the time of the first of them.
 pub(crate) const GAP_LINE: &str = "… (lines left out of the trace)";
@@ -13,7 +14,7 @@ const SHORT_LINE_BYTES: usize = 200;
 pub(crate) fn failure_ns(trace: &Trace) -> Option<u64> {
     let cause = &trace.end.results["causes"][0];
     let times = cause["evidence"].as_array().into_iter().flatten().filter_map(|it| it["time_ns"].as_u64());
-    let is_story = cause["kind"] == "incorrect" || cause["kind"] == "not_linearizable";
+    let is_story = cause["kind"] == CauseKind::Incorrect.name() || cause["kind"] == CauseKind::NotLinearizable.name();
     if is_story { times.max() } else { times.min() }.or(trace.violations.first().map(|it| it.time_ns))
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use crate::config::Metric;
+use crate::verdict::causes::CauseKind;
 use crate::verdict::samples::{RunMode, Sample, Sweep};
 use crate::verdict::scoring::Tier;
 use crate::verdict::stored::main_cause;
@@ -203,7 +204,7 @@ fn sample(line: Line) -> Result<Sample, String> {
         reachable,
         passed: line.passed,
         incomplete: line.incomplete || !line.warnings.is_empty(),
-        early_answer: line.causes.iter().find(|it| it.kind == "early_answer").map(|it| it.text.clone()),
+        early_answer: line.causes.iter().find(|it| it.kind == CauseKind::EarlyAnswer.name()).map(|it| it.text.clone()),
         main_cause: main_cause(causes, is_correct, line.excused).unwrap_or_else(|| line.errors.join("; ")),
         violation: violation.or_else(|| not_linearizable.then(|| "not linearizable".to_owned())),
         doomed: line.doomed,

@@ -9,11 +9,12 @@ use serde_json::{Value, json};
 
 use super::cut::GAP_LINE;
 use super::record::Trace;
+use crate::verdict::causes::CauseKind;
 use crate::verdict::samples::{Sample, Sweep};
 use crate::verdict::stored;
 
 /// The kind of the causes that consist of variables.
-const RAFT_RULE: &str = "raft_rule";
+const RAFT_RULE: &str = CauseKind::RaftRule.name();
 const LEFT_OUT: &str = "    (source left out)";
 
 pub(crate) fn trace(trace: &Trace) -> Trace {

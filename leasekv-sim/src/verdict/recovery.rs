@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::causes::{Diagnosis, Finding, RuleInput, plural, seconds};
+use super::causes::{CauseKind, Diagnosis, Finding, RuleInput, plural, seconds};
 use crate::fault::{FaultKind, Partition};
 use crate::protocol::message::Op;
 use crate::record::timeline::Fault;
 use leasekv::id::Id;
 
 /// The kind of the cause.
-pub(crate) const NO_RECOVERY: &str = "no_recovery";
+pub(crate) const NO_RECOVERY: &str = CauseKind::NoRecovery.name();
 /// The beginning of its text.
 pub(crate) const DID_NOT_RECOVER: &str = "the cluster did not recover";
 /// The time that a majority needs at least, to elect a leader.
@@ -74,8 +74,8 @@ pub(super) fn review(input: &RuleInput<'_>, faults: &[Fault], causes: &mut Vec<D
         }
     }
     if chance < ELECTION {
-        causes.retain(|cause| cause.kind != NO_RECOVERY);
-    } else if causes.iter().all(|cause| cause.kind != NO_RECOVERY)
+        causes.retain(|cause| cause.kind != CauseKind::NoRecovery);
+    } else if causes.iter().all(|cause| cause.kind != CauseKind::NoRecovery)
         && damage.leaves_majority(replicas)
         && !damage.can_trap_clients()
         && let Some(cause) = faults.last().and_then(|fault| standstill_after(input, fault))
@@ -102,6 +102,6 @@ fn standstill_after(input: &RuleInput<'_>, fault: &Fault) -> Option<Diagnosis> {
             plural(waited as u64, "put"),
         );
         let evidence = Finding::at(fault.time, None, None, format!("the bench {}", fault.text));
-        Diagnosis::new(NO_RECOVERY, text).with_evidence(std::iter::once(evidence), 0)
+        Diagnosis::new(CauseKind::NoRecovery, text).with_evidence(std::iter::once(evidence), 0)
     })
 }

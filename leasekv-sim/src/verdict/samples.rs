@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::causes::CauseKind;
 use super::report::Report;
 use super::scoring::{Tier, lost_tiers};
 use super::stored::main_cause;
@@ -85,7 +86,11 @@ impl Sample {
             )
             .unwrap_or_default(),
             violation: violation(report, broken),
-            early_answer: report.causes.iter().find(|it| it.kind == "early_answer").map(|it| it.text.clone()),
+            early_answer: report
+                .causes
+                .iter()
+                .find(|it| CauseKind::of(it) == CauseKind::EarlyAnswer)
+                .map(|it| it.text.clone()),
             doomed: report.evidence.doomed,
             request_latency: latency(0.5)
                 .zip(latency(0.99))

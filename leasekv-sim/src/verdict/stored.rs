@@ -3,7 +3,7 @@
 //! Stored results and the released types [`Cause`] and [`Sample`] have no fields for some facts. Their texts carry these
 //! behind fixed markers, which belong to the format.
 
-use super::causes::{Cause, Diagnosis, Evidence, Finding, Guess};
+use super::causes::{Cause, CauseKind, Diagnosis, Evidence, Finding, Guess};
 use super::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
 use super::samples::Sample;
 use super::scoring::UNPASSABLE;
@@ -118,7 +118,7 @@ impl Cause {
             evidence: self.evidence.iter().map(Evidence::to_finding).collect(),
             left_out: self.left_out,
             quote: self.quote.clone(),
-            ..Diagnosis::new(self.kind, fact_of(&self.text).to_owned())
+            ..Diagnosis::new(CauseKind::of(self), fact_of(&self.text).to_owned())
         }
     }
 }

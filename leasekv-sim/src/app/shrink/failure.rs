@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::app::jobs::FinishedRun;
 use crate::show::failure_kinds::{group_key, normalize, wrong_value_key};
+use crate::verdict::causes::CauseKind;
 use crate::verdict::report::Report;
 use crate::verdict::violation::Violation;
 
@@ -30,14 +31,14 @@ impl Failure {
             let violations = crate::trace::compile::violations(report, None);
             violations.iter().map(|it| Duration::from_nanos(it.time_ns)).min()
         };
-        let (key, time) = match (kind, wrong_value) {
-            ("crash" | "crash_at_start", _) => {
+        let (key, time) = match (CauseKind::of(cause), wrong_value) {
+            (CauseKind::Crash | CauseKind::CrashAtStart, _) => {
                 let key = format!("{} {}", group_key(cause), place(&cause.quote).unwrap_or_default());
                 (key, cause.time_ns().map(Duration::from_nanos))
             }
             (_, Some(wrong)) => (format!("{kind}: {}", wrong_value_key(wrong)), Some(wrong.time)),
-            ("incorrect", None) => (normalize(report.evidence.incorrect.first()?), first_violation()),
-            ("not_linearizable" | "early_answer", None) if report.violates_linearizability() => {
+            (CauseKind::Incorrect, None) => (normalize(report.evidence.incorrect.first()?), first_violation()),
+            (CauseKind::NotLinearizable | CauseKind::EarlyAnswer, None) if report.violates_linearizability() => {
                 (kind.to_owned(), first_violation())
             }
             _ => return None,

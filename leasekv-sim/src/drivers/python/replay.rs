@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::recorder::Recorder;
 use crate::record::sight::{Gap, Replica, Sight};
-use crate::verdict::causes::Diagnosis;
+use crate::verdict::causes::{CauseKind, Diagnosis};
 use crate::verdict::report::Report;
 
 /// The replay goes on for this long after a failure that has a moment.
@@ -51,11 +51,11 @@ pub(super) fn end(report: &Report, cause: Option<&Diagnosis>, sight: &Sight) -> 
     let (seen, incorrect) = (cause.seen_ns().map(Duration::from_nanos), report.timeline.incorrect().next());
     let wrong_value = report.observed.wrong_value.as_ref().map(|it| it.time);
     let moment = match cause.kind {
-        "crash" | "crash_at_start" => seen,
-        "incorrect" => seen.or(incorrect.map(|it| it.0)),
-        "not_linearizable" => seen.max(wrong_value),
-        "early_answer" if wrong_value.is_some() => wrong_value,
-        "message_storm" => {
+        CauseKind::Crash | CauseKind::CrashAtStart => seen,
+        CauseKind::Incorrect => seen.or(incorrect.map(|it| it.0)),
+        CauseKind::NotLinearizable => seen.max(wrong_value),
+        CauseKind::EarlyAnswer if wrong_value.is_some() => wrong_value,
+        CauseKind::MessageStorm => {
             return seen.map_or(Duration::MAX, |it| end_of_lasting(report.duration, sight, it, AFTER_FAILURE));
         }
         _ => return seen.map_or(Duration::MAX, |it| end_of_lasting(report.duration, sight, it, LEAST)),

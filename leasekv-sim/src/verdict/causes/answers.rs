@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::cause::{RuleInput, join_with_and, plural, seconds};
 use super::diagnosis::{Diagnosis, Finding};
+use super::kind::CauseKind;
 use super::reading::{REPLY_TIME, Reading, in_term, senders};
 use super::trail::Trail;
 use super::wrong_value;
@@ -58,7 +59,7 @@ pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>)
         };
         Finding::at(it.time, Some(it.by), Some(it.request), text)
     });
-    let mut cause = Diagnosis::new("early_answer", text).with_evidence(evidence, count);
+    let mut cause = Diagnosis::new(CauseKind::EarlyAnswer, text).with_evidence(evidence, count);
     // Decide whether the prematurely acknowledged puts explain why the run failed. If a get returned a wrong value,
     // blame these puts only if one of them wrote the value that the get should have returned.
     let stale = || {
@@ -121,7 +122,7 @@ pub(super) fn incorrect(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let advice = ADVICE.iter().find(|(sign, _)| first.contains(sign));
     let text = advice.map_or_else(|| text.clone(), |(_, advice)| format!("{text}: {advice}"));
     let all = input.evidence.incorrect.iter().cloned();
-    Some(Diagnosis::new("incorrect", text).with_evidence(all.map(Finding::without_time), count))
+    Some(Diagnosis::new(CauseKind::Incorrect, text).with_evidence(all.map(Finding::without_time), count))
 }
 
 /// Finds living replicas that redirect clients to a dead one.
@@ -157,7 +158,7 @@ pub(super) fn redirects_to_the_dead(input: &RuleInput<'_>) -> Option<Diagnosis> 
         let text = format!("{from} redirects #{request} to {to}, {} times", it.to_dead);
         Some(Finding::at(time, Some(*from), Some(request), text))
     });
-    let cause = Diagnosis::new("redirects_to_the_dead", text);
+    let cause = Diagnosis::new(CauseKind::RedirectsToTheDead, text);
     let count = dead.len() as u64;
     let mut cause = cause.with_evidence(evidence, count);
     cause.evidence.sort_by_key(|it| it.time_ns);
@@ -212,7 +213,7 @@ pub(super) fn redirects_to_itself(input: &RuleInput<'_>, reading: Option<&Readin
     );
     let evidence = format!("#{} is redirected, the first of {} times", most.request, most.count);
     let evidence = Finding::at(most.first, Some(id), Some(most.request), evidence);
-    let cause = Diagnosis::new("redirects_in_a_circle", text).with_guess(reading.guess(why));
+    let cause = Diagnosis::new(CauseKind::RedirectsInACircle, text).with_guess(reading.guess(why));
     Some(cause.with_evidence([evidence].into_iter(), 0))
 }
 
@@ -260,7 +261,7 @@ pub(super) fn redirect_loop(input: &RuleInput<'_>) -> Option<Diagnosis> {
         let text = format!("#{} {what}", most.request);
         Finding::at(time, None, Some(most.request), text)
     });
-    let cause = Diagnosis::new("redirects_in_a_circle", text).with_evidence(evidence.into_iter(), 0);
+    let cause = Diagnosis::new(CauseKind::RedirectsInACircle, text).with_evidence(evidence.into_iter(), 0);
     Some(Diagnosis { hint: !redirects_did_harm(input), ..cause })
 }
 

@@ -6,15 +6,16 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::guess::Guess;
+use super::kind::CauseKind;
 use crate::record::sight::Span;
 use leasekv::id::Id;
 
 const MAX_EVIDENCE: usize = 50;
 
 /// A reason why something is wrong with a run. [`Cause`](super::Cause) is its form as text, and explains the fields.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Diagnosis {
-    pub kind: &'static str,
+    pub kind: CauseKind,
     /// What the run proves. Empty if there is only a guess.
     pub fact: String,
     pub guesses: Vec<Guess>,
@@ -92,11 +93,22 @@ pub(crate) struct State {
 }
 
 impl Diagnosis {
-    pub(crate) fn new(kind: &'static str, fact: String) -> Diagnosis {
-        Diagnosis { kind, fact: super::text::defused(&fact), ..Diagnosis::default() }
+    pub(crate) fn new(kind: CauseKind, fact: String) -> Diagnosis {
+        Diagnosis {
+            kind,
+            fact: super::text::defused(&fact),
+            guesses: Vec::new(),
+            hint: false,
+            evidence: Vec::new(),
+            left_out: 0,
+            quote: Vec::new(),
+            seen: Vec::new(),
+            gaps: Vec::new(),
+            stop: None,
+        }
     }
 
-    pub(crate) fn hint(kind: &'static str, fact: String) -> Diagnosis {
+    pub(crate) fn hint(kind: CauseKind, fact: String) -> Diagnosis {
         Diagnosis { hint: true, ..Diagnosis::new(kind, fact) }
     }
 
@@ -135,7 +147,7 @@ impl Diagnosis {
 
     /// Whether the evidence is the story of a wrong value, which ends with the wrong answer.
     pub(crate) fn is_story(&self) -> bool {
-        matches!(self.kind, "incorrect" | "not_linearizable") && self.time_ns().is_some()
+        matches!(self.kind, CauseKind::Incorrect | CauseKind::NotLinearizable) && self.time_ns().is_some()
     }
 
     /// Returns the time at which the problem was seen: that of the earliest evidence, or the end of a story.

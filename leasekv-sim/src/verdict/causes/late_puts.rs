@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::cause::{RuleInput, join_with_and, milliseconds, seconds};
 use super::diagnosis::{Diagnosis, Finding};
+use super::kind::CauseKind;
 use crate::verdict::costs::last_seen;
 use crate::verdict::draw::Draw;
 use crate::world::client::{PlannedRequest, planned_requests};
@@ -40,7 +41,7 @@ pub(in crate::verdict) fn blame_late_puts(
 ) {
     let late = late_puts(planned_requests(input.config, seed), requests);
     if !late.is_empty() {
-        causes.retain(|cause| cause.kind != "rule");
+        causes.retain(|cause| cause.kind != CauseKind::Rule);
         causes.iter_mut().for_each(|cause| cause.hint = true);
         causes.insert(0, cause(input, &late, Draw::of(input.config, seed, input.counters).allowed));
     }
@@ -99,7 +100,7 @@ fn cause(input: &RuleInput<'_>, late: &[LatePut], allowed: u64) -> Diagnosis {
         let text = format!("{client}'s first put #{} {fate}, but its get #{get} was due after {after}", put.request);
         Finding::at(made, None, Some(put.request), text)
     });
-    Diagnosis::new("late_puts", text).with_evidence(evidence, late.len() as u64)
+    Diagnosis::new(CauseKind::LatePuts, text).with_evidence(evidence, late.len() as u64)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `cause` | the data that rules evaluate; no rules |
-//! | `diagnosis`, `guess` | the data that they give; no rules |
+//! | `diagnosis`, `kind`, `guess` | the data that they give; no rules |
 //! | `text` | that data as text and as JSON; no rules |
 //! | `starting` | rules about crashes, hellos and restarts |
 //! | `hanging` | the rule about a replica that hangs |
@@ -34,6 +34,7 @@ mod entries;
 mod fields;
 mod guess;
 mod hanging;
+mod kind;
 mod late_puts;
 mod reading;
 mod replication;
@@ -56,6 +57,7 @@ pub(crate) use cause::{join_with_and, plural, seconds};
 pub(crate) use diagnosis::{Diagnosis, Excerpt, Finding, Mark, State};
 pub(super) use fields::refuses;
 pub(crate) use guess::{Claim, Guess};
+pub(crate) use kind::CauseKind;
 pub(super) use late_puts::blame_late_puts;
 pub use text::{Cause, Evidence};
 pub(super) use traffic::by_count;
@@ -86,7 +88,7 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
     let knows_answers = !standstill::has_malformed(input);
     let unanswered = silence::unanswered(input, reading).filter(|_| knows_answers && explained.is_none());
     // Of two causes of the kind `unanswered`, keep the one that names a replica.
-    let unexplained = unexplained.filter(|it| it.kind != "unanswered" || unanswered.is_none());
+    let unexplained = unexplained.filter(|it| it.kind != CauseKind::Unanswered || unanswered.is_none());
     // A replica that is deaf, or redirects to itself, is all there is to say about the requests that wait for it.
     let loud = traffic::excessive_output(input);
     let deaf = silence::deaf(input, reading).filter(|_| knows_answers && loud.as_ref().is_none_or(|it| it.hint));
@@ -105,8 +107,9 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
     let fails = standstill::repeated_fails(input, reading);
     let refusing_since = fails.as_ref().filter(|_| reading.is_some_and(standstill::has_refusing_leader));
     let refusing_since = refusing_since.and_then(Diagnosis::time_ns);
-    let is_crowded_out =
-        |it: &Diagnosis| it.kind == "unanswered" && refusing_since.is_some_and(|since| it.time_ns() >= Some(since));
+    let is_crowded_out = |it: &Diagnosis| {
+        it.kind == CauseKind::Unanswered && refusing_since.is_some_and(|since| it.time_ns() >= Some(since))
+    };
     let [explained, unexplained, unanswered] =
         [explained, unexplained, unanswered].map(|it| it.filter(|it| is_open && !is_crowded_out(it)));
     // Gets that the leader ignores fail the run by themselves, so they come before its `fail`s.
@@ -154,9 +157,9 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
     found.retain(|cause| !hanging::explains(input, cause));
     // A replica that did not start properly explains all other problems. So drop the causes that are only guesses,
     // and the advice on elections.
-    const STARTUP_FAILURES: [&str; 3] = ["crash_at_start", "no_hello", "late_hello"];
+    const STARTUP_FAILURES: [CauseKind; 3] = [CauseKind::CrashAtStart, CauseKind::NoHello, CauseKind::LateHello];
     if found.iter().any(|cause| STARTUP_FAILURES.contains(&cause.kind)) {
-        found.retain(|cause| !cause.hint && cause.kind != "no_leader");
+        found.retain(|cause| !cause.hint && cause.kind != CauseKind::NoLeader);
     }
     // Definite causes come before those that are only likely.
     found.sort_by_key(|cause| cause.hint);
@@ -166,9 +169,10 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
         let errors = input.verdict.errors.iter();
         let mut said = errors.filter(|text| !text.ends_with(':')).map(|it| it.trim());
         let said = said.next().unwrap_or("the run was not correct");
-        found.push(Diagnosis::new("rule", said.to_owned()));
+        found.push(Diagnosis::new(CauseKind::Rule, said.to_owned()));
         // These hints are known not to explain the failure, so none of them may become its probable cause.
-        const UNRELATED: [&str; 4] = ["election_rule", "not_replicated", "early_answer", "ignores_sigterm"];
+        const UNRELATED: [CauseKind; 4] =
+            [CauseKind::ElectionRule, CauseKind::NotReplicated, CauseKind::EarlyAnswer, CauseKind::IgnoresSigterm];
         found.sort_by_key(|cause| UNRELATED.contains(&cause.kind));
     }
     found
@@ -176,9 +180,11 @@ pub(super) fn diagnose(input: &RuleInput<'_>, first_incorrect: Option<Duration>)
 
 /// Moves crashes and hangs behind a wrong answer that came before them.
 fn put_earliest_first(found: &mut [Diagnosis], first_incorrect: Option<Duration>) {
-    let Some(wrong) = found.iter().position(|it| it.kind == "incorrect" || it.is_story()) else { return };
+    let Some(wrong) = found.iter().position(|it| it.kind == CauseKind::Incorrect || it.is_story()) else { return };
     let time = found[wrong].seen_ns().or(first_incorrect.map(nanoseconds));
-    found[..=wrong].sort_by_key(|it| matches!(it.kind, "crash" | "hang") && time.is_some() && it.time_ns() > time);
+    found[..=wrong].sort_by_key(|it| {
+        matches!(it.kind, CauseKind::Crash | CauseKind::Hang) && time.is_some() && it.time_ns() > time
+    });
 }
 
 /// Returns a hint for each kind of mistake that the messages suggest, whether or not the run failed because of it.
@@ -200,12 +206,14 @@ fn other_mistakes(input: &RuleInput<'_>, reading: &Reading<'_>, has_no_role: boo
     texts.extend(elections::needless(input, reading, Duration::ZERO).filter(|_| !has_no_role));
     let mut hints: Vec<Diagnosis> = texts
         .into_iter()
-        .map(|text| Diagnosis::hint("election_rule", String::new()).with_guess(reading.guess(text)))
+        .map(|text| Diagnosis::hint(CauseKind::ElectionRule, String::new()).with_guess(reading.guess(text)))
         .collect();
     let put = reading.requests.iter().find(|it| it.value.is_some() && it.ok.is_some());
     let trail = put.filter(|_| input.config.replicas > 1).map(|put| trail::Trail::new(reading, put, Duration::MAX));
     let unstored = trail.and_then(|it| replication::not_stored(input, &it));
-    hints.extend(unstored.map(|text| Diagnosis::hint("not_replicated", String::new()).with_guess(reading.guess(text))));
+    hints.extend(
+        unstored.map(|text| Diagnosis::hint(CauseKind::NotReplicated, String::new()).with_guess(reading.guess(text))),
+    );
     hints
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::cause::{RuleInput, format_replicas, plural, seconds};
 use super::diagnosis::{Diagnosis, Finding};
 use super::guess::{Claim, Guess};
+use super::kind::CauseKind;
 use super::reading::{Message, REPLY_TIME, Reading, Role, in_term};
 use super::standstill::{BEFORE_KILL, NEAR, keeps_failing};
 use super::{elections, replication};
@@ -36,7 +37,7 @@ pub(super) fn misdirected(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let guess = Guess::new("it was meant for a client", "the `dst` of an answer must be the `src` of the request");
     let evidence = format!("{} sends a `{}` to itself", first.by, first.kind);
     let evidence = Finding::at(first.time, Some(first.by), None, evidence);
-    Some(Diagnosis::new("misdirected_answer", text).with_guess(guess).with_evidence([evidence].into_iter(), 1))
+    Some(Diagnosis::new(CauseKind::MisdirectedAnswer, text).with_guess(guess).with_evidence([evidence].into_iter(), 1))
 }
 
 /// The requests that reached `replica` well before its end, and that it never answered.
@@ -77,7 +78,8 @@ pub(super) fn deaf(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Opti
         last.kind,
         seconds(last.time),
     );
-    let cause = Diagnosis::new("unanswered", text).with_guess(guess).with_evidence(evidence(id, &waiting), count);
+    let cause =
+        Diagnosis::new(CauseKind::Unanswered, text).with_guess(guess).with_evidence(evidence(id, &waiting), count);
     let explains = input.has_too_many_unanswered() || begins_standstill;
     Some(Diagnosis { hint: !explains, ..cause })
 }
@@ -189,7 +191,11 @@ pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
         )
     };
     let why = reading.filter(|_| worst.answers > 0).and_then(|it| Some(it.guess(explain(input, it, id, waiting)?)));
-    Some(Diagnosis::new("unanswered", text).with_guess(why.or(advice)).with_evidence(evidence(id, waiting), count))
+    Some(
+        Diagnosis::new(CauseKind::Unanswered, text)
+            .with_guess(why.or(advice))
+            .with_evidence(evidence(id, waiting), count),
+    )
 }
 
 /// Reports a replica that leaves enough gets unanswered to fail the run, although it acknowledges later puts. If no get
@@ -209,7 +215,7 @@ pub(super) fn unanswered_gets(input: &RuleInput<'_>, reading: &Reading<'_>) -> O
     (input.evidence.unanswered_get as f64 > allowed && serves(Op::Put) && !answers_gets).then(|| {
         let (count, first) = (gets.len() as u64, seconds(gets[0].time));
         let text = format!("replica {id} left {} unanswered, the first at {first}", plural(count, "get"));
-        Diagnosis::new("unanswered", text).with_evidence(evidence(id, &gets), count)
+        Diagnosis::new(CauseKind::Unanswered, text).with_evidence(evidence(id, &gets), count)
     })
 }
 

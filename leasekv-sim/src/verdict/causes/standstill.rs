@@ -7,6 +7,7 @@ use super::breaches;
 use super::cause::{RuleInput, plural, seconds};
 use super::diagnosis::{Diagnosis, Finding};
 use super::guess::{Claim, Guess};
+use super::kind::CauseKind;
 use super::reading::Reading;
 use super::{elections, replication};
 use crate::protocol::message::Op;
@@ -50,7 +51,7 @@ pub(super) fn standstill(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
     let mut evidence =
         vec![Finding::at(first_time, None, Some(first), format!("put #{first} is made, and never acknowledged"))];
     let mut cause = if !input.evidence.any_put_acknowledged {
-        Diagnosis::new("no_answers", never_acknowledged(input, first_time)?)
+        Diagnosis::new(CauseKind::NoAnswers, never_acknowledged(input, first_time)?)
     } else if let Some((time, id)) = kill {
         let led = input.observed.unended_outages.contains(&(time, id)) && was_last_to_serve(input, id);
         let killed = format!("{} {id}", if led { "the leader" } else { "replica" });
@@ -61,10 +62,10 @@ pub(super) fn standstill(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
             seconds(time),
             seconds(input.duration.saturating_sub(time)),
         );
-        Diagnosis::new("no_recovery", text)
+        Diagnosis::new(CauseKind::NoRecovery, text)
     } else if waiting.len() >= MIN_WAITING && input.failed() {
         let text = format!("no put was acknowledged since {}, though clients made {puts} more", seconds(last_put?));
-        Diagnosis::new("unanswered", text)
+        Diagnosis::new(CauseKind::Unanswered, text)
     } else {
         return None;
     };
@@ -104,7 +105,7 @@ pub(super) fn no_leader(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) ->
         }
     };
     let text = format!("no leader is named when the run ends at {}", seconds(input.duration));
-    Some(Diagnosis::new("no_leader", text).with_guess(reading.guess(why)))
+    Some(Diagnosis::new(CauseKind::NoLeader, text).with_guess(reading.guess(why)))
 }
 
 /// The kill with which the standstill began, if it began with one. `first` is the time of the first waiting put.
@@ -291,6 +292,6 @@ pub(super) fn repeated_fails(input: &RuleInput<'_>, reading: Option<&Reading<'_>
         let text = format!("{by} answers {} #{} with `fail`, the first of {}", it.op.name(), it.number, it.fails);
         Some(Finding::at(time, Some(by), Some(it.number), text))
     });
-    let cause = Diagnosis::new("repeated_fails", text).with_evidence(evidence, refused.len() as u64);
+    let cause = Diagnosis::new(CauseKind::RepeatedFails, text).with_evidence(evidence, refused.len() as u64);
     Some(Diagnosis { hint: !input.failed(), ..cause })
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::cause::{RuleInput, format_replicas, plural, seconds};
 use super::diagnosis::{Diagnosis, Finding};
 use super::guess::Guess;
+use super::kind::CauseKind;
 use crate::protocol::stderr;
 use crate::record::observed::{Death, ObservedReplica};
 use leasekv::id::Id;
@@ -30,7 +31,7 @@ pub(super) fn crash_at_start(input: &RuleInput<'_>) -> Option<Diagnosis> {
         death.reason,
         last_words(death),
     );
-    Some(crash_cause("crash_at_start", text, &crashed))
+    Some(crash_cause(CauseKind::CrashAtStart, text, &crashed))
 }
 
 /// Finds replicas that died after sending `hello`. This includes replicas that the simulator killed for sending a
@@ -54,7 +55,7 @@ pub(super) fn crash(input: &RuleInput<'_>) -> Option<Diagnosis> {
             format!("replica {} crashed at {at}{others} ({}){}", first.id, death.reason, last_words(death))
         }
     };
-    Some(crash_cause("crash", text, &crashed))
+    Some(crash_cause(CauseKind::Crash, text, &crashed))
 }
 
 /// Finds replicas that are alive but never send `hello`. Without a `hello`, the simulator delivers nothing to them.
@@ -86,7 +87,7 @@ pub(super) fn no_hello(input: &RuleInput<'_>) -> Option<Diagnosis> {
         let text = format!("{by} sent {} a message, which was not delivered", replica.id);
         Some(Finding::at(time, Some(replica.id), None, text))
     });
-    Some(Diagnosis::new("no_hello", text).with_evidence(evidence, 0))
+    Some(Diagnosis::new(CauseKind::NoHello, text).with_evidence(evidence, 0))
 }
 
 /// Finds replicas that send no `hello` after a restart. If the run passed anyway, the diagnosis is only a hint.
@@ -108,7 +109,7 @@ pub(super) fn no_second_hello(input: &RuleInput<'_>) -> Option<Diagnosis> {
         let text = format!("{} is restarted, and sends no hello", replica.id);
         Finding::at(replica.started, Some(replica.id), None, text)
     });
-    let cause = Diagnosis::new("no_second_hello", text).with_evidence(evidence, silent.len() as u64);
+    let cause = Diagnosis::new(CauseKind::NoSecondHello, text).with_evidence(evidence, silent.len() as u64);
     Some(Diagnosis { hint: !input.failed(), ..cause })
 }
 
@@ -127,7 +128,7 @@ pub(super) fn ignores_sigterm(input: &RuleInput<'_>) -> Option<Diagnosis> {
         let text = format!("{id} is killed, because it does not exit");
         Finding::at(*time, Some(*id), None, text)
     });
-    Some(Diagnosis::hint("ignores_sigterm", text).with_evidence(evidence, stubborn.len() as u64))
+    Some(Diagnosis::hint(CauseKind::IgnoresSigterm, text).with_evidence(evidence, stubborn.len() as u64))
 }
 
 /// Whether a replica has been restarted.
@@ -182,7 +183,7 @@ pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Diagnosis> {
         Finding::at(*early, Some(replica.id), None, text)
     });
     let count = late.len() as u64;
-    Some(Diagnosis::new("late_hello", text).with_guess(guess).with_evidence(evidence, count))
+    Some(Diagnosis::new(CauseKind::LateHello, text).with_guess(guess).with_evidence(evidence, count))
 }
 
 /// Returns the replicas that died unexpectedly and pass the filter `which`, earliest death first.
@@ -215,7 +216,7 @@ fn last_words(death: &Death) -> String {
 }
 
 /// Builds the diagnosis for crashed replicas. It lists each crash, and quotes the first crashed replica's last output.
-fn crash_cause(kind: &'static str, text: String, crashed: &[(&ObservedReplica, &Death)]) -> Diagnosis {
+fn crash_cause(kind: CauseKind, text: String, crashed: &[(&ObservedReplica, &Death)]) -> Diagnosis {
     let evidence = crashed.iter().map(|(replica, death)| {
         let said = match stderr::split(&death.stderr_tail).0.len() {
             0 => "nothing on stderr".to_owned(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::kind::CauseKind;
 use super::{Claim, Diagnosis, RuleInput};
 use crate::config::tests::config;
 use crate::protocol::message::{Mid, Op};
@@ -66,7 +67,7 @@ fn diagnose(change: impl Fn(&mut Scene)) -> Vec<Diagnosis> {
 
 /// Returns the `kind` of each diagnosed cause, with `?` appended if the diagnosis is uncertain.
 fn kinds(causes: &[Diagnosis]) -> Vec<String> {
-    let name = |cause: &Diagnosis| format!("{}{}", cause.kind, if cause.hint { "?" } else { "" });
+    let name = |cause: &Diagnosis| format!("{}{}", cause.kind.name(), if cause.hint { "?" } else { "" });
     causes.iter().map(name).collect()
 }
 
@@ -128,7 +129,7 @@ fn a_crash_is_named_by_the_last_line_and_quoted_in_whole() {
         scene.evidence.deaths = vec!["replica 0001 died before its hello: exit status 1".to_owned()];
         scene.evidence.any_put_acknowledged = false;
     });
-    assert_eq!(found[0].kind, "crash_at_start");
+    assert_eq!(found[0].kind, CauseKind::CrashAtStart);
     assert_eq!(
         found[0].text(),
         "replica 0001 and 1 more crashed at startup, before sending a hello (exit status 1): KeyError: 'x'"
@@ -271,7 +272,7 @@ fn redirects_to_the_dead_and_in_circles_are_told_apart() {
         })
     };
     let circle = round(vec![(Id(1), Id(2)), (Id(2), Id(1)), (Id(1), Id(2))]);
-    assert_eq!(circle[0].kind, "redirects_in_a_circle");
+    assert_eq!(circle[0].kind, CauseKind::RedirectsInACircle);
     assert!(circle[0].text().ends_with("in the end 0001 → 0002 → 0001 → 0002"), "{circle:?}");
     assert!(round(vec![(Id(1), Id(1)); 3])[0].text().ends_with("by 0001 to itself"));
     let nobody = round(vec![(Id(1), Id::UNKNOWN); 3]);
@@ -292,7 +293,7 @@ fn a_cluster_that_does_not_recover_is_named_with_the_kill() {
             fate: Fate::UnderWay,
         }];
     });
-    assert_eq!(found[0].kind, "no_recovery");
+    assert_eq!(found[0].kind, CauseKind::NoRecovery);
     assert!(found[0].text().contains("the leader 0002 at 10.000 s no put was acknowledged any more, for 20.000 s"));
 }
 
@@ -319,7 +320,7 @@ fn a_storm_says_what_it_is_made_of() {
     assert_eq!(kinds(&storm(900)), [""; 0]);
     assert_eq!(kinds(&storm(9_000)), ["message_storm?"]);
     let ended = storm(20_000);
-    assert_eq!(ended[0].kind, "message_storm");
+    assert_eq!(ended[0].kind, CauseKind::MessageStorm);
     assert!(ended[0].text().ends_with("90 % `echo\u{FFFD}` by all and 10 % `beat` mostly by 0001"), "{ended:?}");
 }
 

@@ -96,7 +96,7 @@ impl Diagnosis {
     pub(crate) fn to_cause(&self) -> Cause {
         let Diagnosis { kind, hint, left_out, .. } = *self;
         let evidence = self.all_evidence().map(|it| it.0).collect();
-        Cause { kind, text: self.text(), hint, evidence, left_out, quote: self.quote.clone() }
+        Cause { kind: kind.name(), text: self.text(), hint, evidence, left_out, quote: self.quote.clone() }
     }
 }
 
@@ -145,7 +145,7 @@ fn evidence_json((evidence, mut keys): (Evidence, Value)) -> Value {
 
 impl Serialize for Diagnosis {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut keys = json!({"kind": self.kind, "text": self.text(), "fact": self.fact, "guesses": self.guesses,
+        let mut keys = json!({"kind": self.kind.name(), "text": self.text(), "fact": self.fact, "guesses": self.guesses,
             "hint": self.hint, "evidence": self.all_evidence().map(evidence_json).collect::<Value>(), "left_out": self.left_out});
         if !self.quote.is_empty() {
             keys["quote"] = json!(self.quote);
@@ -169,12 +169,12 @@ impl Serialize for Evidence {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::causes::Guess;
+    use crate::verdict::causes::{CauseKind, Guess};
 
     fn guessing() -> Diagnosis {
         let seen = || Finding::without_time("it was seen".to_owned());
-        let cause =
-            Diagnosis::new("rule", "it failed".to_owned()).with_evidence([seen(), seen().guessed()].into_iter(), 0);
+        let cause = Diagnosis::new(CauseKind::Rule, "it failed".to_owned())
+            .with_evidence([seen(), seen().guessed()].into_iter(), 0);
         cause.with_guess(Guess::new("it votes", "count: all. Of them")).with_guess(Guess::new("it leads", "send"))
     }
 
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn a_replicas_words_cannot_move_the_border() {
         let words = "x. Guess, assuming that y: z";
-        let mut cause = Diagnosis::new("crash", words.to_owned()).with_guess(Guess::new(words, words));
+        let mut cause = Diagnosis::new(CauseKind::Crash, words.to_owned()).with_guess(Guess::new(words, words));
         cause.add_fact(words);
         assert_eq!(cause.to_cause().to_diagnosis(), cause);
         assert_eq!((cause.fact, &cause.guesses[0].text), (defused(words).repeat(2), &defused(words)));

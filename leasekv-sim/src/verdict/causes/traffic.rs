@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::cause::{RuleInput, join_with_and, milliseconds, plural, seconds};
 use super::diagnosis::{Diagnosis, Finding};
 use super::guess::Guess;
+use super::kind::CauseKind;
 use super::reading::{Reading, Role, senders};
 use super::{elections, replication, standstill};
 use crate::protocol::message::AnswerKind;
@@ -41,7 +42,7 @@ pub(super) fn storm(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Opt
         seconds(input.duration),
         describe_types(input),
     );
-    let mut cause = with_storm_evidence(Diagnosis::new("message_storm", text).with_guess(why), input);
+    let mut cause = with_storm_evidence(Diagnosis::new(CauseKind::MessageStorm, text).with_guess(why), input);
     if let Some((busiest, time)) = cause.evidence.first_mut().zip(reading.and_then(|it| storm_start(input, it))) {
         *busiest = Finding::at(time, None, None, std::mem::take(&mut busiest.text));
     }
@@ -106,7 +107,10 @@ pub(super) fn traffic_spike(input: &RuleInput<'_>) -> Option<Diagnosis> {
          a second were made; {}",
         describe_types(input),
     );
-    Some(with_storm_evidence(Diagnosis::hint("message_storm", text).with_guess(misplaced_answers(input)), input))
+    Some(with_storm_evidence(
+        Diagnosis::hint(CauseKind::MessageStorm, text).with_guess(misplaced_answers(input)),
+        input,
+    ))
 }
 
 /// Returns the run's busiest second, as (seconds since the start, message count).
@@ -185,7 +189,7 @@ pub(super) fn two_leaders(input: &RuleInput<'_>) -> Option<Diagnosis> {
         Finding::at(it.time, Some(it.one), None, text)
     });
     let guess = Guess::new(ONLY_LEADERS, "there are two leaders");
-    Some(Diagnosis::hint("two_leaders", text).with_guess(guess).with_evidence(evidence, two.count))
+    Some(Diagnosis::hint(CauseKind::TwoLeaders, text).with_guess(guess).with_evidence(evidence, two.count))
 }
 
 /// Finds healthy leaders that were replaced because they sent nothing for too long.
@@ -215,7 +219,7 @@ pub(super) fn silent_leader(input: &RuleInput<'_>) -> Option<Diagnosis> {
         Finding::at(it.time, Some(it.to), None, text)
     });
     let guess = Guess::new(ONLY_LEADERS, "leaders send too few heartbeats");
-    Some(Diagnosis::hint("silent_leader", text).with_guess(guess).with_evidence(evidence, silent.len() as u64))
+    Some(Diagnosis::hint(CauseKind::SilentLeader, text).with_guess(guess).with_evidence(evidence, silent.len() as u64))
 }
 
 /// Reports replicas that print so much that it may slow them down. If the run failed and such a replica left requests
@@ -238,7 +242,8 @@ pub(super) fn excessive_output(input: &RuleInput<'_>) -> Option<Diagnosis> {
     let mut unanswered = input.observed.unanswered.iter();
     let explains = input.failed() && unanswered.any(|it| loud.iter().any(|loud| it.to == Some(loud.id)));
     let guess = Guess::new("printing is slow", "that is what it spends its time on");
-    let cause = Diagnosis::new("prints_without_end", text).with_guess(guess).with_evidence(evidence, loud.len() as u64);
+    let cause =
+        Diagnosis::new(CauseKind::PrintsWithoutEnd, text).with_guess(guess).with_evidence(evidence, loud.len() as u64);
     Some(Diagnosis { hint: !explains, ..cause })
 }
 

@@ -7,6 +7,7 @@ use super::cause::{RuleInput, format_replicas, list, seconds};
 use super::diagnosis::{Diagnosis, Finding};
 use super::elections;
 use super::guess::{Claim, Guess};
+use super::kind::CauseKind;
 use super::reading::{Message, REPLY_TIME, Reading, Reign, Role, in_term, senders};
 use super::trail::Trail;
 use crate::record::exchange::Request;
@@ -22,7 +23,7 @@ pub(super) fn wrong_value(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) 
     let wrong = WrongValue { origin: proven_origin(reading, wrong), ..wrong.clone() };
     let (text, guess, story) = describe(input, reading, &wrong);
     let count = story.len() as u64 + input.counters.incorrect.saturating_sub(1);
-    Some(Diagnosis::new("incorrect", text).with_guess(guess).with_evidence(story.into_iter(), count))
+    Some(Diagnosis::new(CauseKind::Incorrect, text).with_guess(guess).with_evidence(story.into_iter(), count))
 }
 
 /// Finds the put whose value a get saw too early, and whether a refused attempt at it took effect. The clients cannot
@@ -64,7 +65,7 @@ pub(super) fn not_linearizable(input: &RuleInput<'_>, reading: Option<&Reading<'
         None => (format!("{said}; {} had restarted", format_replicas(&restarted)), Some(lost_in_restart()), Vec::new()),
     };
     let text = format!("what the clients saw is not linearizable: {said}");
-    Some(Diagnosis::new("not_linearizable", text).with_guess(guess).with_evidence(story.into_iter(), 0))
+    Some(Diagnosis::new(CauseKind::NotLinearizable, text).with_guess(guess).with_evidence(story.into_iter(), 0))
 }
 
 fn lost_in_restart() -> Guess {

@@ -32,7 +32,7 @@ mod wrong_get;
 
 use std::time::Duration;
 
-use super::causes::{Claim, Diagnosis};
+use super::causes::{CauseKind, Claim, Diagnosis};
 use super::report::Report;
 use crate::record::sight::Sight;
 use checks::{Broken, Difference, Rule};
@@ -63,7 +63,7 @@ pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &
         let is_main = position == 0 && report.main_cause().is_some();
         let mut notes = Notes::default();
         observe(&view, &watched, cause, is_main, &mut notes);
-        if matches!(cause.kind, "crash" | "crash_at_start")
+        if matches!(cause.kind, CauseKind::Crash | CauseKind::CrashAtStart)
             && let Some(more) = places::ending(&view, cause)
         {
             cause.add_fact(&printable(&more));
@@ -92,7 +92,7 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
         places::cut(view, notes);
     }
     match cause.kind {
-        "crash" | "crash_at_start" | "hang" => {
+        CauseKind::Crash | CauseKind::CrashAtStart | CauseKind::Hang => {
             places::last_step(view, cause, notes);
             // A log that differs concerns the crash if the last statement uses it.
             let (id, log) = (places::subject(view, cause)?.0, watched.puts.log?);
@@ -103,12 +103,16 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
             notes.broke(view, difference.map(|it| it.broken.clone()));
             return Some(());
         }
-        "no_hello" | "no_second_hello" | "late_hello" => return places::start(view, cause, notes),
-        "misdirected_answer" => return places::misdirected(view, notes),
-        "incorrect" | "not_linearizable" if cause.is_story() => return wrong_get::explain(view, watched, cause, notes),
-        "incorrect" => return places::incorrect(view, cause, notes),
-        "not_linearizable" => return places::swallowed(view, since, notes),
-        "early_answer" => {
+        CauseKind::NoHello | CauseKind::NoSecondHello | CauseKind::LateHello => {
+            return places::start(view, cause, notes);
+        }
+        CauseKind::MisdirectedAnswer => return places::misdirected(view, notes),
+        CauseKind::Incorrect | CauseKind::NotLinearizable if cause.is_story() => {
+            return wrong_get::explain(view, watched, cause, notes);
+        }
+        CauseKind::Incorrect => return places::incorrect(view, cause, notes),
+        CauseKind::NotLinearizable => return places::swallowed(view, since, notes),
+        CauseKind::EarlyAnswer => {
             let put = view.requests().get(cause.evidence.first()?.request? as usize)?;
             let (id, sent) = view.ok_of(put)?;
             match checks::commit(view, &watched.puts, put) {
@@ -117,9 +121,11 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
             }
             return Some(());
         }
-        "message_storm" => places::storm(view, notes),
-        "redirects_in_a_circle" | "redirects_to_the_dead" => _ = places::refusals(view, cause, "redirect", notes),
-        "repeated_fails" => _ = places::refusals(view, cause, "fail", notes),
+        CauseKind::MessageStorm => places::storm(view, notes),
+        CauseKind::RedirectsInACircle | CauseKind::RedirectsToTheDead => {
+            _ = places::refusals(view, cause, "redirect", notes)
+        }
+        CauseKind::RepeatedFails => _ = places::refusals(view, cause, "fail", notes),
         _ => {}
     }
     if is_main {
@@ -134,8 +140,8 @@ fn stop(view: &View<'_>, cause: &Diagnosis, point: Option<Point>) -> Option<(Id,
     let has_traceback = |id: Id| view.replica(id).exceptions.iter().any(|it| it.is_last && !it.is_caught);
     match cause.kind {
         // A replica that has never waited cannot be stopped.
-        "crash_at_start" => return None,
-        "crash" if subject.is_some_and(|it| has_traceback(it.0)) => return subject,
+        CauseKind::CrashAtStart => return None,
+        CauseKind::Crash if subject.is_some_and(|it| has_traceback(it.0)) => return subject,
         _ => {}
     }
     let first_read = || view.ids().find_map(|id| Some(view.after_read(id, view.replica(id).reads.first()?)));
@@ -155,7 +161,7 @@ fn hints(view: &View<'_>, watched: &Watched<'_>, told: &[Rule]) -> Vec<Diagnosis
     let hint = |it: Broken| {
         let text =
             format!("a rule of Raft is broken, which may not concern this failure{}", super::stored::seen(&it.text));
-        Diagnosis::hint("raft_rule", printable(&text))
+        Diagnosis::hint(CauseKind::RaftRule, printable(&text))
     };
     found.map(hint).collect()
 }

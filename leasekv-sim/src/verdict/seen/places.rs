@@ -10,7 +10,7 @@ use super::view::{Header, STEP, View};
 use super::{Notes, excerpts};
 use crate::protocol::stderr;
 use crate::record::sight::{Exception, Sent, StackNumber, Value};
-use crate::verdict::causes::{Diagnosis, Excerpt, plural, seconds};
+use crate::verdict::causes::{CauseKind, Diagnosis, Excerpt, plural, seconds};
 use crate::verdict::stored;
 use leasekv::id::Id;
 use leasekv::text::excerpt;
@@ -80,7 +80,7 @@ pub(super) fn incorrect(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -
 /// Tells where the messages of a failed start came from, or where a replica waits instead of sending its hello.
 pub(super) fn start(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
     let replicas = view.report.observed.replicas.iter().filter(|it| view.is_replica(it.id));
-    if cause.kind == "late_hello" {
+    if cause.kind == CauseKind::LateHello {
         let (time, by) =
             replicas.filter_map(|it| it.contacted_before_hello).min().filter(|it| view.is_replica(it.1))?;
         let it = view.replica(by).sends.iter().find(|it| it.handled == Some(time))?;
@@ -160,7 +160,7 @@ pub(super) fn storm(view: &View<'_>, notes: &mut Notes) {
 fn refusal<'a>(view: &View<'a>, cause: &Diagnosis, answer: &str) -> Option<(Id, &'a Sent)> {
     let blamed = subject(view, cause);
     let answers = all_sends(view).filter(|(id, it)| view.is_answer(it, answer) && blamed.is_none_or(|it| it.0 == *id));
-    if cause.kind != "redirects_in_a_circle" {
+    if cause.kind != CauseKind::RedirectsInACircle {
         return answers.into_iter().find(|(_, it)| it.handled == blamed.map(|it| it.1));
     }
     let most = view.report.observed.most_redirected.as_ref()?;
@@ -228,9 +228,9 @@ pub(super) fn last_step(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -
         malformed(view, id, it, "that datagram", None, notes);
         return Some(());
     }
-    let raised = replica.exceptions.iter().rfind(|it| it.is_last).filter(|_| cause.kind != "hang");
+    let raised = replica.exceptions.iter().rfind(|it| it.is_last).filter(|_| cause.kind != CauseKind::Hang);
     let ended = raised.map(|it| (it.time, it.stack)).or(replica.exit);
-    let last = if cause.kind == "hang" { replica.hang.map(|it| (time, it)) } else { ended };
+    let last = if cause.kind == CauseKind::Hang { replica.hang.map(|it| (time, it)) } else { ended };
     let point = view.after(id, last.map_or(time, |it| it.0));
     if let Some((stack, place)) = last.and_then(|(_, stack)| Some((stack, view.code.places(stack).first()?))) {
         let statement = view.code.quote(place).map_or_else(|| "was".to_owned(), |it| format!("ran {it}"));

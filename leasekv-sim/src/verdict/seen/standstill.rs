@@ -15,7 +15,7 @@ use crate::record::journal::Fate;
 use crate::record::observed::Unanswered;
 use crate::record::sight::{Edit, Place, Read, Sent};
 use crate::record::syntax::{Kind, Role, Statement};
-use crate::verdict::causes::{Claim, Diagnosis, seconds};
+use crate::verdict::causes::{CauseKind, Claim, Diagnosis, seconds};
 use leasekv::id::Id;
 
 /// What happened this long before a failure may explain it.
@@ -30,10 +30,10 @@ const MAX_CALLS: usize = 3;
 pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, notes: &mut Notes) {
     let roles = &watched.roles;
     let since = cause.time_ns().map_or(Duration::ZERO, Duration::from_nanos);
-    let suspect = places::subject(view, cause).map(|it| it.0).filter(|_| cause.kind == "unanswered");
+    let suspect = places::subject(view, cause).map(|it| it.0).filter(|_| cause.kind == CauseKind::Unanswered);
     places::swallowed(view, since.saturating_sub(NEAR), notes);
     let is_silent = silence::explain(view, roles, suspect, notes).is_some();
-    let wants_trip = !(is_silent && suspect.is_some()) && cause.kind != "message_storm";
+    let wants_trip = !(is_silent && suspect.is_some()) && cause.kind != CauseKind::MessageStorm;
     let Some(until) = view.watched_until.filter(|it| *it > since) else {
         if wants_trip {
             round_trip(view, None, &[], (since, view.known_until), notes);

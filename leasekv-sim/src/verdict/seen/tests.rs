@@ -12,7 +12,7 @@ use crate::record::sight::{
     Change, Edit, Exception, Expression, Place, Probe, Read, Replica, Scope, Sent, Source, Span, Value, Variable,
 };
 use crate::record::syntax::{Kind, Part, Role, Statement};
-use crate::verdict::causes::{Finding, Guess};
+use crate::verdict::causes::{CauseKind, Finding, Guess};
 use crate::world::simulation::Simulation;
 
 const SOURCE: &str = "def run(self):
@@ -161,7 +161,7 @@ impl Scene {
     }
 }
 
-fn cause(kind: &'static str) -> Diagnosis {
+fn cause(kind: CauseKind) -> Diagnosis {
     Diagnosis::new(kind, "it failed".to_owned())
 }
 
@@ -215,7 +215,7 @@ fn a_branch_that_never_ran_is_shown_with_the_last_test_of_its_condition() {
     leads.parts.push(Part { role: Role::Word, name: "leader".to_owned(), span: leads.span() });
     scene.test(8_000, "candidate");
     scene.test(9_000, "follower");
-    let cause = scene.explain(cause("no_answers"), 0, 2_000).remove(0);
+    let cause = scene.explain(cause(CauseKind::NoAnswers), 0, 2_000).remove(0);
     let excerpt = cause.seen[cause.main_excerpt().unwrap()].excerpt.as_ref().unwrap();
     let marks: Vec<_> = excerpt.marks.iter().map(|it| (it.span.line, it.label())).collect();
     assert_eq!(marks, [(2, "false: self.role = follower".to_owned()), (3, "never ran".to_owned())]);
@@ -237,7 +237,7 @@ fn the_debugger_stops_at_a_crash_and_else_at_the_read_before_an_exit() {
             sent_unreadable: false,
             stderr_tail: Vec::new(),
         });
-        assert_eq!(scene.explain(cause("crash"), 1, 3_001)[0].stop, Some((Id(1), ms(time))));
+        assert_eq!(scene.explain(cause(CauseKind::Crash), 1, 3_001)[0].stop, Some((Id(1), ms(time))));
     }
 }
 
@@ -246,7 +246,7 @@ fn the_redirect_of_the_evidence_is_the_one_that_is_shown() {
     let mut scene = Scene::new();
     scene.send(1, 4_000, "redirect", r#""leader": "0002""#);
     scene.send(0, 5_000, "redirect", r#""leader": "0001""#);
-    let first = &scene.explain(cause("redirects_to_the_dead"), 1, 4_000)[0].seen[0];
+    let first = &scene.explain(cause(CauseKind::RedirectsToTheDead), 1, 4_000)[0].seen[0];
     assert_eq!((first.replica, first.time_ns), (Some(Id(1)), Some(4_000_000_000)));
 }
 
@@ -292,7 +292,7 @@ fn a_guess_is_dropped_by_what_it_claims_and_not_by_its_words() {
         (0..3).for_each(|id| scene.set(id, 1, "self.role", text("follower")));
         scene.set(0, 500, "self.role", text("leader"));
         let guess = Guess { claims: vec![Claim::Led(Id(leader))], ..Guess::new("it works", "any words") };
-        scene.explain(cause("incorrect").with_guess(guess), 0, 2_000)[0].guesses.len()
+        scene.explain(cause(CauseKind::Incorrect).with_guess(guess), 0, 2_000)[0].guesses.len()
     };
     assert_eq!((kept(0), kept(1)), (1, 0));
 }
