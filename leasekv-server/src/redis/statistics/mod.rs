@@ -18,6 +18,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use super::database::split_prefix;
+use super::errors::Error;
 use super::op::Op;
 use super::request_limits::Stopwatch;
 use super::specs::SPECS;
@@ -120,6 +121,8 @@ pub struct Statistics {
     pub(crate) expired_fields: Counter,
     /// All error replies, including those beyond `MAX_ERROR_CODES`.
     pub errors: Counter,
+    /// The writes that were refused for `--max-memory`, since this count was last taken.
+    pub(crate) refused_for_memory: Counter,
     errors_by_code: Mutex<BTreeMap<String, u64>>,
     /// The longest durations since they were last taken, in nanoseconds: of commands that Redis calls fast, and of others.
     longest_ns: [Counter; 2],
@@ -136,6 +139,7 @@ impl Default for Statistics {
             misses: Counter::default(),
             expired_fields: Counter::default(),
             errors: Counter::default(),
+            refused_for_memory: Counter::default(),
             errors_by_code: Mutex::default(),
             longest_ns: Default::default(),
             slow_log: Mutex::default(),
@@ -230,6 +234,7 @@ impl Statistics {
     /// Counts an error reply with this text.
     pub fn note_error(&self, text: &[u8]) {
         self.errors.add(1);
+        self.refused_for_memory.add(text.starts_with(Error::MEMORY_FULL.text()).into());
         let (mut counts, code) = (self.errors_by_code(), code(text));
         if counts.len() < MAX_ERROR_CODES || counts.contains_key(&code) {
             *counts.entry(code).or_default() += 1;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::closing::{cut_off, select};
+use super::full_memory::FullMemory;
 use super::output::Output;
 use super::ports::Ports;
 use super::{clients, members};
@@ -23,11 +24,17 @@ pub(super) struct Housekeeping {
     are_caches_at_risk: bool,
     /// The warning of the last tick, which need not be logged again.
     bootstrap_warning: Option<String>,
+    full_memory: FullMemory,
 }
 
 impl Housekeeping {
     pub(super) fn new(now: Time) -> Housekeeping {
-        Housekeeping { next_tick: now, are_caches_at_risk: false, bootstrap_warning: None }
+        Housekeeping {
+            next_tick: now,
+            are_caches_at_risk: false,
+            bootstrap_warning: None,
+            full_memory: FullMemory::default(),
+        }
     }
 
     /// Runs the checks if a tick is due, and retries `accept` in case it has failed. `polled_at` is when the event loop
@@ -54,6 +61,7 @@ impl Housekeeping {
             warning.iter().for_each(|warning| log::warn!("{warning}"));
             self.bootstrap_warning = warning;
         }
+        self.full_memory.tick(now, shared);
         shared.connections.closings.tick();
         shared.statistics().audit().tick();
         ports.accept_all(shared, &mut output.lingering);

@@ -27,6 +27,7 @@
 //! | `clients` | the rules by which clients are disconnected |
 //! | `standalone` | opens and closes the port for applications |
 //! | `ports` | `Ports` accepts connections |
+//! | `full_memory` | `FullMemory` logs when writes are refused for `--max-memory` |
 //! | `housekeeping` | `Housekeeping` runs the checks of each second |
 //! | `inquiry` | `Inquiry` keeps asking the others in a single server's `--members` |
 //! | `reloading` | `Reloads` reads files again after SIGHUP |
@@ -39,6 +40,7 @@
 mod clients;
 mod closing;
 mod copies;
+mod full_memory;
 mod housekeeping;
 mod input;
 mod inquiry;

@@ -2,7 +2,7 @@
 //! serving all other requests.
 
 use crate::client::{Client, Value};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 fn error(text: &str) -> Value {
     Value::Error(text.to_owned())
@@ -59,6 +59,28 @@ fn writes_that_need_memory_are_refused_beyond_the_limit() {
     assert_eq!(replies, [done.clone(), done, oom]);
     assert_eq!(client.submit(&["FLUSHALL"]), Value::ok());
     assert_eq!(client.submit(&["SET", "a", &value]), Value::ok());
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn the_log_of_a_clients_member_tells_when_writes_are_refused_for_memory_and_when_that_ends() {
+    let cluster = Cluster::with_data(2, &["--max-memory", "1mb", STANDALONE]);
+    for key in ["a", "b"] {
+        cluster.submit_with_retries(&["SETRANGE", key, "1000000", "x"]);
+    }
+    let script = ["EVAL", "redis.call('SETRANGE', 'new', 500000, 'x')", "0"];
+    for position in 0..2 {
+        let mut client = cluster.standalone_client(position);
+        for request in [["SET", "new", "1"], script].repeat(10) {
+            assert!(matches!(client.submit(&request), Value::Error(text) if text.starts_with("OOM")));
+        }
+        cluster.await_log(position, "refusing writes (OOM)");
+    }
+    cluster.submit_with_retries(&["FLUSHALL"]);
+    for position in 0..2 {
+        cluster.await_log(position, "no longer refusing writes for --max-memory: 20 refused");
+        assert_eq!(cluster.log(position).matches("refusing writes").count(), 2);
+    }
 }
 
 /// Writes that need space must succeed while one of three members is short of disk space, and be refused while two are.

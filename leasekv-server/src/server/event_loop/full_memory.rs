@@ -1,0 +1,76 @@
+//! Logs when this member's clients begin to get `OOM` for their writes, and when that is over.
+
+use std::time::Duration;
+
+use log::{info, warn};
+
+use crate::server::session::Shared;
+use leasekv::consensus::Time;
+
+/// Refusals that are closer together than this share one warning.
+const QUIET_PERIOD: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(super) struct FullMemory {
+    /// The refused writes since the warning.
+    refused: u64,
+    last_refusal: Time,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Change {
+    Began,
+    Ended { refused: u64 },
+}
+
+impl FullMemory {
+    pub(super) fn tick(&mut self, now: Time, shared: &Shared) {
+        let used = shared.keyspace().used_memory();
+        // Writes are refused before the keys reach the limit.
+        let is_full = shared.settings.max_memory.is_some_and(|max| used >= max - max / 100);
+        match self.advance(now, shared.statistics().refused_for_memory.take(), is_full) {
+            Some(Change::Began) => warn!(
+                "refusing writes (OOM) that would exceed the leader's --max-memory; the keys take {used} bytes. Delete \
+                 keys, or raise the limit"
+            ),
+            Some(Change::Ended { refused }) => info!(
+                "no longer refusing writes for --max-memory: {refused} refused, none in the last {} s; the keys take \
+                 {used} bytes",
+                QUIET_PERIOD.as_secs()
+            ),
+            None => {}
+        }
+    }
+
+    fn advance(&mut self, now: Time, newly_refused: u64, is_full: bool) -> Option<Change> {
+        let has_warned = self.refused > 0;
+        if newly_refused > 0 {
+            self.refused += newly_refused;
+            self.last_refusal = now;
+            return (!has_warned).then_some(Change::Began);
+        }
+        // While the memory is full, a time without refusals only means that nobody writes.
+        let is_over = has_warned && !is_full && now.since(self.last_refusal) >= QUIET_PERIOD;
+        is_over.then(|| Change::Ended { refused: std::mem::take(&mut self.refused) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_that_come_and_go_get_two_lines() {
+        let mut memory = FullMemory::default();
+        let mut at =
+            |second, refused, is_full| memory.advance(Time::default() + Duration::from_secs(second), refused, is_full);
+        assert_eq!(at(20, 0, false), None);
+        assert_eq!(at(21, 5, true), Some(Change::Began));
+        assert_eq!(at(30, 0, false), None, "some keys have expired");
+        assert_eq!(at(31, 2, true), None);
+        assert_eq!(at(90, 0, true), None, "the clients have given up");
+        assert_eq!(at(91, 0, false), Some(Change::Ended { refused: 7 }));
+        assert_eq!(at(92, 0, false), None);
+        assert_eq!(at(93, 1, false), Some(Change::Began));
+    }
+}
