@@ -83,9 +83,13 @@ impl Password {
         if self.file.is_none() && self.second_file.is_none() {
             return Ok(None);
         }
-        check_readable_again([&self.file, &self.second_file].into_iter().flatten())?;
+        check_readable_again(self.files())?;
         let first = Password::read(self.file.as_deref(), Some(self.text.clone().into()))?;
         Ok(Password::with_second(first, self.second_file.as_deref(), |_| self.second.clone().map(OsString::from))?)
+    }
+
+    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+        self.file.iter().chain(&self.second_file)
     }
 
     pub(crate) fn warnings(&self) -> impl Iterator<Item = &str> {

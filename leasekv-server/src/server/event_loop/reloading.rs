@@ -22,7 +22,7 @@ use crate::server::process::system;
 use crate::server::process::tls::{Tls, Usage};
 use crate::server::session::Shared;
 use crate::server::session::connections::{Connections, Remote};
-use leasekv::text::excerpt;
+use leasekv::text::{excerpt, printable};
 
 /// A reload counts as failed after this time. If it still ends, its files are used.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,21 +57,39 @@ pub(super) enum Contents {
 type Outcome = Result<Option<Contents>, String>;
 
 impl Group {
+    fn files<'a>(&'a self, settings: &'a Settings) -> Vec<&'a PathBuf> {
+        match self {
+            Group::Tls => settings
+                .tls
+                .iter()
+                .flat_map(|it| [&it.certificates, &it.key].into_iter().chain(&it.authorities))
+                .collect(),
+            Group::Passwords => settings.password.iter().flat_map(Password::files).collect(),
+            Group::StandalonePasswords => settings.standalone_password_file.iter().collect(),
+            Group::Users(file) => vec![file],
+        }
+    }
+
+    /// The files that `problem` names, or else all. Only the log gets the problem itself, which may quote a secret.
+    fn files_with(&self, problem: &str, settings: &Settings) -> String {
+        let mut names = Vec::from_iter(self.files(settings).iter().map(|file| printable(&file.to_string_lossy())));
+        // One path may be the beginning of another.
+        let is_named = |name: &String| [':', '"'].iter().any(|end| problem.contains(&format!("{name}{end}")));
+        if names.iter().any(is_named) {
+            names.retain(is_named);
+        }
+        names.join(" or ")
+    }
+
     fn read(self, settings: &Settings) -> Outcome {
+        check_readable_again(self.files(settings))?;
         match (self, &settings.tls, &settings.password, &settings.standalone_password_file) {
-            (Group::Tls, Some(files), ..) => {
-                check_readable_again([&files.certificates, &files.key].into_iter().chain(&files.authorities))?;
-                Ok(Some(Contents::Tls(Tls::read(files)?)))
-            }
+            (Group::Tls, Some(files), ..) => Ok(Some(Contents::Tls(Tls::read(files)?))),
             (Group::Passwords, _, Some(password), _) => Ok(password.read_again()?.map(Contents::Passwords)),
             (Group::StandalonePasswords, .., Some(file)) => {
-                check_readable_again([file])?;
                 Ok(Some(Contents::StandalonePasswords(read_standalone_passwords(Some(file), None)?)))
             }
-            (Group::Users(file), ..) => {
-                check_readable_again([&file])?;
-                Ok(Some(Contents::Users(UsersFile::read(&file)?)))
-            }
+            (Group::Users(file), ..) => Ok(Some(Contents::Users(UsersFile::read(&file)?))),
             _ => Ok(None),
         }
     }
@@ -89,12 +107,13 @@ pub(super) struct Reloader {
     deadline: Option<Instant>,
     /// The threads of earlier reloads that still hang. Their outcomes are outdated.
     abandoned: Vec<JoinHandle<Outcome>>,
-    has_failed: bool,
+    /// The files at fault, if the last reload has failed or hangs.
+    failed: Option<String>,
 }
 
 impl Reloader {
     pub(super) fn new(group: Group) -> Reloader {
-        Reloader { group, is_requested: false, reader: None, deadline: None, abandoned: Vec::new(), has_failed: false }
+        Reloader { group, is_requested: false, reader: None, deadline: None, abandoned: Vec::new(), failed: None }
     }
 
     pub(super) fn request(&mut self) {
@@ -108,35 +127,35 @@ impl Reloader {
         apply: impl FnOnce(Contents, &mut Settings) -> Result<(), String>,
     ) {
         if let Some(reader) = self.reader.take_if(|it| it.is_finished()) {
-            (self.deadline, self.has_failed) = (None, false);
+            (self.deadline, self.failed) = (None, None);
             let outcome = reader.join().expect("reading does not panic");
             if let Err(problem) = outcome.and_then(|contents| contents.map_or(Ok(()), |it| apply(it, settings))) {
-                self.fail(&problem);
+                self.fail(&problem, settings);
             }
         }
         if self.deadline.take_if(|at| *at <= system::now()).is_some() {
-            self.fail(&format!("reading the files has not ended in {TIMEOUT:?}"));
+            self.fail(&format!("reading the files has not ended in {TIMEOUT:?}"), settings);
         }
         if self.is_requested && self.deadline.is_none() {
             self.abandoned.retain(|it| !it.is_finished());
             if self.abandoned.len() + 1 < MAX_THREADS {
-                self.begin(settings.clone());
+                self.begin(settings);
             }
         }
     }
 
-    fn begin(&mut self, settings: Settings) {
+    fn begin(&mut self, settings: &Settings) {
         self.is_requested = false;
         self.abandoned.extend(self.reader.take());
-        let group = self.group.clone();
-        match thread::Builder::new().name("reload".to_owned()).spawn(move || group.read(&settings)) {
+        let (group, own) = (self.group.clone(), settings.clone());
+        match thread::Builder::new().name("reload".to_owned()).spawn(move || group.read(&own)) {
             Ok(reader) => (self.reader, self.deadline) = (Some(reader), Some(system::now() + TIMEOUT)),
-            Err(error) => self.fail(&format!("cannot start a thread: {error}")),
+            Err(error) => self.fail(&format!("cannot start a thread: {error}"), settings),
         }
     }
 
-    fn fail(&mut self, problem: &str) {
-        self.has_failed = true;
+    fn fail(&mut self, problem: &str, settings: &Settings) {
+        self.failed = Some(self.group.files_with(problem, settings));
         match self.group {
             Group::Tls => warn!("SIGHUP: cannot reload the TLS files, keeping the previous ones: {problem}"),
             Group::Passwords => warn!("SIGHUP: keeping the previous passwords of --listen: {problem}"),
@@ -210,7 +229,7 @@ impl Reloads {
         if let Some(users) = users {
             replace_users(users, shared, output);
         }
-        shared.metrics.has_reload_failed = self.reloaders.iter().any(|it| it.has_failed);
+        shared.metrics.failed_reloads = self.reloaders.iter().filter_map(|it| it.failed.clone()).collect();
     }
 }
 

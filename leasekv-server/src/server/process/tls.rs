@@ -69,6 +69,8 @@ struct OwnCertificate {
     chain: Vec<CertificateDer<'static>>,
     as_client: Arc<dyn ClientCertVerifier>,
     as_server: Arc<WebPkiServerVerifier>,
+    /// Whether none of this server's own authorities has signed it.
+    has_unknown_issuer: bool,
 }
 
 /// A reason why other members would refuse a certificate.
@@ -81,11 +83,39 @@ enum Flaw {
     Authority,
     /// It is not valid for this host. Peers may know the member under another name.
     Name(String),
-    /// Peers may still accept it, because their clocks or their authorities may differ.
+    /// No authority of this server has signed it. Peers may have other authorities.
+    Issuer,
+    /// Peers may still accept it, for example because their clocks differ.
     Other(String),
 }
 
+/// Checks a chain as the member that accepts a connection does. A chain that is not valid yet is checked for the time when
+/// it will be, because the clock of the machine that has just made it may be ahead.
+fn flaw_for(verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>]) -> Option<Flaw> {
+    let error_at = |time| verifier.verify_client_cert(&chain[0], &chain[1..], time).err();
+    let error = match error_at(UnixTime::now())? {
+        rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. }) => {
+            error_at(not_before)?
+        }
+        error => error,
+    };
+    Flaw::of(error, "clientAuth")
+}
+
 impl OwnCertificate {
+    /// Refuses a half-done change of the authority. If the authorities accept the `present` certificate, the members seem
+    /// to share them, and so would refuse this one. Open links would hide that until the next network fault.
+    fn check_successor_of(&self, present: &OwnCertificate) -> Result<(), String> {
+        if self.has_unknown_issuer && flaw_for(&*self.as_client, &present.chain).is_none() {
+            let advice = "First add its authority to that file on all members";
+            return Err(problem(
+                &self.path,
+                format!("other members would refuse this certificate: {}. {advice}", Flaw::Issuer),
+            ));
+        }
+        Ok(())
+    }
+
     fn flaws(&self, address: &str) -> Vec<Flaw> {
         let (own, between, now) = (&self.chain[0], &self.chain[1..], UnixTime::now());
         let mut flaws = Vec::new();
@@ -129,8 +159,9 @@ impl Flaw {
             E::NotValidForName | E::NotValidForNameContext { .. } => return None,
             E::InvalidPurpose | E::InvalidPurposeContext { .. } => Flaw::Purpose(purpose),
             E::Expired | E::ExpiredContext { .. } => Flaw::Expired,
-            E::UnknownIssuer | E::BadSignature => {
-                Flaw::Other("it is not signed by an authority in --tls-ca".to_owned())
+            // The last two mean an authority with the issuer's name, but another key.
+            E::UnknownIssuer | E::BadSignature | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+                Flaw::Issuer
             }
             other => Flaw::Other(other.to_string()),
         })
@@ -156,6 +187,7 @@ impl std::fmt::Display for Flaw {
             Flaw::Name(host) => {
                 write!(f, "it is not valid for the name {host} in this member's address (see --advertise)")
             }
+            Flaw::Issuer => f.write_str("it is not signed by an authority in --tls-ca"),
             Flaw::Other(text) => f.write_str(text),
         }
     }
@@ -177,6 +209,11 @@ impl Tls {
     pub(crate) fn adopt(&self, new: Tls, usage: Option<&Usage<'_>>) -> Result<(), String> {
         let mut new = new.configs();
         if let Some(usage) = usage {
+            if usage.has_peers
+                && let (Some(new), Some(present)) = (&new.own, &self.configs().own)
+            {
+                new.check_successor_of(present)?;
+            }
             new.check(usage.address, |flaw| usage.has_peers && flaw.is_certain())?;
         }
         std::mem::swap(&mut *self.configs(), &mut *new);
@@ -205,13 +242,18 @@ impl Tls {
     ///
     /// If the members would refuse the certificate.
     pub fn check_joiner(&self, address: &str) -> Result<(), String> {
-        let is_fatal = |flaw: &Flaw| !matches!(flaw, Flaw::Other(_));
+        let is_fatal = |flaw: &Flaw| !matches!(flaw, Flaw::Issuer | Flaw::Other(_));
         self.configs().check(address, is_fatal)
     }
 
     /// When the certificate in use or one of its issuers expires, in seconds since 1970.
     pub(crate) fn expires_at(&self) -> Option<i64> {
         self.configs().expires_at
+    }
+
+    /// Whether the certificate in use is not signed by an authority in this server's `--tls-ca`.
+    pub(crate) fn has_unknown_issuer(&self) -> bool {
+        self.configs().own.as_ref().is_some_and(|own| own.has_unknown_issuer)
     }
 
     fn configs(&self) -> MutexGuard<'_, Configs> {
@@ -299,6 +341,7 @@ impl Configs {
             contents,
             own: Some(OwnCertificate {
                 path: files.certificates.clone(),
+                has_unknown_issuer: flaw_for(&*clients, &own) == Some(Flaw::Issuer),
                 chain: own,
                 as_client: clients,
                 as_server: servers,

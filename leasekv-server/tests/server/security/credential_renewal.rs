@@ -15,6 +15,7 @@ use crate::client::Value;
 use crate::clients::reserved_connections::metric;
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::proxy::Proxy;
+use crate::security::tls::notes_of_status;
 use crate::stalls::Stalls;
 
 #[test]
@@ -166,6 +167,22 @@ impl Reloading {
         let clients = [self.cluster.client(0), self.cluster.standalone_client(0)];
         clients.map(|mut client| client.submit(&["AUTH", password]) == Value::ok())
     }
+}
+
+#[test]
+fn status_names_the_member_and_the_file_of_a_failed_reload() {
+    let server = Reloading::start();
+    let options = format!("--tls-ca {} --password-file {}", server.path("ca"), server.path("first"));
+    for (_, name) in Reloading::FILES {
+        let (path, aside) = (server.path(name), server.path("aside"));
+        fs::rename(&path, &aside).expect("a file");
+        server.reload(1);
+        fs::rename(&aside, &path).expect("a file");
+        let notes = notes_of_status(&server.cluster, &options);
+        assert!(notes.concat().contains(&format!("member 0001 could not reload {path},")), "{notes:?}");
+        server.reload(0);
+    }
+    assert_eq!(notes_of_status(&server.cluster, &options), [""; 0]);
 }
 
 #[test]

@@ -99,6 +99,70 @@ fn a_certificate_that_no_member_accepts_is_refused_at_a_reload_and_at_the_start(
     single.await_log(0, "lacks clientAuth");
 }
 
+/// Returns the notes of `status`, which must find the cluster healthy.
+pub(crate) fn notes_of_status(cluster: &Cluster, options: &str) -> Vec<String> {
+    let line = format!("status --timeout 60 --at {} {options}", cluster.address(0));
+    let report = run_with_status(&mut command(PROGRAM, &line), 0);
+    report.lines().filter(|line| line.starts_with("note:")).map(str::to_owned).collect()
+}
+
+#[test]
+fn a_certificate_of_a_new_authority_is_adopted_only_together_with_that_authority() {
+    let (old, new, directory) = (Authority::new(), Authority::new(), tempfile::tempdir().expect("a directory"));
+    let [cert, ca] = ["cert", "ca"].map(|name| directory.path().join(name).display().to_string());
+    old.issue(directory.path(), "127.0.0.1");
+    let old_ca = fs::read_to_string(&ca).expect("a file");
+    let options = tls_options(directory.path());
+    let options: Vec<&str> = options.iter().map(String::as_str).collect();
+    let [single, cluster] = [1, 2].map(|count| Cluster::start_with(count, &options, Some(old.client_config())));
+    let notes = || notes_of_status(&cluster, &format!("--tls-ca {ca}")).concat();
+
+    // The first of these certificates is not valid yet.
+    for (position, year) in [(0, 2090), (1, 2020)] {
+        new.issue_with(directory.path(), "127.0.0.1", |it| it.not_before = date_time_ymd(year, 1, 1));
+        fs::write(&ca, &old_ca).expect("a file");
+        cluster.signal(position, Signal::HUP);
+        cluster.await_log(position, "First add its authority");
+    }
+    assert_eq!(notes().matches(&format!("could not reload {cert},")).count(), 2);
+    single.signal(0, Signal::HUP);
+    single.await_log(0, "the certificate has changed");
+
+    new.issue(directory.path(), "127.0.0.1");
+    fs::write(&ca, old_ca + &fs::read_to_string(&ca).expect("a file")).expect("a file");
+    for position in 0..2 {
+        cluster.signal(position, Signal::HUP);
+        cluster.await_log(position, "the certificate has changed");
+    }
+    assert!(!notes().contains("reload") && !notes().contains("authority"));
+}
+
+#[test]
+fn members_with_separate_authorities_start_and_reload_but_get_a_note() {
+    let members = [(); 2].map(|()| (Authority::new(), tempfile::tempdir().expect("a directory")));
+    let both = members[0].1.path().join("both");
+    // Each member trusts only the authority of the other.
+    let issue = || {
+        members.iter().for_each(|(authority, directory)| authority.issue(directory.path(), "127.0.0.1"));
+        let files = members.each_ref().map(|(_, directory)| directory.path().join("ca"));
+        let texts = files.each_ref().map(|file| fs::read(file).expect("a file"));
+        files.iter().rev().zip(&texts).for_each(|(file, text)| fs::write(file, text).expect("a file"));
+        fs::write(&both, texts.concat()).expect("a file");
+    };
+    issue();
+    let (addresses, mut cluster) = (free_addresses(2), Cluster::launch(0, &[], None));
+    cluster.set_peers(&addresses);
+    for (address, (_, directory)) in addresses.into_iter().zip(&members) {
+        let position = cluster.add(address);
+        cluster.spawn(position, &Vec::from_iter(tls_options(directory.path()).iter().map(String::as_str)));
+    }
+    let notes = notes_of_status(&cluster, &format!("--tls-ca {}", both.display()));
+    assert_eq!(notes.concat().matches("is not signed by an authority").count(), 2, "{notes:?}");
+    issue();
+    cluster.signal(0, Signal::HUP);
+    cluster.await_log(0, "the certificate has changed");
+}
+
 #[test]
 fn a_joiner_with_a_wrong_name_in_its_certificate_is_told_so() {
     let (authority, directory) = (Authority::new(), tempfile::tempdir().expect("a directory"));

@@ -7,6 +7,7 @@ use crate::member::peers::split_brain::UNCHECKED_FIELD;
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::bootstrap_risk;
 use crate::server::process::machine;
+use crate::server::process::tls::Tls;
 use crate::server::session::client::Client;
 use crate::server::session::connections::Place;
 use crate::server::session::metrics;
@@ -307,6 +308,12 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
         if let Some(warning) = bootstrap_risk::warning(&shared.settings, node) {
             to.add(bootstrap_risk::FIELD, warning);
         }
+        if shared.metrics.tls.as_ref().is_some_and(Tls::has_unknown_issuer) {
+            to.add("certificate_issuer_unknown", 1);
+        }
+    }
+    if !is_standalone && !shared.metrics.failed_reloads.is_empty() {
+        to.add("reload_failed", shared.metrics.failed_reloads.join(" and "));
     }
     let unchecked = &node.peers.evidence.unchecked;
     if !is_standalone && !unchecked.is_empty() {

@@ -60,8 +60,25 @@ fn judge_cluster(answers: &Answers) -> Report {
     let fields = [bootstrap_risk::FIELD, UNCHECKED_FIELD];
     let risks =
         answers.values().flatten().flat_map(|it| fields.map(|name| it.field(name))).flatten().map(str::to_owned);
-    let notes: BTreeSet<String> = risks.chain(answers.values().flatten().filter_map(certificate_note)).collect();
+    let of_files = answers.values().flatten().flat_map(|it| [reload_note(it), issuer_note(it), certificate_note(it)]);
+    let notes: BTreeSet<String> = risks.chain(of_files.flatten()).collect();
     Report { rows, notes: notes.into_iter().collect(), verdict, reason }
+}
+
+fn reload_note(answer: &Answer) -> Option<String> {
+    let (member, files) = (answer.field("member")?, answer.field("reload_failed")?);
+    Some(format!(
+        "member {member} could not reload {files}, and may not work after a restart. Its log says why. Correct that, and \
+         send SIGHUP"
+    ))
+}
+
+fn issuer_note(answer: &Answer) -> Option<String> {
+    let member = answer.field("certificate_issuer_unknown").and(answer.field("member"))?;
+    Some(format!(
+        "the certificate of member {member} is not signed by an authority in its --tls-ca. Members with the same \
+         authorities refuse its new connections"
+    ))
 }
 
 fn certificate_note(answer: &Answer) -> Option<String> {
