@@ -219,9 +219,12 @@ fn refuse(
     false
 }
 
-/// Whether the client has been redirected for so long that it is disconnected.
+/// Whether the client has been redirected for so long that it is disconnected. After a single `MOVED`, it may well have
+/// gone to the leader.
 fn ignores_redirects(client: &Client, now: Time) -> bool {
     let is_amid_pipeline = client.pipelined_at.is_some_and(|at| now.since(at) < REDIRECTED_FOR);
     let patience = if is_amid_pipeline { 10 * REDIRECTED_FOR } else { REDIRECTED_FOR };
-    client.redirected_since.is_some_and(|since| now.since(since) >= patience)
+    client.is_redirected_again
+        && !client.follows_redirects
+        && client.redirected_since.is_some_and(|since| now.since(since) >= patience)
 }

@@ -300,3 +300,29 @@ fn a_replaced_leader_closes_the_connections_that_need_a_leader() {
     }
     assert!(late.is_closed());
 }
+
+#[test]
+fn a_follower_disconnects_only_the_clients_that_ignore_its_redirects() {
+    let cluster = Cluster::with_data(3, &[]);
+    let follower = (cluster.leader() + 1) % 3;
+    // A client's first request, the one that it sends a second after a `MOVED`, and whether it stays connected.
+    let cases = [
+        ("PING", "PING", true),
+        ("CLUSTER NODES", "PUBLISH news 2", true),
+        ("READONLY", "PUBLISH news 2", true),
+        ("PING", "PUBLISH news 2", false),
+        ("SELECT 0", "PUBLISH news 2", false),
+        ("CONFIG GET databases", "PUBLISH news 2", false),
+    ];
+    let clients = cases.map(|(first, ..)| {
+        let mut client = cluster.client(follower);
+        client.submit_line(first);
+        assert!(client.submit_line("PUBLISH news 1").text().starts_with("MOVED "));
+        client
+    });
+    std::thread::sleep(Duration::from_secs(1));
+    for (mut client, (first, later, stays)) in clients.into_iter().zip(cases) {
+        client.submit_line(later);
+        assert_eq!(client.try_submit(&["PING"]).is_ok(), stays, "{first}, then {later}");
+    }
+}

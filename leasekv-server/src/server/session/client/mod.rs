@@ -78,6 +78,10 @@ pub struct Client {
     /// Since when all of the client's reads and writes have been redirected to the leader; `None` if the last one was
     /// not.
     pub redirected_since: Option<Time>,
+    /// Whether more than one request has been redirected since then.
+    pub(super) is_redirected_again: bool,
+    /// Whether it has sent `CLUSTER` or `READONLY`, as only a library that understands `MOVED` does.
+    pub(super) follows_redirects: bool,
     /// When a read has last suggested that more of a pipeline follows.
     pub(super) pipelined_at: Option<Time>,
     /// The commands since `MULTI`; `None` outside a transaction.
@@ -276,6 +280,8 @@ impl Client {
             is_readonly: false,
             needs_leader: false,
             redirected_since: None,
+            is_redirected_again: false,
+            follows_redirects: false,
             pipelined_at: None,
             transaction: None,
             watches: Vec::new(),

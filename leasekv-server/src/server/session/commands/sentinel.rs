@@ -22,11 +22,12 @@ const NAME: &str = "mymaster";
 
 const NO_LEADER: Error = Error::constant("IDONTKNOW this member knows no leader now");
 
-/// Records whether a client uses its connection for a Sentinel, judging by a command about the server.
+/// Records whether a client uses its connection for a Sentinel or a cluster, judging by a command about the server.
 pub(super) fn note_command(client: &mut Client, spec: &Spec) {
     match spec.name.split('|').next() {
         Some("sentinel") => client.is_for_sentinel = client.is_for_sentinel.or(Some(true)),
-        Some("cluster" | "config" | "readonly" | "select") => client.is_for_sentinel = Some(false),
+        Some("cluster" | "readonly") => (client.is_for_sentinel, client.follows_redirects) = (Some(false), true),
+        Some("config" | "select") => client.is_for_sentinel = Some(false),
         _ => {}
     }
 }
@@ -54,7 +55,8 @@ pub(super) fn check_name(name: &[u8]) -> Result<(), Error> {
 }
 
 /// Whether `SENTINEL GET-MASTER-ADDR-BY-NAME` closes the connection without a reply, so that the client asks the next
-/// member. No reply does that for all libraries: redis-rb 4 gives up after an error, and Predis after null.
+/// member. No reply does that for all libraries: redis-rb 4 gives up after an error, and Predis after null. The last
+/// leader's address is no better: if that member is frozen, ioredis waits for it without a timeout.
 pub(super) fn must_close(name: &[u8], client: &Client, shared: &Shared) -> bool {
     check_name(name).is_ok() && !client.is_standalone && !shared.node.has_working_leader()
 }

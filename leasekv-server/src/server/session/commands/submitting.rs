@@ -28,10 +28,9 @@ const STOPPED: Error = Error::constant(STOPPED_REPLY);
 pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
     let needs_leader = client.needs_leader_for(spec);
     client.needs_leader |= needs_leader;
-    client.redirected_since = match needs_leader && shared.member().is_following() {
-        true => client.redirected_since.or(Some(now)),
-        false => None,
-    };
+    let is_redirected = needs_leader && shared.member().is_following();
+    client.is_redirected_again = is_redirected && client.redirected_since.is_some();
+    client.redirected_since = is_redirected.then(|| client.redirected_since.unwrap_or(now));
     obstacle(client, spec, args, shared, now)
 }
 
