@@ -76,6 +76,9 @@ fn the_log_of_a_clients_member_tells_when_writes_are_refused_for_memory_and_when
         }
         cluster.await_log(position, "refusing writes (OOM)");
     }
+    // Ten seconds without a refusal are no end while there is no room.
+    std::thread::sleep(std::time::Duration::from_secs(12));
+    assert!((0..2).all(|position| !cluster.log(position).contains("no longer refusing")));
     cluster.submit_with_retries(&["FLUSHALL"]);
     for position in 0..2 {
         cluster.await_log(position, "no longer refusing writes for --max-memory: 20 refused");
