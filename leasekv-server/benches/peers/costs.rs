@@ -41,7 +41,6 @@ const SHAPES: [Shape; 16] = [
 ];
 /// Collections of this size are neither small nor large. They do not count for the mean and the worst case.
 const WIDE_HASHES: Shape = ("hashes of 50 fields", "HSET wide:#", "field% value-of-%", 50);
-pub(crate) const SMALL_HASHES: Shape = SHAPES[2];
 
 /// They run in this order on the data of [`SHAPES`]. `#` is a random number.
 const REQUESTS: &str = "GET key:#;SET key:# 256b;MGET key:# key:# key:#;INCR counter:#;EXPIRE counter:# 9999;TTL counter:#;\
@@ -68,13 +67,13 @@ fn words(line: &str) -> Vec<String> {
     line.split(' ').map(|word| long(word).unwrap_or_else(|| word.replace("JSON", JSON))).collect()
 }
 
-pub(crate) fn connect(system: &System) -> Connection {
+fn connect(system: &System) -> Connection {
     let client = redis::Client::open(format!("redis://{}", system.standalone_addresses()[0]));
     client.and_then(|it| it.get_connection()).expect("a connection")
 }
 
 /// Adds the keys with these numbers, or the elements if the shape has one key.
-pub(crate) fn fill(system: &System, (_, start, element, len): Shape, numbers: Range<usize>, is_singly: bool) {
+fn fill(system: &System, (_, start, element, len): Shape, numbers: Range<usize>, is_singly: bool) {
     let socket = TcpStream::connect(system.standalone_addresses()[0]).expect("a connection");
     let mut replies = BufReader::new(&socket).lines().map(|line| line.expect("a reply"));
     let step = if is_singly { 1 } else { len.max(1) };

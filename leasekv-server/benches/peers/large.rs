@@ -1,5 +1,5 @@
 //! Benchmarks one leasekv-server against one Redis with its append-only file enabled. Both hold millions of keys.
-//! Measures throughput, memory, latency during snapshots, and startup time.
+//! Measures throughput, memory and startup time.
 //!
 //! This takes some minutes and gigabytes, so it only runs if it is requested by name.
 
@@ -15,14 +15,10 @@ use crate::{compare, figures};
 const MILLION: u64 = 1_000_000;
 /// The number of keys for the startup benchmark.
 const STARTUP_KEYS: u64 = 3 * MILLION;
-/// The number of keys for the memory, throughput and latency benchmarks.
+/// The number of keys for the memory and throughput benchmarks.
 const MAX_KEYS: u64 = 10 * MILLION;
 /// A pause in which the servers finish their work in the background.
 const IDLE_PAUSE: Duration = Duration::from_secs(5);
-/// The number of one-second latency samples needed for each case: with a snapshot in progress, and without.
-const SAMPLES: usize = 20;
-/// The maximum number of latency samples to take before the benchmark gives up.
-const MAX_SAMPLES: usize = 240;
 
 pub(crate) fn measure(systems: &mut [System], seconds: Duration, table: &mut Table) {
     let rates = |systems: &mut [System], keys: u64| -> Vec<(Kind, f64)> {
@@ -61,11 +57,6 @@ pub(crate) fn measure(systems: &mut [System], seconds: Duration, table: &mut Tab
     table.plain("puts/s in pipelines, 10 million keys", &many);
     let shares: Vec<(Kind, f64)> = many.iter().zip(&few).map(|((kind, many), (_, few))| (*kind, many / few)).collect();
     table.value_at_least("  over those with 1 million", &shares, 0.7);
-
-    let system = systems.iter_mut().find(|system| system.kind == Kind::LeasekvAlone);
-    if let Some(system) = system {
-        measure_snapshot_latency(system, table);
-    }
 }
 
 fn puts(keys: u64, until: Until) -> Load {
@@ -84,33 +75,4 @@ fn fill(systems: &mut [System], keys: u64) {
     for system in systems {
         system.load(&puts(keys, Until::EachKey));
     }
-}
-
-/// Measures how much a snapshot delays requests. Compares the worst latency during snapshots with the worst latency
-/// between them, over the same number of seconds.
-fn measure_snapshot_latency(system: &mut System, table: &mut Table) {
-    let (mut with, mut without) = (Vec::new(), Vec::new());
-    let load = puts(MAX_KEYS, Until::Elapsed(Duration::from_secs(1)));
-    for _ in 0..MAX_SAMPLES {
-        if with.len().min(without.len()) >= SAMPLES {
-            break;
-        }
-        let before = system.writes_snapshot(0);
-        let longest = system.load(&load).longest_ms;
-        match (before, system.writes_snapshot(0)) {
-            (true, true) => with.push(longest),
-            (false, false) => without.push(longest),
-            // Discard the sample: a snapshot was in progress for only part of it.
-            _ => {}
-        }
-    }
-    let samples = with.len().min(without.len());
-    println!("{samples} s with a snapshot being written, and as many without");
-    let most = |waits: &[f64]| waits[..samples].iter().copied().fold(f64::NAN, f64::max);
-    let (with, without) = (most(&with), most(&without));
-    let kind = system.kind;
-    let what = "longest wait while a snapshot is written, ms";
-    table.plain(what, &[(kind, with)]);
-    let what = "  over that without one";
-    table.value_at_most(what, &[(kind, with / without)], 2.0);
 }

@@ -44,8 +44,6 @@ pub(crate) struct Measurement {
     pub median_ms: f64,
     /// The 99th percentile of the latency in milliseconds.
     pub p99_ms: f64,
-    /// The longest latency in milliseconds.
-    pub longest_ms: f64,
     /// The CPU time per request, summed over all servers, in microseconds. [`run`] leaves it NaN for its caller to set.
     pub cpu_us: f64,
 }
@@ -58,7 +56,6 @@ impl Measurement {
             per_second: median(|it| it.per_second),
             median_ms: median(|it| it.median_ms),
             p99_ms: median(|it| it.p99_ms),
-            longest_ms: median(|it| it.longest_ms),
             cpu_us: median(|it| it.cpu_us),
         }
     }
@@ -241,7 +238,6 @@ pub(crate) fn run(
         per_second: answers as f64 / counted_from.elapsed().as_secs_f64(),
         median_ms: quantile(0.5),
         p99_ms: quantile(0.99),
-        longest_ms: quantile(1.0),
         cpu_us: f64::NAN,
     })
 }

@@ -14,7 +14,8 @@
 //!   requests. `costs` runs these four. The variable `BENCH_ONLY` selects the shapes and requests that contain its text.
 //! - The PART `sweep` compares the memory at 60 points of a sweep over types, sizes and ages. `aging` measures the
 //!   memory of a cluster whose data is replaced again and again.
-//! - The PART `pauses` measures what a snapshot, a restart, deletions and a flush of 5 million hashes do to a cluster.
+//! - The PART `pauses` measures the latency during snapshots, backups, a mass expiry and a follower's catching up, beside
+//!   `BENCH_RELEASE` and three Valkeys. SECONDS is its number of rounds, and `BENCH_ONLY` selects events.
 //! - The PART `replicas` compares writes with a `valkey-server` that has two replicas. `sentinels` measures its outage
 //!   with three Sentinels. `distance` compares the latency with it and with etcd, at round trips of 2 and 40 ms.
 //! - The PART `uses` compares locks, a rate limiter, transactions and BullMQ with those three Valkeys, and `uses-alone`
@@ -35,6 +36,7 @@ mod codec;
 mod collections;
 mod costs;
 mod distance;
+mod events;
 mod grpc;
 mod large;
 mod load;
@@ -46,6 +48,7 @@ mod replicas;
 mod requests;
 mod resp;
 mod standalone;
+mod steady;
 mod sweep;
 mod syncs;
 mod systems;

@@ -1,94 +1,124 @@
-//! Measures how a snapshot, a restart, deletions and a flush disturb three members with millions of small hashes, beside an earlier
-//! release. One cluster runs after the other, because each needs gigabytes.
+//! The part `pauses`: the latency of a [steady load](steady) at the leader during [background work](crate::events).
+//!
+//! One cluster runs at a time. A single event has too few requests for a p99.9, so the samples of all events of one kind
+//! are pooled.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeMap;
+use std::sync::mpsc::channel;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use comfy_table::Table;
+use comfy_table::presets::ASCII_MARKDOWN;
 
-use crate::costs::{SMALL_HASHES, connect, fill};
-use crate::standalone::{Comparison, Figures};
-use crate::systems::{Kind, System};
+use crate::costs::is_selected;
+use crate::events::{Cluster, Periods};
+use crate::resp::Wait;
+use crate::steady::{self, Request, Sample};
+use crate::systems::Kind;
+use crate::table::{median, rounded};
 
-const HASHES: usize = 5_000_000;
-/// How long the cluster is watched after an event, while it frees memory.
-const AFTERMATH: Duration = Duration::from_secs(15);
-const EVENTS: [&str; 4] =
-    ["a snapshot under writes", "a follower's restart", "deleting a third, and defragmenting", "FLUSHALL"];
+const KEYS: f64 = 1e6;
+const NEAR: Duration = Duration::ZERO;
+const FAR: Duration = Duration::from_millis(40);
 
-/// Runs `event` while a client writes to the leader. Returns that client's longest wait in milliseconds, the number of
-/// elections, and the seconds that `event` has taken.
-fn watch(system: &mut System, event: impl FnOnce(&mut System)) -> [f64; 3] {
-    let (term, is_over) = (system.term(), AtomicBool::new(false));
-    let client = redis::Client::open(format!("redis://{}", system.standalone_addresses()[system.leader()]));
-    let mut connection = client.and_then(|it| it.get_connection()).expect("a connection");
-    thread::scope(|scope| {
-        let writer = scope.spawn(|| {
-            let mut longest = Duration::ZERO;
-            while !is_over.load(Ordering::Relaxed) {
-                let sent_at = Instant::now();
-                redis::cmd("INCR").arg("probe").exec(&mut connection).expect("a reply");
-                longest = longest.max(sent_at.elapsed());
-                thread::sleep(Duration::from_millis(1));
-            }
-            longest
-        });
-        let began = Instant::now();
-        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| event(system)));
-        let seconds = began.elapsed().as_secs_f64();
-        thread::sleep(AFTERMATH);
-        is_over.store(true, Ordering::Relaxed);
-        outcome.expect("the event works");
-        [writer.join().expect("it works").as_secs_f64() * 1e3, (system.term() - term) as f64, seconds]
-    })
+struct Event {
+    name: &'static str,
+    cause: fn(&mut Cluster) -> Periods,
+    /// How often it happens in a round.
+    count: usize,
+    round_trip: Duration,
 }
 
-/// Returns the figures of [`watch`] for each of the [`EVENTS`].
-fn disturb(program: &str, hashes: usize) -> [[f64; 3]; 4] {
-    let mut system = System::start_with_standalone_ports(Kind::Leasekv, program);
-    fill(&system, SMALL_HASHES, 0..hashes, false);
-    // A snapshot begins once the log is long enough. Long values get it there sooner.
-    let (mut connection, ballast, term) = (connect(&system), "x".repeat(100_000), system.term());
-    for is_writing in [true, false] {
-        let leader = system.leader();
-        while system.writes_snapshot(leader) == is_writing {
-            redis::cmd("SET").arg("ballast").arg(&ballast).exec(&mut connection).expect("a reply");
-        }
+/// Catching up comes after the snapshots, because it shifts the time of the follower's next one.
+const EVENTS: [Event; 6] = [
+    Event { name: "at rest", cause: Cluster::rest, count: 3, round_trip: NEAR },
+    Event { name: "a backup", cause: Cluster::backup, count: 3, round_trip: NEAR },
+    Event { name: "a snapshot", cause: Cluster::snapshot, count: 3, round_trip: NEAR },
+    Event { name: "a mass expiry", cause: Cluster::expiry, count: 5, round_trip: NEAR },
+    Event { name: "catching up on loopback", cause: Cluster::catch_up, count: 3, round_trip: NEAR },
+    Event { name: "catching up at 40 ms", cause: Cluster::catch_up, count: 1, round_trip: FAR },
+];
+
+/// The results of all events of one kind in one system.
+#[derive(Default)]
+struct Pool {
+    samples: Vec<Sample>,
+    seconds: Vec<f64>,
+}
+
+impl Pool {
+    const COLUMNS: [&str; 9] =
+        ["seconds", "requests", "p50, ms", "p99", "p99.9", "max", "GET: max", "script: p99", "sent late: p99.9"];
+
+    fn add(&mut self, periods: &Periods, samples: &[Sample]) {
+        self.seconds.push(periods.iter().map(|it| (it.end - it.start).as_secs_f64()).sum());
+        self.samples.extend(samples.iter().filter(|sample| periods.iter().any(|it| it.contains(&sample.due_at))));
     }
-    let mut snapshot = watch(&mut system, |system| {
-        let leader = system.leader();
-        for first in (0..hashes).step_by(100).cycle().take_while(|_| system.writes_snapshot(leader)) {
-            fill(system, SMALL_HASHES, first..first + 100, false);
-        }
-    });
-    snapshot[1] = (system.term() - term) as f64;
-    let restart = watch(&mut system, |system| {
-        let follower = (system.leader() + 1) % system.addresses.len();
-        system.kill(follower);
-        system.restart(follower);
-        system.wait_until_ready(follower);
-    });
-    let thinning = watch(&mut system, |_| {
-        for first in (0..hashes).step_by(3000) {
-            let keys: Vec<_> = (first..first + 3000).step_by(3).map(|number| format!("tiny:{number:012}")).collect();
-            redis::cmd("DEL").arg(keys).exec(&mut connection).expect("a reply");
-        }
-    });
-    let flush = watch(&mut system, |system| redis::cmd("FLUSHALL").exec(&mut connect(system)).expect("a reply"));
-    [snapshot, restart, thinning, flush]
+
+    fn quantile_ms(&self, share: f64, time: impl Fn(&Sample) -> Option<Duration>) -> f64 {
+        let mut times = Vec::from_iter(self.samples.iter().filter_map(time));
+        times.sort_unstable();
+        let rank = (times.len() as f64 * share).ceil() as usize;
+        times.get(rank.saturating_sub(1)).map_or(f64::NAN, |time| time.as_secs_f64() * 1e3)
+    }
+
+    fn figures(&self) -> [f64; 9] {
+        let all = |share| self.quantile_ms(share, |it| Some(it.latency));
+        let only = |request, share| self.quantile_ms(share, |it| (it.request == request).then_some(it.latency));
+        [
+            median(self.seconds.iter().copied()),
+            self.samples.len() as f64,
+            all(0.5),
+            all(0.99),
+            all(0.999),
+            all(1.0),
+            only(Request::Get, 1.0),
+            only(Request::Lock, 0.99),
+            self.quantile_ms(0.999, |it| Some(it.send_delay)),
+        ]
+    }
 }
 
-/// The part `pauses`. With a duration below a second, there are fewer hashes.
+/// Causes one kind of event under the load, and adds the results to `pool`.
+fn observe(cluster: &mut Cluster, keys: u64, event: &Event, pool: &mut Pool) {
+    let (address, is_valkey) = (cluster.system.standalone_addresses()[cluster.leader], cluster.is_valkey());
+    let (term, (running, stop)) = (cluster.system.term(), channel());
+    let load = thread::spawn(move || steady::run(address, keys, is_valkey, &stop));
+    let all = Vec::from_iter((0..event.count).map(|_| (event.cause)(cluster)));
+    drop(running);
+    let samples = load.join().expect("all requests succeed");
+    all.iter().for_each(|periods| pool.add(periods, &samples));
+    if cluster.system.term() != term {
+        println!("{}: {} has had an election", event.name, cluster.system.program);
+    }
+}
+
+/// Runs one round for each second of `duration`. With less than a second, there are fewer keys.
 pub(crate) fn measure(duration: Duration) -> Table {
-    let mut results = Comparison::new(None);
-    let hashes = (HASHES as f64 * duration.as_secs_f64().min(1.0)) as usize;
-    let all: Vec<_> = results.programs().map(|program| disturb(program, hashes)).collect();
-    for (event, name) in EVENTS.iter().enumerate() {
-        let rows = [&format!("{hashes} hashes, {name}: longest wait of a write, ms"), "  elections", "  seconds"];
-        for (figure, what) in rows.iter().enumerate() {
-            results.add(what, &Figures(all.iter().map(|it| vec![it[event][figure]]).collect()), "");
+    let (rounds, keys) = (duration.as_secs().max(1), (KEYS * duration.as_secs_f64().clamp(0.1, 1.0)) as u64);
+    let (release, valkey) = (std::env::var("BENCH_RELEASE").ok(), Kind::ValkeyReplicated(Wait::Receipt));
+    let mut systems = vec![("leasekv", Kind::Leasekv, Kind::Leasekv.program())];
+    systems.extend(release.as_deref().map(|program| ("release", Kind::Leasekv, program)));
+    systems.extend(valkey.is_installed().then(|| ("Valkey", valkey, valkey.program())));
+    let events = Vec::from_iter(EVENTS.iter().filter(|event| is_selected(event.name)).enumerate());
+    let mut pools = BTreeMap::<_, Pool>::new();
+    for round in 1..=rounds {
+        for (position, &(name, kind, program)) in systems.iter().enumerate() {
+            println!("round {round} of {rounds}: {name}, with {keys} keys");
+            for group in events.chunk_by(|(_, one), (_, next)| one.round_trip == next.round_trip) {
+                let mut cluster = Cluster::start(kind, program, group[0].1.round_trip, keys);
+                for &(row, event) in group {
+                    observe(&mut cluster, keys, event, pools.entry((row, position)).or_default());
+                }
+            }
         }
     }
-    results.table
+    let mut table = Table::new();
+    table.load_style(ASCII_MARKDOWN).set_header(["event", "system"].into_iter().chain(Pool::COLUMNS));
+    for ((row, position), pool) in pools {
+        let names = [events[row].1.name, systems[position].0].map(str::to_owned);
+        table.add_row(names.into_iter().chain(pool.figures().map(rounded)));
+    }
+    table
 }

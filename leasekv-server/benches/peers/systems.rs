@@ -106,7 +106,7 @@ pub(crate) struct System {
     relays: Vec<SocketAddr>,
     /// The addresses of leasekv's standalone ports; empty if it has none.
     standalone_addresses: Vec<SocketAddr>,
-    program: String,
+    pub(crate) program: String,
     processes: Vec<Child>,
     directory: TempDir,
 }
@@ -170,7 +170,7 @@ impl System {
     }
 
     /// Makes the other Valkeys replicas of the first, and waits until they have its keys.
-    fn replicate(&self) {
+    pub(crate) fn replicate(&self) {
         let master = self.reached_at(&self.addresses)[0];
         let request = format!("REPLICAOF {} {}\r\nINFO\r\n", master.ip(), master.port());
         for replica in &self.addresses[1..] {

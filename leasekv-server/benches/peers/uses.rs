@@ -36,7 +36,7 @@ struct Client {
     awaited: VecDeque<usize>,
 }
 
-fn encode(words: &[&[u8]], to: &mut Vec<u8>) {
+pub(crate) fn encode(words: &[&[u8]], to: &mut Vec<u8>) {
     write!(to, "*{}\r\n", words.len()).expect("memory");
     for word in words {
         write!(to, "${}\r\n", word.len()).expect("memory");
