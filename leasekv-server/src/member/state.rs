@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::clients::{Clients, Requests};
 use super::cluster::{Configurator, LostLeader, Succession};
 use super::forwarding::Forwarding;
-use super::log::{ApplyObserver, Batch, Core, Format, Freshness, Reads};
+use super::log::{ApplyObserver, Batch, Core, Format, Freshness, Pacing, Reads};
 use super::options::Options;
 use super::proposing::{Proposer, Space};
 use crate::redis::{DiskRoom, Keyspace, LogVersion, RequestLimits};
@@ -46,6 +46,7 @@ pub struct Member {
     pub(super) configurator: Configurator,
     pub(super) succession: Succession,
     pub(super) freshness: Freshness,
+    pub(super) pacing: Pacing,
     pub(super) lost_leader: Option<LostLeader>,
     /// The commit index that the directory had at the start. Raft's own begins at the snapshot again.
     pub(super) stored_commit: Index,
@@ -109,6 +110,7 @@ impl Member {
             configurator: Configurator::new(addresses),
             succession: Succession::default(),
             freshness: Freshness::default(),
+            pacing: Pacing::default(),
             lost_leader: None,
             max_memory: None,
             observer: None,

@@ -105,8 +105,7 @@ impl Member {
         if self.awaits_round() {
             self.core.set_clock(clock());
         }
-        let Core { consensus, .. } = &mut self.core;
-        consensus.flush(consensus.now());
+        self.pacing.flush(&mut self.core.consensus, clock);
         // Check again who leads: during the flush, a leader may have begun to suspect that it has lost its quorum.
         self.update_leadership();
         let Member { core, clients, requests, forwarding, freshness, format, .. } = self;

@@ -90,7 +90,10 @@ impl Replicator {
 impl SnapshotTransfer {
     /// Hashes the transfer for the model checker.
     pub(crate) fn fingerprint(&self, scale: TimeScale, limit: Duration, hasher: &mut impl Hasher) {
-        let SnapshotTransfer { snapshot, confirmed_items, sent_at, tries } = self;
+        let SnapshotTransfer { snapshot, confirmed_items, sent_at, tries, pipeline } = self;
+        for part in pipeline.iter().flat_map(|it| &it.parts) {
+            (part.end, scale.age(part.sent_at, limit)).hash(hasher);
+        }
         (snapshot, confirmed_items, tries).hash(hasher);
         sent_at.map(|at| scale.age(at, limit)).hash(hasher);
     }

@@ -17,6 +17,7 @@
 //! | [`progress`] | leader: the state of one follower, and when to send something to it |
 //! | [`contact`] | leader: whether one follower responds |
 //! | [`transfer`] | leader: a snapshot that is being sent to one follower |
+//! | [`pipeline`] | leader: the unacknowledged parts of a snapshot on a reliable link |
 //! | [`window`] | leader: the unacknowledged appends on a reliable link |
 //! | [`round_trips`] | leader: measured round-trip times |
 //! | `fingerprint` | hashes of the state for the model checker |
@@ -25,6 +26,7 @@ mod contact;
 mod fingerprint;
 mod forwarding;
 pub(super) mod installing;
+mod pipeline;
 pub(super) mod progress;
 pub(super) mod receipts;
 pub(super) mod replicator;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ::log::{debug, error, info};
 
 use super::contact::Contact;
+use super::pipeline::Pipeline;
 use super::progress::{Progress, State};
 use super::round_trips::RttEstimator;
 use super::transfer::SnapshotTransfer;
@@ -484,7 +485,8 @@ impl Replicator {
             "{id} lacks entries from index {} on, which were compacted: sending a snapshot through index {}",
             progress.next, snapshot.last.index
         );
-        progress.state = State::Snapshot(SnapshotTransfer::new(snapshot));
+        let pipeline = core.sends_entries_once().then(|| Pipeline::new(&core.options.limits));
+        progress.state = State::Snapshot(SnapshotTransfer::new(snapshot, pipeline));
     }
 
     /// Whether a follower waits for a snapshot to be taken.

@@ -13,6 +13,7 @@
 //! | `backlog` | the age of messages that have waited unread |
 //! | `transit` | when the leader's messages have left it |
 //! | `freshness` | how far this member's keys may be behind the leader's |
+//! | `pacing` | shares a leader's time between its clients and the snapshots that it sends |
 //! | `reads` | decides when a read may run, and when reads are worth a lease |
 
 mod backlog;
@@ -23,6 +24,7 @@ mod format;
 mod freshness;
 mod log_time;
 mod observer;
+mod pacing;
 mod progress;
 mod reads;
 mod store;
@@ -33,6 +35,7 @@ pub use batch::Batch;
 pub(super) use format::{Format, Upgrade};
 pub(super) use freshness::Freshness;
 pub use observer::ApplyObserver;
+pub(super) use pacing::Pacing;
 pub(super) use progress::{LONGEST_STEP, Progress};
 pub(super) use reads::{Reads, is_confirmed};
 pub(super) use store::{Audience, Words, run_each};

@@ -1,17 +1,21 @@
-//! Tests of the traffic that a large snapshot causes.
+//! Tests of sending a large snapshot: its traffic, its duration, and faults in the middle of it.
 
 use std::time::Duration;
 
+use super::reads::set_round_trip;
 use crate::member::Options;
 use crate::simulation::SECOND;
+use crate::simulation::system::with_network;
 use crate::simulation::world::{Plan, World};
 
 const VALUES: usize = 12;
 const VALUE_BYTES: usize = 1_000_000;
+/// The size of a snapshot of many parts, which is twice what may be in flight.
+const SNAPSHOT_BYTES: usize = 8_000_000;
+const ROUND_TRIP: Duration = Duration::from_millis(40);
 
-/// Sends a snapshot of 12 MB to a follower, and asserts that almost nothing is sent twice. `sync` is the follower's
-/// fsync latency, and `bandwidth` is in bytes per second.
-fn assert_sent_once(sync: Duration, bandwidth: Option<usize>) {
+/// Returns a world, its leader, and a follower that is down and has missed `count` values.
+fn world_with_absentee(count: usize, value_bytes: usize) -> (World, usize, usize) {
     let plan = Plan { has_faults: false, ..Plan::default() };
     let mut world = World::new(1, &plan);
     // Compact the log as far as possible, so that the follower can only catch up from a snapshot.
@@ -22,12 +26,19 @@ fn assert_sent_once(sync: Duration, bandwidth: Option<usize>) {
     let follower = (leader + 1) % 3;
     world.cluster.crash(follower);
     let client = world.connect(leader);
-    for number in 0..VALUES {
+    for number in 0..count {
         let key = format!("large{number}").into_bytes();
-        world.send_all(client, &[vec![b"SET".to_vec(), key, vec![b'v'; VALUE_BYTES]]]);
-        world.run_until(world.cluster.now + SECOND / 10);
+        world.send_all(client, &[vec![b"SET".to_vec(), key, vec![b'v'; value_bytes]]]);
+        world.run_until(world.cluster.now + SECOND * 6 / 5 / count as u32);
     }
     world.cluster.snapshot_bytes = 0;
+    (world, leader, follower)
+}
+
+/// Sends a snapshot of 12 MB to a follower, and asserts that almost nothing is sent twice. `sync` is the follower's
+/// fsync latency, and `bandwidth` is in bytes per second.
+fn assert_sent_once(sync: Duration, bandwidth: Option<usize>) {
+    let (mut world, leader, follower) = world_with_absentee(VALUES, VALUE_BYTES);
     if let Some(bandwidth) = bandwidth {
         world.cluster.limit_bandwidth(bandwidth);
     }
@@ -61,4 +72,56 @@ fn a_large_snapshot_is_sent_once_over_a_slow_network() {
     for megabytes in [50, 30, 2] {
         assert_sent_once(Duration::from_millis(1), Some(megabytes * 1_000_000));
     }
+}
+
+/// Calls `fault` with the leader and the receiver, when that has some parts and others are in flight. Asserts that it
+/// gets the right keys. Returns the traffic as a multiple of the snapshot's size.
+fn traffic_with(fault: impl FnOnce(&mut World, usize, usize)) -> f64 {
+    let (mut world, leader, follower) = world_with_absentee(400, SNAPSHOT_BYTES / 400);
+    let missed = world.cluster.applied(leader);
+    world.cluster.limit_bandwidth(20_000_000);
+    world.cluster.start(follower);
+    let is_midway = |it: &World| it.cluster.snapshot_bytes > SNAPSHOT_BYTES * 3 / 4;
+    assert_eq!(world.wait_for("a transfer", 5 * SECOND, is_midway), Ok(()));
+    assert!(world.cluster.snapshot_bytes < SNAPSHOT_BYTES && world.cluster.applied(follower) < missed);
+    fault(&mut world, leader, follower);
+    assert_eq!(world.wait_for("the snapshot", 5 * SECOND, |it| it.cluster.applied(follower) >= missed), Ok(()));
+    world.settle();
+    let keys = |index| world.cluster.member(index).keyspace().freeze().encode_chunk(0, usize::MAX);
+    let third = 3 - leader - follower;
+    assert!(keys(follower) == keys(third), "the keys differ");
+    assert_eq!(world.cluster.violation, None);
+    world.cluster.snapshot_bytes as f64 / SNAPSHOT_BYTES as f64
+}
+
+#[test]
+fn a_new_leader_finishes_the_job_of_one_that_crashes_in_a_transfer() {
+    let traffic = traffic_with(|world, leader, _| world.cluster.crash(leader));
+    assert!(traffic < 2.0, "{traffic}");
+}
+
+#[test]
+fn a_receiver_that_restarts_in_a_transfer_gets_the_snapshot_once_more() {
+    let traffic = traffic_with(|world, _, follower| {
+        world.cluster.crash(follower);
+        world.cluster.start(follower);
+    });
+    assert!(traffic < 2.0, "{traffic}");
+}
+
+#[test]
+fn a_reset_in_a_transfer_costs_only_the_parts_in_flight() {
+    let traffic = traffic_with(|world, _, follower| world.cluster.break_connections(follower));
+    assert!(traffic < 1.6, "{traffic}");
+}
+
+#[test]
+fn a_distant_follower_gets_megabytes_in_each_round_trip() {
+    let (mut world, leader, follower) = world_with_absentee(400, SNAPSHOT_BYTES / 400);
+    let missed = world.cluster.applied(leader);
+    with_network(|network| network.buffer_bytes = 8 << 20);
+    set_round_trip(ROUND_TRIP);
+    world.cluster.start(follower);
+    assert_eq!(world.wait_for("a transfer", 5 * SECOND, |it| it.cluster.snapshot_bytes > 0), Ok(()));
+    assert_eq!(world.wait_for("the snapshot", 4 * ROUND_TRIP, |it| it.cluster.applied(follower) >= missed), Ok(()));
 }
