@@ -16,8 +16,9 @@ use crate::uses::encode;
 
 const INTERVAL: Duration = Duration::from_micros(500);
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Each connection sends one kind of request, so that no read waits behind a write.
-const CONNECTIONS: usize = 16 * REQUESTS.len();
+/// Each connection sends one kind of request, so that no read waits behind a write. Valkey's `WAIT` blocks its
+/// connection, so there are enough that each is used only once in a long round trip.
+const CONNECTIONS: usize = 64 * REQUESTS.len();
 const REQUESTS: [Request; 3] = [Request::Get, Request::Set, Request::Lock];
 /// Takes a free lock, and releases a held one.
 const LOCK: &[u8] = b"if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end \
@@ -85,7 +86,6 @@ impl Connection<'_> {
 /// Sends requests for the first `keys` keys until the sender of `stop` is dropped, and waits for the last replies.
 pub(crate) fn run(address: SocketAddr, keys: u64, waits_for_replica: bool, stop: &Receiver<()>) -> Vec<Sample> {
     let sockets = Vec::from_iter((0..CONNECTIONS).map(|_| TcpStream::connect(address).expect("a connection")));
-    let mut polled = Vec::from_iter(sockets.iter().map(|socket| PollFd::new(socket, PollFlags::IN)));
     let mut connections = Vec::from_iter(sockets.iter().zip(REQUESTS.iter().cycle()).map(|(socket, &request)| {
         socket.set_nodelay(true).and_then(|()| socket.set_read_timeout(Some(TIMEOUT))).expect("a socket");
         let waits_for_replica = waits_for_replica && request != Request::Get;
@@ -101,8 +101,10 @@ pub(crate) fn run(address: SocketAddr, keys: u64, waits_for_replica: bool, stop:
         }
         // mio would round the pause up to a millisecond.
         let pause = Timespec::try_from(due_at.saturating_duration_since(Instant::now())).expect("a short pause");
+        let waiting = Vec::from_iter(connections.iter_mut().filter(|it| !it.awaited.is_empty()));
+        let mut polled = Vec::from_iter(waiting.iter().map(|it| PollFd::new(it.socket, PollFlags::IN)));
         if poll(&mut polled, Some(&pause)).is_ok() {
-            let ready = connections.iter_mut().zip(&polled).filter(|(_, it)| !it.revents().is_empty());
+            let ready = waiting.into_iter().zip(&polled).filter(|(_, it)| !it.revents().is_empty());
             ready.for_each(|(connection, _)| connection.receive(&mut samples));
         }
     }
