@@ -49,6 +49,11 @@ impl Member {
         self.core.consensus.note_sent_late(now);
     }
 
+    /// Records that the process has stood still for [`LONG_FREEZE`](forwarding::LONG_FREEZE) or more.
+    pub(crate) fn note_long_freeze(&mut self) {
+        self.forwarding.note_long_freeze();
+    }
+
     /// Records that a part of a long message from `peer` has arrived.
     pub fn note_receiving(&mut self, now: Time, peer: Id) {
         self.core.consensus.note_receiving(now, peer);
@@ -63,6 +68,8 @@ impl Member {
     /// Records that `peer` has begun to use a new connection.
     pub(crate) fn note_peer_connected(&mut self, peer: Id) {
         self.forwarding.note_peer_connected(peer, &self.core);
+        // Entries have also waited for this direction, which carries the responses.
+        self.proposer.note_link_opened();
     }
 
     /// Records that the connection from `peer` has broken. Losing the leader's connection makes this member start an

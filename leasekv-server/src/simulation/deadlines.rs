@@ -52,7 +52,7 @@ fn inject(world: &mut World) {
             }
         }
         5 => {
-            let duration = Duration::from_millis(cluster.rng.random_range(1..6_000));
+            let duration = Duration::from_millis(cluster.rng.random_range(1..8_000));
             cluster.freeze(index, duration);
         }
         6 | 7 => cluster.stop(index, None),

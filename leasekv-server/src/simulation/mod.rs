@@ -24,6 +24,7 @@
 //! | `timekeeping` | wrong rates of clocks, and when keys must expire on time |
 //! | `coverage` | counts the rare cases that runs have met |
 //! | `short_runs`, `deadlines` | runs with dense faults, and with lasting ones |
+//! | `freezes` | runs in which clients give up on a member that stands still |
 //! | `health` | runs with one sick member, and with strains that must raise no alarm |
 //! | `scenarios` | tests of single cases |
 
@@ -35,6 +36,7 @@ mod deadlines;
 mod due;
 mod event;
 mod faults;
+mod freezes;
 mod health;
 mod judge;
 mod limits;
@@ -73,21 +75,20 @@ fn play(seed: u64, plan: &Plan) -> Result<(Coverage, u64), String> {
         let mut world = World::new(seed, plan);
         // One script writes a hash of the addresses of Lua's tables on purpose, and no seed determines those.
         system::with_network(|network| network.traces_bytes = !plan.has_scripts);
-        if let Some(condition) = plan.condition {
-            condition.play(&mut world)?;
-            return Ok((world.cluster.coverage, system::with_network(|network| network.trace())));
+        match plan.condition {
+            Some(condition) => condition.play(&mut world)?,
+            None if plan.has_long_freezes => freezes::play(&mut world)?,
+            None if plan.has_caches && !plan.has_standalone => clients::caches::play(&mut world)?,
+            None => {
+                match plan.is_short {
+                    _ if plan.has_deadlines => deadlines::play(&mut world)?,
+                    true => short_runs::play(&mut world)?,
+                    false => play_long(&mut world, plan)?,
+                }
+                world.cluster.violation.take().map_or(Ok(()), Err)?;
+                judge::judge(&mut world)?;
+            }
         }
-        if plan.has_caches && !plan.has_standalone {
-            clients::caches::play(&mut world)?;
-            return Ok((world.cluster.coverage, system::with_network(|network| network.trace())));
-        }
-        match plan.is_short {
-            _ if plan.has_deadlines => deadlines::play(&mut world)?,
-            true => short_runs::play(&mut world)?,
-            false => play_long(&mut world, plan)?,
-        }
-        world.cluster.violation.take().map_or(Ok(()), Err)?;
-        judge::judge(&mut world)?;
         Ok((world.cluster.coverage, system::with_network(|network| network.trace())))
     };
     // Lua's state belongs to the thread, and would outlive the run.

@@ -30,6 +30,8 @@ pub(super) enum Kind {
     Long,
     /// A run with a sick member or a strained cluster: see [`health`](super::health).
     Health,
+    /// A run with [`freezes`](super::freezes), and clients that give up.
+    Freezes,
 }
 
 impl Kind {
@@ -37,6 +39,7 @@ impl Kind {
         match seed % 10 {
             _ if seed % 50 == 49 => Kind::Long,
             _ if seed % 100 == 98 => Kind::Health,
+            _ if seed % 20 == 8 => Kind::Freezes,
             0 | 3 | 5 => Kind::Quiet,
             1 => Kind::Caches,
             6 => Kind::Deadlines,
@@ -82,6 +85,15 @@ pub(super) fn plan(seed: u64) -> Plan {
             ..base
         },
         Kind::Health => Condition::of_run(seed / 100).plan(base.members.max(3), base.has_quorum_reads),
+        Kind::Freezes => Plan {
+            has_long_freezes: true,
+            stops_clocks: true,
+            has_faults: false,
+            has_changes: true,
+            is_varied: false,
+            keeps_log: true,
+            ..base
+        },
         Kind::Long => {
             let has_connection_faults = rng.random_bool(0.3);
             let lease = (!has_connection_faults && rng.random_bool(0.3)).then_some(Duration::from_millis(1_500));
@@ -104,7 +116,7 @@ fn chosen_seeds(usual: Range<u64>) -> impl Iterator<Item = u64> + Send {
     let kind = env::var("KIND").ok().filter(|kind| !kind.is_empty());
     let is_meant =
         move |seed: &u64| kind.as_ref().is_none_or(|kind| format!("{:?}", Kind::of(*seed)).eq_ignore_ascii_case(kind));
-    assert!((0..100).any(|seed| is_meant(&seed)), "KIND is dense, quiet, caches, deadlines, long or health");
+    assert!((0..100).any(|seed| is_meant(&seed)), "KIND is dense, quiet, caches, deadlines, long, health or freezes");
     seeds_from_env().unwrap_or(usual).filter(is_meant)
 }
 

@@ -38,6 +38,8 @@ pub(crate) const USUAL_SYNC: Duration = Duration::from_millis(1);
 pub(crate) const RECONNECT_TIME: Duration = Duration::from_secs(2);
 /// The manual's time after which a member without a leader closes its standalone connections.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The manual's time below which a freeze is only a pause.
+pub(crate) const SHORT_FREEZE: Duration = Duration::from_secs(4);
 /// How long a server that was asked to stop goes on at most.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// What a member's clock and its steps may take off a timeout.
@@ -68,6 +70,8 @@ pub(crate) enum Cause {
     Snapshot,
     /// There was no leader, or no commit, for too long.
     Outage,
+    /// The member has stood still for long, or a jump of the log's clock has made it look so.
+    Freeze,
     /// The run is one of [`health`](super::health), which judges closings itself.
     Condition,
 }
@@ -109,6 +113,10 @@ pub(crate) struct Duty {
     applied: (Index, Duration),
     /// When it has last had an [outage](Cause::Outage).
     outage_at: Option<Duration>,
+    /// Its last freeze, with any that it has prolonged.
+    freeze: Range<Duration>,
+    /// The end of its last freeze that was not short.
+    thawed_at: Option<Duration>,
     pub(crate) vigil: Vigil,
 }
 
@@ -117,6 +125,10 @@ impl Duty {
     pub(crate) fn note_freeze(&mut self, time: Range<Duration>) {
         self.connected_at = self.connected_at.max(time.end + RECONNECT_TIME);
         self.owed_at += (time.end - time.start).saturating_sub(SECOND);
+        self.freeze = if self.freeze.end == time.start { self.freeze.start..time.end } else { time };
+        if self.freeze.end - self.freeze.start >= SHORT_FREEZE {
+            self.thawed_at = Some(self.freeze.end);
+        }
     }
 }
 
@@ -366,6 +378,11 @@ impl Cluster {
             true => connection.is_waiting() && !is_undisturbed,
             false => !(leads && is_undisturbed),
         };
+        // If its clock does not show a freeze, a member learns of it from its peers.
+        let may_have_thawed = (machine.duty.thawed_at.max(self.expiry.jumped_at(SHORT_FREEZE))).is_some_and(|at| {
+            machine.duty.owed_at <= at + RECONNECT_TIME || connection.opened_at <= at + RECONNECT_TIME
+        });
+        let is_sole_voter = machine.member().is_some_and(|it| it.members().is_sole_voter());
         let causes = [
             (Cause::End, self.is_removed(id(connection.member)) || machine.has_forked()),
             (Cause::Snapshot, is_standalone && has_seen(machine.duty.snapshot_at) && connection.needs_each_entry()),
@@ -378,6 +395,7 @@ impl Cluster {
             (Cause::ClientLeft, connection.has_left),
             (Cause::Condition, self.plan.condition.is_some()),
             (Cause::Asked, connection.is_to_be_closed),
+            (Cause::Freeze, is_standalone && may_have_thawed && !is_sole_voter),
         ];
         causes.into_iter().find_map(|(cause, applies)| applies.then_some(cause))
     }

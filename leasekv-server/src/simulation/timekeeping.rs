@@ -85,6 +85,11 @@ impl Expiry {
         self.elections.iter().any(|it| it.at >= time && it.forward.is_some())
     }
 
+    /// When times of day can last have set the log's clock forward by `step` or more.
+    pub(crate) fn jumped_at(&self, step: Duration) -> Option<Duration> {
+        self.elections.iter().rfind(|it| it.forward >= Some(step)).map(|it| it.at)
+    }
+
     /// The most that the time of day of one machine can have been ahead of another's. `None` stands for any machine.
     fn lead(&self, ahead: Option<usize>, behind: Option<usize>) -> Duration {
         let of = |machine: Option<usize>| self.offsets.iter().filter(move |it| machine.is_none_or(|one| one == *it.0));

@@ -59,6 +59,8 @@ pub(crate) struct Plan {
     pub(crate) is_short: bool,
     /// Whether this is a run with [`deadlines`](super::deadlines).
     pub(crate) has_deadlines: bool,
+    /// Whether this is a run with [`freezes`](super::freezes).
+    pub(crate) has_long_freezes: bool,
     /// The condition in a run of [`health`](super::health).
     pub(crate) condition: Option<Condition>,
     /// The choices for the work between two readings of a server's stopwatch, in microseconds.
@@ -91,6 +93,7 @@ impl Default for Plan {
             is_quiet: false,
             is_short: false,
             has_deadlines: false,
+            has_long_freezes: false,
             condition: None,
             ticks_us: &[10, 30],
             keeps_log: false,

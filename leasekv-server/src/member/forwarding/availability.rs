@@ -35,6 +35,8 @@ pub(super) struct Situation {
     pub is_stuck: bool,
     /// See [`health`](crate::member::health).
     pub is_sick: bool,
+    /// See [`freezes`](super::freezes).
+    pub has_thawed: bool,
 }
 
 /// The connections that must be closed.
@@ -64,7 +66,7 @@ impl Patience {
         let waited = self.held_back_for.filter(|_| self.availability == Availability::Starting);
         self.held_back_for = waited.map(|time| if seen.is_held_back { time + step } else { Duration::ZERO });
         let expects_switch = self.held_back_for.is_some_and(|time| time < OLD_VERSION_TIMEOUT);
-        let must_close = seen.is_sick || seen.is_held_back && !expects_switch;
+        let must_close = seen.is_sick || seen.has_thawed || seen.is_held_back && !expects_switch;
         if self.availability == Availability::Closed && (must_close || !seen.has_leader || !seen.is_fresh) {
             return None;
         }
@@ -89,6 +91,7 @@ mod tests {
         is_held_back: false,
         is_stuck: false,
         is_sick: false,
+        has_thawed: false,
     };
     const LEADERLESS: Situation = Situation { has_leader: false, ..WORKING };
     const HELD_BACK: Situation = Situation { is_able: false, is_held_back: true, ..WORKING };
@@ -133,7 +136,14 @@ mod tests {
     }
 
     #[test]
-    fn time_in_which_the_member_was_frozen_does_not_count() {
+    fn a_long_freeze_closes_the_port_for_a_turn_at_least() {
+        let thawed = [(1, WORKING), (2, Situation { has_thawed: true, ..WORKING })];
+        assert_eq!(play(thawed), (vec![(2, Closing::All)], Availability::Closed));
+        assert_eq!(play(thawed.into_iter().chain([(3, WORKING)])).1, Availability::Open);
+    }
+
+    #[test]
+    fn the_time_of_a_long_turn_does_not_count() {
         assert_eq!(play([(1, WORKING), (60, LEADERLESS), (61, WORKING)]), (vec![], Availability::Open));
     }
 

@@ -24,11 +24,13 @@
 //! | `inbox` | the requests that the leader has received |
 //! | `subscribers` | tells the other members how many clients are subscribed here |
 //! | `copies` | tells how many members have an entry on their disks |
+//! | `freezes` | notices that this member has stood still for long |
 //! | `availability` | decides when a member takes clients, and when it gives up on them |
 //! | this one | connects the others, and takes part in the turns of a [`Member`](super::Member) |
 
 mod availability;
 mod copies;
+mod freezes;
 mod inbox;
 mod mistakes;
 mod origin;
@@ -47,12 +49,14 @@ use super::peers::Peers;
 use super::peers::handshake::DiskState;
 use availability::{Closing, Patience, Situation};
 use copies::Copies;
+use freezes::{Freezes, is_time_settled};
 use leasekv::consensus::{LogId, Term, Time};
 use leasekv::id::Id;
 
 pub use super::clients::{Claim, NOBODY};
 pub use super::message::{Message, Parcel};
 pub use availability::Availability;
+pub(crate) use freezes::LONG_FREEZE;
 pub(super) use inbox::Inbox;
 #[cfg(test)]
 pub(crate) use mistakes::MISTAKE;
@@ -61,6 +65,9 @@ pub(super) use origin::Origin;
 
 /// How often an origin sends a probe, and repeats an unanswered question.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// A flag in the serial number of a question that no read waits for, and that therefore needs no round or lease. Releases
+/// up to 0.9.0 answer it like any other.
+const ONLY_TIME: u64 = 1 << 63;
 
 /// Whether followers probe the [`health`](super::health) of their links.
 pub(super) fn has_probes(core: &Core) -> bool {
@@ -73,6 +80,7 @@ pub(super) struct Forwarding {
     pub inbox: Inbox,
     pub health: Health,
     patience: Patience,
+    freezes: Freezes,
     informed: subscribers::Informed,
     outbox: Vec<(Id, Message)>,
     /// The last entry that a leader has reported as committed.
@@ -98,6 +106,7 @@ impl Forwarding {
             inbox: Inbox::default(),
             health: Health::new(seed),
             patience: Patience::new(if may_be_behind { Availability::Closed } else { Availability::Starting }, now),
+            freezes: Freezes::default(),
             informed: subscribers::Informed::default(),
             outbox: Vec::new(),
             reported: LogId::default(),
@@ -117,6 +126,7 @@ impl Forwarding {
         // The peer may have restarted, before its last connection was seen to break.
         self.inbox.drop_parcels(|origin| origin == peer);
         self.probe_at = Time::ZERO;
+        self.freezes.note_link_opened(peer);
     }
 
     /// Other messages are repeated until they are answered, or may be lost.
@@ -128,6 +138,7 @@ impl Forwarding {
 
     /// `peer` may have restarted unnoticed. If it still has subscribers, it sends their list on the new connection.
     pub(super) fn note_peer_connected(&mut self, peer: Id, core: &Core) {
+        self.freezes.hurry();
         self.health.note_break(peer);
         core.keyspace().channels().elsewhere.remove(&peer.0);
     }
@@ -138,6 +149,10 @@ impl Forwarding {
         clients.blocked.claims.remove_all(|member| member == peer);
         self.inbox.drop_parcels(|origin| origin == peer);
         core.keyspace().channels().elsewhere.remove(&peer.0);
+    }
+
+    pub(super) fn note_long_freeze(&mut self) {
+        self.freezes.has_thawed = true;
     }
 
     pub(super) fn ask_for_copies(&mut self, core: &Core) {
@@ -196,10 +211,15 @@ impl Forwarding {
                 health.note_echo(from, run, core.now());
                 origin.resend(run, number);
             }
+            Message::Question { serial } if serial & ONLY_TIME != 0 => self.answer(from, serial, core, clients),
             Message::Question { serial } => inbox.questions.add(from, serial, core.now()),
             Message::Answer { serial, commit, at_ms } => {
                 origin.note_answer(serial, commit.index, at_ms);
                 *reported = commit.max(*reported);
+                let serial = serial & !ONLY_TIME;
+                if origin.has_issued(serial) && commit.term == core.consensus.term() {
+                    self.freezes.note_answer(serial, commit.term, at_ms, core.now());
+                }
             }
             Message::Committed(commit) => *reported = commit.max(*reported),
             Message::Durations(all) => origin.note_durations(&all),
@@ -242,6 +262,7 @@ impl Forwarding {
         core.keyspace().channels().elsewhere.retain(|member, _| peers.knows(Id(*member)));
         self.inbox.drop_parcels(|origin| origin != core.id() && !peers.knows(origin));
         self.health.note_links(|id| peers.is_linked(id));
+        peers.time_reports().for_each(|(report, at)| self.freezes.note_report(report, at));
         self.is_linked = match core.consensus.leader() {
             None => false,
             Some(leader) if leader == core.id() && makes(Mistake::TrustsSignsOfLife) => peers.reaches_majority(),
@@ -273,6 +294,7 @@ impl Forwarding {
         let peers = if core.version().has_forwarding() { core.consensus.members().peers() } else { &[] };
         self.informed.inform(core.now(), peers, &mut core.keyspace().channels(), &mut self.outbox);
         self.update_inbox(core);
+        self.freezes.note_turn(core);
         self.send_requests(core, clients);
         self.answer_questions(core, clients, reads);
         let keyspace = core.keyspace();
@@ -287,6 +309,7 @@ impl Forwarding {
         }
         // A read may have added a barrier.
         self.send_requests(core, clients);
+        self.ask_for_time(core);
         self.origin.end_turn();
         self.inbox.observed = self.origin.needs_calls().then(|| core.id());
     }
@@ -314,13 +337,25 @@ impl Forwarding {
             self.send(leader, self.origin.probe(term), core, clients);
         }
         let max_bytes = core.options.entry_bytes;
-        while let Some(parcel) =
-            self.origin.next_parcel(term, max_bytes, |connection| clients.blocked.is_wanted(connection))
+        while self.freezes.may_send_to(leader, core)
+            && let Some(parcel) =
+                self.origin.next_parcel(term, max_bytes, |connection| clients.blocked.is_wanted(connection))
         {
             self.send(leader, Message::Parcel(parcel), core, clients);
         }
         if let Some(question) = self.origin.question(is_probe_due) {
             self.send(leader, question, core, clients);
+        }
+    }
+
+    /// A follower asks even without clients, because some may connect while it is frozen. Heartbeats give it the turns.
+    fn ask_for_time(&mut self, core: &Core) {
+        let is_due = self.is_linked && self.freezes.is_question_due(core.now()) && is_time_settled(core);
+        if let Some(leader) = core.consensus.leader().filter(|id| is_due && *id != core.id()) {
+            let (serial, has_reads) = self.origin.extra_question();
+            self.freezes.note_question(serial, core.now());
+            self.outbox
+                .push((leader, Message::Question { serial: if has_reads { serial } else { serial | ONLY_TIME } }));
         }
     }
 
@@ -332,9 +367,13 @@ impl Forwarding {
         }
         reads.has_readers |= !answerable.is_empty();
         for (member, serial) in answerable {
-            let answer = Message::Answer { serial, commit: core.last_committed(), at_ms: core.log_ms() };
-            self.send(member, answer, core, clients);
+            self.answer(member, serial, core, clients);
         }
+    }
+
+    fn answer(&mut self, member: Id, serial: u64, core: &Core, clients: &mut Clients) {
+        let answer = Message::Answer { serial, commit: core.last_committed(), at_ms: core.log_ms() };
+        self.send(member, answer, core, clients);
     }
 
     /// The last part of a turn.
@@ -410,12 +449,17 @@ impl Forwarding {
             is_held_back: !has_switched && matches!(core.leadership, Leadership::Following(_)),
             is_stuck: self.origin.first_arrival().is_some_and(has_timed_out),
             is_sick: self.health.sick_link().is_some(),
+            has_thawed: self.freezes.must_close(core),
         };
+        self.freezes.has_thawed = false;
         let Some(closing) = self.patience.update(now, seen) else {
             return;
         };
         match closing {
             _ if !self.is_in_use(clients) => {}
+            Closing::All if seen.has_thawed => {
+                warn!("closing the standalone connections: this member has stood still for too long")
+            }
             Closing::All if seen.is_sick => {
                 warn!("closing the standalone connections: the link to the leader is too poor")
             }

@@ -338,6 +338,18 @@ impl Origin {
         Some(Message::Question { serial: self.asked })
     }
 
+    /// Returns the serial number for an extra question, which is higher than all earlier ones. Also returns whether
+    /// reads wait for its answer.
+    pub(super) fn extra_question(&mut self) -> (u64, bool) {
+        self.next_serial += 1;
+        (self.next_serial, self.question(true).is_some())
+    }
+
+    /// Whether a serial number is of this process.
+    pub(super) fn has_issued(&self, serial: u64) -> bool {
+        (self.first_serial..=self.next_serial).contains(&serial)
+    }
+
     /// Gives a point to the reads that had arrived when the question `serial` was asked.
     pub(super) fn note_answer(&mut self, serial: u64, index: Index, at_ms: u64) {
         if (self.first_serial..=self.asked).contains(&serial) {

@@ -268,14 +268,13 @@ pub(crate) fn has_queued(requests: &Requests, inbox: &Inbox) -> bool {
 
 /// Whether entries that have waited for a link, a trial or earlier parts must be followed by one with the current
 /// time, even if this leader doubts its quorum. A peer cannot tell their age. If it were elected, keys would expire
-/// late.
+/// late, and a member that is paused with its clock would underestimate that pause.
 fn must_follow_old_entries(core: &Core, requests: &Requests) -> bool {
     let log = core.consensus.log();
     let may_append = core.leadership.term().is_some()
         && requests.unfinished().is_none()
         && has_room_after(requests.proposed().len().saturating_sub(1), core, requests);
     may_append
-        && core.keyspace().next_expiry_ms().is_some()
         && core.log_time.ms_since_stamp(core.now()) >= OLD_ENTRY_MS
         && core.consensus.match_indices().any(|(_, matched)| matched < log.last_index())
 }

@@ -138,10 +138,12 @@ impl Server {
                 Ok(Some(Phase::Step))
             }
             Phase::Step => {
+                self.notice_freeze();
                 self.step()?;
                 Ok(Some(Phase::Output))
             }
             Phase::Output => {
+                self.notice_freeze();
                 // Start replicating and saving new log entries before replying to clients, so that the entries commit
                 // sooner.
                 self.replicate();
@@ -225,6 +227,19 @@ impl Server {
         shared.node.begin_turn(turn.polled_at);
         input.read_ready(shared, output, waiters);
         resuming::advance(shared);
+    }
+
+    /// After a long freeze, no write that was read before this call may leave. The member drops them in its next step,
+    /// and no link opens again before that.
+    fn notice_freeze(&mut self) {
+        let Server { keep_alive, links, shared: Shared { node, .. }, .. } = self;
+        if keep_alive.take_thawed() {
+            node.member.note_long_freeze();
+            // Some may be in the outbox or in a link's buffer, and a busy leader has not closed that link yet.
+            if !node.member.consensus().is_leader() {
+                lock(links).suspend(node.now(), &mut node.peers);
+            }
+        }
     }
 
     /// Lets the member process the input, and its timeouts.

@@ -5,6 +5,8 @@
 //! idle one. If only the event loop hangs, the thread gives up after [`hang_timeout`].
 //!
 //! The thread measures work, so its clock need not count suspended time. Its messages renew no lease.
+//!
+//! The thread also tells a freeze from a long turn: in a freeze, neither it nor the event loop runs.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -16,6 +18,7 @@ use super::links::Links;
 use super::node::Node;
 use super::system::{self, Pause, Repeater};
 use crate::member::Batch;
+use crate::member::forwarding::LONG_FREEZE;
 use leasekv::consensus::Envelope;
 
 /// A turn is long from this duration on. It equals the heartbeat interval.
@@ -50,6 +53,18 @@ struct State {
     turn: Option<Turn>,
     /// Whether the member has peers. Without any, the thread is parked.
     has_peers: bool,
+    /// When either thread has last run, by the clock that counts suspended time. `None` while there are no peers.
+    ran_at: Option<Duration>,
+    /// Whether a long freeze has ended that the event loop has not handled yet.
+    has_thawed: bool,
+}
+
+impl State {
+    /// Both threads call this, because either may be the first to run after a freeze.
+    fn note_running(&mut self) {
+        let before = std::mem::replace(&mut self.ran_at, self.has_peers.then(system::time_since_boot));
+        self.has_thawed |= before.zip(self.ran_at).is_some_and(|(before, now)| now >= before + LONG_FREEZE);
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -84,6 +99,13 @@ impl KeepAlive {
 
     pub fn end_turn(&self) {
         lock(&self.state).turn = None;
+    }
+
+    /// Whether the process has stood still for long since the last call.
+    pub(crate) fn take_thawed(&self) -> bool {
+        let mut state = lock(&self.state);
+        state.note_running();
+        std::mem::take(&mut state.has_thawed)
     }
 
     /// Replaces the messages to repeat by those that suit the member's present state.
@@ -154,7 +176,8 @@ impl Watcher {
             return Pause::End;
         };
         // Keep the lock while sending, so that no keep-alive follows the messages of a later turn.
-        let state = lock(&state);
+        let mut state = lock(&state);
+        state.note_running();
         let now = system::now();
         let duty = duty(state.turn, now);
         let pause = match duty {

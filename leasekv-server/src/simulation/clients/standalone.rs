@@ -114,17 +114,14 @@ fn calm_world(seed: u64) -> World {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
-fn a_leader_that_is_frozen_for_long_keeps_its_clients() {
-    let closed = |world: &World| {
-        let staying = world.cluster.connections.all().iter().filter(|it| it.port == Port::Standalone && !it.has_left);
-        staying.filter_map(|it| it.cause).collect::<Vec<_>>()
-    };
+fn a_leader_that_is_frozen_for_long_closes_its_clients_and_no_other_member_does() {
     for seed in 0..3 {
         let mut world = calm_world(seed);
-        let (leader, before) = (world.cluster.leader(), closed(&world));
+        let leader = world.cluster.leader();
+        let idle = [0, 1, 2].map(|step| world.connect_standalone((leader + step) % 3));
         world.cluster.freeze(leader, 12 * SECOND);
         world.run_for(14 * SECOND);
-        assert_eq!(closed(&world), before);
+        assert_eq!(idle.map(|id| world.cluster.connections[id].has_ended), [true, false, false]);
         assert!(world.clients.all.iter().all(|client| client.served_at > world.cluster.now - SECOND));
     }
 }

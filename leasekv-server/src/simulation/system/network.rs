@@ -165,6 +165,8 @@ pub(crate) struct Network {
     pub(crate) split_probability: f64,
     /// For each machine, its side of the partition. All are `true` if there is none.
     pub(crate) sides: [bool; MAX_MACHINES],
+    /// A machine that neither sends nor receives, not even for clients.
+    pub(crate) paused: Option<usize>,
     /// The slow ways, by sender and receiver.
     pub(crate) speeds: BTreeMap<(usize, usize), Speed>,
     pub(crate) defects: Defects,
@@ -196,6 +198,7 @@ impl Network {
             buffer_bytes: LARGE_BUFFER_BYTES,
             split_probability: 0.0,
             sides: [true; MAX_MACHINES],
+            paused: None,
             speeds: BTreeMap::new(),
             defects: Defects::default(),
             handshake_delays: BTreeMap::new(),
@@ -460,7 +463,8 @@ impl Network {
         let is_cut = from.max(to) < CLIENT_HOST
             && (self.sides[from] != self.sides[to] || self.defects.drops((from, to), acceptor, bytes, &mut self.rng));
         let most = way.next_bytes.take().expect("it was scheduled");
-        if is_cut && way.held_until <= self.now {
+        let is_paused = self.paused.is_some_and(|host| host == from || host == to);
+        if (is_cut || is_paused) && way.held_until <= self.now {
             way.retransmission = MIN_RETRANSMISSION.max(2 * way.retransmission);
             way.held_until = self.now + way.retransmission;
         }

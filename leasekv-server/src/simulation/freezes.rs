@@ -1,0 +1,170 @@
+//! Runs in which members stand still, while their clients give up and write newer values elsewhere. They judge only what
+//! the clients see: after a long freeze, old connections are closed and the newer values stay. A short one is only a pause.
+
+use std::time::Duration;
+
+use rand::RngExt;
+
+use super::clients::connection::ConnectionId;
+use super::scenarios::join;
+use super::service::{RECONNECT_TIME, SHORT_FREEZE};
+use super::system::with_network;
+use super::world::World;
+use super::{SECOND, pick};
+
+const ROUNDS: usize = 3;
+/// The manual's time after which a frozen member must close its standalone connections.
+const LONG_FREEZE: Duration = Duration::from_secs(6);
+const MOMENT: Duration = Duration::from_micros(1);
+
+/// What stands still.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Extent {
+    Process,
+    /// Its sockets go on, and fill with old messages.
+    ProcessAndClock,
+    /// Packets are lost, and TCP repeats them later.
+    Machine,
+}
+
+/// A client of the frozen member, which appends "old" to a key of its own.
+struct Writer {
+    connection: ConnectionId,
+    key: String,
+}
+
+impl Writer {
+    fn write(world: &mut World, connection: ConnectionId) -> Writer {
+        let key = format!("key{}", connection.0);
+        let lines = [format!("APPEND {key} old"), format!("EVAL return(redis.call('APPEND',KEYS[1],'old')) 1 {key}")];
+        let line = &lines[world.cluster.rng.random_range(0..lines.len())];
+        world.send(connection, line);
+        Writer { connection, key }
+    }
+}
+
+pub(super) fn play(world: &mut World) -> Result<(), String> {
+    world.settle_down();
+    if world.cluster.plan.members == 1 || world.cluster.rng.random_bool(0.3) {
+        join(world);
+        world.settle_down();
+    }
+    (0..ROUNDS).try_for_each(|_| play_round(world))
+}
+
+fn play_round(world: &mut World) -> Result<(), String> {
+    let cluster = &mut world.cluster;
+    let victim = if cluster.rng.random_bool(0.3) { cluster.leader() } else { cluster.any_machine() };
+    let other = (victim + cluster.rng.random_range(1..cluster.machines.len())) % cluster.machines.len();
+    let extent = pick(&[Extent::Process, Extent::ProcessAndClock, Extent::Machine], &mut cluster.rng);
+    let (least_ms, most_ms) = pick(&[(1, 3_999), (3_900, 3_999), (6_001, 6_100), (6_001, 20_000)], &mut cluster.rng);
+    let length = Duration::from_millis(cluster.rng.random_range(least_ms..most_ms));
+    let is_sole_voter = cluster.plan.members == 1 && victim == 0;
+    let must_close = length > LONG_FREEZE && !is_sole_voter;
+    assert!(must_close || is_sole_voter || length < SHORT_FREEZE);
+
+    let [idle, early, late] = [(); 3].map(|()| world.connect_standalone(victim));
+    run_up_to(world, 2 * SECOND);
+    let stepped = world.cluster.any_machine();
+    world.cluster.machines[stepped].skew_wall_clock(&mut world.cluster.rng);
+    world.run_for(SECOND / 100);
+    // A cut keeps the first write in the member's queue.
+    if must_close && world.cluster.rng.random_bool(0.3) {
+        world.cluster.cut_off(victim);
+    }
+    let mut writers = vec![Writer::write(world, early)];
+    run_to_some_phase(world, victim);
+    stand_still(world, victim, extent, length, |world| {
+        writers.push(Writer::write(world, late));
+        if extent != Extent::Machine {
+            let unaccepted = world.connect_standalone(victim);
+            writers.push(Writer::write(world, unaccepted));
+        }
+        if must_close { move_on(world, &writers, other, length) } else { Ok(()) }
+    })?;
+    world.cluster.heal();
+    // TCP's timeout for a retransmission may have grown to the length of the freeze.
+    world.run_for(RECONNECT_TIME + SECOND + length * u32::from(extent == Extent::Machine));
+
+    let what = format!("after a freeze of {victim} for {length:?} ({extent:?})");
+    for Writer { connection, key } in &writers {
+        let value = ask(world, victim, &format!("GET {key}"))?;
+        if value != if must_close { "$3\r\nnew\r\n" } else { "$3\r\nold\r\n" } {
+            return Err(world.cluster.describe(*connection, &format!("{what}, {key} is {value:?}")));
+        }
+    }
+    for id in writers.iter().map(|it| it.connection).chain([idle]) {
+        let it = &world.cluster.connections[id];
+        let is_right = if must_close { it.has_ended || it.has_left } else { !it.has_ended && !it.is_waiting() };
+        if !is_right {
+            return Err(world.cluster.describe(id, &format!("{what}, a client has {:?}", world.replies(id))));
+        }
+    }
+    Ok(())
+}
+
+fn run_up_to(world: &mut World, most: Duration) {
+    let time = most.mul_f64(world.cluster.rng.random());
+    world.run_for(time);
+}
+
+/// Runs for about as long as a write takes. Often stops within a turn of the member, which chance alone would not.
+fn run_to_some_phase(world: &mut World, index: usize) {
+    if world.cluster.rng.random() {
+        return run_up_to(world, 2_000 * MOMENT);
+    }
+    while world.cluster.machines[index].process.as_ref().is_some_and(|it| it.is_between_turns()) {
+        world.run_for(MOMENT / 2);
+    }
+    run_up_to(world, 3 * MOMENT);
+}
+
+/// Runs to the end of a freeze, which `meanwhile` must not outlast.
+fn stand_still(
+    world: &mut World,
+    index: usize,
+    extent: Extent,
+    length: Duration,
+    meanwhile: impl FnOnce(&mut World) -> Result<(), String>,
+) -> Result<(), String> {
+    let cluster = &mut world.cluster;
+    let end = cluster.now + length;
+    // A busy process has read its clock ahead of the simulation.
+    let stopped_at = cluster.machines[index].process.as_ref().expect("it runs").busy_until.clamp(cluster.now, end);
+    cluster.freeze(index, length + MOMENT);
+    with_network(|network| network.paused = (extent == Extent::Machine).then_some(index));
+    meanwhile(world)?;
+    world.run_for(end - world.cluster.now);
+    with_network(|network| network.paused = None);
+    if extent != Extent::Process {
+        let clock = &mut world.cluster.machines[index].host.clock;
+        clock.start -= clock.read(end).since(clock.read(stopped_at));
+    }
+    Ok(())
+}
+
+/// Lets the writers time out, and set their keys at the member `other`. If the freeze leaves time, that may restart.
+fn move_on(world: &mut World, writers: &[Writer], other: usize, freeze: Duration) -> Result<(), String> {
+    world.run_for(SECOND);
+    for Writer { connection, key } in writers {
+        match world.cluster.rng.random_range(0..3) {
+            0 => world.cluster.close(*connection),
+            1 => world.cluster.reset(*connection),
+            // The end of the connection is lost, or a proxy keeps it open.
+            _ => {}
+        }
+        assert_eq!(ask(world, other, &format!("SET {key} new"))?, "+OK\r\n");
+    }
+    if freeze > 2 * LONG_FREEZE && world.cluster.rng.random() {
+        world.cluster.crash_for(other, SECOND / 10);
+    }
+    Ok(())
+}
+
+/// Sends a request on a new connection. That stays open, so that a closing without a cause is noticed.
+fn ask(world: &mut World, index: usize, line: &str) -> Result<String, String> {
+    let client = world.connect_standalone(index);
+    world.send(client, line);
+    world.wait_for("a reply", 4 * SECOND, |it| !it.replies(client).is_empty())?;
+    Ok(world.replies(client).concat())
+}
