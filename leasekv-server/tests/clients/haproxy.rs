@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use libtest_mimic::Trial;
 use rustix::process::Signal;
@@ -22,11 +23,12 @@ pub(crate) fn need() -> Need {
     Need::probe("haproxy", program().arg("-v"))
 }
 
-pub(crate) fn trials() -> [Trial; 2] {
+pub(crate) fn trials() -> [Trial; 3] {
     let need = need();
     [
         need.trial("haproxy/killed_leader", || only_the_leaders_clients_are_closed(false)),
         slow(need.trial("haproxy/frozen_leader", || only_the_leaders_clients_are_closed(true))),
+        need.trial("haproxy/abandoned_writes", a_frozen_member_runs_no_abandoned_write),
     ]
 }
 
@@ -103,6 +105,26 @@ impl Drop for Haproxy {
 fn process_id(client: &mut Client) -> Option<String> {
     let info = client.try_submit(&["INFO", "server"]).ok()?.text();
     info.lines().find_map(|line| line.strip_prefix("process_id:")).map(str::to_owned)
+}
+
+fn a_frozen_member_runs_no_abandoned_write() {
+    let members = Members::start();
+    let (haproxy, cluster) = (Haproxy::start(&members), &members.cluster);
+    let leader = cluster.leader();
+    let frozen = (leader + 1) % 3;
+    let [mut idle, old, mut elsewhere] = [frozen, frozen, leader].map(|at| haproxy.connect_to(cluster, at));
+    cluster.signal(frozen, Signal::STOP);
+    // HAProxy still passes every third new connection to the frozen member.
+    let new = [(); 3].map(|()| Client::connect(haproxy.address).expect("it listens"));
+    for mut client in new.into_iter().chain([old]) {
+        client.send(&request(&["SET", "key", "old"])).expect("it is open");
+    }
+    std::thread::sleep(Duration::from_millis(6_100));
+    assert_eq!(elsewhere.submit(&["SET", "key", "new"]), Value::ok());
+    cluster.signal(frozen, Signal::CONT);
+    assert!(idle.is_closed());
+    wait_until("it serves again", || Client::connect(members.standalone[frozen]).ok()?.try_submit(&["INCR", "n"]).ok());
+    assert_eq!(elsewhere.submit(&["GET", "key"]), Value::bulk("new"));
 }
 
 fn only_the_leaders_clients_are_closed(is_frozen: bool) {

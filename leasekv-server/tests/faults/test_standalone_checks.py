@@ -41,9 +41,13 @@ class Connections(unittest.TestCase):
     def test_a_slow_write_proves_no_leader_for_its_whole_time(self) -> None:
         self.assertEqual(closed_at(15.1, Life(writes=[*every_second(0, 9), (10, 15)])), "no leader")
 
-    def test_frozen_time_does_not_count(self) -> None:
+    def test_a_short_freeze_does_not_count(self) -> None:
+        life = Life(frozen=Periods([(10, 13.9)]), writes=every_second(0, 10))
+        self.assertEqual([closed_at(time, life) for time in (14, 19)], [None, "no leader"])
+
+    def test_a_long_freeze_explains_only_the_losses_at_its_end(self) -> None:
         life = Life(frozen=Periods([(10, 30)]), writes=every_second(0, 10))
-        self.assertEqual([closed_at(time, life) for time in (31, 35)], [None, "no leader"])
+        self.assertEqual([closed_at(time, life) for time in (20, 30.1, 32)], [None, "frozen", None])
 
     def test_a_member_that_hears_its_leader_on_a_sound_network_must_reach_it(self) -> None:
         life = Life(writes=every_second(0, 10), deliveries=every_second(0, 20))

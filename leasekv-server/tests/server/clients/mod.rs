@@ -3,6 +3,7 @@
 mod cluster_port;
 mod connection_limits;
 mod disconnects;
+mod freezes;
 mod pipelines;
 mod reply_buffers;
 pub(crate) mod reserved_connections;

@@ -11,6 +11,7 @@ use crate::addresses::free_addresses;
 use crate::child;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE, Transport, wait_until, with_and_without_tls};
+use crate::pauses::with_short_freezes;
 
 with_and_without_tls!(a_pipeline_at_a_follower_runs_in_order);
 
@@ -205,15 +206,14 @@ fn blocked_clients_at_different_members_all_get_elements() {
 
 /// Lets `fail` act on the leader, while clients at the members `offsets` behind it write, wait and listen. They must get
 /// each reply and message exactly once.
-fn check_failover(offsets: &[usize], fail: impl FnOnce(&mut Cluster, usize, &dyn Fn())) {
-    let mut cluster = start();
+fn check_failover(cluster: &mut Cluster, offsets: &[usize], fail: impl FnOnce(&mut Cluster, usize, &dyn Fn())) {
     let leader = cluster.leader();
     let positions: Vec<usize> = offsets.iter().map(|offset| (leader + offset) % 3).collect();
     let idle = positions.iter().map(|&position| {
         let mut blocked = cluster.standalone_client(position);
-        block(&cluster, position, &mut blocked, 1);
+        block(cluster, position, &mut blocked, 1);
         // Sentinel's announcements of the failover must not appear.
-        let mut subscriber = subscriber(&cluster, position);
+        let mut subscriber = subscriber(cluster, position);
         subscriber.submit(&["SUBSCRIBE", "+switch-master"]);
         (blocked, subscriber)
     });
@@ -243,7 +243,7 @@ fn check_failover(offsets: &[usize], fail: impl FnOnce(&mut Cluster, usize, &dyn
         // Stop the writers also if a wait panics.
         let _stop = Stop(&is_over);
         await_writes();
-        fail(&mut cluster, leader, &await_writes);
+        fail(cluster, leader, &await_writes);
         await_writes();
     });
     let mut client = cluster.standalone_client(positions[0]);
@@ -266,15 +266,17 @@ impl Drop for Stop<'_> {
 
 #[test]
 fn clients_of_the_followers_do_not_notice_that_the_leader_is_killed() {
-    check_failover(&[1, 2], |cluster, leader, _| cluster.kill(leader));
+    check_failover(&mut start(), &[1, 2], |cluster, leader, _| cluster.kill(leader));
 }
 
 #[test]
-fn clients_of_all_members_do_not_notice_that_the_leader_is_frozen_and_deposed() {
-    check_failover(&[0, 1, 2], |cluster, leader, await_writes| {
-        cluster.signal(leader, Signal::STOP);
-        await_writes();
-        cluster.signal(leader, Signal::CONT);
+fn clients_of_all_members_do_not_notice_that_the_leader_is_briefly_frozen_and_deposed() {
+    with_short_freezes(start, |cluster| {
+        check_failover(cluster, &[0, 1, 2], |cluster, leader, await_writes| {
+            cluster.signal(leader, Signal::STOP);
+            await_writes();
+            cluster.signal(leader, Signal::CONT);
+        })
     });
 }
 
@@ -312,19 +314,20 @@ fn a_member_without_a_leader_closes_its_port_until_it_has_one() {
 
 #[test]
 fn a_member_that_gets_a_snapshot_closes_its_subscribers_and_keeps_its_blocked_clients() {
-    let cluster = start();
-    let leader = cluster.leader();
-    let follower = (leader + 1) % 3;
-    let (mut subscriber, mut blocked) = (subscriber(&cluster, follower), cluster.standalone_client(follower));
-    block(&cluster, follower, &mut blocked, 1);
-    cluster.signal(follower, Signal::STOP);
-    let (mut client, value) = (cluster.standalone_client(leader), "x".repeat(1 << 20));
-    (0..64).for_each(|_| assert_eq!(client.submit(&["SET", "key", &value]), Value::ok()));
-    client.submit(&["PUBLISH", "news", "skipped"]);
-    client.submit(&["RPUSH", "jobs", "job"]);
-    cluster.signal(follower, Signal::CONT);
-    assert!(subscriber.is_closed());
-    assert_eq!(blocked.read().expect("it stays open"), list(&["jobs", "job"]));
+    with_short_freezes(start, |cluster| {
+        let leader = cluster.leader();
+        let follower = (leader + 1) % 3;
+        let (mut subscriber, mut blocked) = (subscriber(cluster, follower), cluster.standalone_client(follower));
+        block(cluster, follower, &mut blocked, 1);
+        cluster.signal(follower, Signal::STOP);
+        let (mut client, value) = (cluster.standalone_client(leader), "x".repeat(1 << 20));
+        (0..64).for_each(|_| assert_eq!(client.submit(&["SET", "key", &value]), Value::ok()));
+        client.submit(&["PUBLISH", "news", "skipped"]);
+        client.submit(&["RPUSH", "jobs", "job"]);
+        cluster.signal(follower, Signal::CONT);
+        assert!(subscriber.is_closed());
+        assert_eq!(blocked.read().expect("it stays open"), list(&["jobs", "job"]));
+    });
 }
 
 #[test]

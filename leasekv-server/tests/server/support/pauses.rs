@@ -7,14 +7,27 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::cluster::Cluster;
+use rustix::process::Signal;
+
+use crate::cluster::{Cluster, wait_until};
 
 /// A shorter pause explains no election.
 const LONG_PAUSE: Duration = Duration::from_millis(300);
+/// A shorter freeze closes no standalone connection.
+const CLOSING_FREEZE: Duration = Duration::from_secs(4);
 const ATTEMPTS: usize = 5;
 
 /// Runs `test` on a cluster from `start`. A failed run is repeated only if a server was seen to stand still during it.
 pub(crate) fn without_pauses(start: impl Fn() -> Cluster, test: impl Fn(&mut Cluster)) {
+    repeat_after(LONG_PAUSE, start, test);
+}
+
+/// The same for a test that freezes a server, and expects it to keep its clients. A slow machine prolongs the freeze.
+pub(crate) fn with_short_freezes(start: impl Fn() -> Cluster, test: impl Fn(&mut Cluster)) {
+    repeat_after(CLOSING_FREEZE, start, test);
+}
+
+fn repeat_after(long_pause: Duration, start: impl Fn() -> Cluster, test: impl Fn(&mut Cluster)) {
     for attempt in 1..=ATTEMPTS {
         let (mut cluster, (running, ended)) = (start(), channel());
         let processes = cluster.process_ids();
@@ -24,9 +37,19 @@ pub(crate) fn without_pauses(start: impl Fn() -> Cluster, test: impl Fn(&mut Clu
         let pause = watcher.join().expect("it does not panic");
         match result {
             Ok(()) => return,
-            Err(panic) if pause < LONG_PAUSE || attempt == ATTEMPTS => resume_unwind(panic),
+            Err(panic) if pause < long_pause || attempt == ATTEMPTS => resume_unwind(panic),
             Err(_) => eprintln!("repeating the test, because a server stood still for {pause:?}"),
         }
+    }
+}
+
+impl Cluster {
+    /// Sends SIGSTOP, and waits until it has taken effect, if the system tells.
+    pub(crate) fn freeze(&self, position: usize) {
+        self.signal(position, Signal::STOP);
+        let (_, id) = self.running().zip(self.process_ids()).find(|(it, _)| *it == position).expect("it runs");
+        let is_running = || fs::read_to_string(format!("/proc/{id}/stat")).is_ok_and(|it| !it.contains(") T "));
+        wait_until("it is stopped", || (!is_running()).then_some(()));
     }
 }
 
