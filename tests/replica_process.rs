@@ -143,7 +143,7 @@ fn the_log_is_ascii_and_begins_with_a_warning_about_an_unknown_module() {
     let lines = BufReader::new(replica.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
     let lines: Vec<String> = lines.take_while(|line| !line.contains("-> client")).take(500).collect();
     replica.kill().and_then(|()| replica.wait()).expect("a child");
-    assert!(lines[0].starts_with(r#"leasekv: RUST_LOG: "l\u{e4}nge=debug" selects nothing"#), "{lines:#?}");
+    assert!(lines[0].starts_with(r#"leasekv: RUST_LOG: "l\u{e4}nge=debug" is unknown"#), "{lines:#?}");
     for level in ["[DEBUG]", "[TRACE]"] {
         assert!(lines.iter().any(|it| it.starts_with(level) && it.contains(r#""\u{e9}""#)), "{lines:#?}");
     }

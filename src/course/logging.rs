@@ -5,7 +5,9 @@ use std::io::Write as _;
 
 use log::{LevelFilter, Record};
 
-pub const VARIABLE: &str = "RUST_LOG";
+const VARIABLE: &str = "RUST_LOG";
+/// The bench sets this variable if it has given the [warning](Filter::warning), so that not every replica repeats it.
+pub const WARNED_VARIABLE: &str = "LEASEKV_LOG_WARNED";
 
 /// The modules that log. The test `architecture` compares the replica's with the code.
 const TARGETS: &[&str] = &[
@@ -57,35 +59,38 @@ impl Filter {
         self.directives().any(|it| parse(it).is_none_or(|(_, level)| level != LevelFilter::Off))
     }
 
-    /// One line about the first directive that can select nothing, if there is one.
+    /// One line about the first directive that names no known level or module, if there is one.
     pub fn warning(&self) -> Option<String> {
         let unknown = self.directives().find(|it| !is_known(it))?;
         Some(format!(
-            "{VARIABLE}: \"{}\" selects nothing. Give a level (error, warn, info, debug, trace), or a module that logs, \
+            "{VARIABLE}: \"{}\" is unknown. Give a level (error, warn, info, debug, trace), or a module that logs, \
              with the prefix leasekv::, as in leasekv::consensus=debug",
             unknown.escape_default()
         ))
     }
 
-    /// The value without the directives that deserve a [`warning`](Self::warning).
-    pub fn known(&self) -> String {
-        let known: Vec<&str> = self.directives().filter(|it| is_known(it)).collect();
-        if known.is_empty() { "off".to_owned() } else { known.join(",") + self.split().1 }
+    /// The value without the directives that `env_logger` cannot read. Unknown modules stay, because someone who
+    /// debugs may just have added a module's first line of log.
+    pub fn valid(&self) -> String {
+        let valid: Vec<&str> = self.directives().filter(|it| parse(it).is_some()).collect();
+        if valid.is_empty() { "off".to_owned() } else { valid.join(",") + self.split().1 }
     }
 
     fn directives(&self) -> impl Iterator<Item = &str> {
         self.split().0.split(',').map(str::trim).filter(|it| !it.is_empty())
     }
 
-    /// The directives, and the rest from `/` on.
+    /// The directives, and the rest from `/` on. A misplaced `/` stays in its directive, and makes that invalid.
     fn split(&self) -> (&str, &str) {
-        self.0.split_at(self.0.find('/').unwrap_or(self.0.len()))
+        let slash = self.0.find('/').filter(|&at| at > 0 && self.0.rfind('/') == Some(at));
+        self.0.split_at(slash.unwrap_or(self.0.len()))
     }
 }
 
-/// Reads a directive as `env_logger` does: the prefix of the modules, and their level. `None` if the level is invalid.
+/// Reads a directive as `env_logger` does: the prefix of the modules, and their level. `None` if it is invalid.
 fn parse(directive: &str) -> Option<(&str, LevelFilter)> {
     match directive.split_once('=') {
+        _ if directive.contains('/') => None,
         None => Some(directive.parse().map_or((directive, LevelFilter::Trace), |level| ("", level))),
         Some((prefix, "")) => Some((prefix, LevelFilter::Trace)),
         Some((prefix, level)) => Some((prefix, level.trim().parse().ok()?)),
@@ -100,7 +105,7 @@ fn is_known(directive: &str) -> bool {
 /// Writes the log to stderr from now on. The simulator adds the time and the replica's ID to each line.
 pub(super) fn start(filter: &Filter) {
     env_logger::Builder::new()
-        .parse_filters(&filter.known())
+        .parse_filters(&filter.valid())
         .format(|to, record| writeln!(to, "{}", line(record)))
         .init();
 }
@@ -132,17 +137,28 @@ mod tests {
         for text in ["off", "INFO", "leasekv", "leasekv::kv=", "info,leasekv::routes=debug", "debug/a,b", "info,x=off"]
         {
             let filter = Filter(text.to_owned());
-            assert_eq!((filter.warning(), &*filter.known(), filter.is_on()), (None, text, text != "off"));
+            assert_eq!((filter.warning(), &*filter.valid(), filter.is_on()), (None, text, text != "off"));
         }
     }
 
     #[test]
-    fn a_directive_that_selects_nothing_is_named_and_the_others_still_apply() {
-        for wrong in ["inf", "1", "consensus=debug", "leasekv=verbose", "leasekv::kv::reed", "leasekv=info=debug"] {
-            for (text, known) in [(wrong.to_owned(), "off"), (format!("info, {wrong}"), "info")] {
+    fn an_invalid_directive_is_named_and_the_others_still_apply() {
+        for wrong in ["leasekv=verbose", "leasekv=info=debug", "debug/a/b"] {
+            for (text, valid) in [(wrong.to_owned(), "off"), (format!("info, {wrong}"), "info")] {
                 let filter = Filter(text);
                 assert!(filter.warning().expect(wrong).contains(&format!("{wrong:?}")));
-                assert_eq!((&*filter.known(), filter.is_on()), (known, true));
+                assert_eq!((&*filter.valid(), filter.is_on()), (valid, true));
+            }
+        }
+    }
+
+    #[test]
+    fn an_unknown_module_is_named_but_still_selected() {
+        for wrong in ["inf", "1", "consensus=debug", "leasekv::kv::reed"] {
+            for text in [wrong.to_owned(), format!("info,{wrong}")] {
+                let filter = Filter(text.clone());
+                assert!(filter.warning().expect(wrong).contains(&format!("{wrong:?}")));
+                assert_eq!((filter.valid(), filter.is_on()), (text, true));
             }
         }
     }

@@ -53,7 +53,7 @@ fn serve(arguments: &Arguments) -> ExitCode {
         print_error(&warning);
     }
     let filter = logging::Filter::from_env();
-    if let Some(warning) = filter.warning() {
+    if let Some(warning) = filter.warning().filter(|_| std::env::var_os(logging::WARNED_VARIABLE).is_none()) {
         print_error(&warning);
     }
     logging::start(&filter);

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use env_logger::{Builder, Target};
 use log::LevelFilter;
 
+use super::plan::ReplicaMode;
 use super::prepare::warn;
 use crate::drivers::virtual_time::speaker::running_replica;
 use crate::show::terminal::LineSender;
@@ -19,9 +20,12 @@ use leasekv::course::logging::{self, Filter};
 static HAS_LOGGED: AtomicBool = AtomicBool::new(false);
 
 /// Warns before the runs of this project's replica if `RUST_LOG` cannot have its effect.
-pub(super) fn warn_if_unusable(is_single_run: bool) {
+pub(super) fn warn_if_unusable(replicas: &ReplicaMode, is_single_run: bool) {
     let filter = Filter::from_env();
-    if filter.is_on() && !is_single_run {
+    if !filter.is_on() || !replicas.is_leasekv() {
+        return;
+    }
+    if !is_single_run {
         warn(
             "RUST_LOG: only a single run shows its log. Name one test, with --seed N, and without --seeds, --runs or --shrink",
         );
@@ -31,11 +35,15 @@ pub(super) fn warn_if_unusable(is_single_run: bool) {
 }
 
 /// Warns after a single run of this project's replica if a valid `RUST_LOG` has selected no line.
-pub(super) fn warn_if_empty(report: &Report) {
+pub(super) fn warn_if_empty(replicas: &ReplicaMode, report: &Report) {
     let has_lines =
         HAS_LOGGED.load(Ordering::Relaxed) || report.observed.replicas.iter().any(|it| it.printed.lines > 0);
     // At the levels `warn` and `error`, an empty log is what the user hopes for.
-    if !has_lines && log::max_level() >= LevelFilter::Info && Filter::from_env().warning().is_none() {
+    if !has_lines
+        && log::max_level() >= LevelFilter::Info
+        && Filter::from_env().warning().is_none()
+        && replicas.is_leasekv()
+    {
         warn("RUST_LOG: no line of this run was selected. Try more modules or a higher level, as in RUST_LOG=debug");
     }
 }
@@ -44,7 +52,7 @@ pub(super) fn warn_if_empty(report: &Report) {
 pub fn start(lines: LineSender) {
     let mut builder = Builder::new();
     builder
-        .parse_filters(&Filter::from_env().known())
+        .parse_filters(&Filter::from_env().valid())
         .format(|to, record| {
             HAS_LOGGED.store(true, Ordering::Relaxed);
             let (line, what) = (logging::line(record), record.args());

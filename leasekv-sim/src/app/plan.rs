@@ -14,7 +14,7 @@ use super::trace_files::TraceFiles;
 use crate::config::Config;
 use crate::config::suite::{TESTS, Test};
 use crate::drivers::python::timings::MachineLoad;
-use crate::drivers::real::children::BUILT_IN_REPLICA;
+use crate::drivers::real::children::{self, BUILT_IN_REPLICA};
 use crate::drivers::virtual_time;
 use crate::grading::points::Points;
 use crate::show::output;
@@ -198,9 +198,9 @@ pub enum ReplicaMode {
 
 impl ReplicaMode {
     /// Whether the replicas are this project's.
-    pub(super) fn is_own(&self) -> bool {
+    pub(super) fn is_leasekv(&self) -> bool {
         match self {
-            ReplicaMode::Processes(program) => program::is_own(program),
+            ReplicaMode::Processes(program) => children::is_leasekv(program),
             ReplicaMode::Embedded(_) => true,
             ReplicaMode::Python(..) => false,
         }

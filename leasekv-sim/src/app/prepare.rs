@@ -118,8 +118,8 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
         None if options.r#virtual => std::thread::available_parallelism().map_or(1, usize::from),
         None => 1,
     };
-    if replicas.is_own() && !options.silence {
-        narrator::warn_if_unusable(!is_suite && !is_sweep && !options.shrink);
+    if !options.silence {
+        narrator::warn_if_unusable(&replicas, !is_suite && !is_sweep && !options.shrink);
     }
     Ok(Plan {
         tasks,

@@ -325,8 +325,8 @@ impl ResultCollector<'_> {
         if was_interrupted {
             return;
         }
-        if self.shows_output && self.replicas.is_own() {
-            narrator::warn_if_empty(&report);
+        if self.shows_output {
+            narrator::warn_if_empty(self.replicas, &report);
         }
         self.complete += 1;
         self.all_good &= report.earns_credit();

@@ -28,6 +28,8 @@ fn a_missing_log_is_explained_in_one_line_unless_the_bench_is_silenced() {
         ("info", "put --seeds 1", "Name one test"),
         ("info", "put --seed 1 --shrink", "Name one test"),
         ("inf", "put --seed 1", levels),
+        ("/lease", "put --seed 1", levels),
+        ("debug/a/b", "put --seed 1", levels),
         ("consensus=debug", "put --seed 1", levels),
         ("leasekv=verbose", "put --seed 1", levels),
         ("leasekv::replica=info", "put --seed 1", "no line of this run"),
@@ -59,6 +61,28 @@ fn any_replica_that_is_asked_for_a_log_is_shown_beyond_the_usual_limit() {
         assert_eq!(stdout(&output).contains("Replica 0000]: 50000\n"), is_shown, "{filter}");
         assert!(!stderr(&output).contains("RUST_LOG"), "{}", stderr(&output));
     }
+}
+
+#[test]
+fn a_log_shows_long_lines_whole() {
+    let bench = Bench::new(json!({"lifetime": 60}));
+    let replica =
+        bench.script("long", r#"if [ "$2" = 0000 ]; then printf '%400000s\n' end; else exec "$ECHO" "$@"; fi"#);
+    for (filter, length, end) in [("trace", 399_997, "end"), ("off", 4_096, "... (cut)")] {
+        let output = bench.command(&replica).env("RUST_LOG", filter).output().unwrap();
+        assert!(stdout(&output).contains(&format!("Replica 0000]: {}{end}\n", " ".repeat(length))), "{filter}");
+    }
+}
+
+#[test]
+fn a_build_of_the_replica_gets_the_warning_under_any_name() {
+    let bench = Bench::new(json!({}));
+    let program = bench.directory.path().join("3700kvstore");
+    // The bench's executable contains the replica. The warning comes before the run, so it need not start as one.
+    // If this process wrote the file, the child of another test could inherit it and keep it busy.
+    assert!(child::command("cp").arg(simulator()).arg(&program).status().unwrap().success());
+    let output = bench.command(&program).args(["--runs", "1"]).env("RUST_LOG", "info").output().unwrap();
+    assert_eq!(stderr(&output).matches("RUST_LOG: only a single run").count(), 1, "{output:?}");
 }
 
 #[test]

@@ -171,6 +171,13 @@ mod tests {
     }
 
     #[test]
+    fn the_time_of_an_event_may_be_in_quotes() {
+        let mut file = parse(built_in::ALL[0].text).source.clone();
+        file["events"] = json!([{"type": "kill_leader", "time": "1.5"}]);
+        assert_eq!(Scenario::of(&parse(&file.to_string())).events[0].0, 1.5);
+    }
+
+    #[test]
     fn an_earlier_end_keeps_the_rate_of_requests_and_the_events_before_the_failure() {
         let events = vec![(8.0, json!({"type": "kill_leader"})), (16.0, json!({"type": "kill_leader"}))];
         let from = Scenario { lifetime: 30.0, requests: 400, events: events.clone() };

@@ -18,7 +18,7 @@ pub use super::replica_process::ExitEvent;
 use super::replica_process::{DRAIN_TIMEOUT, GRACE_PERIOD, ReplicaProcess};
 use super::strays::{self, ProcessTag};
 use super::watchdog::Watchdog;
-use leasekv::course::arguments::DIRECTORY_VARIABLE;
+use leasekv::course::arguments::{DIRECTORY_VARIABLE, OPTIONS_VARIABLE};
 use leasekv::course::{logging, state};
 use leasekv::id::Id;
 
@@ -31,6 +31,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Whether `program` is the running simulator, or `leasekv` in the same directory.
 pub(crate) fn is_own(program: &Path) -> bool {
     std::env::current_exe().is_ok_and(|own| own == program || own.with_file_name(BUILT_IN_REPLICA) == program)
+}
+
+/// Whether `program` is this project's replica under any name, such as the `3700kvstore` that `make` builds. `./run`
+/// recognises it in the same way. This may read the file.
+pub(crate) fn is_leasekv(program: &Path) -> bool {
+    const MAX_BYTES: u64 = 1 << 26;
+    let is_build =
+        |bytes: Vec<u8>| !bytes.starts_with(b"#!") && String::from_utf8_lossy(&bytes).contains(OPTIONS_VARIABLE);
+    is_own(program)
+        || program.metadata().is_ok_and(|it| it.len() <= MAX_BYTES) && std::fs::read(program).is_ok_and(is_build)
 }
 
 /// The arguments with which a replica is started, and restarted.
@@ -240,9 +250,8 @@ fn command(arguments: &Arguments, reader: &Reader, directory: Option<&Path>) -> 
         // Do not let the replicas inherit a data directory from the simulator's environment: they would all share it.
         None => command.env_remove(DIRECTORY_VARIABLE),
     };
-    if is_own(&arguments.program) {
-        // The bench has warned of the other directives, so that not every replica does.
-        command.env(logging::VARIABLE, logging::Filter::from_env().known());
+    if logging::Filter::from_env().warning().is_some() && is_leasekv(&arguments.program) {
+        command.env(logging::WARNED_VARIABLE, "1");
     }
     command
 }

@@ -32,7 +32,8 @@ pub struct OutputSink {
     id: Id,
     /// The handle for printing lines on the terminal. `None` if the replica's output is hidden.
     lines: Option<LineSender>,
-    max_shown: Printed,
+    /// Whether the user has asked for a log, which lifts the terminal's limits.
+    is_log: bool,
     /// Whether the output is kept for the trace.
     keep: bool,
     failure_ns: Arc<AtomicU64>,
@@ -69,11 +70,11 @@ impl Outputs {
         keep: bool,
     ) -> Outputs {
         let failure_ns = Arc::<AtomicU64>::default();
-        let max_shown = if Filter::from_env().is_on() { MAX_KEPT } else { MAX_SHOWN };
+        let is_log = Filter::from_env().is_on();
         let of = |id| OutputSink {
             id,
             lines: lines.cloned(),
-            max_shown,
+            is_log,
             keep,
             failure_ns: failure_ns.clone(),
             state: Arc::default(),
@@ -133,8 +134,14 @@ impl OutputSink {
     /// Counts a line that the replica printed at time `at`. Also saves it for the trace and shows it on the terminal,
     /// as far as the settings and size limits allow.
     pub(in crate::drivers) fn record(&self, at: Duration, stream: &'static str, line: &str) {
+        self.record_cut(at, stream, line, line);
+    }
+
+    /// Like [`record`](Self::record), for a `line` that may be only the start of `whole`. A log shows all of it.
+    pub(super) fn record_cut(&self, at: Duration, stream: &'static str, line: &str, whole: &str) {
+        let (text, max_shown) = if self.is_log { (whole, MAX_KEPT) } else { (line, MAX_SHOWN) };
         let mut so_far = self.lock();
-        so_far.all.add(line);
+        so_far.all.add(text);
         if self.keep {
             if !so_far.kept_size.is_within(MAX_KEPT) {
                 so_far.make_room(self.failure_ns.load(Ordering::Relaxed));
@@ -149,9 +156,9 @@ impl OutputSink {
         }
         let Some(lines) = &self.lines else { return };
         let time = at.as_secs_f64();
-        let said = if so_far.shown.is_within(self.max_shown) {
-            so_far.shown.add(line);
-            format!("[{time:.4}  Replica {}]: {line}", self.id)
+        let said = if so_far.shown.is_within(max_shown) {
+            so_far.shown.add(text);
+            format!("[{time:.4}  Replica {}]: {text}", self.id)
         } else if !so_far.truncation_reported {
             so_far.truncation_reported = true;
             let shown = so_far.shown.lines;

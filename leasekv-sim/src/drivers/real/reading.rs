@@ -1,5 +1,6 @@
 //! Reads a replica's output line by line, with one thread for each pipe.
 
+use std::borrow::Cow;
 use std::io::{self, BufRead, BufReader, Read};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,8 +12,10 @@ use super::state_lines::StateSender;
 use crate::protocol::stderr::Tail;
 use leasekv::id::Id;
 
-/// The longest line that is shown, in bytes. The rest of a longer line is dropped.
-const MAX_LINE_BYTES: u64 = 4096;
+/// The longest line that is kept or shown, in bytes. The rest of a longer line is dropped.
+const MAX_LINE_BYTES: usize = 4096;
+/// The longest line that is shown with `RUST_LOG`. The largest datagram fits, even if all of it is escaped.
+const MAX_LOG_LINE_BYTES: usize = 1 << 20;
 
 /// The state shared with the threads that read a replica's stdout and stderr.
 #[derive(Clone, Debug, Default)]
@@ -70,34 +73,40 @@ impl Reader {
     fn read(&self, stream: &'static str, pipe: impl Read, tail: &Mutex<Tail>) {
         let is_stderr = stream == "stderr";
         let mut pipe = BufReader::new(pipe);
-        while let Some(line) = read_line(&mut pipe) {
+        while let Some(bytes) = read_line(&mut pipe) {
+            let line = cut(&bytes, MAX_LINE_BYTES).into_owned();
             if let Some(states) = self.states.as_ref().filter(|_| is_stderr)
                 && states.try_record(self.began.elapsed(), &line)
             {
                 continue;
             }
-            self.output.record(self.began.elapsed(), stream, &line);
+            self.output.record_cut(self.began.elapsed(), stream, &line, &cut(&bytes, MAX_LOG_LINE_BYTES));
             let mut tail = tail.lock().unwrap_or_else(PoisonError::into_inner);
             if is_stderr { tail.push(line) } else { tail.push_stdout(line) }
         }
     }
 }
 
-/// Reads the next line without its line break, cut at [`MAX_LINE_BYTES`]. Returns `None` at the end or after an error.
-fn read_line(pipe: &mut impl BufRead) -> Option<String> {
+/// Reads the next line without its line break, up to one byte beyond [`MAX_LOG_LINE_BYTES`]. Returns `None` at the end
+/// or after an error.
+fn read_line(pipe: &mut impl BufRead) -> Option<Vec<u8>> {
     let mut line = Vec::new();
-    let count = pipe.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).ok()?;
-    if count == 0 {
-        return None;
-    }
-    let mut cut = "";
-    if line.last() != Some(&b'\n') && line.len() as u64 == MAX_LINE_BYTES && pipe.skip_until(b'\n').ok()? > 1 {
-        cut = "... (cut)";
+    pipe.by_ref().take(MAX_LOG_LINE_BYTES as u64 + 1).read_until(b'\n', &mut line).ok()?;
+    if *line.last()? != b'\n' {
+        pipe.skip_until(b'\n').ok()?;
     }
     while matches!(line.last(), Some(b'\n' | b'\r')) {
         line.pop();
     }
-    Some(String::from_utf8_lossy(&line).into_owned() + cut)
+    Some(line)
+}
+
+/// Decodes at most `max_bytes` of a line, and marks it if there were more.
+fn cut(line: &[u8], max_bytes: usize) -> Cow<'_, str> {
+    match line.len() > max_bytes {
+        true => String::from_utf8_lossy(&line[..max_bytes]) + "... (cut)",
+        false => String::from_utf8_lossy(line),
+    }
 }
 
 #[cfg(test)]
@@ -105,22 +114,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_line_is_cut_and_the_next_one_is_whole() {
-        let text = format!("one\r\n{}\nthree", "x".repeat(5000));
-        let mut pipe = text.as_bytes();
-        assert_eq!(read_line(&mut pipe).unwrap(), "one");
-        let long = read_line(&mut pipe).unwrap();
-        assert!(long.starts_with(&"x".repeat(4096)) && long.ends_with("... (cut)"), "{long}");
-        assert!(long.len() < 4200);
-        assert_eq!(read_line(&mut pipe).unwrap(), "three");
-        assert_eq!(read_line(&mut pipe), None);
-    }
-
-    #[test]
-    fn a_line_that_just_fits_is_not_cut() {
-        let text = format!("{}\nnext\n", "x".repeat(4096));
-        let mut pipe = text.as_bytes();
-        assert_eq!(read_line(&mut pipe).unwrap().len(), 4096);
-        assert_eq!(read_line(&mut pipe).unwrap(), "next");
+    fn only_a_line_beyond_the_limit_is_cut_and_the_next_one_is_whole() {
+        for limit in [MAX_LINE_BYTES, MAX_LOG_LINE_BYTES] {
+            for (excess, mark) in [(0, ""), (1, "... (cut)"), (900, "... (cut)")] {
+                let text = format!("one\r\n{}\nthree", "x".repeat(limit + excess));
+                let mut pipe = text.as_bytes();
+                let lines = std::iter::from_fn(|| Some(cut(&read_line(&mut pipe)?, limit).into_owned()));
+                assert!(lines.eq(["one", &("x".repeat(limit) + mark), "three"]), "{limit} + {excess}");
+            }
+        }
     }
 }
