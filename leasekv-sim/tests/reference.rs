@@ -84,6 +84,9 @@ fn output_page_lists_the_keys_of_the_results() {
 #[test]
 fn output_page_lists_the_causes_of_failures() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/verdict");
+    let table = fs::read_to_string(directory.join("causes/kind.rs")).expect("the kinds");
+    let names: BTreeMap<_, _> =
+        table.lines().filter_map(|it| it.trim().strip_suffix("\",")?.split_once(" = \"")).collect();
     let mut code = Names::new();
     for file in ["causes", "seen"].into_iter().flat_map(|it| fs::read_dir(directory.join(it)).expect("the rules")) {
         let path = file.expect("a file").path();
@@ -91,9 +94,9 @@ fn output_page_lists_the_causes_of_failures() {
             continue;
         }
         let text = fs::read_to_string(path).expect("a source file");
-        for call in ["Diagnosis::new(\"", "Diagnosis::hint(\"", "crash_cause(\""] {
-            let kinds = text.split(call).skip(1);
-            code.extend(kinds.filter_map(|rest| rest.split('"').next().map(str::to_owned)));
+        for call in ["Diagnosis::new(", "Diagnosis::hint(", "crash_cause("] {
+            let kinds = text.split(call).skip(1).filter_map(|rest| rest.trim_start().strip_prefix("CauseKind::"));
+            code.extend(kinds.filter_map(|rest| names.get(rest.split_once(',')?.0)).map(|it| it.to_string()));
         }
     }
     assert_eq!(first_column("output.md", "### The kinds of causes"), code);
