@@ -1,7 +1,7 @@
-//! A leader with blocked clients loses its majority at the moment of a push.
+//! A leader serves blocked clients with a push, but loses its majority at that moment, or reaches a limit.
 
 use crate::simulation::SECOND;
-use crate::simulation::clients::connection::ConnectionId;
+use crate::simulation::clients::connection::{ConnectionId, words};
 use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::cluster::Cluster;
 use crate::simulation::world::{Plan, World};
@@ -69,4 +69,43 @@ fn workers_are_disconnected_as_soon_as_the_push_is_known_to_be_lost() {
     world.run_for(5 * SECOND);
     assert_eq!(workers.map(|it| world.replies(it)), [["closed"]; 2]);
     assert_eq!(jobs_left(&mut world), ":0\r\n");
+}
+
+const WORKERS: usize = 60;
+
+/// Pushes a job for each of [`WORKERS`], and returns how many are served before the producer's next request. In the end,
+/// all must have their jobs, in order.
+fn served_with_the_push(key: &str, ticks_us: &'static [u64]) -> usize {
+    let mut world = quiet_world(1, Plan { ticks_us, ..Plan::default() });
+    let leader = world.cluster.leader();
+    let workers = [(); WORKERS].map(|()| {
+        let worker = world.connect(leader);
+        world.send(worker, &format!("BLPOP {key} 0"));
+        world.run_for(SECOND / 10);
+        worker
+    });
+    let (producer, jobs) = (world.connect(leader), Vec::from_iter((0..WORKERS).map(|job| job.to_string())));
+    let push = format!("RPUSH {key} {}", jobs.join(" "));
+    world.send_all(producer, &[words(&push), words(&format!("LLEN {key}"))]);
+    world.await_replies(WORKERS + 2);
+    assert_eq!(jobs, workers.map(|it| world.replies(it)[0].lines().last().expect("a job").to_owned()));
+    WORKERS - world.replies(producer)[1][1..].trim().parse::<usize>().expect("a length")
+}
+
+#[test]
+fn a_push_serves_all_workers_within_the_limits() {
+    assert_eq!(served_with_the_push("jobs", &[1]), WORKERS);
+}
+
+#[test]
+fn workers_beyond_fifty_milliseconds_of_work_are_served_afterwards() {
+    let served = served_with_the_push("jobs", &[2_000]);
+    assert!((1..=25).contains(&served), "{served}");
+}
+
+#[test]
+fn workers_beyond_a_mebibyte_of_log_are_served_afterwards() {
+    // Each pop logs its key.
+    let served = served_with_the_push(&"k".repeat(32 << 10), &[1]);
+    assert!((1..=32).contains(&served), "{served}");
 }

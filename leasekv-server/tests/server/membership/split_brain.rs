@@ -717,3 +717,16 @@ fn status_ends_with_the_reason_why_a_single_server_has_stopped_and_the_way_out()
     let verdict = report.lines().last().expect("a line");
     assert!(verdict.contains("separate cluster") && verdict.contains("To keep this data"), "{verdict}");
 }
+
+#[test]
+fn the_warning_about_a_listed_server_ends_when_that_server_is_gone() {
+    let mut other = Cluster::with_data(1, &[]);
+    let proxy = Proxy::start(other.address(0));
+    proxy.change_replies(|reply| reply.contains("run_id:").then(|| "-ERR not today\r\n".to_owned()));
+    let single = Cluster::single_that_lists(proxy.address);
+    single.await_tool("status", 0, "cannot check");
+    other.kill(0);
+    let info = || single.client(0).submit(&["INFO"]).text();
+    wait_until("the warning ends", || (!info().contains("split_brain_warning")).then_some(()));
+    assert!(single.grants_lock(0));
+}
