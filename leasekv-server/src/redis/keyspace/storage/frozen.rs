@@ -131,8 +131,8 @@ impl Frozen {
         let mut part = Vec::new();
         let (mut next, bits) = (start, self.row_bits());
         let (start, mut row) = (start >> bits, (start % (1 << bits)) as usize);
-        // Appends one snapshot record to the output and advances the position `next`, or returns `false` if there is no
-        // room. If the record holds only a slice of a collection, `rest` is the index of the element after that slice;
+        // Appends one snapshot record to the output and advances the position `next`, if there is room. Returns whether
+        // to go on. If the record holds only a slice of a collection, `rest` is the index of the element after that slice;
         // it is `None` for a key's last record.
         let mut add = |args: &[&[u8]], rest: Option<usize>| {
             let bytes: usize = args.iter().map(|arg| arg.len() + 5).sum();
@@ -141,7 +141,8 @@ impl Frozen {
                 pack(args, &mut part);
                 next = (next >> bits << bits) + rest.map_or(1 << bits, |row| row as u64);
             }
-            has_room
+            // One slice of a large collection fills a small chunk. Encoding the next one in vain would double the work.
+            has_room && part.len() < max_bytes
         };
         let tokens = 1 + self.tokens.len();
         if start == 0 {
@@ -239,9 +240,9 @@ fn encode_key(
         let mut args = vec![collection.type_tag(), expiry, item.key()];
         args.extend(rows.iter().map(|row| &**row));
         let next = Some(row).filter(|row| *row < collection.row_count());
-        let is_added = add(&args, next);
-        if !is_added || next.is_none() {
-            return is_added;
+        let has_room = add(&args, next);
+        if !has_room || next.is_none() {
+            return has_room;
         }
     }
 }
@@ -373,6 +374,7 @@ fn quoted(text: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use crate::redis::keyspace::clock::{Clock, LATEST_VERSION};
+    use crate::redis::keyspace::tests::{run, snapshot_chunks};
     use crate::redis::{Keyspace, pack};
 
     #[test]
@@ -400,5 +402,20 @@ mod tests {
         let refused = Keyspace::new(0).load_chunk(&item);
         let refused = refused.expect_err("a later version");
         assert!(refused.starts_with("the data has log version 9,"), "{refused}");
+    }
+
+    #[test]
+    fn small_chunks_do_not_encode_a_large_collection_twice() {
+        let mut keyspace = Keyspace::latest(1);
+        for field in 0..2_000 {
+            run(&mut keyspace, &format!("hset h {field} {field:01000}"));
+        }
+        let [(small, in_small), (whole, in_whole)] = [64 << 10, usize::MAX].map(|max_bytes| {
+            let mut chunks = Vec::new();
+            let allocations = allocation_counter::measure(|| chunks = snapshot_chunks(&keyspace, max_bytes));
+            (chunks.concat(), allocations.count_total)
+        });
+        assert!(small == whole, "the records differ");
+        assert!(in_small < in_whole * 3 / 2, "{in_small} allocations instead of {in_whole}");
     }
 }
