@@ -124,3 +124,80 @@ impl SnapshotTransfer {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+    use std::sync::Arc;
+
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+    use crate::consensus::options::Limits;
+    use crate::consensus::snapshot::SnapshotState;
+
+    const ITEMS: u64 = 40;
+    const WINDOW_BYTES: usize = 100;
+    const TIMEOUT: Duration = Duration::from_millis(10);
+
+    /// Each part has one item. Every tenth is larger than the window.
+    #[derive(Debug)]
+    struct Items;
+
+    impl SnapshotState for Items {
+        fn item_count(&self) -> u64 {
+            ITEMS
+        }
+
+        fn encode_part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
+            assert!(start < ITEMS && max_bytes < WINDOW_BYTES);
+            (vec![0; if start % 10 == 7 { 2 * WINDOW_BYTES } else { max_bytes }], start + 1)
+        }
+
+        fn free_some(&mut self) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn a_pipelined_transfer_ends_despite_losses_restarts_and_equal_timestamps() {
+        for seed in 0..2_000 {
+            let (mut rng, mut now, last) = (StdRng::seed_from_u64(seed), Time::ZERO, LogId::default());
+            let snapshot =
+                Snapshot { last, term_starts: Default::default(), configuration: None, state: Arc::new(Items) };
+            let pipeline = Pipeline::new(&Limits { max_append_bytes: WINDOW_BYTES, ..Limits::default() });
+            let mut transfer = SnapshotTransfer::new(snapshot, Some(pipeline));
+            let (mut parts, mut responses) = (VecDeque::new(), VecDeque::new());
+            // The follower may have some items from an earlier leader.
+            let (mut have, mut sent_since_fault) = (rng.random_range(0..ITEMS), 0);
+            let has_ended = (0..10_000).any(|step| {
+                match rng.random_range(0..if step < 300 { 44 } else { 40 }) {
+                    0..4 => now = now + TIMEOUT / 4,
+                    4..20 if transfer.next_send_at(|| TIMEOUT, TIMEOUT) > now => {}
+                    4..20 => {
+                        let part = transfer.next_part(now, WINDOW_BYTES, false);
+                        sent_since_fault += part.end - part.start;
+                        parts.push_back(part);
+                    }
+                    20..30 => responses.extend(parts.pop_front().map(|part| {
+                        have = if part.start == have { part.end } else { have };
+                        SnapshotResponse { last, have, sent_at: part.sent_at }
+                    })),
+                    30..40 => responses.pop_front().into_iter().for_each(|it| transfer.on_response(it)),
+                    fault => {
+                        sent_since_fault = 0;
+                        match fault {
+                            40 => drop(parts.pop_front()),
+                            41 => responses.clear(),
+                            42 => transfer.ask_again(),
+                            _ => have = 0,
+                        }
+                    }
+                }
+                have == ITEMS
+            });
+            assert!(has_ended && sent_since_fault <= ITEMS * 3 / 2, "seed {seed}: {have} of {sent_since_fault} items");
+        }
+    }
+}

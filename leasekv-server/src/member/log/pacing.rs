@@ -47,6 +47,50 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::member::{ConnectionId, Member, Options, Request};
+    use crate::redis::{Protocol, find_write};
+    use leasekv::id::Id;
+
+    /// Gives each member but `absent` 100 turns, one every 20 ms. Returns the number of snapshot parts of each turn that has any.
+    fn run(members: &mut [Member], now: &mut Time, absent: Option<u16>) -> Vec<usize> {
+        let mut parts = Vec::new();
+        for _ in 0..100 {
+            *now = *now + Duration::from_millis(20);
+            for id in (0..3).filter(|id| Some(*id) != absent) {
+                let member = &mut members[usize::from(id)];
+                member.advance_timed(|| *now, 0);
+                member.drain_outgoing(|_, _| {});
+                let sent = Vec::from_iter(member.take_messages().filter(|it| Some(it.to.0) != absent));
+                if let Some(write) = member.take_write() {
+                    member.note_durable(*now, write.number);
+                }
+                parts.push(sent.iter().filter(|it| matches!(it.message.body, Body::Snapshot(_))).count());
+                sent.into_iter().for_each(|it| members[usize::from(it.to.0)].receive(*now, Id(id), it.message));
+            }
+        }
+        parts.retain(|count| *count > 0);
+        parts
+    }
+
+    #[test]
+    fn a_leader_begins_with_one_part_and_sends_more_after_a_long_turn() {
+        let mut now = Time::ZERO;
+        let mut members = [0, 1, 2].map(|id| {
+            let addresses = (0..3).map(|id| (Id(id), format!("host:{id}"))).collect();
+            let options = Options { log_bytes: 0, ..Options::default() };
+            Member::start(Id(id), addresses, 7, options, None, id.into(), now).expect("it is new")
+        });
+        run(&mut members, &mut now, None);
+        let leader = members.iter().position(|it| it.consensus().is_leader()).expect("a leader");
+        let (spec, protocol) = (find_write(b"set").expect("a command"), Protocol::Resp2);
+        for key in 0..10 {
+            let request =
+                Request { connection: ConnectionId(key), protocol, is_readonly: false, spec, arrived_at: now };
+            members[leader].submit(request, &[b"set", &key.to_le_bytes(), &[0; 60_000]]);
+            run(&mut members, &mut now, Some((leader as u16 + 1) % 3));
+        }
+        assert_eq!(run(&mut members, &mut now, None), [1, 9]);
+    }
 
     #[test]
     fn parts_take_a_third_of_a_busy_leaders_time() {
