@@ -235,6 +235,15 @@ impl Member {
         self.clients.blocked.has_changes()
     }
 
+    /// Names an index of the blocked clients that is wrong, if there is one.
+    #[cfg(test)]
+    pub(crate) fn blocked_inconsistency(&self) -> Option<&'static str> {
+        let mut found = None;
+        // Other tests count the server's allocations, and these are not its own.
+        allocation_counter::opt_out(|| found = self.clients.blocked.inconsistency());
+        found
+    }
+
     /// The blocking requests that are neither in line nor answered, and how many of those a trial has served.
     #[cfg(test)]
     pub(crate) fn running_blocked(&self) -> (usize, usize) {

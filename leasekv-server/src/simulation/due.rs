@@ -142,7 +142,11 @@ impl Cluster {
         })
     }
 
+    /// Counts a server's turn, and checks what must hold after each one.
     pub(crate) fn count_turn(&mut self, index: usize) {
+        if let Some(what) = self.machines[index].member().and_then(Member::blocked_inconsistency) {
+            self.record_violation(format!("at {index}, `{what}` disagrees with the blocked requests"));
+        }
         let applied = self.applied(index);
         let turns = &mut self.machines[index].duty.vigil.turns;
         *turns = (applied, if turns.0 == applied { turns.1 + 1 } else { 0 });

@@ -528,3 +528,26 @@ impl Blocked {
         oldest.into_values().take(count).collect()
     }
 }
+
+#[cfg(test)]
+impl Blocked {
+    /// Names an index that disagrees with the requests, if there is one.
+    pub(crate) fn inconsistency(&self) -> Option<&'static str> {
+        let waiters = || self.waiters.iter().map(|(position, it)| (*position, it));
+        let places = || waiters().flat_map(|(at, it)| it.wait.keys.iter().map(move |key| (*key, it.line, at)));
+        let making_way = places().filter(|(.., at)| !self.waiters[at].has_found_nothing);
+        let timed = waiters().filter(|(at, _)| !self.newcomers.contains(at)).map(|(at, it)| (it.until, at));
+        let is_at = |id, at| self.positions.get(&id).is_some_and(|it| it.0 == at);
+        let is_running = |(at, id): (&Position, _)| self.running.get(id).is_some_and(|it| it.position == *at);
+        let checks = [
+            (self.by_key == places().collect(), "by_key"),
+            (self.making_way == making_way.collect(), "making_way"),
+            (self.by_timeout == timed.collect(), "by_timeout"),
+            (self.pops == waiters().filter(|(_, it)| it.line.pops).count(), "pops"),
+            (waiters().all(|(at, it)| is_at(it.request.connection, at)), "positions"),
+            (self.running.iter().all(|(id, it)| is_at(*id, it.position) && !self.has(*id)), "running"),
+            (self.underway.values().flatten().all(is_running), "underway"),
+        ];
+        checks.into_iter().find(|(holds, _)| !holds).map(|(_, name)| name)
+    }
+}

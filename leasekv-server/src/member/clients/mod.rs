@@ -15,6 +15,8 @@
 //! | `direct` | the direct route: requests that wait for the log, a round or a leader |
 
 mod blocked;
+#[cfg(test)]
+mod blocked_tests;
 mod claims;
 mod connections;
 mod direct;

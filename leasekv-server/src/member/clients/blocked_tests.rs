@@ -1,0 +1,379 @@
+//! The rules for blocked clients, on a keyspace without a log. A number stands for a client's connection.
+
+use std::time::Duration;
+
+use super::claims::Claim;
+use super::connections::Clients;
+use super::replies::Outgoing;
+use super::request::{ConnectionId, Interest, Packed, Request, Submitted, packed};
+use super::served::Pop;
+use crate::redis::keyspace::clock::LATEST_VERSION;
+use crate::redis::{Error, Keyspace, Protocol, Reply, look_up, unpack};
+use leasekv::consensus::{Index, LogId, Term, Time};
+use leasekv::id::Id;
+
+const NONE: [&str; 0] = [];
+/// The entry of a push whose trial has served a pop.
+const PUSH: LogId = LogId { term: Term(1), index: Index(5) };
+
+fn words(line: &str) -> Vec<&[u8]> {
+    line.split(' ').map(str::as_bytes).collect()
+}
+
+/// Stands in for a member. Each step checks the indexes.
+struct Scene {
+    clients: Clients,
+    keyspace: Keyspace,
+    now: Time,
+    defers_pops: bool,
+    /// The requests that were admitted or woken, and have yet to run.
+    dispatched: Vec<Packed>,
+}
+
+impl Scene {
+    /// Begins with the clients 1, 2, … blocked in these requests.
+    fn with_blocked(lines: &[&str]) -> Scene {
+        let (clients, keyspace) = (Clients::new(usize::MAX), Keyspace::new(0));
+        let mut scene = Scene { clients, keyspace, now: Time::ZERO, defers_pops: false, dispatched: Vec::new() };
+        scene.pass_ms(0);
+        (1..).zip(lines).for_each(|(client, line)| scene.block(client, line));
+        scene
+    }
+
+    fn check(&self) {
+        assert_eq!(self.clients.blocked.inconsistency(), None);
+    }
+
+    /// Begins an entry, so much later.
+    fn pass_ms(&mut self, ms: u64) {
+        self.now = self.now + Duration::from_millis(ms);
+        let mut clock = self.keyspace.clock();
+        clock.upgrade_to(LATEST_VERSION);
+        clock.advance_to(clock.ms() + ms);
+        self.keyspace.set_clock(clock);
+        self.clients.note_expired(&mut self.keyspace);
+        self.check();
+    }
+
+    /// Applies a write of some other client.
+    fn write(&mut self, line: &str) {
+        let args = words(line);
+        self.keyspace.forget_changed_keys();
+        self.keyspace.write(
+            look_up(&args).expect("a command"),
+            &args,
+            &mut Reply::new(Protocol::Resp2, &mut Vec::new()),
+        );
+        self.clients.note_entry(&mut self.keyspace);
+    }
+
+    /// Submits a blocking request. Returns whether it may pop at once.
+    fn submit(&mut self, client: u64, line: &str) -> bool {
+        let (args, connection, blocked) = (words(line), ConnectionId(client), &mut self.clients.blocked);
+        let spec = look_up(&args).expect("a command");
+        let request = Request { connection, protocol: Protocol::Resp2, is_readonly: false, spec, arrived_at: self.now };
+        let mut request = Submitted::new(request, Interest::default(), None);
+        blocked.assign_position(&request, Index::ZERO);
+        if let Some(wait) = self.keyspace.blocking_pop(spec, &args) {
+            request.only_looks = blocked.admit(&request, &args, wait, false, &self.keyspace);
+        }
+        self.dispatched.push(packed(request.clone(), &args));
+        self.check();
+        request.is_write()
+    }
+
+    /// Submits a request that must wait, and lets it join its queues.
+    fn block(&mut self, client: u64, line: &str) {
+        assert!(!self.submit(client, line));
+        let request = self.dispatched.pop().expect("it was just submitted");
+        self.run(request);
+        self.wake();
+        assert!(self.clients.blocked.has(ConnectionId(client)));
+    }
+
+    fn run(&mut self, (request, args): Packed) {
+        let (args, _) = unpack(&args).expect("a request");
+        self.clients.run(&request, &args, &mut self.keyspace, |keyspace, reply| match request.is_write() {
+            true => keyspace.write(request.spec, &args, reply),
+            false => request.read(&args, keyspace, 0, reply),
+        });
+        self.check();
+    }
+
+    /// Wakes requests, and times out others. Returns the woken clients.
+    fn wake(&mut self) -> Vec<u64> {
+        let Clients { blocked, replies, .. } = &mut self.clients;
+        let woken = blocked.take_ready(&self.keyspace, replies, self.now, self.defers_pops, |_| true);
+        let clients = woken.iter().map(|(request, _)| request.connection.0).collect();
+        self.dispatched.extend(woken);
+        self.clients.time_out_blocked(self.now);
+        self.check();
+        clients
+    }
+
+    /// Wakes and runs requests. Returns each reply's client and last line, such as the popped element.
+    fn turn(&mut self) -> Vec<String> {
+        self.wake();
+        std::mem::take(&mut self.dispatched).into_iter().for_each(|request| self.run(request));
+        let mut replies = Vec::new();
+        self.clients.replies.drain(|ConnectionId(client), outgoing| {
+            let Outgoing::Reply(bytes) = outgoing else { return replies.push(format!("{client}: closed")) };
+            let text = String::from_utf8_lossy(&bytes).replace("*-1", "null");
+            replies.push(format!("{client}: {}", text.lines().last().expect("a reply")));
+        });
+        replies
+    }
+
+    /// Tries `RPUSH jobs a` as a leader does, and logs it as [`PUSH`]. Returns the client that it serves, if any.
+    fn try_push(&mut self) -> Option<u64> {
+        let (Clients { blocked, served, .. }, push, mut client) = (&mut self.clients, words("rpush jobs a"), None);
+        let spec = look_up(&push).expect("a command");
+        let key = self.keyspace.key_ids(spec, &push).next().expect("a key");
+        self.keyspace.trial(self.keyspace.clock(), 1 << 20, |trial| {
+            trial.request(spec, &push, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
+            if let Some(((request, args), _)) = blocked.take_pop(key, blocked.pop_lines(key)[0], trial.keyspace()) {
+                let mut reply = Vec::new();
+                trial.request(
+                    request.spec,
+                    &unpack(&args).expect("a pop").0,
+                    &mut Reply::new(Protocol::Resp2, &mut reply),
+                );
+                client = Some(request.connection.0);
+                served.add(Pop { request, args, reply }, PUSH.term);
+            }
+        });
+        served.note_logged(PUSH);
+        self.check();
+        client
+    }
+
+    fn take_news(&mut self) -> Vec<Option<Claim>> {
+        self.clients.blocked.claims.news.drain(..).map(|(_, claim)| claim).collect()
+    }
+
+    /// Hears that a client of member 2 has sent this request.
+    fn hear_claim(&mut self, line: &str) {
+        let claim = Scene::with_blocked(&[line]).take_news().remove(0).expect("a claim");
+        self.clients.blocked.claims.add((Id(2), 1), claim);
+    }
+}
+
+mod order {
+    use super::*;
+
+    #[test]
+    fn each_element_wakes_one_pop_and_the_oldest_first() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"; 3]);
+        scene.write("rpush jobs a b");
+        assert_eq!(scene.wake(), [1, 2]);
+        assert_eq!(scene.turn(), ["1: a", "2: b"]);
+    }
+
+    #[test]
+    fn a_pop_that_is_woken_at_one_key_counts_at_its_others() {
+        let mut scene = Scene::with_blocked(&["blpop high low 0"; 2]);
+        ["rpush high a", "del high", "rpush low b"].into_iter().for_each(|line| scene.write(line));
+        assert_eq!(scene.wake(), [1]);
+    }
+
+    #[test]
+    fn a_woken_pop_that_finds_no_list_keeps_its_place() {
+        for theft in ["lpop jobs", "set jobs text"] {
+            let mut scene = Scene::with_blocked(&["blpop jobs 0"; 2]);
+            scene.write("rpush jobs a");
+            assert_eq!(scene.wake(), [1]);
+            scene.write(theft);
+            assert_eq!(scene.turn(), NONE);
+            scene.write("del jobs");
+            scene.write("rpush jobs b");
+            assert_eq!(scene.turn(), ["1: b"]);
+        }
+    }
+
+    #[test]
+    fn a_woken_pop_that_is_cancelled_leaves_its_element_to_the_next() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"; 2]);
+        scene.write("rpush jobs a");
+        assert_eq!(scene.wake(), [1]);
+        scene.clients.remove(ConnectionId(1));
+        assert_eq!(scene.wake(), [2]);
+    }
+
+    #[test]
+    fn a_pop_that_has_waited_takes_the_key_that_was_filled_first() {
+        let mut scene = Scene::with_blocked(&["blpop high low 0"]);
+        scene.write("rpush low a");
+        scene.write("rpush high b");
+        assert_eq!(scene.turn(), ["1: a"]);
+    }
+
+    #[test]
+    fn all_readers_get_an_entry_before_a_later_write_deletes_it() {
+        let mut scene = Scene::with_blocked(&["xread block 0 streams news $"; 2]);
+        scene.write("xadd news 1-1 field a");
+        scene.clients.serve_readers(&mut scene.keyspace);
+        scene.write("del news");
+        assert_eq!(scene.turn(), ["1: a", "2: a"]);
+    }
+}
+
+mod making_way {
+    use super::*;
+
+    #[test]
+    fn a_new_pop_runs_only_if_each_older_one_has_an_element_too() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"]);
+        scene.write("rpush jobs a b");
+        assert!(scene.submit(2, "blpop jobs 0"));
+        assert!(!scene.submit(3, "blpop jobs 0"));
+    }
+
+    #[test]
+    fn a_pop_that_has_only_made_way_keeps_the_order_of_its_keys() {
+        let mut scene = Scene::with_blocked(&["blpop high low 0"]);
+        scene.write("rpush low a");
+        scene.block(2, "blpop high low 0");
+        scene.write("rpush high b c");
+        assert_eq!(scene.turn(), ["1: b", "2: c"]);
+    }
+
+    #[test]
+    fn a_late_member_wakes_no_pop_until_it_recovers() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"]);
+        scene.defers_pops = true;
+        scene.write("rpush jobs a");
+        assert_eq!(scene.turn(), NONE);
+        scene.defers_pops = false;
+        assert_eq!(scene.turn(), ["1: a"]);
+    }
+
+    #[test]
+    fn a_late_member_runs_a_pop_with_a_timeout_unless_it_has_seen_its_keys_empty() {
+        for (write, replies) in [("lset jobs 0 b", &["1: b"][..]), ("del jobs", &NONE)] {
+            let mut scene = Scene::with_blocked(&[]);
+            scene.hear_claim("blpop jobs 0");
+            scene.write("rpush jobs a");
+            scene.block(1, "blpop jobs 5");
+            scene.write(write);
+            assert_eq!(scene.turn(), NONE);
+            scene.defers_pops = true;
+            scene.write("rpush jobs c");
+            assert_eq!(scene.turn(), replies);
+        }
+    }
+}
+
+mod claims {
+    use super::*;
+
+    #[test]
+    fn a_pop_is_claimed_while_it_waits() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"]);
+        assert!(matches!(scene.take_news()[..], [Some(_)]));
+        scene.write("rpush jobs a");
+        assert_eq!(scene.turn(), ["1: a"]);
+        assert_eq!(scene.take_news(), [None]);
+    }
+
+    #[test]
+    fn an_element_is_left_to_an_older_claim_for_200_ms() {
+        let mut scene = Scene::with_blocked(&[]);
+        scene.hear_claim("blpop jobs 0");
+        scene.block(1, "blpop jobs 0");
+        assert_eq!(scene.try_push(), None);
+        scene.write("rpush jobs a");
+        for ms in [199, 1] {
+            assert_eq!(scene.turn(), NONE);
+            scene.pass_ms(ms);
+        }
+        assert_eq!(scene.turn(), ["1: a"]);
+    }
+
+    #[test]
+    fn a_later_claim_delays_nobody() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"]);
+        scene.hear_claim("blpop jobs 0");
+        scene.write("rpush jobs a");
+        assert_eq!(scene.turn(), ["1: a"]);
+    }
+}
+
+mod timeouts {
+    use super::*;
+
+    #[test]
+    fn a_timeout_counts_from_the_arrival_also_after_a_vain_wakeup() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 1", "blpop jobs 0"]);
+        scene.pass_ms(999);
+        scene.write("rpush jobs a");
+        assert_eq!(scene.wake(), [1]);
+        scene.write("lpop jobs");
+        assert_eq!(scene.turn(), NONE);
+        scene.pass_ms(1);
+        assert_eq!(scene.turn(), ["1: null"]);
+    }
+
+    #[test]
+    fn a_pop_that_has_only_made_way_runs_at_its_timeout() {
+        let mut scene = Scene::with_blocked(&[]);
+        scene.hear_claim("blpop jobs 0");
+        scene.write("rpush jobs a");
+        scene.block(1, "blpop jobs 0.1");
+        scene.pass_ms(100);
+        assert_eq!(scene.turn(), ["1: a"]);
+    }
+
+    #[test]
+    fn an_element_that_expires_ends_the_wait_of_the_oldest_pop() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"; 2]);
+        scene.write("rpush jobs a");
+        scene.write("pexpire jobs 1");
+        scene.pass_ms(2);
+        assert_eq!(scene.turn(), ["1: null"]);
+    }
+
+    #[test]
+    fn a_refusal_spares_a_pop_that_is_under_way() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"; 2]);
+        scene.write("rpush jobs a");
+        assert_eq!(scene.wake(), [1]);
+        for connection in [1, 2].map(ConnectionId) {
+            scene.clients.blocked.refusals.insert(connection, Error::new("NOPERM no".to_owned()));
+            scene.clients.unblock(connection);
+        }
+        assert_eq!(scene.turn(), ["2: -NOPERM no", "1: a"]);
+    }
+}
+
+mod served_pops {
+    use super::*;
+
+    #[test]
+    fn the_reply_waits_for_the_commit_even_beyond_the_timeout() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 1", "blpop jobs 0"]);
+        assert_eq!(scene.try_push(), Some(1));
+        scene.pass_ms(2_000);
+        scene.clients.settle_served(LogId { index: Index(4), ..PUSH }, &scene.keyspace);
+        assert_eq!(scene.turn(), NONE);
+        scene.clients.settle_served(PUSH, &scene.keyspace);
+        assert_eq!(scene.turn(), ["1: a"]);
+    }
+
+    #[test]
+    fn a_pop_whose_entry_is_replaced_returns_to_its_place() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"; 2]);
+        assert_eq!(scene.try_push(), Some(1));
+        scene.clients.settle_served(LogId { term: Term(2), ..PUSH }, &scene.keyspace);
+        assert_eq!(scene.turn(), NONE);
+        scene.write("rpush jobs b");
+        assert_eq!(scene.turn(), ["1: b"]);
+    }
+
+    #[test]
+    fn a_snapshot_hides_the_fate_of_a_pop_so_its_connection_closes() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"]);
+        assert_eq!(scene.try_push(), Some(1));
+        scene.clients.note_snapshot(&mut scene.keyspace);
+        assert_eq!(scene.turn(), ["1: closed"]);
+    }
+}
