@@ -56,7 +56,7 @@ impl Audience for Answering<'_> {
 
     /// Runs and answers the direct requests, unless a trial has done that: their writes, and the reads between them.
     fn run_first<'r>(&'r mut self, keyspace: &mut Keyspace, writes: &'r [u8]) -> usize {
-        // A pop that joins the line in this entry has come too late for those elements.
+        // A pop that joins its queue in this entry has come too late for those elements.
         self.clients.note_expired(keyspace);
         let Some(group) = self.group.as_ref().filter(|group| group.tried.is_none()) else {
             return 0;

@@ -7,8 +7,8 @@ use ::log::debug;
 
 use super::clients::tracking::Mode;
 use super::clients::{
-    ConnectionId, Delivery, Interest, NOBODY, Outgoing, Packed, REPLY_BYTES_PER_TURN, Request, Route, Submitted,
-    Viewers, may_wait,
+    Admission, ConnectionId, Delivery, Interest, NOBODY, Outgoing, Packed, REPLY_BYTES_PER_TURN, Request, Route,
+    SkipCheck, Submitted, Viewers, may_wait,
 };
 use super::log::{Leadership, is_confirmed};
 use super::state::Member;
@@ -72,27 +72,32 @@ impl Member {
             self.update_leadership();
         }
         if may_wait(request.spec, args) {
-            self.clients.blocked.assign_position(&request, self.core.applied());
+            self.clients.blocked.arrive(&request, self.core.applied());
             self.admit_pop(&mut request, args);
         }
         self.dispatch(request, args, true);
     }
 
-    /// Decides whether a new blocking pop [only looks](Submitted::only_looks).
+    /// Decides whether a new blocking pop [only checks](Submitted::only_checks).
     fn admit_pop(&mut self, request: &mut Submitted, args: &[&[u8]]) {
         let (keyspace, version) = (self.core.keyspace(), self.core.version());
         let Some(wait) = keyspace.blocking_pop(request.spec, args).filter(|_| version.has_trials()) else {
             return;
         };
-        // It may follow its own client's push. And a late member would not wake it for elements that it finds.
-        let prefers_log = self.clients.has_waiting(request.connection) || self.defers_pops();
-        // Looking first costs a second round trip. If the client gives up during that one, the element is lost.
-        let skips_line = self.has_slow_link(wait.timeout);
-        if !self.clients.blocked.admit(request, args, wait, prefers_log, keyspace) || skips_line {
+        let skip_check = if self.has_slow_link(wait.timeout) {
+            // Checking first costs a second round trip. If the client gives up during that one, the element is lost.
+            SkipCheck::Always
+        } else if self.clients.has_waiting(request.connection) || self.defers_pops() {
+            // It may follow its own client's push. And a late member would not wake it for elements that it finds.
+            SkipCheck::IfOldest
+        } else {
+            SkipCheck::Never
+        };
+        if self.clients.blocked.admit(request, args, wait, skip_check, keyspace) == Admission::Run {
             return;
         }
         let (route, _) = self.clients.route(request, version);
-        (request.only_looks, request.is_readonly) = (true, false);
+        (request.only_checks, request.is_readonly) = (true, false);
         if let Some(poll) = empty_poll(request.spec, args).filter(|_| version.has_polling_consumers()) {
             let connection = if route == Route::Forwarded { NOBODY } else { ConnectionId(0) };
             let Submitted { protocol, spec, arrived_at, .. } = *request;

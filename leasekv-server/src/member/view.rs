@@ -240,14 +240,14 @@ impl Member {
     pub(crate) fn blocked_inconsistency(&self) -> Option<&'static str> {
         let mut found = None;
         // Other tests count the server's allocations, and these are not its own.
-        allocation_counter::opt_out(|| found = self.clients.blocked.inconsistency());
+        allocation_counter::opt_out(|| found = self.clients.blocked.inconsistency(&self.clients.served));
         found
     }
 
-    /// The blocking requests that are neither in line nor answered, and how many of those a trial has served.
+    /// The blocking requests that are under way, and how many of those a trial has served.
     #[cfg(test)]
     pub(crate) fn running_blocked(&self) -> (usize, usize) {
-        (self.clients.blocked.running(), self.clients.served.len())
+        (self.clients.blocked.underway(), self.clients.served.len())
     }
 
     /// Whether a client that a trial has served still waits, although an entry of a later term is applied.
@@ -259,7 +259,7 @@ impl Member {
 
     /// Whether a client's blocking request waits for data.
     pub fn is_blocked(&self, connection: ConnectionId) -> bool {
-        self.clients.blocked.has(connection)
+        self.clients.blocked.is_queued(connection)
     }
 
     /// The connections whose blocked pop is in the uncommitted entry of a push.

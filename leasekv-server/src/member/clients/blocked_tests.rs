@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::blocked::{Admission, SkipCheck};
 use super::claims::Claim;
 use super::connections::Clients;
 use super::replies::Outgoing;
@@ -41,7 +42,7 @@ impl Scene {
     }
 
     fn check(&self) {
-        assert_eq!(self.clients.blocked.inconsistency(), None);
+        assert_eq!(self.clients.blocked.inconsistency(&self.clients.served), None);
     }
 
     /// Begins an entry, so much later.
@@ -73,9 +74,10 @@ impl Scene {
         let spec = look_up(&args).expect("a command");
         let request = Request { connection, protocol: Protocol::Resp2, is_readonly: false, spec, arrived_at: self.now };
         let mut request = Submitted::new(request, Interest::default(), None);
-        blocked.assign_position(&request, Index::ZERO);
+        blocked.arrive(&request, Index::ZERO);
         if let Some(wait) = self.keyspace.blocking_pop(spec, &args) {
-            request.only_looks = blocked.admit(&request, &args, wait, false, &self.keyspace);
+            request.only_checks =
+                blocked.admit(&request, &args, wait, SkipCheck::Never, &self.keyspace) == Admission::Check;
         }
         self.dispatched.push(packed(request.clone(), &args));
         self.check();
@@ -88,7 +90,7 @@ impl Scene {
         let request = self.dispatched.pop().expect("it was just submitted");
         self.run(request);
         self.wake();
-        assert!(self.clients.blocked.has(ConnectionId(client)));
+        assert!(self.clients.blocked.is_queued(ConnectionId(client)));
     }
 
     fn run(&mut self, (request, args): Packed) {
@@ -131,7 +133,7 @@ impl Scene {
         let key = self.keyspace.key_ids(spec, &push).next().expect("a key");
         self.keyspace.trial(self.keyspace.clock(), 1 << 20, |trial| {
             trial.request(spec, &push, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
-            if let Some(((request, args), _)) = blocked.take_pop(key, blocked.pop_lines(key)[0], trial.keyspace()) {
+            if let Some(((request, args), _)) = blocked.take_pop(key, blocked.pop_queues(key)[0], trial.keyspace()) {
                 let mut reply = Vec::new();
                 trial.request(
                     request.spec,

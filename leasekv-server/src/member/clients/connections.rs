@@ -260,6 +260,7 @@ impl Clients {
         let mut is_any_undone = false;
         while let Some((pop, has_committed)) = self.served.take_settled(applied) {
             is_any_undone |= !has_committed;
+            // A replaced pop counts as one that has found nothing, so it goes back to its queues.
             self.add_reply(
                 &pop.request,
                 |reply| if has_committed { reply.encoded(&pop.reply) } else { reply.null_array() },
@@ -311,7 +312,7 @@ impl Clients {
     }
 
     fn block_if_null(&mut self, request: &Submitted, wait: BlockingRequest) {
-        self.replies.withhold(|reply| self.blocked.note_run(request.clone(), wait, Shape::of(reply)));
+        self.replies.withhold(|reply| self.blocked.note_run(request, wait, Shape::of(reply)));
         if let Some(error) = self.blocked.refusals.remove(&request.connection)
             && self.replies.withhold(|reply| Shape::of(reply) == Shape::Null)
         {
@@ -356,7 +357,7 @@ impl Clients {
 
     fn note_unrun(&mut self, request: &Submitted) {
         if request.spec.may_block() {
-            self.blocked.note_ended(request.connection);
+            self.blocked.note_unrun(request.connection);
         }
     }
 
@@ -390,7 +391,7 @@ impl Clients {
     /// other members.
     pub(crate) fn take_ready(&mut self, core: &Core, defers_pops: bool) -> Vec<Packed> {
         // No element is kept for a client that does not read its replies.
-        self.paused.connections().for_each(|connection| self.blocked.note_ended(connection));
+        self.paused.connections().for_each(|connection| self.blocked.note_unrun(connection));
         let may_claim = |it| core.version().has_forwarding() && self.table.is_standalone(it);
         self.blocked.take_ready(core.keyspace(), &mut self.replies, core.now(), defers_pops, may_claim)
     }

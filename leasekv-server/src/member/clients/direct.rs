@@ -413,7 +413,7 @@ mod tests {
             arrived_at: Time::ZERO,
             interest: Interest::default(),
             requester: None,
-            only_looks: false,
+            only_checks: false,
         }
     }
 

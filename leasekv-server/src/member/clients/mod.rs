@@ -7,7 +7,8 @@
 //! | `served` | pops that the leader has run in a trial, until their entry is applied |
 //! | `tracking` | tells clients with caches which keys have changed |
 //! | `claims` | lets blocked clients at different members take turns |
-//! | `blocked` | blocking requests that wait for a change of their keys |
+//! | `waiters` | the blocking requests, with their states and queues |
+//! | `blocked` | decides when they wait and run |
 //! | `paused` | reads that wait until their client has taken earlier replies |
 //! | `group` | the requests that share a log entry |
 //! | `connections` | the connections of both ports, and the routes of their requests |
@@ -27,9 +28,10 @@ mod request;
 mod served;
 pub(crate) mod tracking;
 mod unconfirmed;
+mod waiters;
 
-pub(super) use blocked::Blocked;
 pub(crate) use blocked::may_wait;
+pub(super) use blocked::{Admission, Blocked, SkipCheck};
 pub use claims::Claim;
 pub(super) use connections::{Clients, Route};
 pub(super) use direct::Requests;

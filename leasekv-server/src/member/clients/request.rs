@@ -79,33 +79,33 @@ pub(crate) struct Submitted {
     pub interest: Interest,
     /// `None` unless it is a client's request with a script.
     pub requester: Option<Arc<Requester>>,
-    /// Whether it is a blocking pop that runs as a read: it checks its arguments and keys, and then joins the line.
-    pub only_looks: bool,
+    /// Whether it is a blocking pop that runs as a read: it checks its arguments and keys, and then joins the queue.
+    pub only_checks: bool,
 }
 
 impl Submitted {
     pub(crate) fn new(request: Request, interest: Interest, requester: Option<Arc<Requester>>) -> Submitted {
         let Request { connection, protocol, is_readonly, spec, arrived_at } = request;
-        Submitted { connection, protocol, is_readonly, spec, arrived_at, interest, requester, only_looks: false }
+        Submitted { connection, protocol, is_readonly, spec, arrived_at, interest, requester, only_checks: false }
     }
 
     /// Runs this read, with the rights of its client.
     #[inline]
     pub(crate) fn read(&self, args: &[&[u8]], keyspace: &Keyspace, now_ms: u64, reply: &mut Reply<'_>) {
-        match self.only_looks {
+        match self.only_checks {
             true => keyspace.check_pop(self.spec, args, reply),
             false => keyspace.read_as(self.requester.as_deref(), self.spec, args, now_ms, reply),
         }
     }
 
-    /// Whether it is an `XREADGROUP` that only looks. It takes its place in the log behind the write that creates its
+    /// Whether it is an `XREADGROUP` that only checks. It takes its place in the log behind the write that creates its
     /// consumer, so that the consumer exists when the client gets a reply.
     pub(crate) fn follows_poll(&self) -> bool {
-        self.only_looks && self.spec.group == "stream"
+        self.only_checks && self.spec.group == "stream"
     }
 
     pub(crate) fn is_write(&self) -> bool {
-        self.spec.kind == Kind::Write && !self.only_looks
+        self.spec.kind == Kind::Write && !self.only_checks
     }
 
     /// Records how long the request has run, unless the server itself has made it.

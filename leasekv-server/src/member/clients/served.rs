@@ -1,7 +1,7 @@
 //! Blocked clients that a leader has served in a trial, right after the write that made their key ready.
 //!
 //! The pop is in that write's log entry, and its reply waits here. If the entry commits, the client gets the reply. If
-//! a later leader replaces the entry, the pop has never happened, and the client goes back to its place in line.
+//! a later leader replaces the entry, the pop has never happened, and the client goes back to its place in the queue.
 //!
 //! Closing the connection before then could lose the element. So it stays open when a leader without a majority
 //! disconnects its other clients, for up to [`SERVED_TIMEOUT`].

@@ -24,7 +24,7 @@ pub(super) fn may_serve_pops(writes: &[u8], blocked: &Blocked, keyspace: &Keyspa
 
 /// Runs the blocked pops that the trial's last request has made ready, and those that they make ready in turn.
 ///
-/// Stops at an entry's limits of bytes and time. The other pops stay in line, and are woken once the entry is applied.
+/// Stops at an entry's limits of bytes and time. The other pops stay queued, and are woken once the entry is applied.
 /// The request's own size and duration do not count, so a large push or a slow script is still followed by its pop.
 pub(super) fn serve_pops(
     trial: &mut Trial<'_>,
@@ -38,8 +38,8 @@ pub(super) fn serve_pops(
     loop {
         trial.take_changed_keys(|changed| keys.extend(clients.blocked.awaited(changed)));
         let Some(key) = keys.pop_front() else { return };
-        let mut lines = clients.blocked.pop_lines(key).into_iter().peekable();
-        while let Some(&line) = lines.peek() {
+        let mut queues = clients.blocked.pop_queues(key).into_iter().peekable();
+        while let Some(&queue) = queues.peek() {
             let at = trial.keyspace().limits().stopwatch.read();
             if clients.served.bytes() >= options.max_gathered_bytes
                 || trial.outcome_bytes() - outcome_before >= options.entry_bytes
@@ -47,8 +47,8 @@ pub(super) fn serve_pops(
             {
                 return;
             }
-            let Some(((request, packed), error)) = clients.blocked.take_pop(key, line, trial.keyspace()) else {
-                lines.next();
+            let Some(((request, packed), error)) = clients.blocked.take_pop(key, queue, trial.keyspace()) else {
+                queues.next();
                 continue;
             };
             first_pop_at.get_or_insert(at);

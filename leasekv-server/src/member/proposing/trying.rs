@@ -77,7 +77,7 @@ pub(super) fn try_group(
             let start = request.interest.is_any().then(|| trial.outcome_bytes());
             request.interest.needs_calls().then(|| trial.keyspace().record_calls());
             let timer = trial.keyspace().statistics().start(request.spec);
-            let run = |reply: &mut Reply| match request.only_looks {
+            let run = |reply: &mut Reply| match request.only_checks {
                 true => request.read(&args, trial.keyspace(), clock.ms(), reply),
                 false => trial.request_as(request.requester.clone(), request.spec, &args, reply),
             };

@@ -79,7 +79,7 @@ fn a_leader_without_a_trial_logs_nothing_that_an_earlier_release_rejects() {
             for (outer, form) in [(spec, request), (spec, elsewhere), (&EXEC_WRITES, transaction)] {
                 let submitted = Submitted {
                     requester: None,
-                    only_looks: false,
+                    only_checks: false,
                     connection: ConnectionId(1),
                     protocol: Protocol::Resp2,
                     is_readonly: false,

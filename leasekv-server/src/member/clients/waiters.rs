@@ -1,0 +1,301 @@
+//! The table of waiters: each one's [`State`], and the indexes that follow from it.
+//!
+//! Only [`Waiters::set_state`] changes either. [`blocked`](super::blocked) decides when, and lists the transitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use super::claims::{GroupId, group_id};
+use super::request::{ConnectionId, Submitted};
+use crate::redis::keyspace::waiting::{BlockingRequest, KeyId};
+use crate::redis::{Error, Keyspace, Kind, Spec, unpack};
+use leasekv::consensus::{Index, Time};
+
+/// A waiter's place in all of its queues, which it keeps until it ends. Earlier requests have lower numbers.
+pub(super) type Position = u64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// It has only its position: it is in no queue, and no element is reserved for it.
+    Arrived,
+    /// A new pop for which there is no element. It is on its way [as a read](Submitted::only_checks).
+    Checking,
+    /// A new pop that is on its way through the log.
+    Running {
+        /// If there was an element for it: how often all requests had been logged when it came.
+        admitted_in: Option<u64>,
+    },
+    /// It waits in the queue at each of its keys.
+    Queued {
+        /// Whether it has found its keys empty. Otherwise it only makes way for older pops, and must not reply null.
+        has_seen_empty: bool,
+        /// Whether it has joined since the keys were last examined. It cannot time out before they are.
+        is_new: bool,
+    },
+    /// It has left its queues to run again. A pop is on its way through the log.
+    Woken,
+    /// The leader has run the pop in a trial. Its reply is in [`Served`](super::served::Served).
+    AwaitingCommit,
+}
+
+impl State {
+    pub(super) fn is_queued(self) -> bool {
+        matches!(self, State::Queued { .. })
+    }
+
+    pub(super) fn is_making_way(self) -> bool {
+        matches!(self, State::Queued { has_seen_empty: false, .. })
+    }
+
+    fn may_time_out(self) -> bool {
+        matches!(self, State::Queued { is_new: false, .. })
+    }
+
+    /// Whether later pops must leave an element for a pop in this state, although it is not in their queue.
+    fn reserves_element(self) -> bool {
+        matches!(self, State::Checking | State::Running { .. } | State::Woken)
+    }
+
+    /// Whether it waits for the result of a run.
+    pub(super) fn is_underway(self) -> bool {
+        self.reserves_element() || self == State::AwaitingCommit
+    }
+
+    fn may_become(self, next: State) -> bool {
+        match next {
+            State::Arrived | State::Queued { .. } => true,
+            State::Checking | State::Running { .. } => self == State::Arrived,
+            State::Woken | State::AwaitingCommit => self.is_queued(),
+        }
+    }
+}
+
+/// Names one of the queues at a key. The waiters in one queue compete for the same elements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Queue {
+    /// The type of value that they wait for, as the group of their commands.
+    pub(super) kind: &'static str,
+    pub(super) consumer_group: GroupId,
+    /// `false` for `XREAD`, which leaves the data to the others.
+    pub(super) pops: bool,
+}
+
+impl Queue {
+    /// No waiter's queue sorts before this one.
+    const FIRST: Queue = Queue { kind: "", consumer_group: 0, pops: false };
+
+    fn of(spec: &Spec, wait: &BlockingRequest) -> Queue {
+        Queue { kind: spec.group, consumer_group: group_id(&wait.group), pops: spec.kind == Kind::Write }
+    }
+
+    fn places_at(self, key: KeyId) -> RangeInclusive<Place> {
+        (key, self, 0)..=(key, self, Position::MAX)
+    }
+}
+
+type Place = (KeyId, Queue, Position);
+
+/// A blocking request, from its arrival to its reply.
+#[derive(Debug)]
+pub(super) struct Waiter {
+    pub state: State,
+    pub request: Submitted,
+    /// It has no keys until the request is admitted as a pop, or has run once.
+    pub wait: BlockingRequest,
+    pub queue: Queue,
+    /// It tells the request's age to other members: see [`Claims::since`](super::claims::Claims::since).
+    pub since: Index,
+}
+
+/// What the keys have for a waiter.
+pub(super) struct Supply {
+    /// How many such requests could be served now.
+    pub count: usize,
+    /// The arguments for its next run, if those [differ](Keyspace::narrowed) from its own.
+    pub narrowed: Option<Vec<u8>>,
+}
+
+impl Waiter {
+    fn deadline(&self) -> Time {
+        if self.wait.timeout.is_zero() { Time::NEVER } else { self.request.arrived_at + self.wait.timeout }
+    }
+
+    fn places(&self, position: Position) -> impl Iterator<Item = Place> {
+        self.wait.keys.iter().map(move |key| (*key, self.queue, position))
+    }
+
+    pub(super) fn supply(&self, keyspace: &Keyspace) -> Result<Supply, Error> {
+        let (args, _) = unpack(&self.wait.request).expect("this process packed the request");
+        let narrowed = keyspace.narrowed(self.request.spec, &args, !self.state.is_making_way());
+        let packed = narrowed.as_ref().unwrap_or(&self.wait.request);
+        let count = keyspace.servable_clients(self.request.spec, &unpack(packed).expect("it was just packed").0)?;
+        Ok(Supply { count, narrowed })
+    }
+
+    pub(super) fn has_empty_keys(&self, keyspace: &Keyspace) -> bool {
+        self.supply(keyspace).is_ok_and(|supply| supply.count == 0)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Waiters {
+    /// They are boxed, because a B-tree moves its values whenever the oldest one leaves.
+    all: BTreeMap<Position, Box<Waiter>>,
+    last_position: Position,
+    by_connection: BTreeMap<ConnectionId, Position>,
+    /// The queues of all keys.
+    queued: BTreeSet<Place>,
+    queued_pops: usize,
+    queued_readers: usize,
+    /// The part of `queued` that has not seen its keys empty.
+    making_way: BTreeSet<Place>,
+    by_deadline: BTreeSet<(Time, Position)>,
+    /// The pops that [reserve an element](State::reserves_element). No set is empty.
+    reserving: BTreeMap<(KeyId, Queue), BTreeSet<Position>>,
+}
+
+impl std::ops::Index<Position> for Waiters {
+    type Output = Waiter;
+
+    fn index(&self, position: Position) -> &Waiter {
+        &self.all[&position]
+    }
+}
+
+/// Changes.
+impl Waiters {
+    /// Adds a request as [`State::Arrived`]. Its connection must have no other waiter.
+    pub(super) fn add(&mut self, request: Submitted, since: Index) {
+        self.last_position += 1;
+        let earlier = self.by_connection.insert(request.connection, self.last_position);
+        assert_eq!(earlier, None, "a connection has one waiter");
+        let wait =
+            BlockingRequest { timeout: Duration::ZERO, keys: Vec::new(), group: Vec::new(), request: Vec::new() };
+        let waiter = Waiter { state: State::Arrived, request, wait, queue: Queue::FIRST, since };
+        self.all.insert(self.last_position, Box::new(waiter));
+    }
+
+    /// Records what a request waits for.
+    pub(super) fn set_wait(&mut self, position: Position, wait: BlockingRequest) {
+        let waiter = self.all.get_mut(&position).expect("the waiter exists");
+        assert_eq!(waiter.state, State::Arrived, "no index has its keys");
+        (waiter.queue, waiter.wait) = (Queue::of(waiter.request.spec, &wait), wait);
+    }
+
+    /// Changes a waiter's state, and each index that has the waiters of only one of the two states.
+    pub(super) fn set_state(&mut self, position: Position, new: State) -> &Waiter {
+        let waiter = self.all.get_mut(&position).expect("the waiter exists");
+        let old = std::mem::replace(&mut waiter.state, new);
+        assert!(old.may_become(new), "a waiter cannot go from {old:?} to {new:?}");
+        if old.is_queued() != new.is_queued() {
+            waiter.places(position).for_each(|place| include(&mut self.queued, place, new.is_queued()));
+            let count = if waiter.queue.pops { &mut self.queued_pops } else { &mut self.queued_readers };
+            *count = if new.is_queued() { *count + 1 } else { *count - 1 };
+        }
+        if old.is_making_way() != new.is_making_way() {
+            waiter.places(position).for_each(|place| include(&mut self.making_way, place, new.is_making_way()));
+        }
+        if old.may_time_out() != new.may_time_out() {
+            include(&mut self.by_deadline, (waiter.deadline(), position), new.may_time_out());
+        }
+        if old.reserves_element() != new.reserves_element() && waiter.queue.pops {
+            for &key in &waiter.wait.keys {
+                let positions = self.reserving.entry((key, waiter.queue)).or_default();
+                include(positions, position, new.reserves_element());
+                if positions.is_empty() {
+                    self.reserving.remove(&(key, waiter.queue));
+                }
+            }
+        }
+        waiter
+    }
+
+    /// Removes a waiter, and returns it in its last state.
+    pub(super) fn remove(&mut self, position: Position) -> Waiter {
+        let state = self[position].state;
+        self.set_state(position, State::Arrived);
+        let waiter = self.all.remove(&position).expect("the waiter exists");
+        self.by_connection.remove(&waiter.request.connection);
+        Waiter { state, ..*waiter }
+    }
+}
+
+fn include<T: Ord>(index: &mut BTreeSet<T>, item: T, is_included: bool) {
+    _ = if is_included { index.insert(item) } else { index.remove(&item) };
+}
+
+/// Lookups. Waiters come oldest first.
+impl Waiters {
+    pub(super) fn get(&self, position: Position) -> Option<&Waiter> {
+        self.all.get(&position).map(Box::as_ref)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Position, &Waiter)> {
+        self.all.iter().map(|(position, waiter)| (*position, &**waiter))
+    }
+
+    pub(super) fn position_of(&self, connection: ConnectionId) -> Option<Position> {
+        self.by_connection.get(&connection).copied()
+    }
+
+    pub(super) fn queued_pops(&self) -> usize {
+        self.queued_pops
+    }
+
+    pub(super) fn queued_readers(&self) -> usize {
+        self.queued_readers
+    }
+
+    /// The keys that have queues, each once for every waiter.
+    pub(super) fn keys(&self) -> impl Iterator<Item = KeyId> {
+        self.queued.iter().map(|(key, ..)| *key)
+    }
+
+    /// The queues at `key` that are not empty.
+    pub(super) fn queues(&self, key: KeyId) -> impl Iterator<Item = Queue> {
+        let first_from = move |start| self.queued.range(start..).next().filter(|it| it.0 == key).map(|it| it.1);
+        std::iter::successors(first_from((key, Queue::FIRST, 0)), move |queue| first_from((key, *queue, Position::MAX)))
+    }
+
+    pub(super) fn queued(&self, key: KeyId, queue: Queue) -> impl Iterator<Item = Position> {
+        self.queued.range(queue.places_at(key)).map(|(.., position)| *position)
+    }
+
+    pub(super) fn first_making_way(&self, key: KeyId, queue: Queue) -> Option<Position> {
+        self.making_way.range(queue.places_at(key)).next().map(|(.., position)| *position)
+    }
+
+    /// The pops outside a queue that reserve one of its elements.
+    pub(super) fn reserving(&self, key: KeyId, queue: Queue) -> impl ExactSizeIterator<Item = Position> {
+        self.reserving.get(&(key, queue)).map(BTreeSet::iter).unwrap_or_default().copied()
+    }
+
+    /// The waiters that may time out, the earliest deadline first.
+    pub(super) fn deadlines(&self) -> impl Iterator<Item = (Time, Position)> {
+        self.by_deadline.iter().copied()
+    }
+
+    /// Names an index that disagrees with the waiters' states, if there is one.
+    #[cfg(test)]
+    pub(super) fn inconsistency(&self) -> Option<&'static str> {
+        let those = |is_meant: fn(State) -> bool| self.iter().filter(move |(_, it)| is_meant(it.state));
+        let places = |is_meant| BTreeSet::from_iter(those(is_meant).flat_map(|(at, it)| it.places(at)));
+        let count = |pops| those(State::is_queued).filter(|(_, it)| it.queue.pops == pops).count();
+        let deadlines = those(State::may_time_out).map(|(at, it)| (it.deadline(), at));
+        let reserving =
+            self.reserving.iter().flat_map(|(&(key, queue), all)| all.iter().map(move |at| (key, queue, *at)));
+        let is_found = |(at, it): (_, &Waiter)| self.position_of(it.request.connection) == Some(at);
+        let checks = [
+            (self.by_connection.len() == self.all.len() && self.iter().all(is_found), "by_connection"),
+            (self.queued == places(State::is_queued), "queued"),
+            (self.queued_pops == count(true), "queued_pops"),
+            (self.queued_readers == count(false), "queued_readers"),
+            (self.making_way == places(State::is_making_way), "making_way"),
+            (self.by_deadline == deadlines.collect(), "by_deadline"),
+            (reserving.eq(places(State::reserves_element).into_iter().filter(|(_, queue, _)| queue.pops)), "reserving"),
+            (!self.reserving.values().any(BTreeSet::is_empty), "reserving"),
+        ];
+        checks.into_iter().find(|(holds, _)| !holds).map(|(_, name)| name)
+    }
+}
