@@ -2,11 +2,12 @@
 
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::Keyspace;
+use crate::redis::keyspace::storage::Replicated;
 use crate::redis::keyspace::storage::clock::Clock;
 use crate::redis::keyspace::storage::events::Setting;
 use crate::redis::keyspace::storage::known_scripts::KnownScripts;
 use crate::redis::keyspace::storage::libraries::Libraries;
-use crate::redis::op::Op;
+use crate::redis::op::{Op, handler_ops, read_ops, server_ops};
 use crate::redis::packed::{Args, unpack_with};
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::table::{Spec, find_write};
@@ -44,14 +45,16 @@ pub(crate) fn can_redo(writes: &[u8]) -> bool {
 
 impl Keyspace {
     pub(super) fn save(&mut self) -> Savepoint {
-        self.replicated.databases.begin_journal();
+        // Without `..`, so that a new field does not compile until it is saved. Only applying an entry changes `parts`.
+        let Replicated { databases, tokens, scripts, libraries, parts: _ } = &mut self.replicated;
+        databases.begin_journal();
         Savepoint {
+            tokens: tokens.all().len(),
+            scripts: scripts.clone(),
+            libraries: libraries.clone(),
             clock: self.clock(),
             event_setting: self.event_setting(),
             writes_in_entry: self.writes_in_entry,
-            tokens: self.replicated.tokens.all().len(),
-            scripts: self.replicated.scripts.clone(),
-            libraries: self.replicated.libraries.clone(),
             #[cfg(test)]
             snapshot: self.small_snapshot(),
         }
@@ -106,18 +109,42 @@ impl Keyspace {
         self.set_clock(clock);
         let mut discarded = Vec::new();
         any_write(writes, |spec, args| {
-            match (spec.op, split_prefix(args)) {
-                (Op::Publish | Op::Spublish, (database, _)) => self.begin_write(database),
-                (Op::ForgetScripts, _) => self.replicated.scripts = KnownScripts::default(),
-                (Op::KeepToken, (_, [_, token, reply])) => {
-                    if self.replicated.tokens.reply(token).is_none() {
-                        self.replicated.tokens.push(token, reply);
-                    }
-                }
-                _ => self.write_as_logged(spec, args, &mut Reply::new(Protocol::Resp2, &mut discarded)),
-            }
+            self.redo_write(spec, args, &mut Reply::new(Protocol::Resp2, &mut discarded));
             discarded.clear();
             false
         });
+    }
+
+    /// The `match` has no `_`, so a new write does not compile until it is clear what running it twice does.
+    fn redo_write(&mut self, spec: &Spec, prefixed: &[&[u8]], reply: &mut Reply) {
+        let (database, args) = split_prefix(prefixed);
+        match spec.op {
+            // A handler reaches only its database, which has a journal.
+            handler_ops!() | Op::Container
+            // These also change only the databases. A logged `EXEC` has no commands, and just removes watches.
+            | Op::Copy | Op::Move | Op::Flushall | Op::Flushdb | Op::Watch | Op::Exec
+            | Op::Expire | Op::Expireat | Op::Pexpire | Op::Pexpireat
+            // The savepoint has what these change, if anything.
+            | Op::KeepScript | Op::KeepLibrary | Op::ForgetLibraries | Op::SetEvents | Op::MarkPlace | Op::MarkReply
+            // A log with trials has the outcomes of these instead.
+            | Op::Eval | Op::Evalsha | Op::Fcall | Op::Script
+            | Op::Function | Op::FunctionDelete | Op::FunctionFlush | Op::FunctionLoad => {
+                self.write_as_logged(spec, prefixed, reply);
+            }
+            // Subscribers get the message only when the entry is applied.
+            Op::Publish | Op::Spublish => self.begin_write(database),
+            // This member's cache of scripts stays until then.
+            Op::ForgetScripts => self.replicated.scripts = KnownScripts::default(),
+            // Unlike `add`, `push` evicts no older token.
+            Op::KeepToken => {
+                if let [_, token, stored] = args
+                    && self.replicated.tokens.reply(token).is_none()
+                {
+                    self.replicated.tokens.push(token, stored);
+                }
+            }
+            Op::Once => unreachable!("`can_redo` rejects the writes that cannot be undone"),
+            read_ops!() | server_ops!() => unreachable!("`find_write` finds only writes"),
+        }
     }
 }
