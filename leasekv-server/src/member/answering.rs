@@ -8,7 +8,7 @@ use super::clients::{Clients, Group};
 use super::forwarding::Origin;
 use super::log::{Audience, Words, run_each};
 use crate::redis::keyspace::waiting::may_add_entries;
-use crate::redis::marks::Mark;
+use crate::redis::marks::{Mark, Place};
 use crate::redis::{Keyspace, Spec};
 
 /// Readers may wait for IDs in the future. Once so many were examined in vain, all wait for the end of the entry.
@@ -95,7 +95,7 @@ impl Audience for Answering<'_> {
         }
         self.readers.may_have_data |= may_add_entries(spec);
         if let Some(mark) = mark {
-            self.readers.is_between_requests = !matches!(mark, Mark::Place(_, 0));
+            self.readers.is_between_requests = !matches!(Place::of(mark), Some(Place::Outcome(_) | Place::Boundary));
         }
         self.origin.intercept(keyspace, spec, args, self.clients)
     }

@@ -7,8 +7,8 @@ use ::log::debug;
 
 use super::clients::tracking::Mode;
 use super::clients::{
-    Admission, ConnectionId, Delivery, Interest, NOBODY, Outgoing, Packed, REPLY_BYTES_PER_TURN, Request, Route,
-    SkipCheck, Submitted, Viewers, may_wait,
+    Admission, ConnectionId, Delivery, Interest, NOBODY, NOBODY_DIRECT, Outgoing, Packed, REPLY_BYTES_PER_TURN,
+    Request, Route, SkipCheck, Submitted, Viewers, may_wait,
 };
 use super::log::{Leadership, is_confirmed};
 use super::state::Member;
@@ -99,7 +99,7 @@ impl Member {
         let (route, _) = self.clients.route(request, version);
         (request.only_checks, request.is_readonly) = (true, false);
         if let Some(poll) = empty_poll(request.spec, args).filter(|_| version.has_polling_consumers()) {
-            let connection = if route == Route::Forwarded { NOBODY } else { ConnectionId(0) };
+            let connection = if route == Route::Forwarded { NOBODY } else { NOBODY_DIRECT };
             let Submitted { protocol, spec, arrived_at, .. } = *request;
             self.submit(Request { connection, protocol, is_readonly: false, spec, arrived_at }, &poll);
         }

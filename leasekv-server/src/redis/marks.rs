@@ -15,9 +15,8 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// No origin has this run. Such a [place](Mark::Place) only shows where the leader's own requests begin, so that
-    /// other members can answer an `XREAD` between them.
-    pub(crate) const NONE: Ticket = Ticket { run: 0, number: 0 };
+    /// No origin has this run.
+    const NONE: Ticket = Ticket { run: 0, number: 0 };
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +53,42 @@ impl<'a> Mark<'a> {
     /// Whether a write from the log has the name of a mark.
     pub fn is_one(args: &[&[u8]]) -> bool {
         [&MARK_PLACE, &MARK_REPLY].iter().any(|spec| spec.name.as_bytes() == args[0])
+    }
+}
+
+/// What a [`Mark::Place`] means. [`Mark`] is public and cannot grow, so a special ticket and a count of 0 tell these apart.
+///
+/// Each kind stands between two requests, where any member may answer a blocked `XREAD`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// So many forwarded requests follow. Each write is a request by itself.
+    Forwarded { first: Ticket, count: u64 },
+    /// The same for the leader's direct requests.
+    Direct { count: u64 },
+    /// The writes up to the next mark are the outcome of this forwarded request.
+    Outcome(Ticket),
+    /// The outcome of a direct request ends here. Further outcomes may follow.
+    Boundary,
+}
+
+impl Place {
+    pub(crate) fn of(mark: Mark<'_>) -> Option<Place> {
+        match mark {
+            Mark::Place(Ticket::NONE, 0) => Some(Place::Boundary),
+            Mark::Place(Ticket::NONE, count) => Some(Place::Direct { count }),
+            Mark::Place(ticket, 0) => Some(Place::Outcome(ticket)),
+            Mark::Place(first, count) => Some(Place::Forwarded { first, count }),
+            Mark::Reply(..) => None,
+        }
+    }
+
+    pub(crate) fn mark(self) -> Mark<'static> {
+        match self {
+            Place::Boundary => Mark::Place(Ticket::NONE, 0),
+            Place::Direct { count } => Mark::Place(Ticket::NONE, count),
+            Place::Outcome(ticket) => Mark::Place(ticket, 0),
+            Place::Forwarded { first, count } => Mark::Place(first, count),
+        }
     }
 }
 

@@ -67,6 +67,7 @@ pub use parse::{Limits, Parser};
 pub use reply::{Protocol, Reply};
 pub use request_limits::{DiskRoom, RequestLimits, Stopwatch};
 pub use slot::slot;
+pub(crate) use specs::Group;
 pub use table::{Command, Kind, Spec, find, find_write, look_up};
 pub(crate) use version::LogVersion;
 

@@ -52,14 +52,14 @@ use crate::redis::database::split_prefix;
 use crate::redis::keyspace::streams::reading::XreadArgs;
 use crate::redis::keyspace::waiting::{BlockingRequest, KeyId, has_destination};
 use crate::redis::reply::Shape;
-use crate::redis::{Error, Keyspace, Spec};
+use crate::redis::{Error, Group, Keyspace, Spec};
 use leasekv::consensus::{Index, Time};
 
 /// Whether a request may have to wait for data. `XREAD` and `XREADGROUP` do so only with the option `BLOCK`. `args` may
 /// have the prefix of a database.
 pub(crate) fn may_wait(spec: &Spec, args: &[&[u8]]) -> bool {
     let has_option = || XreadArgs::parse(split_prefix(args).1).is_ok_and(|reading| reading.timeout.is_some());
-    spec.may_block() && (spec.group != "stream" || has_option())
+    spec.may_block() && (spec.properties.group != Group::Stream || has_option())
 }
 
 /// How a new pop begins.
@@ -440,7 +440,7 @@ impl Blocked {
     ) -> Option<(Packed, Option<Error>)> {
         let mut wakeups = Wakeups::default();
         // An element in a pop's other key goes by the queue there. A stream that is gone ends the wait.
-        if queue.kind == "stream" || keyspace.has_key(key) {
+        if queue.kind == Group::Stream || keyspace.has_key(key) {
             self.examine(key, queue, View::Trial, keyspace, &mut wakeups);
         }
         if let Some((position, error)) = wakeups.failed.pop_first() {
@@ -512,7 +512,7 @@ impl Blocked {
     }
 
     /// The connections of the oldest `count` pops that have waited for a value of this `kind` at `key`.
-    pub(super) fn oldest_pops(&self, key: KeyId, kind: &'static str, count: usize) -> Vec<ConnectionId> {
+    pub(super) fn oldest_pops(&self, key: KeyId, kind: Group, count: usize) -> Vec<ConnectionId> {
         let queue = Queue { kind, consumer_group: group_id(b""), pops: true };
         let woken = self.waiters.reserving(key, queue).filter(|position| self.waiters[*position].state == State::Woken);
         let oldest = BTreeSet::from_iter(self.waiters.queued(key, queue).take(count).chain(woken.take(count)));

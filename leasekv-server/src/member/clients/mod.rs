@@ -41,5 +41,5 @@ pub(crate) use replies::Delivery;
 pub use replies::{Outgoing, SHORT_REPLY_BYTES};
 pub use request::{ConnectionId, NOBODY, Request};
 pub(super) use request::{Interest, Packed, Submitted};
-pub(crate) use request::{Port, Viewers};
+pub(crate) use request::{NOBODY_DIRECT, Port, Viewers};
 pub(super) use served::{Pop, SERVED_TIMEOUT};

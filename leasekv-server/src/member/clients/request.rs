@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::redis::rights::Requester;
 use crate::redis::statistics::Timer;
-use crate::redis::{Keyspace, Kind, Protocol, Reply, Spec, pack};
+use crate::redis::{Group, Keyspace, Kind, Protocol, Reply, Spec, pack};
 use leasekv::consensus::Time;
 
 /// The ID of a client connection. IDs are never reused within a process.
@@ -13,6 +13,8 @@ pub struct ConnectionId(pub u64);
 
 /// The connection for a request that the server makes for a standalone client, and whose reply is dropped.
 pub const NOBODY: ConnectionId = ConnectionId(u64::MAX);
+/// Like [`NOBODY`], for a request that is not forwarded.
+pub(crate) const NOBODY_DIRECT: ConnectionId = ConnectionId(0);
 
 /// The port at which a client has connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -101,7 +103,7 @@ impl Submitted {
     /// Whether it is an `XREADGROUP` that only checks. It takes its place in the log behind the write that creates its
     /// consumer, so that the consumer exists when the client gets a reply.
     pub(crate) fn follows_poll(&self) -> bool {
-        self.only_checks && self.spec.group == "stream"
+        self.only_checks && self.spec.properties.group == Group::Stream
     }
 
     pub(crate) fn is_write(&self) -> bool {
@@ -117,7 +119,7 @@ impl Submitted {
     }
 
     pub(crate) fn has_client(&self) -> bool {
-        !matches!(self.connection, ConnectionId(0) | NOBODY)
+        !matches!(self.connection, NOBODY_DIRECT | NOBODY)
     }
 }
 

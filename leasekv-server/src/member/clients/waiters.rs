@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::claims::{GroupId, group_id};
 use super::request::{ConnectionId, Submitted};
 use crate::redis::keyspace::waiting::{BlockingRequest, KeyId};
-use crate::redis::{Error, Keyspace, Kind, Spec, unpack};
+use crate::redis::{Error, Group, Keyspace, Kind, Spec, unpack};
 use leasekv::consensus::{Index, Time};
 
 /// A waiter's place in all of its queues, which it keeps until it ends. Earlier requests have lower numbers.
@@ -75,7 +75,7 @@ impl State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Queue {
     /// The type of value that they wait for, as the group of their commands.
-    pub(super) kind: &'static str,
+    pub(super) kind: Group,
     pub(super) consumer_group: GroupId,
     /// `false` for `XREAD`, which leaves the data to the others.
     pub(super) pops: bool,
@@ -83,10 +83,10 @@ pub(crate) struct Queue {
 
 impl Queue {
     /// No waiter's queue sorts before this one.
-    const FIRST: Queue = Queue { kind: "", consumer_group: 0, pops: false };
+    const FIRST: Queue = Queue { kind: Group::List, consumer_group: 0, pops: false };
 
     fn of(spec: &Spec, wait: &BlockingRequest) -> Queue {
-        Queue { kind: spec.group, consumer_group: group_id(&wait.group), pops: spec.kind == Kind::Write }
+        Queue { kind: spec.properties.group, consumer_group: group_id(&wait.group), pops: spec.kind == Kind::Write }
     }
 
     fn places_at(self, key: KeyId) -> RangeInclusive<Place> {

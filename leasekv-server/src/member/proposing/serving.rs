@@ -13,7 +13,7 @@ use crate::member::options::{Options, WORK_PER_TURN};
 use crate::redis::keyspace::any_write;
 use crate::redis::keyspace::trial::Trial;
 use crate::redis::keyspace::waiting::may_add_entries;
-use crate::redis::marks::{Mark, Ticket};
+use crate::redis::marks::Place;
 use crate::redis::{Keyspace, Reply, pack, unpack};
 use leasekv::consensus::{Term, Time};
 
@@ -77,7 +77,7 @@ pub(super) fn serve_pops(
 pub(super) fn mark_requests(group: &mut Group) -> usize {
     let mut mark = Vec::new();
     if group.requests.split_last().is_some_and(|(_, earlier)| earlier.iter().any(|it| may_add_entries(it.spec))) {
-        Mark::Place(Ticket::NONE, group.requests.len() as u64).encode(|words| pack(words, &mut mark));
+        Place::Direct { count: group.requests.len() as u64 }.mark().encode(|words| pack(words, &mut mark));
         group.writes.splice(..0, mark.iter().copied());
     }
     mark.len()

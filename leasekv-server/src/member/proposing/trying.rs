@@ -13,7 +13,7 @@ use crate::member::options::WORK_PER_TURN;
 use crate::redis::Reply;
 use crate::redis::keyspace::can_redo;
 use crate::redis::keyspace::trial::Trial;
-use crate::redis::marks::{Mark, Ticket};
+use crate::redis::marks::Place;
 
 /// The most bytes of entries in flight that a trial runs before its own requests.
 const MAX_REDONE_BYTES: Budget = Budget { usual: 64 << 10, least: 1 << 10 };
@@ -97,7 +97,7 @@ pub(super) fn try_group(
                 });
             }
             if trial.take_has_added_entries() {
-                trial.mark(Mark::Place(Ticket::NONE, 0));
+                trial.mark(Place::Boundary.mark());
             }
             serve(trial, &mut tried.observed);
             count += 1;

@@ -40,13 +40,16 @@ impl Access {
     }
 }
 
-/// The [groups](Spec::group) whose commands are treated in a way of their own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The [groups](Spec::group) whose commands are treated in a way of their own. Those with blocking commands come first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Group {
-    Bitmap,
-    HyperLogLog,
     List,
+    SortedSet,
     Stream,
+    Bitmap,
+    Generic,
+    HyperLogLog,
+    Scripting,
     Other,
 }
 
@@ -71,6 +74,8 @@ pub(crate) struct Properties {
     pub(crate) accesses_values: bool,
     /// The key flag `not_key`.
     pub(crate) has_channels_as_keys: bool,
+    /// Whether its keys are its first two arguments. For a blocking command, those are a source and a destination.
+    pub(crate) has_destination: bool,
     /// The key flags of the first key, and of the later ones.
     pub(crate) key_access: [Access; 2],
     /// A bit for each position in [`CATEGORIES`].
@@ -100,12 +105,16 @@ impl Properties {
             may_block: has(categories, "blocking"),
             accesses_values: has(key_flags, "access"),
             has_channels_as_keys: has(key_flags, "not_key"),
+            has_destination: false,
             key_access: key_access(key_flags),
             categories: category_bits(categories),
             group: match group.as_bytes() {
                 b"bitmap" => Group::Bitmap,
+                b"generic" => Group::Generic,
                 b"hyperloglog" => Group::HyperLogLog,
                 b"list" => Group::List,
+                b"scripting" => Group::Scripting,
+                b"sorted-set" => Group::SortedSet,
                 b"stream" => Group::Stream,
                 _ => Group::Other,
             },
@@ -120,6 +129,7 @@ impl Properties {
 /// Returns `spec` with the properties that its texts state, and with the public `command` for its `op`.
 pub(super) const fn derived(spec: Spec) -> Spec {
     let mut properties = Properties::of(spec.flags, spec.categories, spec.key_flags, spec.group, spec.syntax);
+    properties.has_destination = matches!(spec.keys, (1, 2, 1));
     let mut at = 0;
     while at < spec.name.len() {
         properties.is_subcommand |= spec.name.as_bytes()[at] == b'|';
@@ -205,9 +215,14 @@ mod tests {
                 (it.may_block, spec.categories, "blocking"),
                 (it.accesses_values, spec.key_flags, "access"),
                 (it.has_channels_as_keys, spec.key_flags, "not_key"),
+                (it.group == Group::SortedSet, spec.group, "sorted-set"),
                 (it.group == Group::Stream, spec.group, "stream"),
             ] {
                 assert_eq!(is_set, text.split([' ', '|']).any(|it| it == word), "{word} of {}", spec.name);
+            }
+            if it.may_block {
+                assert_eq!(it.has_destination, spec.syntax.contains("destination"), "{}", spec.name);
+                assert!(matches!(it.group, Group::List | Group::SortedSet | Group::Stream), "{}", spec.name);
             }
             let before = spec.syntax.split(' ').position(|word| word == "numkeys");
             assert_eq!(it.numkeys_position, before.map(|before| 1 + before), "{}", spec.name);

@@ -41,7 +41,7 @@ fn sources<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u
 
 /// Whether a blocking command pushes the element that it pops, as `BLMOVE` does.
 pub fn has_destination(spec: &Spec) -> bool {
-    spec.keys == (1, 2, 1)
+    spec.properties.has_destination
 }
 
 /// Whether a write may give a stream new entries.
@@ -51,7 +51,10 @@ pub(crate) fn may_add_entries(spec: &Spec) -> bool {
 
 /// Whether a write may end the wait of a blocked pop. What consumers of streams send does not.
 pub(super) fn may_end_waits(spec: &Spec) -> bool {
-    spec.properties.group != Group::Stream || spec.op == Op::Xadd || spec.name.starts_with("xgroup")
+    // Of the writes to streams, only `XGROUP` has subcommands.
+    spec.properties.group != Group::Stream
+        || matches!(spec.op, Op::Xadd | Op::Container)
+        || spec.properties.is_subcommand
 }
 
 /// For an `XREADGROUP`, a request that delivers nothing, but creates the consumer and resets its idle time.
@@ -80,7 +83,7 @@ impl Keyspace {
         let (database, args) = split_prefix(prefixed);
         let items = self.replicated.databases.get(database);
         let check = |reply: &mut Reply| {
-            let (Handler::Write(run), Group::List | Group::Other) = (spec.handler, spec.properties.group) else {
+            let (Handler::Write(run), Group::List | Group::SortedSet) = (spec.handler, spec.properties.group) else {
                 XreadArgs::parse(args)?.start_ids(items)?;
                 reply.null_array();
                 return Ok(());
@@ -102,9 +105,9 @@ impl Keyspace {
     pub(crate) fn may_fill(&self, spec: &Spec, prefixed: &[&[u8]], is_awaited: impl Fn(KeyId) -> bool) -> bool {
         let (database, args) = split_prefix(prefixed);
         let (spec, args) = spec.inner(args);
-        let is_relevant = match spec.group {
-            "list" | "sorted-set" | "stream" => spec.properties.may_add,
-            group => group == "generic",
+        let is_relevant = match spec.properties.group {
+            Group::List | Group::SortedSet | Group::Stream => spec.properties.may_add,
+            group => group == Group::Generic,
         };
         let hash = |key| self.replicated.databases.get(0).hash(key);
         // `MOVE` fills a key of another database.
@@ -116,9 +119,9 @@ impl Keyspace {
         self.replicated.databases.get(database).has_hash(hash)
     }
 
-    /// Takes the lists and sorted sets that have expired in the present log entry, each with the [group](Spec::group) of
+    /// Takes the lists and sorted sets that have expired in the present log entry, each with the group of
     /// its commands and the number of its elements.
-    pub(crate) fn take_expired_queues(&mut self) -> impl Iterator<Item = (KeyId, &'static str, usize)> {
+    pub(crate) fn take_expired_queues(&mut self) -> impl Iterator<Item = (KeyId, Group, usize)> {
         self.replicated.databases.numbered_mut().flat_map(|(database, items)| {
             items.activity.expired_queues.drain(..).map(move |(hash, group, len)| ((database, hash), group, len))
         })

@@ -4,13 +4,14 @@
 
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::redis::number::integer;
-use crate::redis::{Error, Kind, Spec};
+use crate::redis::{Error, Group, Kind, Spec};
 
 pub(super) fn check(spec: &Spec, args: &[&[u8]]) -> Result<(), Error> {
     let (spec, args) = spec.inner(args);
     // A script need not store its arguments.
-    let is_too_long =
-        spec.kind == Kind::Write && args.iter().any(|it| it.len() > MAX_VALUE_BYTES) && spec.group != "scripting";
+    let is_too_long = spec.kind == Kind::Write
+        && args.iter().any(|it| it.len() > MAX_VALUE_BYTES)
+        && spec.properties.group != Group::Scripting;
     let problem = if is_too_long {
         "string exceeds maximum allowed size (proto-max-bulk-len)"
     } else if highest_bit_offset(spec, args) / 8 >= MAX_VALUE_BYTES {

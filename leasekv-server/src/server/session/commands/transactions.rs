@@ -132,8 +132,7 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
 /// Removes a client's watches from the replicated state. There is no separate request for that. Instead, this submits a
 /// transaction with these watches and no commands, because applying a transaction removes its watches.
 pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
-    // No client waits for the reply, so address it to connection 0, which does not exist.
-    submit_unwatch(member::ConnectionId(0), watches, member, now);
+    submit_unwatch(member::NOBODY_DIRECT, watches, member, now);
 }
 
 /// Like [`unwatch`], but takes the same way to the leader as the requests of `client`.

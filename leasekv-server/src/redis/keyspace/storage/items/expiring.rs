@@ -10,6 +10,7 @@ use super::Items;
 use crate::redis::keyspace::observing::Change;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::item::Item;
+use crate::redis::specs::Group;
 use crate::redis::types::{Hash, Kind, Stored};
 use crate::trie::{Position, Trie};
 
@@ -223,8 +224,8 @@ impl Items {
         let hash = position.hash();
         let item = self.remove(position).expect("the key is stored");
         match item.collection().filter(|_| self.journals.is_empty()).map(|it| (it.kind(), it.row_count())) {
-            Some((Kind::List, len)) => self.activity.expired_queues.push((hash, "list", len)),
-            Some((Kind::SortedSet, len)) => self.activity.expired_queues.push((hash, "sorted-set", len)),
+            Some((Kind::List, len)) => self.activity.expired_queues.push((hash, Group::List, len)),
+            Some((Kind::SortedSet, len)) => self.activity.expired_queues.push((hash, Group::SortedSet, len)),
             _ => {}
         }
         match item.collection().filter(|_| item.expiry_ms().is_none_or(|end_ms| end_ms > self.clock.ms)) {
