@@ -4,7 +4,7 @@
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
-use super::clients::{Clients, Group};
+use super::clients::{Clients, Proposal};
 use super::forwarding::Origin;
 use super::log::{Audience, Words, run_each};
 use crate::redis::keyspace::waiting::may_add_entries;
@@ -20,7 +20,7 @@ pub(super) struct Answering<'m> {
     /// The forwarded requests. Marks in the entry show their places.
     pub origin: &'m mut Origin,
     /// The direct requests that wait for the entry, if this member has proposed it.
-    pub group: Option<Group>,
+    pub proposal: Option<Proposal>,
     /// The time from which their reads compute remaining TTLs.
     pub now_ms: u64,
     /// Whether this member has caught up with a leader since its start.
@@ -49,7 +49,7 @@ impl Readers {
 
 impl Audience for Answering<'_> {
     fn begin_entry(&mut self) {
-        if let Some(tried) = self.group.as_mut().and_then(|group| group.tried.as_mut()) {
+        if let Some(tried) = self.proposal.as_mut().and_then(|proposal| proposal.tried.as_mut()) {
             self.clients.tracking.begin_outcome(std::mem::take(&mut tried.observed));
         }
     }
@@ -58,16 +58,16 @@ impl Audience for Answering<'_> {
     fn run_first<'r>(&'r mut self, keyspace: &mut Keyspace, writes: &'r [u8]) -> usize {
         // A pop that joins its queue in this entry has come too late for those elements.
         self.clients.note_expired(keyspace);
-        let Some(group) = self.group.as_ref().filter(|group| group.tried.is_none()) else {
+        let Some(proposal) = self.proposal.as_ref().filter(|proposal| proposal.tried.is_none()) else {
             return 0;
         };
-        let mut requests = group.each(&writes[group.logged.start..]);
+        let mut requests = proposal.each(&writes[proposal.logged.start..]);
         let next = |words: &mut Words<'r>| {
             let (request, args) = requests.next()?;
             words.extend_from_slice(&args);
             Some((request.spec, request))
         };
-        let writes = group.requests.iter().zip(1..).filter(|(request, _)| request.is_write());
+        let writes = proposal.requests.iter().zip(1..).filter(|(request, _)| request.is_write());
         let last_writes =
             LazyCell::new(|| BTreeMap::from_iter(writes.map(|(write, number)| (write.connection, number))));
         let mut number = 0;
@@ -83,7 +83,7 @@ impl Audience for Answering<'_> {
             self.readers.may_have_data |= may_add_entries(spec);
             self.readers.serve(self.clients, keyspace);
         });
-        group.logged.end
+        proposal.logged.end
     }
 
     #[inline]
@@ -101,8 +101,8 @@ impl Audience for Answering<'_> {
     }
 
     fn end_entry(&mut self, keyspace: &mut Keyspace) {
-        match self.group.take() {
-            Some(group) => group.tried.into_iter().for_each(|tried| self.clients.answer_tried(tried)),
+        match self.proposal.take() {
+            Some(proposal) => proposal.tried.into_iter().for_each(|tried| self.clients.answer_tried(tried)),
             // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their messages, which
             // may predate the current subscriptions. Its last process has also counted the expired keys.
             None if !self.has_caught_up => {

@@ -8,7 +8,7 @@ use ::log::debug;
 use super::clients::tracking::Mode;
 use super::clients::{
     Admission, ConnectionId, Delivery, Interest, NOBODY, NOBODY_DIRECT, Outgoing, Packed, REPLY_BYTES_PER_TURN,
-    Request, Route, SkipCheck, Submitted, Viewers, may_wait,
+    Request, RequestPath, SkipCheck, Submitted, Viewers, may_wait,
 };
 use super::log::{Leadership, is_confirmed};
 use super::state::Member;
@@ -96,10 +96,10 @@ impl Member {
         if self.clients.blocked.admit(request, args, wait, skip_check, keyspace) == Admission::Run {
             return;
         }
-        let (route, _) = self.clients.route(request, version);
+        let (path, _) = self.clients.path(request, version);
         (request.only_checks, request.is_readonly) = (true, false);
         if let Some(poll) = empty_poll(request.spec, args).filter(|_| version.has_polling_consumers()) {
-            let connection = if route == Route::Forwarded { NOBODY } else { NOBODY_DIRECT };
+            let connection = if path == RequestPath::Forwarded { NOBODY } else { NOBODY_DIRECT };
             let Submitted { protocol, spec, arrived_at, .. } = *request;
             self.submit(Request { connection, protocol, is_readonly: false, spec, arrived_at }, &poll);
         }
@@ -160,7 +160,7 @@ impl Member {
             return Way::Pause;
         }
         let core = &self.core;
-        let (route, is_next_read) = self.clients.route(request, core.version());
+        let (path, is_next_read) = self.clients.path(request, core.version());
         // A leader passes `SCRIPT` on to the other members by a log entry.
         let is_logged = request.spec.op == Op::Script && core.has_trials();
         let as_leader = if !is_next_read || is_logged || request.follows_poll() {
@@ -175,7 +175,7 @@ impl Member {
         } else {
             return Way::Read;
         };
-        if route == Route::Forwarded {
+        if path == RequestPath::Forwarded {
             return Way::Forward;
         }
         if self.requests.is_behind_unconfirmed(request) {
@@ -258,7 +258,7 @@ impl Member {
     pub(super) fn wake(&mut self, blocked: Vec<Packed>) {
         for (request, args) in blocked {
             let (args, _) = unpack(&args).expect("this process packed the request");
-            if request.is_write() && self.clients.route(&request, self.core.version()).0 == Route::Forwarded {
+            if request.is_write() && self.clients.path(&request, self.core.version()).0 == RequestPath::Forwarded {
                 self.forwarding.origin.note_popping(self.core.keyspace().key_ids(request.spec, &args));
             }
             self.serve(Submitted { arrived_at: self.core.now(), ..request }, &args);

@@ -124,10 +124,10 @@ impl Member {
             let (entry, version, now_ms) = (core.next_to_apply(), core.version(), core.log_ms());
             // A leader's own entries are new, also before the turn of its first commit has ended.
             let has_caught_up = has_caught_up || core.leadership.term() == Some(entry.term);
-            let (group, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
+            let (proposal, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
             origin.fix_stream_starts(core);
             let mut answering =
-                Answering { clients, origin, group, now_ms, has_caught_up, readers: Readers::default() };
+                Answering { clients, origin, proposal, now_ms, has_caught_up, readers: Readers::default() };
             bytes += core.apply(&mut answering, observer);
             has_undone_pops |= clients.settle_served(entry, core.keyspace());
             if core.version() != version {
@@ -191,8 +191,8 @@ impl Member {
                     reads.note_entry()
                 }
                 Step::Read => {
-                    for group in requests.take_gathered(&mut self.clients) {
-                        group.each_read().for_each(|(request, args)| self.serve(request.clone(), &args));
+                    for proposal in requests.take_gathered(&mut self.clients) {
+                        proposal.each_read().for_each(|(request, args)| self.serve(request.clone(), &args));
                     }
                     // `serve` queues a read again if it needs a log entry first, for example because its key has expired.
                     if !self.proposer.needs_entry {

@@ -118,7 +118,7 @@ impl Member {
         }
     }
 
-    /// The number of requests on both routes that wait for an entry to be applied, or for a round.
+    /// The number of requests on both paths that wait for an entry to be applied, or for a round.
     pub(super) fn waiting_for_log(&self) -> usize {
         self.requests.waiting_for_log() + self.forwarding.origin.len() + self.clients.served.len()
     }
@@ -269,8 +269,12 @@ impl Member {
 
     /// The connections with a transaction that waits for its trial.
     pub fn untried_transactions(&self) -> impl Iterator<Item = ConnectionId> {
-        let requests =
-            self.requests.gathered().iter().filter(|group| group.is_costly).flat_map(|group| &group.requests);
+        let requests = self
+            .requests
+            .gathered()
+            .iter()
+            .filter(|proposal| proposal.is_costly)
+            .flat_map(|proposal| &proposal.requests);
         requests.filter(|request| request.spec.op == Op::Exec).map(|request| request.connection)
     }
 

@@ -1,6 +1,6 @@
 //! The clients of both ports: their unanswered requests in numbers, their blocked requests, and their replies.
 //!
-//! A request takes one of two routes. On the *direct* one (`direct.rs`), only the leader serves it. It is held while
+//! A request takes one of two paths. On the *direct* one (`direct.rs`), only the leader serves it. It is held while
 //! there is no leader, a follower redirects it, and a deposed leader closes its connection if it may still commit. A
 //! [*forwarded*](crate::member::forwarding) request outlasts all that, but needs marks that old versions of the log cannot hold.
 
@@ -10,8 +10,8 @@ use std::hash::BuildHasherDefault;
 use std::ops::Deref;
 
 use super::blocked::Blocked;
-use super::group::TriedReplies;
 use super::paused::Paused;
+use super::proposal::TriedReplies;
 use super::replies::Replies;
 use super::request::{ConnectionId, NOBODY, Packed, Port, Submitted};
 use super::served::Served;
@@ -23,12 +23,12 @@ use crate::redis::{Error, Keyspace, LogVersion, Reply, unpack};
 use leasekv::consensus::{LogId, Time};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Route {
+pub(crate) enum RequestPath {
     Direct,
     Forwarded,
 }
 
-/// A connection, with the numbers of its unanswered requests on each route. A blocked request does not count.
+/// A connection, with the numbers of its unanswered requests on each path. A blocked request does not count.
 #[derive(Clone, Copy, Debug, Default)]
 struct Client {
     port: Port,
@@ -122,15 +122,18 @@ impl Clients {
         }
     }
 
-    /// Returns the route of a request, and whether it is a read that need not wait for earlier ones of its connection.
-    /// After the switch to forwarding, a request must not pass those that have taken the direct route.
-    pub(crate) fn route(&self, request: &Submitted, version: LogVersion) -> (Route, bool) {
+    /// Returns the path of a request, and whether it is a read that need not wait for earlier ones of its connection.
+    /// After the switch to forwarding, a request must not pass those that have taken the direct path.
+    pub(crate) fn path(&self, request: &Submitted, version: LogVersion) -> (RequestPath, bool) {
         if request.is_write() && !self.table.may_be_standalone(request.connection) {
-            return (Route::Direct, false);
+            return (RequestPath::Direct, false);
         }
         let Client { port, direct, forwarded, .. } = self.table.get(request.connection);
         let is_forwarded = port == Port::Standalone && version.has_forwarding() && direct == 0;
-        (if is_forwarded { Route::Forwarded } else { Route::Direct }, !request.is_write() && direct + forwarded == 0)
+        (
+            if is_forwarded { RequestPath::Forwarded } else { RequestPath::Direct },
+            !request.is_write() && direct + forwarded == 0,
+        )
     }
 
     /// Whether a request of the connection has yet to run.
@@ -148,7 +151,7 @@ impl Clients {
         self.table.entries.entry(connection).or_default().direct += 1;
     }
 
-    /// Stops counting requests that were on the direct route.
+    /// Stops counting requests that were on the direct path.
     pub(crate) fn finish_direct<'r>(&mut self, requests: impl IntoIterator<Item = &'r Submitted>) {
         for request in requests {
             if let Entry::Occupied(mut entry) = self.table.entries.entry(request.connection) {

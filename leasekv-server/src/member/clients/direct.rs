@@ -1,10 +1,10 @@
-//! The unanswered requests on the direct route, on which only the leader serves clients.
+//! The unanswered requests on the direct path, on which only the leader serves clients.
 //!
 //! The leader batches many requests into one log entry. An unanswered request is in one of five states:
 //!
 //! - *unconfirmed*: it is a read that waits for a round because the leader has no lease, or follows one on its connection.
-//! - *gathered*: its group has not been proposed yet.
-//! - *proposed*: its group is in the log, but has not been applied yet.
+//! - *gathered*: its proposal is not in the log yet.
+//! - *proposed*: its proposal is in the log, but has not been applied yet.
 //! - *held*: it waits until a leader is available.
 //! - *blocked*: it is a blocking request, such as `BLPOP`, that waits for data (`blocked.rs`).
 //!
@@ -22,7 +22,7 @@ use std::mem::take;
 use ::log::info;
 
 use super::connections::Clients;
-use super::group::Group;
+use super::proposal::Proposal;
 use super::request::{ConnectionId, Packed, Submitted, packed};
 use super::unconfirmed::Unconfirmed;
 use crate::member::log::{Batch, Core, Progress, is_confirmed};
@@ -33,24 +33,24 @@ use crate::redis::transaction::commands;
 use crate::redis::{Error, LogVersion, find};
 use leasekv::consensus::{LogId, Time};
 
-/// A group whose first entry is in the log.
+/// A proposal whose first entry is in the log.
 #[derive(Debug)]
-struct Proposal {
-    /// The last of the group's entries that is in the log.
+struct InFlight {
+    /// The last of the proposal's entries that is in the log.
     last: LogId,
     /// The further parts of a large outcome.
     unsent: VecDeque<Batch>,
-    group: Group,
+    proposal: Proposal,
 }
 
 /// The requests that are unconfirmed, gathered, proposed or held.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     unconfirmed: Unconfirmed,
-    /// The groups for the next log entries, none of them empty. New requests join the last one until it is full.
-    gathered: VecDeque<Group>,
-    /// The groups that this member has proposed in the current term, and not applied yet.
-    proposed: VecDeque<Proposal>,
+    /// The proposals for the next log entries, none of them empty. New requests join the last one until it is full.
+    gathered: VecDeque<Proposal>,
+    /// The proposals that this member has logged in the current term, and not applied yet.
+    proposed: VecDeque<InFlight>,
     /// Requests that wait until a leader is available, the oldest first.
     held: VecDeque<Packed>,
     held_bytes: usize,
@@ -59,32 +59,32 @@ pub(crate) struct Requests {
 impl Requests {
     /// The bytes of memory needed for the replies of trials and for the requests that are not in the log yet.
     pub(crate) fn bytes(&self) -> usize {
-        let tried = (self.proposed_groups()).filter_map(|group| group.tried.as_ref());
-        self.gathered.iter().map(Group::bytes).sum::<usize>()
+        let tried = (self.in_flight()).filter_map(|proposal| proposal.tried.as_ref());
+        self.gathered.iter().map(Proposal::bytes).sum::<usize>()
             + tried.map(|tried| tried.replies.bytes()).sum::<usize>()
             + self.unconfirmed.bytes()
             + self.held_bytes
     }
 
-    fn proposed_groups(&self) -> impl Iterator<Item = &Group> {
-        self.proposed.iter().map(|proposal| &proposal.group)
+    fn in_flight(&self) -> impl Iterator<Item = &Proposal> {
+        self.proposed.iter().map(|it| &it.proposal)
     }
 
     /// The size of the writes that are not in the log yet, plus the padding that all pending `SETRANGE` commands can add.
     pub(crate) fn unlogged_bytes(&self) -> usize {
-        let groups = self.proposed_groups().chain(&self.gathered);
-        groups.map(|it| it.writes.len() + it.gap_bytes).sum::<usize>() + self.unconfirmed.write_bytes()
+        let proposals = self.in_flight().chain(&self.gathered);
+        proposals.map(|it| it.writes.len() + it.gap_bytes).sum::<usize>() + self.unconfirmed.write_bytes()
     }
 
     /// The most memory that the proposed writes add to the keys, in bytes.
     pub(crate) fn proposed_growth(&self) -> usize {
-        self.proposed_groups().map(|group| group.growth).sum()
+        self.in_flight().map(|proposal| proposal.growth).sum()
     }
 
     /// The number of requests that wait for a log entry to be applied, or for a round.
     pub(crate) fn waiting_for_log(&self) -> usize {
-        let groups = self.proposed_groups().chain(&self.gathered);
-        groups.map(|group| group.requests.len()).sum::<usize>() + self.unconfirmed.len()
+        let proposals = self.in_flight().chain(&self.gathered);
+        proposals.map(|proposal| proposal.requests.len()).sum::<usize>() + self.unconfirmed.len()
     }
 
     /// The number of requests that wait until a leader is available.
@@ -92,9 +92,9 @@ impl Requests {
         self.held.len()
     }
 
-    /// The last entry of each group that was proposed and not applied yet.
+    /// The last entry of each proposal that is logged and not applied yet.
     pub(crate) fn proposed(&self) -> impl ExactSizeIterator<Item = LogId> + DoubleEndedIterator {
-        self.proposed.iter().map(|proposal| proposal.last)
+        self.proposed.iter().map(|it| it.last)
     }
 
     /// Whether an entry that this member has proposed in the current term is not applied yet.
@@ -138,50 +138,52 @@ impl Requests {
     pub(crate) fn gather(&mut self, request: Submitted, args: &[&[u8]], entry_bytes: usize, clients: &mut Clients) {
         clients.add_direct(request.connection);
         if (self.gathered.back()).is_none_or(|last| last.bytes() >= entry_bytes) {
-            self.gathered.push_back(Group::default());
+            self.gathered.push_back(Proposal::default());
         }
-        let last = self.gathered.back_mut().expect("a group was added above");
+        let last = self.gathered.back_mut().expect("a proposal was added above");
         last.add(request, args);
     }
 
-    /// The groups that wait for their log entries, the next one first.
-    pub(crate) fn gathered(&self) -> &VecDeque<Group> {
+    /// The proposals that wait for their log entries, the next one first.
+    pub(crate) fn gathered(&self) -> &VecDeque<Proposal> {
         &self.gathered
     }
 
-    /// Removes the group for the next log entry, which may be empty. Its requests still count as waiting.
-    pub(crate) fn next_group(&mut self) -> Group {
+    /// Removes the proposal for the next log entry, which may be empty. Its requests still count as waiting.
+    pub(crate) fn next_proposal(&mut self) -> Proposal {
         self.gathered.pop_front().unwrap_or_default()
     }
 
-    /// Returns requests from [`next_group`](Self::next_group) to the front of the queue.
-    pub(crate) fn put_back(&mut self, group: Group) {
-        if !group.is_empty() {
-            self.gathered.push_front(group);
+    /// Returns requests from [`next_proposal`](Self::next_proposal) to the front of the queue.
+    pub(crate) fn put_back(&mut self, proposal: Proposal) {
+        if !proposal.is_empty() {
+            self.gathered.push_front(proposal);
         }
     }
 
     /// Removes and returns all requests that are not proposed yet, except held ones.
-    pub(crate) fn take_gathered(&mut self, clients: &mut Clients) -> VecDeque<Group> {
-        let groups = take(&mut self.gathered);
-        clients.finish_direct(groups.iter().flat_map(|group| &group.requests));
-        groups
+    pub(crate) fn take_gathered(&mut self, clients: &mut Clients) -> VecDeque<Proposal> {
+        let proposals = take(&mut self.gathered);
+        clients.finish_direct(proposals.iter().flat_map(|proposal| &proposal.requests));
+        proposals
     }
 
-    /// Makes each write of `group` fail if it needs a newer log format than `version`.
+    /// Makes each write of `proposal` fail if it needs a newer log format than `version`.
     ///
     /// Such a write cannot enter the log as it is: a member on an older release would reject the whole entry. So the
     /// write is wrapped in `ONCE`, leasekv's command for running another command at most once. Every release accepts
     /// `ONCE` in the log, and replies with an error if the wrapped command is too new. The write thus keeps its
     /// position among its connection's replies.
-    pub(crate) fn refuse_too_new_writes(group: &mut Group, version: LogVersion) {
+    pub(crate) fn refuse_too_new_writes(proposal: &mut Proposal, version: LogVersion) {
         let is_too_new = |request: &Submitted, args: &[&[u8]]| {
             request.is_write() && request.spec.version_for(args) > version.number()
         };
-        if version.has_all_commands() || !group.each(&group.writes).any(|(request, args)| is_too_new(request, &args)) {
+        if version.has_all_commands()
+            || !proposal.each(&proposal.writes).any(|(request, args)| is_too_new(request, &args))
+        {
             return;
         }
-        let gathered = take(group);
+        let gathered = take(proposal);
         let once: [&[u8]; 2] = [b"once", b""];
         for (request, args) in gathered.each(&gathered.writes) {
             let mut request = request.clone();
@@ -199,42 +201,42 @@ impl Requests {
                         (None, _) => args,
                     };
                     request.spec = find(once[0]).expect("the request begins with a known command");
-                    group.add(request, &[&once, args].concat());
+                    proposal.add(request, &[&once, args].concat());
                 }
-                false => group.add(request, &args),
+                false => proposal.add(request, &args),
             }
         }
     }
 
-    /// Records that the first entry of `group` was proposed as `entry`. `unsent` are its further entries.
-    pub(crate) fn note_proposed(&mut self, entry: LogId, unsent: VecDeque<Batch>, mut group: Group) {
-        group.writes = Vec::new();
-        self.proposed.push_back(Proposal { last: entry, unsent, group });
+    /// Records that the first entry of `proposal` was proposed as `entry`. `unsent` are its further entries.
+    pub(crate) fn note_proposed(&mut self, entry: LogId, unsent: VecDeque<Batch>, mut proposal: Proposal) {
+        proposal.writes = Vec::new();
+        self.proposed.push_back(InFlight { last: entry, unsent, proposal });
     }
 
     /// The last proposed entry of an outcome that has further parts; `None` if there is no such outcome.
     pub(crate) fn unfinished(&self) -> Option<LogId> {
-        let proposal = self.proposed.back().filter(|it| !it.unsent.is_empty())?;
-        Some(proposal.last)
+        let newest = self.proposed.back().filter(|it| !it.unsent.is_empty())?;
+        Some(newest.last)
     }
 
     /// Lets `propose` append the next part of the [unfinished](Self::unfinished) outcome.
     pub(crate) fn propose_part(&mut self, propose: impl FnOnce(Batch) -> LogId) {
-        let proposal = self.proposed.back_mut().expect("an outcome is unfinished");
-        proposal.last = propose(proposal.unsent.pop_front().expect("the proposal has an unsent part"));
+        let newest = self.proposed.back_mut().expect("an outcome is unfinished");
+        newest.last = propose(newest.unsent.pop_front().expect("the proposal has an unsent part"));
     }
 
     /// Removes and returns the requests that wait for `entry` to be applied; `None` if there are none.
-    pub(crate) fn take_proposed(&mut self, entry: LogId, clients: &mut Clients) -> Option<Group> {
-        let is_done = |first: &mut Proposal| first.last == entry && first.unsent.is_empty();
-        let Proposal { group, .. } = self.proposed.pop_front_if(is_done)?;
-        clients.finish_direct(&group.requests);
-        (!group.is_empty() || group.tried.is_some()).then_some(group)
+    pub(crate) fn take_proposed(&mut self, entry: LogId, clients: &mut Clients) -> Option<Proposal> {
+        let is_done = |first: &mut InFlight| first.last == entry && first.unsent.is_empty();
+        let InFlight { proposal, .. } = self.proposed.pop_front_if(is_done)?;
+        clients.finish_direct(&proposal.requests);
+        (!proposal.is_empty() || proposal.tried.is_some()).then_some(proposal)
     }
 
-    /// The time at which the requests of `group` have waited too long for a commit; `None` if it has none.
-    fn commit_deadline(group: &Group, options: &Options, progress: &Progress) -> Option<Time> {
-        Some(progress.timeout_at(group.requests.first()?.arrived_at, options.commit_timeout))
+    /// The time at which the requests of `proposal` have waited too long for a commit; `None` if it has none.
+    fn commit_deadline(proposal: &Proposal, options: &Options, progress: &Progress) -> Option<Time> {
+        Some(progress.timeout_at(proposal.requests.first()?.arrived_at, options.commit_timeout))
     }
 
     /// Holds a request until a leader is available. If too many requests are held, the oldest one is refused.
@@ -267,16 +269,16 @@ impl Requests {
         let mut all = Vec::new();
         if is_deposed {
             let proposed = take(&mut self.proposed);
-            let requests = proposed.iter().flat_map(|it| &it.group.requests);
+            let requests = proposed.iter().flat_map(|it| &it.proposal.requests);
             let writes = requests.filter(|request| request.is_write());
             let writers: BTreeSet<ConnectionId> = writes.map(|write| write.connection).collect();
-            let reads = proposed.iter().flat_map(|it| it.group.each_read());
+            let reads = proposed.iter().flat_map(|it| it.proposal.each_read());
             let reads = reads.filter(|(read, _)| !writers.contains(&read.connection));
             all.extend(reads.map(|(read, args)| packed(read.clone(), &args)));
             self.close(&writers, clients);
         }
         let gathered = take(&mut self.gathered);
-        let requests = gathered.iter().flat_map(|group| group.each(&group.writes));
+        let requests = gathered.iter().flat_map(|proposal| proposal.each(&proposal.writes));
         all.extend(requests.map(|(request, args)| packed(request.clone(), &args)));
         all.extend(self.unconfirmed.take_all());
         all.extend(take(&mut self.held));
@@ -293,13 +295,14 @@ impl Requests {
     /// waits for a leader, and take it for the missing reply.
     pub(crate) fn handle_timeouts(&mut self, now: Time, options: &Options, progress: &Progress, clients: &mut Clients) {
         let mut lost = BTreeSet::new();
-        let is_late = |group: &Group| Self::commit_deadline(group, options, progress).is_some_and(|at| at <= now);
-        for Proposal { group, .. } in &mut self.proposed {
-            if is_late(group) {
+        let is_late =
+            |proposal: &Proposal| Self::commit_deadline(proposal, options, progress).is_some_and(|at| at <= now);
+        for InFlight { proposal, .. } in &mut self.proposed {
+            if is_late(proposal) {
                 // Drop the timed-out requests. Their entry stays in the log, and may still commit.
-                let growth = group.growth;
-                lost.extend(take(group).requests.iter().map(|it| it.connection));
-                group.growth = growth;
+                let growth = proposal.growth;
+                lost.extend(take(proposal).requests.iter().map(|it| it.connection));
+                proposal.growth = growth;
             }
         }
         if !lost.is_empty() {
@@ -307,7 +310,7 @@ impl Requests {
             self.close(&lost, clients);
         }
         while self.gathered.front().is_some_and(is_late) {
-            let late = self.next_group();
+            let late = self.next_proposal();
             self.refuse_late(&late.requests, clients);
         }
         let is_late = |first: &Submitted| progress.timeout_at(first.arrived_at, options.commit_timeout) <= now;
@@ -321,8 +324,8 @@ impl Requests {
 
     /// The earliest time at which a waiting request times out.
     pub(crate) fn next_timeout(&self, options: &Options, progress: &Progress) -> Option<Time> {
-        let mut groups = self.proposed_groups().chain(&self.gathered);
-        let proposed = groups.find_map(|group| Self::commit_deadline(group, options, progress));
+        let mut proposals = self.in_flight().chain(&self.gathered);
+        let proposed = proposals.find_map(|proposal| Self::commit_deadline(proposal, options, progress));
         let held = self.held.front();
         let held = held.map(|(first, _)| first.arrived_at + options.leader_wait_timeout);
         let first = self.unconfirmed.first();
@@ -355,7 +358,7 @@ impl Requests {
             return;
         }
         let is_earlier = |earlier: &Submitted| earlier.connection == request.connection;
-        if (self.proposed_groups()).any(|group| group.requests.iter().any(is_earlier)) {
+        if (self.in_flight()).any(|proposal| proposal.requests.iter().any(is_earlier)) {
             return self.close(&BTreeSet::from([request.connection]), clients);
         }
         clients.finish_direct([request]);
@@ -365,14 +368,14 @@ impl Requests {
     /// Closes the connections, and drops those of their requests that have not been proposed yet.
     pub(crate) fn close(&mut self, connections: &BTreeSet<ConnectionId>, clients: &mut Clients) {
         connections.iter().for_each(|connection| clients.close(*connection));
-        for group in &mut self.gathered {
-            let all = take(group);
+        for proposal in &mut self.gathered {
+            let all = take(proposal);
             let kept = all.each(&all.writes);
             for (request, args) in kept.filter(|(it, _)| !connections.contains(&it.connection)) {
-                group.add(request.clone(), &args);
+                proposal.add(request.clone(), &args);
             }
         }
-        self.gathered.retain(|group| !group.is_empty());
+        self.gathered.retain(|proposal| !proposal.is_empty());
         self.unconfirmed.remove(connections);
         self.held.retain(|(request, _)| !connections.contains(&request.connection));
         self.held_bytes = self.held.iter().map(|(_, args)| args.len()).sum();
@@ -422,8 +425,8 @@ mod tests {
     }
 
     fn propose(requests: &mut Requests) {
-        let group = requests.next_group();
-        requests.note_proposed(ENTRY, VecDeque::new(), group);
+        let proposal = requests.next_proposal();
+        requests.note_proposed(ENTRY, VecDeque::new(), proposal);
     }
 
     /// Drains the reply buffer into `(connection number, reply text)` pairs.
@@ -505,7 +508,7 @@ mod tests {
         clients.remove(ConnectionId(1));
         requests.handle_timeouts(end, &options, &Progress::default(), clients);
         assert_eq!(replies(clients), [(2, "-CLUSTERDOWN The cluster is down\r\n".to_owned())]);
-        let left = requests.gathered().iter().flat_map(|group| &group.requests);
+        let left = requests.gathered().iter().flat_map(|proposal| &proposal.requests);
         assert_eq!(left.map(|it| it.connection).collect::<Vec<_>>(), [ConnectionId(2)]);
     }
 

@@ -10,10 +10,10 @@
 //! | `waiters` | the blocking requests, with their states and queues |
 //! | `blocked` | decides when they wait and run |
 //! | `paused` | reads that wait until their client has taken earlier replies |
-//! | `group` | the requests that share a log entry |
-//! | `connections` | the connections of both ports, and the routes of their requests |
+//! | `proposal` | the requests that share a log entry |
+//! | `connections` | the connections of both ports, and the paths of their requests |
 //! | `unconfirmed` | reads that wait for a round, and the requests behind them |
-//! | `direct` | the direct route: requests that wait for the log, a round or a leader |
+//! | `direct` | the direct path: requests that wait for the log, a round or a leader |
 
 mod blocked;
 #[cfg(test)]
@@ -21,8 +21,8 @@ mod blocked_tests;
 mod claims;
 mod connections;
 mod direct;
-mod group;
 mod paused;
+mod proposal;
 mod replies;
 mod request;
 mod served;
@@ -33,10 +33,10 @@ mod waiters;
 pub(crate) use blocked::may_wait;
 pub(super) use blocked::{Admission, Blocked, SkipCheck};
 pub use claims::Claim;
-pub(super) use connections::{Clients, Route};
+pub(super) use connections::{Clients, RequestPath};
 pub(super) use direct::Requests;
-pub(super) use group::{Group, Load, TriedReplies};
 pub(crate) use paused::REPLY_BYTES_PER_TURN;
+pub(super) use proposal::{Load, Proposal, TriedReplies};
 pub(crate) use replies::Delivery;
 pub use replies::{Outgoing, SHORT_REPLY_BYTES};
 pub use request::{ConnectionId, NOBODY, Request};

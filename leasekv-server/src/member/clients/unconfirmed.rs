@@ -1,8 +1,8 @@
-//! The reads on the direct route that wait for a round, with the later requests of their connections.
+//! The reads on the direct path that wait for a round, with the later requests of their connections.
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::group::Load;
+use super::proposal::Load;
 use super::request::{ConnectionId, Packed, Submitted};
 use crate::redis::unpack;
 use leasekv::consensus::Time;

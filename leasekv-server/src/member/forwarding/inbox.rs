@@ -1,6 +1,6 @@
 //! The leader's side of forwarding: the parcels that wait for the log, and the members that wait for news.
 //!
-//! The origins take turns with each other, and with the leader's requests on the direct route. One whose requests have
+//! The origins take turns with each other, and with the leader's requests on the direct path. One whose requests have
 //! taken all the time of a trial counts as *slow*, until it has a quick turn. Slow ones share no entry with the others,
 //! and the two kinds alternate. So a request of the others waits for one long script, however many are queued.
 
@@ -72,7 +72,7 @@ pub(crate) struct Inbox {
     bytes: usize,
     /// The slow origins.
     slow: BTreeSet<Id>,
-    /// Whether the leader's requests on the direct route are slow.
+    /// Whether the leader's requests on the direct path are slow.
     is_direct_slow: bool,
     /// Whether the last entry had slow requests.
     was_slow: bool,
@@ -81,7 +81,7 @@ pub(crate) struct Inbox {
     announced: Index,
     /// Whether the parcels had the last entry that had no room for both them and the leader's other requests.
     had_turn: bool,
-    /// Whether a slow origin has had a turn since the last slow requests on the direct route.
+    /// Whether a slow origin has had a turn since the last slow requests on the direct path.
     had_slow_turn: bool,
     /// The contents of the next [`Message::Durations`](crate::member::message::Message::Durations) for each member.
     pub(super) durations: BTreeMap<Id, Vec<(u64, u64, Duration)>>,
@@ -160,7 +160,7 @@ impl Inbox {
         self.term.is_some() && std::mem::replace(&mut self.announced, commit) < commit
     }
 
-    /// Whether the next entry is for slow requests. `has_own` says that some wait on the direct route.
+    /// Whether the next entry is for slow requests. `has_own` says that some wait on the direct path.
     pub(crate) fn is_slow_turn(&self, has_own: bool) -> bool {
         let is_waiting =
             |is_slow| self.queues_of(is_slow).next().is_some() || has_own && self.is_direct_slow == is_slow;
@@ -226,7 +226,7 @@ impl Inbox {
     /// Appends the `count` parcels of the [plan](Self::plan) to the writes of an entry.
     pub(crate) fn pack(&mut self, mut count: usize, to: &mut Vec<u8>) {
         let is_slow = self.has_slow_parcels_next();
-        // If slow requests were due, this is the turn of those on the direct route, and they need no trial any more.
+        // If slow requests were due, this is the turn of those on the direct path, and they need no trial any more.
         self.is_direct_slow &= count > 0 || self.was_slow && to.is_empty();
         self.note_entry(count, is_slow);
         while count > 0 {

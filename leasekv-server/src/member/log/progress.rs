@@ -1,4 +1,4 @@
-//! Measures how long requests have waited for a commit, on both routes.
+//! Measures how long requests have waited for a commit, on both paths.
 //!
 //! A request must not time out while the log makes progress, while members are busy with a long command, or because this
 //! process was frozen.

@@ -3,7 +3,7 @@
 //! A read must see all that was committed before it arrived, so the leader has to be sure that no other one had committed
 //! anything by then. A lease proves that. Without one, a round of empty appends does, which needs no disk.
 //!
-//! On the direct route, the read itself waits for the round. For a forwarded read, the leader holds back its answer to the
+//! On the direct path, the read itself waits for the round. For a forwarded read, the leader holds back its answer to the
 //! origin's question.
 
 use std::collections::VecDeque;

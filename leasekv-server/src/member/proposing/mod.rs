@@ -1,4 +1,4 @@
-//! How the leader turns the requests of both routes into log entries.
+//! How the leader turns the requests of both paths into log entries.
 //!
 //! | module | contents |
 //! | --- | --- |

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::serving::{mark_requests, may_serve_pops};
 use super::space::Space;
-use super::trying::{Sources, can_redo_unapplied, try_group};
-use crate::member::clients::{Group, Load, Requests};
+use super::trying::{Sources, can_redo_unapplied, try_proposal};
+use crate::member::clients::{Load, Proposal, Requests};
 use crate::member::forwarding::Inbox;
 use crate::member::log::batch::Record;
 use crate::member::log::{Core, Leadership, Upgrade};
@@ -60,7 +60,8 @@ impl Agenda {
     /// An entry waits for more requests only if enough others are in flight, and then until it is due or full.
     fn may_close_entry(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
         let in_flight = requests.proposed().len();
-        let is_full = requests.gathered().front().map_or(0, Group::bytes) + inbox.bytes() >= core.options.entry_bytes;
+        let is_full =
+            requests.gathered().front().map_or(0, Proposal::bytes) + inbox.bytes() >= core.options.entry_bytes;
         let is_due = self.next_entry_at.is_some_and(|at| at <= core.now());
         in_flight < core.options.max_in_flight || (is_due || is_full) && has_room_after(in_flight, core, requests)
     }
@@ -105,7 +106,7 @@ impl Agenda {
 pub(crate) enum Step {
     /// It appends the next part of a large outcome.
     AppendPart,
-    /// It appends one group of requests, or an entry without any.
+    /// It appends one proposal, or an entry without any.
     Append,
     /// It serves the queued requests, which are all reads.
     Read,
@@ -158,7 +159,8 @@ impl Proposer {
         if !agenda.may_propose(core, requests, inbox) {
             return Step::Rest;
         }
-        let has_work = |group: &Group| !group.writes.is_empty() || space.needs_trial(group.load(), core, requests);
+        let has_work =
+            |proposal: &Proposal| !proposal.writes.is_empty() || space.needs_trial(proposal.load(), core, requests);
         let changes_something = requests.gathered().iter().any(has_work)
             || !inbox.is_empty()
             || self.needs_entry
@@ -194,28 +196,28 @@ impl Proposer {
     ) -> bool {
         let now = core.now();
         // An upgrade has an entry of its own, because the new format decides how requests are logged.
-        let own_bytes = requests.gathered().front().map_or(0, Group::bytes);
+        let own_bytes = requests.gathered().front().map_or(0, Proposal::bytes);
         let (version, (has_own, parcels, forwarded)) = match agenda.upgrade {
             Upgrade::Due(version) => (version, (false, 0, Load::default())),
             Upgrade::None | Upgrade::Awaited => (LogVersion::FIRST, inbox.plan(own_bytes, core.options.entry_bytes)),
         };
-        let mut group = if has_own { requests.next_group() } else { Group::default() };
+        let mut proposal = if has_own { requests.next_proposal() } else { Proposal::default() };
         let serves = || {
-            let mut all = std::iter::once(&group.writes[..]).chain(inbox.planned_writes(parcels));
+            let mut all = std::iter::once(&proposal.writes[..]).chain(inbox.planned_writes(parcels));
             agenda.may_serve && all.any(|writes| may_serve_pops(writes, &clients.blocked, core.keyspace()))
         };
-        let mut entries = if !space.needs_trial(group.load() + forwarded, core, requests) && !serves() {
-            Requests::refuse_too_new_writes(&mut group, core.log_time.version());
-            let start = if core.has_trials() { mark_requests(&mut group) } else { 0 };
-            (group.logged, group.growth) = (start..group.writes.len(), group.growth + forwarded.growth);
-            inbox.pack(parcels, &mut group.writes);
+        let mut entries = if !space.needs_trial(proposal.load() + forwarded, core, requests) && !serves() {
+            Requests::refuse_too_new_writes(&mut proposal, core.log_time.version());
+            let start = if core.has_trials() { mark_requests(&mut proposal) } else { 0 };
+            (proposal.logged, proposal.growth) = (start..proposal.writes.len(), proposal.growth + forwarded.growth);
+            inbox.pack(parcels, &mut proposal.writes);
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
-            VecDeque::from([core.log_time.stamp(now, version, checkpoint, &group.writes)])
+            VecDeque::from([core.log_time.stamp(now, version, checkpoint, &proposal.writes)])
         } else if agenda.may_try_now(core) {
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             let first = core.log_time.stamp(now, version, checkpoint, &[]);
-            let entries = try_group(
-                &mut group,
+            let entries = try_proposal(
+                &mut proposal,
                 parcels,
                 &first,
                 agenda.may_serve,
@@ -228,12 +230,12 @@ impl Proposer {
             self.rests_until = core.now() + REST_PER_WORK * core.now().since(now);
             entries
         } else {
-            requests.put_back(group);
+            requests.put_back(proposal);
             return false;
         };
-        let first = entries.pop_front().expect("a group has an entry");
+        let first = entries.pop_front().expect("a proposal has an entry");
         let id = core.propose(first);
-        requests.note_proposed(id, entries, group);
+        requests.note_proposed(id, entries, proposal);
         self.needs_entry = false;
         true
     }
@@ -244,7 +246,7 @@ impl Proposer {
         if is_sending && must_follow_old_entries(core, requests) {
             let batch = core.log_time.stamp(core.now(), LogVersion::FIRST, None, &[]);
             let id = core.propose(batch);
-            requests.note_proposed(id, VecDeque::new(), Group::default());
+            requests.note_proposed(id, VecDeque::new(), Proposal::default());
             self.needs_entry = false;
         }
     }

@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 
 use crate::member::clients::tracking::Tried;
-use crate::member::clients::{Blocked, Clients, Group, Pop, Submitted};
+use crate::member::clients::{Blocked, Clients, Pop, Proposal, Submitted};
 use crate::member::options::{Options, WORK_PER_TURN};
 use crate::redis::keyspace::any_write;
 use crate::redis::keyspace::trial::Trial;
@@ -72,13 +72,13 @@ pub(super) fn serve_pops(
     }
 }
 
-/// Puts a mark before the writes of an untried group, if an `XREAD` may have to be answered between them. Returns the
+/// Puts a mark before the writes of an untried proposal, if an `XREAD` may have to be answered between them. Returns the
 /// mark's length.
-pub(super) fn mark_requests(group: &mut Group) -> usize {
+pub(super) fn mark_requests(proposal: &mut Proposal) -> usize {
     let mut mark = Vec::new();
-    if group.requests.split_last().is_some_and(|(_, earlier)| earlier.iter().any(|it| may_add_entries(it.spec))) {
-        Place::Direct { count: group.requests.len() as u64 }.mark().encode(|words| pack(words, &mut mark));
-        group.writes.splice(..0, mark.iter().copied());
+    if proposal.requests.split_last().is_some_and(|(_, earlier)| earlier.iter().any(|it| may_add_entries(it.spec))) {
+        Place::Direct { count: proposal.requests.len() as u64 }.mark().encode(|words| pack(words, &mut mark));
+        proposal.writes.splice(..0, mark.iter().copied());
     }
     mark.len()
 }

@@ -1,4 +1,4 @@
-//! Runs a group of requests in a [trial](crate::redis::keyspace::trial), and turns its outcome into log entries.
+//! Runs the requests of a proposal in a [trial](crate::redis::keyspace::trial), and turns its outcome into log entries.
 
 use std::collections::VecDeque;
 
@@ -6,7 +6,7 @@ use super::serving::serve_pops;
 use super::space::Space;
 use crate::budget::Budget;
 use crate::member::clients::tracking::Tried;
-use crate::member::clients::{Clients, Group, Requests, TriedReplies};
+use crate::member::clients::{Clients, Proposal, Requests, TriedReplies};
 use crate::member::forwarding::Inbox;
 use crate::member::log::{Batch, Core};
 use crate::member::options::WORK_PER_TURN;
@@ -36,14 +36,14 @@ pub(super) fn can_redo_unapplied(core: &Core) -> bool {
         && batches().all(is_plain)
 }
 
-/// Tries the requests of `group` until one entry has had enough work. The others go back to the front of the queue.
+/// Tries the requests of `proposal` until one entry has had enough work. The others go back to the front of the queue.
 /// Then does the same with the next `parcels` in the inbox.
 /// Returns the entries with the outcome. `first` is an entry without requests, which has their time. With `may_serve`,
 /// each request is followed by the blocked pops that it makes ready.
 ///
 /// All earlier entries must be applied, unless [`can_redo_unapplied`].
-pub(super) fn try_group(
-    group: &mut Group,
+pub(super) fn try_proposal(
+    proposal: &mut Proposal,
     parcels: usize,
     first: &Batch,
     may_serve: bool,
@@ -73,7 +73,7 @@ pub(super) fn try_group(
     let parts = keyspace.trial_after(&earlier, clock, options.entry_bytes, |trial| {
         let (key_bytes, memory) = (trial.keyspace().key_bytes(), trial.keyspace().used_memory());
         (trial.lacks_disk, trial.disk_room) = (space.lacks_disk, space.disk_room(trial.keyspace()));
-        for (request, args) in group.each(&group.writes) {
+        for (request, args) in proposal.each(&proposal.writes) {
             let start = request.interest.is_any().then(|| trial.outcome_bytes());
             request.interest.needs_calls().then(|| trial.keyspace().record_calls());
             let timer = trial.keyspace().statistics().start(request.spec);
@@ -122,8 +122,8 @@ pub(super) fn try_group(
     });
     #[cfg(test)]
     core.expect_state(state.filter(|_| parts.len() == 1 && !core.keyspace().has_parts()));
-    requests.put_back(group.split_off(count));
+    requests.put_back(proposal.split_off(count));
     tried.replies.shrink();
-    (group.tried, group.growth) = (Some(tried), growth);
+    (proposal.tried, proposal.growth) = (Some(tried), growth);
     first.with_outcome(parts)
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::outcomes::{Words, eval, exec, one, try_out, words};
-use crate::member::clients::{ConnectionId, Group, Interest, Requests, Submitted};
+use crate::member::clients::{ConnectionId, Interest, Proposal, Requests, Submitted};
 use crate::member::{Batch, run_without_replies};
 use crate::redis::database::split_prefix;
 use crate::redis::transaction::EXEC_WRITES;
@@ -87,10 +87,10 @@ fn a_leader_without_a_trial_logs_nothing_that_an_earlier_release_rejects() {
                     arrived_at: Time::ZERO,
                     interest: Interest::default(),
                 };
-                let (mut group, mut keyspace) = (Group::default(), of_version(version));
-                group.add(submitted, &borrowed(&form));
-                Requests::refuse_too_new_writes(&mut group, version);
-                let entry = Batch { at_ms: 0, requests: group.writes.into() };
+                let (mut proposal, mut keyspace) = (Proposal::default(), of_version(version));
+                proposal.add(submitted, &borrowed(&form));
+                Requests::refuse_too_new_writes(&mut proposal, version);
+                let entry = Batch { at_ms: 0, requests: proposal.writes.into() };
                 let logged: Words = entry.requests().flatten().map(Into::into).collect();
                 assert_eq!(split_prefix(&borrowed(&logged)).1[0], b"once");
                 let reply = run(&mut keyspace, &logged);

@@ -12,15 +12,15 @@ pub const MAX_TOKEN_BYTES: usize = 128;
 pub(super) const TOO_LONG: Error = Error::constant("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
 
 /// The result of a command. On failure, any partly written reply is discarded, and the client gets only the error.
-pub(super) type Outcome = Result<(), Error>;
+pub(super) type CommandResult = Result<(), Error>;
 
 /// Returns an error if the reply that began at `start` is too long.
-pub(super) fn check_reply(start: usize, reply: &Reply) -> Outcome {
+pub(super) fn check_reply(start: usize, reply: &Reply) -> CommandResult {
     check_length(reply.position() - start, reply)
 }
 
 /// Returns an error if a reply of this length is too long.
-pub(super) fn check_length(bytes: usize, reply: &Reply) -> Outcome {
+pub(super) fn check_length(bytes: usize, reply: &Reply) -> CommandResult {
     if let Some(guard) = &reply.guard {
         guard.check_reply(bytes)?;
         // The request must be undone, because its reply may have elements that it has taken.
@@ -37,7 +37,7 @@ pub(super) fn write_each<T>(
     all: impl IntoIterator<Item = T>,
     reply: &mut Reply,
     mut write: impl FnMut(T, &mut Reply),
-) -> Outcome {
+) -> CommandResult {
     let start = reply.approx_bytes();
     all.into_iter().try_for_each(|value| {
         write(value, reply);
@@ -55,7 +55,7 @@ impl Work {
     const BYTES_BETWEEN_CHECKS: usize = 1 << 20;
 
     /// Notes work that takes about as long as visiting `bytes` bytes.
-    pub(super) fn spend(&mut self, bytes: usize, reply: &Reply) -> Outcome {
+    pub(super) fn spend(&mut self, bytes: usize, reply: &Reply) -> CommandResult {
         self.unchecked_bytes += bytes;
         if self.unchecked_bytes < Work::BYTES_BETWEEN_CHECKS {
             return Ok(());

@@ -44,7 +44,7 @@ pub use storage::{clock, events, frozen};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
-use limits::Outcome;
+use limits::CommandResult;
 use local::Local;
 use moment::Moment;
 use outcome::Part;
@@ -67,12 +67,12 @@ const MAX_EXPIRED_FIELDS: usize = 250;
 const FREED_AT_ONCE: usize = 64;
 
 /// The handler of a read command. It gets the selected database and the request, whose arity is already checked.
-pub(super) type ReadHandler = fn(&Items, &[&[u8]], &mut Reply) -> Outcome;
+pub(super) type ReadHandler = fn(&Items, &[&[u8]], &mut Reply) -> CommandResult;
 /// The handler of a read command whose reply depends on the time or on chance.
-pub(super) type MomentaryHandler = fn(&Items, &[&[u8]], Moment, &mut Reply) -> Outcome;
+pub(super) type MomentaryHandler = fn(&Items, &[&[u8]], Moment, &mut Reply) -> CommandResult;
 /// The handler of a write command. Its changes must depend only on the database and the request. In particular, they
 /// must be the same for RESP2 and RESP3 clients.
-pub(super) type WriteHandler = fn(&mut Items, &[&[u8]], &mut Reply) -> Outcome;
+pub(super) type WriteHandler = fn(&mut Items, &[&[u8]], &mut Reply) -> CommandResult;
 
 /// The keys of all databases, with their values.
 ///

@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::arguments::{integer, is, is_second_keyword, require};
 use super::strings::{put, string};
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome, TOO_LONG, Work};
+use crate::redis::keyspace::limits::{CommandResult, MAX_VALUE_BYTES, TOO_LONG, Work};
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::item::Item;
 use crate::redis::keyspace::storage::items::Items;
@@ -132,13 +132,13 @@ pub(crate) fn padded_len(spec: &Spec, args: &[&[u8]]) -> usize {
     }
 }
 
-pub(crate) fn getbit(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn getbit(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let field = Field::single_bit(args[2])?;
     reply.integer(field.get(string(items.get(args[1]))?.unwrap_or_default()) as i64);
     Ok(())
 }
 
-pub(crate) fn setbit(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn setbit(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let field = Field::single_bit(args[2])?;
     require(matches!(args[3], b"0" | b"1"), "ERR bit is not an integer or out of range")?;
     let step = Step { field, action: Action::Set((args[3] == b"1").into()), overflow: Overflow::Wrap };
@@ -222,14 +222,14 @@ fn written_len(steps: &[Step]) -> usize {
     writes.map(|step| step.field.bytes().end).max().unwrap_or(0)
 }
 
-fn read_steps(items: &Items, key: &[u8], steps: &[Step], reply: &mut Reply) -> Outcome {
+fn read_steps(items: &Items, key: &[u8], steps: &[Step], reply: &mut Reply) -> CommandResult {
     let value = string(items.get(key))?.unwrap_or_default();
     steps.iter().for_each(|step| reply.integer(step.field.get(value) as i64));
     Ok(())
 }
 
 /// Runs steps of which at least one writes. As in Redis, the string is padded even for a step that fails.
-fn write_steps(items: &mut Items, key: &[u8], steps: &[Step], reply: &mut Reply) -> Outcome {
+fn write_steps(items: &mut Items, key: &[u8], steps: &[Step], reply: &mut Reply) -> CommandResult {
     let (position, is_padded) = pad(items, key, written_len(steps))?;
     let mut is_changed = false;
     for step in steps {
@@ -250,7 +250,7 @@ fn write_steps(items: &mut Items, key: &[u8], steps: &[Step], reply: &mut Reply)
     Ok(())
 }
 
-pub(crate) fn bitfield(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn bitfield(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let steps = steps(&args[2..])?;
     reply.array(steps.len());
     match written_len(&steps) {
@@ -259,7 +259,7 @@ pub(crate) fn bitfield(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> 
     }
 }
 
-pub(crate) fn bitfield_ro(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn bitfield_ro(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let steps = steps(&args[2..])?;
     require(written_len(&steps) == 0, "ERR BITFIELD_RO only supports the GET subcommand")?;
     reply.array(steps.len());
@@ -340,7 +340,7 @@ fn find_bit(value: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
     find(before).or_else(in_bytes).or_else(|| find(behind))
 }
 
-pub(crate) fn bitcount(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn bitcount(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let value = string(items.get(args[1]))?;
     // As in Redis 7.0, the arguments for a missing key are not checked.
     reply.count(match (value, &args[2..]) {
@@ -355,7 +355,7 @@ pub(crate) fn bitcount(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     Ok(())
 }
 
-pub(crate) fn bitpos(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn bitpos(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let bit = integer(args[2])?;
     require(matches!(bit, 0 | 1), "ERR The bit argument must be 1 or 0.")?;
     let Some(value) = string(items.get(args[1]))? else {
@@ -378,7 +378,7 @@ fn combine(result: &mut [u8], source: &[u8], operation: impl Fn(u8, u8) -> u8) {
     result.iter_mut().zip(source).for_each(|(result, source)| *result = operation(*result, *source));
 }
 
-pub(crate) fn bitop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn bitop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let add: fn(&mut Vec<u8>, &[u8]) = match args[1] {
         name if is(name, "and") => |result, source| {
             result.truncate(source.len());

@@ -8,7 +8,7 @@ use super::arguments::{at_least, integer, is, next_value, zero_as_unlimited};
 use super::ranges::Selection;
 use super::sets;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::Outcome;
+use crate::redis::keyspace::limits::CommandResult;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::float;
 use crate::redis::reply::Reply;
@@ -151,7 +151,7 @@ impl<'a> SetOperation<'a> {
     ///
     /// # Errors
     /// If the request reaches its time limit. A short request can name the same large set many times.
-    fn visit<'s>(&'s mut self, reply: &Reply, mut take: impl FnMut(Name<'s>, f64)) -> Outcome {
+    fn visit<'s>(&'s mut self, reply: &Reply, mut take: impl FnMut(Name<'s>, f64)) -> CommandResult {
         if self.operation != Operation::Difference {
             self.sources.sort_by_key(Source::len);
         }
@@ -238,18 +238,18 @@ fn own_name(args: &[&[u8]]) -> &'static str {
 }
 
 /// SUNION, SINTER and SDIFF.
-pub(crate) fn sets(items: &Items, args: &[&[u8]], reply: &mut Reply, operation: Operation) -> Outcome {
+pub(crate) fn sets(items: &Items, args: &[&[u8]], reply: &mut Reply, operation: Operation) -> CommandResult {
     sets::write(&SetOperation::of(items, operation, false, &args[1..])?.set(reply)?, reply)
 }
 
 /// SUNIONSTORE, SINTERSTORE and SDIFFSTORE.
-pub(crate) fn store_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply, operation: Operation) -> Outcome {
+pub(crate) fn store_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply, operation: Operation) -> CommandResult {
     let result = SetOperation::of(items, operation, false, &args[2..])?.set(reply)?;
     reply.count(items.store(args[1], own_name(args), result));
     Ok(())
 }
 
-pub(crate) fn sintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn sintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let count = at_least(1, args[1], "ERR numkeys should be greater than 0")?;
     let (keys, options) = args[2..]
         .split_at_checked(count)
@@ -263,20 +263,25 @@ pub(crate) fn sintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Ou
 }
 
 /// ZUNION, ZINTER and ZDIFF.
-pub(crate) fn sorted_sets(items: &Items, args: &[&[u8]], reply: &mut Reply, operation: Operation) -> Outcome {
+pub(crate) fn sorted_sets(items: &Items, args: &[&[u8]], reply: &mut Reply, operation: Operation) -> CommandResult {
     let all = SetOperation::parse(items, operation, Purpose::List, args)?;
     let (with_scores, result) = (all.with_scores, all.sorted_set(reply)?);
     Selection { ranks: 0..result.len(), is_reversed: false, with_scores }.write(&result, reply)
 }
 
 /// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.
-pub(crate) fn store_sorted_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply, operation: Operation) -> Outcome {
+pub(crate) fn store_sorted_set(
+    items: &mut Items,
+    args: &[&[u8]],
+    reply: &mut Reply,
+    operation: Operation,
+) -> CommandResult {
     let result = SetOperation::parse(items, operation, Purpose::Store, args)?.sorted_set(reply)?;
     reply.count(items.store(args[1], own_name(args), result));
     Ok(())
 }
 
-pub(crate) fn zintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn zintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.count(SetOperation::parse(items, Operation::Intersection, Purpose::Count, args)?.count(reply)?);
     Ok(())
 }

@@ -4,7 +4,7 @@ use super::arguments::{is, next_value};
 use crate::redis::database::parse_number;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
-use crate::redis::keyspace::limits::Outcome;
+use crate::redis::keyspace::limits::CommandResult;
 use crate::redis::keyspace::storage::databases::Databases;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::reply::Reply;
@@ -16,7 +16,7 @@ pub(in crate::redis::keyspace) fn copy(
     from: usize,
     args: &[&[u8]],
     reply: &mut Reply,
-) -> Outcome {
+) -> CommandResult {
     let (source, destination, mut options) = (args[1], args[2], &args[3..]);
     let (mut to, mut replaces) = (from, false);
     while let Some(option) = options.split_off_first() {
@@ -50,7 +50,7 @@ pub(in crate::redis::keyspace) fn move_key(
     from: usize,
     args: &[&[u8]],
     reply: &mut Reply,
-) -> Outcome {
+) -> CommandResult {
     let (key, to) = (args[1], parse_number(args[2])?);
     if from == to {
         return Err(SAME_KEY);

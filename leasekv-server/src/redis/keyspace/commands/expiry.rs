@@ -2,7 +2,7 @@
 
 use super::arguments::is;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::Outcome;
+use crate::redis::keyspace::limits::CommandResult;
 use crate::redis::keyspace::storage::clock::Clock;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
@@ -136,7 +136,12 @@ impl Conditions {
 }
 
 /// Runs EXPIRE, PEXPIRE, EXPIREAT or PEXPIREAT. If the new expiry time is in the past, the key is deleted.
-pub(in crate::redis::keyspace) fn expire(items: &mut Items, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(in crate::redis::keyspace) fn expire(
+    items: &mut Items,
+    spec: &Spec,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> CommandResult {
     let conditions = conditions(&args[3..])?;
     let unit = match spec.op {
         Op::Expire => Unit::Seconds,
@@ -167,7 +172,7 @@ pub(super) fn set_expiry(items: &mut Items, key: &[u8], position: Position, expi
     }
 }
 
-pub(crate) fn persist(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn persist(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let position = items.locate_for_write(args[1]);
     reply.count(clear_expiry(items, args[1], &position).into());
     Ok(())
@@ -191,7 +196,7 @@ pub(in crate::redis::keyspace) fn ttl(
     args: &[&[u8]],
     now_ms: u64,
     reply: &mut Reply,
-) -> Outcome {
+) -> CommandResult {
     reply.integer(match items.get(args[1]).map(|item| item.expiry_ms()) {
         None => -2,
         Some(None) => -1,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::arguments::{at_least, integer, is, require};
 use super::expiry::{Expiry, Unit};
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{Outcome, write_each};
+use crate::redis::keyspace::limits::{CommandResult, write_each};
 use crate::redis::keyspace::storage::clock::Clock;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number;
@@ -54,7 +54,7 @@ fn set_deadlines<'n>(
     names: impl ExactSizeIterator<Item = &'n [u8]> + Clone,
     deadline_ms: u64,
     mut decide: impl FnMut(&Hash, &[u8]) -> bool,
-) -> Outcome {
+) -> CommandResult {
     let has_passed = deadline_ms <= items.clock.ms;
     let changes = items.edit_fields(key, if has_passed { "hdel" } else { "hexpire" }, names.clone(), |hash| {
         let mut changes = 0;
@@ -76,23 +76,23 @@ fn set_deadlines<'n>(
     Ok(())
 }
 
-pub(crate) fn hexpire(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hexpire(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     expire(items, args, reply, "hexpire", Unit::Seconds)
 }
 
-pub(crate) fn hpexpire(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hpexpire(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     expire(items, args, reply, "hpexpire", Unit::Ms)
 }
 
-pub(crate) fn hexpireat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hexpireat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     expire(items, args, reply, "hexpireat", Unit::UnixSeconds)
 }
 
-pub(crate) fn hpexpireat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hpexpireat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     expire(items, args, reply, "hpexpireat", Unit::UnixMs)
 }
 
-fn expire(items: &mut Items, args: &[&[u8]], reply: &mut Reply, command: &str, unit: Unit) -> Outcome {
+fn expire(items: &mut Items, args: &[&[u8]], reply: &mut Reply, command: &str, unit: Unit) -> CommandResult {
     items.stored::<Hash>(args[1])?;
     let new = parse_deadline(Expiry { unit, number: args[2] }, items.clock, command)?;
     // A field without a deadline counts as ending later than any other.
@@ -117,7 +117,7 @@ fn expire(items: &mut Items, args: &[&[u8]], reply: &mut Reply, command: &str, u
     })
 }
 
-pub(crate) fn hpersist(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hpersist(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     items.stored::<Hash>(args[1])?;
     let names = field_names(&args[2..], BAD_COUNT)?;
     reply.array(names.len());
@@ -138,7 +138,7 @@ pub(in crate::redis::keyspace) fn ttl(
     args: &[&[u8]],
     now_ms: u64,
     reply: &mut Reply,
-) -> Outcome {
+) -> CommandResult {
     let hash = items.collection_or_empty::<Hash>(args[1])?;
     let names = field_names(&args[2..], BAD_COUNT)?;
     let time = |deadline_ms: u64| match spec.name {
@@ -159,7 +159,7 @@ pub(in crate::redis::keyspace) fn ttl(
 /// Writes the values of fields. If `deletes`, a name that is repeated finds nothing.
 ///
 /// A command calls this before it changes anything, because the reply may turn out too long.
-fn write_values(items: &Items, key: &[u8], names: Words, deletes: bool, reply: &mut Reply) -> Outcome {
+fn write_values(items: &Items, key: &[u8], names: Words, deletes: bool, reply: &mut Reply) -> CommandResult {
     let hash = items.collection_or_empty::<Hash>(key)?;
     let mut taken = BTreeSet::new();
     reply.array(names.len());
@@ -169,7 +169,7 @@ fn write_values(items: &Items, key: &[u8], names: Words, deletes: bool, reply: &
     })
 }
 
-pub(crate) fn hgetdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hgetdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     items.stored::<Hash>(args[1])?;
     let names = field_names(&args[2..], BAD_COUNT)?;
     write_values(items, args[1], names, true, reply)?;
@@ -245,7 +245,7 @@ pub(crate) fn may_repeat_values(args: &[&[u8]]) -> bool {
     args.iter().skip(2).skip_while(|word| !is(word, "fields")).skip(2).any(|name| !seen.insert(name))
 }
 
-pub(crate) fn hgetex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hgetex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     items.stored::<Hash>(args[1])?;
     let Options { fields, lifetime, .. } = Options::parse(&args[2..], items.clock, false)?;
     let deletes = matches!(lifetime, Some(Lifetime::Until(deadline_ms)) if deadline_ms <= items.clock.ms);
@@ -262,7 +262,7 @@ pub(crate) fn hgetex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
     Ok(())
 }
 
-pub(crate) fn hsetex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hsetex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let Options { fields, lifetime, must_exist } = Options::parse(&args[2..], items.clock, true)?;
     let (pairs, _) = fields.as_chunks();
     let names = pairs.iter().map(|[name, _]| *name);

@@ -5,7 +5,7 @@ use super::arguments::{integer, integer_or};
 use super::tables::{MAX_COMPACT_BYTES, MAX_SMALL_LEN, TableBacked};
 use crate::redis::decimal;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{Outcome, write_each};
+use crate::redis::keyspace::limits::{CommandResult, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
 use crate::redis::types::{ByCursor, Fields, Hash, Slot};
@@ -49,16 +49,16 @@ impl TableBacked for Hash {
     }
 }
 
-pub(crate) fn hset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     set_fields(items, args, reply, false)
 }
 
-pub(crate) fn hmset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hmset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     set_fields(items, args, reply, true)
 }
 
 /// HSET and HMSET.
-fn set_fields(items: &mut Items, args: &[&[u8]], reply: &mut Reply, replies_ok: bool) -> Outcome {
+fn set_fields(items: &mut Items, args: &[&[u8]], reply: &mut Reply, replies_ok: bool) -> CommandResult {
     let (pairs, []) = args[2..].as_chunks() else {
         return Err(Error::wrong_arity_of(args));
     };
@@ -73,21 +73,21 @@ fn set_fields(items: &mut Items, args: &[&[u8]], reply: &mut Reply, replies_ok: 
     Ok(())
 }
 
-pub(crate) fn hsetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hsetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.count(items.edit_fields(args[1], "hset", [args[2]].into_iter(), |hash| {
         Ok((hash.get(args[2]).is_none() && hash.set(args[2], args[3])).into())
     })?);
     Ok(())
 }
 
-pub(crate) fn hdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.count(items.edit_fields(args[1], "hdel", args[2..].iter().copied(), |hash| {
         Ok(args[2..].iter().filter(|name| hash.remove(name)).count())
     })?);
     Ok(())
 }
 
-pub(crate) fn hincrby(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hincrby(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let by = integer(args[3])?;
     items.edit_fields(args[1], "hincrby", [args[2]].into_iter(), |hash| {
         let old = integer_or(hash.get(args[2]).unwrap_or(b"0"), "ERR hash value is not an integer")?;
@@ -99,7 +99,7 @@ pub(crate) fn hincrby(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
     Ok(())
 }
 
-pub(crate) fn hincrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hincrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let reworded = |from: Error, to| {
         move |error| {
             if error == from { Error::constant(to) } else { error }
@@ -116,13 +116,13 @@ pub(crate) fn hincrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply)
     Ok(())
 }
 
-pub(crate) fn hstrlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hstrlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let hash = items.collection_or_empty::<Hash>(args[1])?;
     reply.count(hash.living_field(args[2], items.clock.ms).map_or(0, |field| field.value.len()));
     Ok(())
 }
 
-pub(crate) fn hgetall(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hgetall(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let hash = items.collection_or_empty::<Hash>(args[1])?;
     reply.map(hash.living_len(items.clock.ms));
     write_each(hash.living_members(items.clock.ms), reply, |field, reply| {
@@ -131,13 +131,13 @@ pub(crate) fn hgetall(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outco
     })
 }
 
-pub(crate) fn hkeys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hkeys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let hash = items.collection_or_empty::<Hash>(args[1])?;
     reply.array(hash.living_len(items.clock.ms));
     write_each(hash.living_members(items.clock.ms), reply, |field, reply| reply.bulk(field.name))
 }
 
-pub(crate) fn hvals(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn hvals(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let hash = items.collection_or_empty::<Hash>(args[1])?;
     reply.array(hash.living_len(items.clock.ms));
     write_each(hash.living_members(items.clock.ms), reply, |field, reply| reply.bulk(field.value))

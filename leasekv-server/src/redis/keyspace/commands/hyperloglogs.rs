@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use super::strings::{put, string};
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{Outcome, Work};
+use crate::redis::keyspace::limits::{CommandResult, Work};
 use crate::redis::keyspace::storage::item::Item;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
@@ -45,7 +45,7 @@ fn union(items: &Items, keys: &[&[u8]], reply: &Reply) -> Result<(Registers, boo
     Ok((registers, has_dense))
 }
 
-pub(crate) fn pfadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn pfadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let old = sketch(items, args[1])?;
     let (mut is_changed, mut work) = (old.is_none(), Work::default());
     let mut sketch = old.unwrap_or_else(Sketch::empty);
@@ -75,7 +75,7 @@ fn estimate(items: &Items, key: &[u8]) -> Result<i64, Error> {
 }
 
 /// Runs PFCOUNT. Unlike in Redis, it does not cache its estimate in the value, because that would make it a write.
-pub(crate) fn pfcount(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn pfcount(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.integer(match &args[1..] {
         [key] => estimate(items, key)?,
         keys => union(items, keys, reply)?.0.estimate(),
@@ -83,7 +83,7 @@ pub(crate) fn pfcount(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outco
     Ok(())
 }
 
-pub(crate) fn pfmerge(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn pfmerge(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (registers, has_dense) = union(items, &args[1..], reply)?;
     let mut sketch = sketch(items, args[1])?.unwrap_or_else(Sketch::empty);
     if has_dense {

@@ -6,7 +6,7 @@ use super::arguments::{
     zero_as_unlimited,
 };
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome, write_each};
+use crate::redis::keyspace::limits::{CommandResult, MAX_VALUE_BYTES, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
 use crate::redis::types::{Elements, List};
@@ -36,7 +36,7 @@ fn push_event(is_right: bool) -> &'static str {
 }
 
 /// LPUSH and RPUSH.
-pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End) -> Outcome {
+pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End) -> CommandResult {
     let (elements, is_limited) = (&args[2..], !items.clock.log_version().has_large_collections());
     items.edit(args[1], push_event(end == End::Right), |list: &mut List| {
         if is_limited && legacy_bytes(list) + elements.iter().map(|it| it.len() + 4).sum::<usize>() > MAX_VALUE_BYTES {
@@ -50,7 +50,7 @@ pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: En
 }
 
 /// LPUSHX and RPUSHX.
-pub(crate) fn pushx(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End) -> Outcome {
+pub(crate) fn pushx(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End) -> CommandResult {
     match items.stored::<List>(args[1])? {
         Some(_) => push(items, args, reply, end),
         None => llen(items, args, reply),
@@ -58,7 +58,13 @@ pub(crate) fn pushx(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: E
 }
 
 /// Pops elements from one end of a list. The reply is an array if `count` is given, and a single element otherwise.
-fn pop_elements(items: &mut Items, key: &[u8], is_right: bool, count: Option<usize>, reply: &mut Reply) -> Outcome {
+fn pop_elements(
+    items: &mut Items,
+    key: &[u8],
+    is_right: bool,
+    count: Option<usize>,
+    reply: &mut Reply,
+) -> CommandResult {
     items.edit(key, if is_right { "rpop" } else { "lpop" }, |list: &mut List| {
         let taken = first_or_last(0..list.len(), count.unwrap_or(1), is_right);
         if count.is_some() {
@@ -72,7 +78,7 @@ fn pop_elements(items: &mut Items, key: &[u8], is_right: bool, count: Option<usi
 }
 
 /// LPOP and RPOP.
-pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End) -> Outcome {
+pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End) -> CommandResult {
     if args.len() > 3 {
         return Err(Error::wrong_arity_of(args));
     }
@@ -91,7 +97,7 @@ fn pop_from_first(
     is_right: bool,
     count: Option<usize>,
     reply: &mut Reply,
-) -> Outcome {
+) -> CommandResult {
     let Some(key) = items.first_existing::<List>(keys)? else {
         reply.null_array();
         return Ok(());
@@ -102,27 +108,27 @@ fn pop_from_first(
 }
 
 /// BLPOP and BRPOP.
-pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End) -> Outcome {
+pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End) -> CommandResult {
     timeout(args[args.len() - 1])?;
     pop_from_first(items, &args[1..args.len() - 1], end == End::Right, None, reply)
 }
 
-pub(crate) fn lmpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn lmpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     pop_many(items, args, reply, false)
 }
 
-pub(crate) fn blmpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn blmpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     pop_many(items, args, reply, true)
 }
 
 /// LMPOP and BLMPOP.
-fn pop_many(items: &mut Items, args: &[&[u8]], reply: &mut Reply, blocks: bool) -> Outcome {
+fn pop_many(items: &mut Items, args: &[&[u8]], reply: &mut Reply, blocks: bool) -> CommandResult {
     let pops = MpopArgs::parse(args, ENDS, blocks)?;
     pop_from_first(items, pops.keys, pops.is_at_end, Some(pops.count), reply)
 }
 
 /// LMOVE, BLMOVE, RPOPLPUSH and BRPOPLPUSH.
-pub(crate) fn lmove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn lmove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (from_right, to_right, rest) = match &args[3..] {
         [from, to, rest @ ..] => (is_second_keyword(from, ENDS)?, is_second_keyword(to, ENDS)?, rest),
         rest => (true, false, rest),
@@ -142,12 +148,12 @@ pub(crate) fn lmove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     pop_elements(items, args[1], from_right, None, reply)
 }
 
-pub(crate) fn llen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn llen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.count(items.row_count::<List>(args[1])?);
     Ok(())
 }
 
-pub(crate) fn lrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn lrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (start, stop) = (integer(args[2])?, integer(args[3])?);
     let list = items.collection_or_empty::<List>(args[1])?;
     let elements = list.range(positions(start, stop, list.len()));
@@ -160,7 +166,7 @@ fn position(list: &List, arg: &[u8]) -> Result<Option<usize>, Error> {
     Ok(positions(index, index, list.len()).next())
 }
 
-pub(crate) fn lindex(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn lindex(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     match items.collection::<List>(args[1])? {
         Some(list) => reply.bulk_or_null(position(&list, args[2])?.and_then(|at| list.get(at))),
         None => reply.null(),
@@ -168,7 +174,7 @@ pub(crate) fn lindex(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcom
     Ok(())
 }
 
-pub(crate) fn lset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn lset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     items.edit(args[1], "lset", |list: &mut List| {
         require(!list.is_empty(), "ERR no such key")?;
         let at = position(list, args[2])?.ok_or(Error::constant("ERR index out of range"))?;
@@ -179,7 +185,7 @@ pub(crate) fn lset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     Ok(())
 }
 
-pub(crate) fn ltrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn ltrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (start, stop) = (integer(args[2])?, integer(args[3])?);
     items.edit(args[1], "ltrim", |list: &mut List| {
         let kept = positions(start, stop, list.len());
@@ -212,7 +218,7 @@ fn matches(
     found.map(move |(at, _)| if from_right { list.len() - 1 - at } else { at })
 }
 
-pub(crate) fn linsert(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn linsert(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let is_after = is_second_keyword(args[2], ["before", "after"])?;
     let Some(list) = items.collection::<List>(args[1])? else {
         reply.count(0);
@@ -229,7 +235,7 @@ pub(crate) fn linsert(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
     llen(items, args, reply)
 }
 
-pub(crate) fn lrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn lrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let count = integer(args[2])?;
     let most = zero_as_unlimited(count.unsigned_abs() as usize);
     let mut found: Vec<usize> =
@@ -244,7 +250,7 @@ pub(crate) fn lrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     Ok(())
 }
 
-pub(crate) fn lpos(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn lpos(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (mut rank, mut count, mut most, mut rest) = (1, None, 0, &args[3..]);
     while let Some(option) = rest.split_off_first() {
         let value = next_value(&mut rest)?;

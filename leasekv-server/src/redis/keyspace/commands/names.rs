@@ -2,22 +2,22 @@
 
 use super::arguments::{integer, is};
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::Outcome;
+use crate::redis::keyspace::limits::CommandResult;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
 
-pub(crate) fn rename(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn rename(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     give_name(items, args, reply, false)
 }
 
-pub(crate) fn renamenx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn renamenx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     give_name(items, args, reply, true)
 }
 
 /// Runs RENAME or RENAMENX. The key keeps its expiry time. If there is a key with the new name, RENAME replaces it, and
 /// RENAMENX changes nothing.
-fn give_name(items: &mut Items, args: &[&[u8]], reply: &mut Reply, needs_free_name: bool) -> Outcome {
+fn give_name(items: &mut Items, args: &[&[u8]], reply: &mut Reply, needs_free_name: bool) -> CommandResult {
     let (old, new) = (args[1], args[2]);
     let position = items.locate_for_write(old);
     if !position.is_occupied() {
@@ -43,7 +43,7 @@ fn give_name(items: &mut Items, args: &[&[u8]], reply: &mut Reply, needs_free_na
 }
 
 /// Runs DEL or UNLINK.
-pub(crate) fn del(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn del(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let removed = args[1..].iter().filter(|key| {
         let position = items.locate_for_write(key);
         items.delete(position)
@@ -53,18 +53,18 @@ pub(crate) fn del(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
 }
 
 /// Runs EXISTS or TOUCH.
-pub(crate) fn exists(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn exists(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.count(args[1..].iter().filter_map(|key| items.get(key)).count());
     Ok(())
 }
 
-pub(crate) fn type_of(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn type_of(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.simple(items.get(args[1]).map_or("none", |item| item.value().type_name()));
     Ok(())
 }
 
 /// Runs MEMORY USAGE. Ignores the option SAMPLES: each collection tracks its size, so no sampling is needed.
-pub(crate) fn usage(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn usage(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     match args[3..] {
         [] => {}
         [word, count] if is(word, "samples") && integer(count)? >= 0 => {}

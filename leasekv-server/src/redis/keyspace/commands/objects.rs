@@ -3,7 +3,7 @@
 
 use super::tables::TableBacked;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::Outcome;
+use crate::redis::keyspace::limits::CommandResult;
 use crate::redis::keyspace::storage::item::Value;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::integer;
@@ -13,7 +13,12 @@ use crate::redis::types::Collection;
 /// The longest string that Redis stores together with its header.
 const MAX_EMBEDDED_BYTES: usize = 44;
 
-fn describe(items: &Items, key: &[u8], reply: &mut Reply, write: impl FnOnce(Value, &mut Reply) -> Outcome) -> Outcome {
+fn describe(
+    items: &Items,
+    key: &[u8],
+    reply: &mut Reply,
+    write: impl FnOnce(Value, &mut Reply) -> CommandResult,
+) -> CommandResult {
     match items.get(key) {
         Some(item) => write(item.value(), reply)?,
         None => reply.null(),
@@ -38,13 +43,13 @@ fn encoding_name(value: Value) -> &'static str {
     }
 }
 
-pub(crate) fn encoding(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn encoding(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.bulk_or_null(items.get(args[2]).map(|item| encoding_name(item.value()).as_bytes()));
     Ok(())
 }
 
 /// Runs OBJECT REFCOUNT. Redis shares the integers below 10,000, and reports the highest count for them.
-pub(crate) fn refcount(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn refcount(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     describe(items, args[2], reply, |value, reply| {
         let is_shared = matches!(value, Value::String(text) if matches!(integer(text), Some(0..10_000)));
         reply.integer(if is_shared { i32::MAX.into() } else { 1 });
@@ -53,14 +58,14 @@ pub(crate) fn refcount(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 }
 
 /// Runs OBJECT IDLETIME. No member knows when a key was last read, so every key counts as just used.
-pub(crate) fn idletime(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn idletime(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     describe(items, args[2], reply, |_, reply| {
         reply.count(0);
         Ok(())
     })
 }
 
-pub(crate) fn freq(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn freq(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     describe(items, args[2], reply, |_, _| {
         Err(Error::constant(
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching \

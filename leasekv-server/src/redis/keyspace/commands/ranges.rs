@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::arguments::{first_or_last, integer, next_value, positions, require};
 use super::{Order, sorted_sets};
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{Outcome, write_each};
+use crate::redis::keyspace::limits::{CommandResult, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::float;
 use crate::redis::reply::Reply;
@@ -100,13 +100,13 @@ fn ranks(items: &Items, by: By, [key, min, max]: [&[u8]; 3]) -> Result<Range<usi
 }
 
 /// ZCOUNT and ZLEXCOUNT.
-pub(crate) fn count(items: &Items, args: &[&[u8]], reply: &mut Reply, by: By) -> Outcome {
+pub(crate) fn count(items: &Items, args: &[&[u8]], reply: &mut Reply, by: By) -> CommandResult {
     reply.count(ranks(items, by, [args[1], args[2], args[3]])?.len());
     Ok(())
 }
 
 /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
-pub(crate) fn remove(items: &mut Items, args: &[&[u8]], reply: &mut Reply, by: By) -> Outcome {
+pub(crate) fn remove(items: &mut Items, args: &[&[u8]], reply: &mut Reply, by: By) -> CommandResult {
     let ranks = ranks(items, by, [args[1], args[2], args[3]])?;
     let event = match by {
         By::Rank => "zremrangebyrank",
@@ -174,7 +174,7 @@ impl Selection {
         Ok(Selection { ranks, is_reversed, with_scores })
     }
 
-    pub(super) fn write(self, set: &SortedSet, reply: &mut Reply) -> Outcome {
+    pub(super) fn write(self, set: &SortedSet, reply: &mut Reply) -> CommandResult {
         let members = set.range(self.ranks.clone()).reversed_if(self.is_reversed);
         if !self.with_scores {
             reply.array(self.ranks.len());
@@ -194,11 +194,11 @@ pub(crate) fn selected_len(items: &Items, args: &[&[u8]], form: Form) -> Option<
 }
 
 /// ZRANGE, ZREVRANGE, and their variants BYSCORE and BYLEX.
-pub(crate) fn zrange(items: &Items, args: &[&[u8]], reply: &mut Reply, form: Form) -> Outcome {
+pub(crate) fn zrange(items: &Items, args: &[&[u8]], reply: &mut Reply, form: Form) -> CommandResult {
     Selection::parse(items, form, &args[1..])?.write(&*items.collection_or_empty(args[1])?, reply)
 }
 
-pub(crate) fn zrangestore(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn zrangestore(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let ranks = Selection::parse(items, Form::Storing, &args[2..])?.ranks;
     let source = items.collection_or_empty::<SortedSet>(args[2])?;
     let members = source.range(ranks).inspect(|member| items.note_visit(member.name));

@@ -3,7 +3,7 @@
 use super::arguments::next_value;
 use crate::redis::errors::Error;
 use crate::redis::glob::try_match;
-use crate::redis::keyspace::limits::{Outcome, Work, write_each};
+use crate::redis::keyspace::limits::{CommandResult, Work, write_each};
 use crate::redis::keyspace::storage::item::Item;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::integer;
@@ -15,7 +15,7 @@ const MAX_KEYS: usize = 100_000;
 const MAX_SCANNED: i64 = 10_000;
 const DEFAULT_SCANNED: i64 = 10;
 
-pub(crate) fn keys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn keys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     if items.len() > MAX_KEYS && !items.clock.log_version().has_trials() {
         return Err(Error::new(format!(
             "ERR KEYS looks at all keys at once, and there are more than {MAX_KEYS}: use SCAN"
@@ -49,14 +49,14 @@ pub(super) fn matching<T>(
     Ok(found)
 }
 
-fn write_keys(keys: Vec<&[u8]>, reply: &mut Reply) -> Outcome {
+fn write_keys(keys: Vec<&[u8]>, reply: &mut Reply) -> CommandResult {
     reply.array(keys.len());
     write_each(keys, reply, |key, reply| reply.bulk(key))
 }
 
 /// Runs SCAN. The cursor is the hash of the next key, and hashes are stable and the same on all members. So a scan
 /// never misses a key that exists throughout, even if other keys come and go or the client switches to another member.
-pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let cursor = parse_cursor(items, args[1])?;
     let scan = Scan::parse(&args[2..], Some(Extra::Type))?;
     let (found, next) = scan.next_page(items.iter_from_cursor(cursor), |(cursor, _)| *cursor);
@@ -137,13 +137,13 @@ impl<'a> Scan<'a> {
     }
 }
 
-pub(crate) fn dbsize(items: &Items, _: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn dbsize(items: &Items, _: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.count(items.len());
     Ok(())
 }
 
 /// Runs RANDOMKEY. `random` selects the key.
-pub(crate) fn random_key(items: &Items, random: u64, reply: &mut Reply) -> Outcome {
+pub(crate) fn random_key(items: &Items, random: u64, reply: &mut Reply) -> CommandResult {
     let start = random % u64::max(items.len() as u64, 1);
     let mut all = items.iter_from_index(start as usize).chain(items.iter_from_index(0));
     let found = all.find(|item| items.is_alive(item));
@@ -152,7 +152,7 @@ pub(crate) fn random_key(items: &Items, random: u64, reply: &mut Reply) -> Outco
 }
 
 /// Deletes all keys of one database. This is all that FLUSHDB does, and the first step of FLUSHALL.
-pub(crate) fn flush(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn flush(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let is_right = match &args[1..] {
         [] => true,
         [how] => how.eq_ignore_ascii_case(b"async") || how.eq_ignore_ascii_case(b"sync"),

@@ -3,7 +3,7 @@
 use super::arguments::count;
 use super::tables::{self, TableBacked};
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{Outcome, write_each};
+use crate::redis::keyspace::limits::{CommandResult, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::integer;
 use crate::redis::reply::Reply;
@@ -37,7 +37,7 @@ impl TableBacked for Set {
     fn write(_: Slot, _: bool, _: &mut Reply) {}
 }
 
-pub(crate) fn sadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn sadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.count(
         items.edit(args[1], "sadd", |set: &mut Set| {
             Ok(args[2..].iter().filter(|name| set.add(Name::new(name))).count())
@@ -55,12 +55,12 @@ fn remove<'a>(
     items.edit(key, event, |set: &mut Set| Ok(names.into_iter().filter_map(|name| set.remove(name)).count()))
 }
 
-pub(crate) fn srem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn srem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.count(remove(items, args[1], "srem", args[2..].iter().copied())?);
     Ok(())
 }
 
-pub(crate) fn smove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn smove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (from, to, name) = (args[1], args[2], args[3]);
     let source = items.collection::<Set>(from)?;
     if source.is_some() {
@@ -75,7 +75,7 @@ pub(crate) fn smove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     Ok(())
 }
 
-pub(crate) fn spop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn spop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     if args.len() > 3 {
         return Err(Error::SYNTAX);
     }
@@ -93,16 +93,16 @@ pub(crate) fn spop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     Ok(())
 }
 
-pub(crate) fn smismember(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn smismember(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.array(args.len() - 2);
     tables::has::<Set>(items, args, reply)
 }
 
-pub(crate) fn smembers(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn smembers(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     write(&*items.collection_or_empty(args[1])?, reply)
 }
 
-pub(super) fn write(set: &Set, reply: &mut Reply) -> Outcome {
+pub(super) fn write(set: &Set, reply: &mut Reply) -> CommandResult {
     reply.set(set.len());
     write_each(set.members(), reply, |member, reply| reply.bulk(member.name))
 }

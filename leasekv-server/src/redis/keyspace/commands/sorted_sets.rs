@@ -8,7 +8,7 @@ use super::arguments::{MpopArgs, count, first_or_last, is, require, timeout};
 use super::tables::{MAX_COMPACT_BYTES, TableBacked};
 use crate::redis::decimal;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{Outcome, write_each};
+use crate::redis::keyspace::limits::{CommandResult, write_each};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::{float, with_float_text};
 use crate::redis::reply::Reply;
@@ -58,16 +58,16 @@ pub(super) fn write(member: Slot, reply: &mut Reply) {
     write_score(member.score(), reply);
 }
 
-pub(crate) fn zadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn zadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     add(items, args, reply, false)
 }
 
-pub(crate) fn zincrby(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn zincrby(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     add(items, args, reply, true)
 }
 
 /// ZADD and ZINCRBY.
-fn add(items: &mut Items, args: &[&[u8]], reply: &mut Reply, increments: bool) -> Outcome {
+fn add(items: &mut Items, args: &[&[u8]], reply: &mut Reply, increments: bool) -> CommandResult {
     const OPTIONS: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];
     let count = args[2..].iter().take_while(|arg| OPTIONS.iter().any(|it| is(arg, it))).count();
     let (options, rest) = args[2..].split_at(count);
@@ -111,7 +111,7 @@ fn add(items: &mut Items, args: &[&[u8]], reply: &mut Reply, increments: bool) -
     Ok(())
 }
 
-pub(crate) fn zrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn zrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.count(
         items.edit(args[1], "zrem", |set: &mut SortedSet| {
             Ok(args[2..].iter().filter(|name| set.remove(name)).count())
@@ -121,7 +121,7 @@ pub(crate) fn zrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 }
 
 /// ZRANK and ZREVRANK.
-pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> Outcome {
+pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> CommandResult {
     let with_score = match args[3..] {
         [] => false,
         [option] if is(option, "withscore") => true,
@@ -152,7 +152,7 @@ fn pop_members(
     reply: &mut Reply,
     begin: impl Fn(&mut Reply, usize),
     before: fn(&mut Reply),
-) -> Outcome {
+) -> CommandResult {
     items.edit(key, if is_max { "zpopmax" } else { "zpopmin" }, |set: &mut SortedSet| {
         let ranks = first_or_last(0..set.len(), count, is_max);
         begin(reply, ranks.len());
@@ -167,7 +167,7 @@ fn pop_members(
 }
 
 /// ZPOPMIN and ZPOPMAX.
-pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> Outcome {
+pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> CommandResult {
     let is_max = order == Order::Descending;
     match *args {
         [_, key] => pop_members(items, key, (1, is_max), reply, |reply, len| reply.array(2 * len), |_| {}),
@@ -179,7 +179,7 @@ pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, order: O
 }
 
 /// BZPOPMIN and BZPOPMAX.
-pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> Outcome {
+pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> CommandResult {
     timeout(args[args.len() - 1])?;
     let Some(key) = items.first_existing::<SortedSet>(&args[1..args.len() - 1])? else {
         reply.null_array();
@@ -189,16 +189,16 @@ pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, order: 
     pop_members(items, key, (1, order == Order::Descending), reply, |reply, _| reply.bulk(key), |_| {})
 }
 
-pub(crate) fn zmpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn zmpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     pop_many(items, args, reply, false)
 }
 
-pub(crate) fn bzmpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn bzmpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     pop_many(items, args, reply, true)
 }
 
 /// ZMPOP and BZMPOP.
-fn pop_many(items: &mut Items, args: &[&[u8]], reply: &mut Reply, blocks: bool) -> Outcome {
+fn pop_many(items: &mut Items, args: &[&[u8]], reply: &mut Reply, blocks: bool) -> CommandResult {
     let pops = MpopArgs::parse(args, ["min", "max"], blocks)?;
     let Some(key) = items.first_existing::<SortedSet>(pops.keys)? else {
         reply.null_array();

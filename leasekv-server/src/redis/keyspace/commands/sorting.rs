@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use super::arguments::{integer, is, next_value};
 use super::tables::TableBacked;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{Outcome, Work, check_reply};
+use crate::redis::keyspace::limits::{CommandResult, Work, check_reply};
 use crate::redis::keyspace::storage::item::Value;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::number::float;
@@ -170,8 +170,8 @@ impl<'a> Options<'a> {
         items: &Items,
         elements: &[&[u8]],
         reply: &mut Reply,
-        mut take: impl FnMut(Option<&[u8]>, &mut Reply) -> Outcome,
-    ) -> Outcome {
+        mut take: impl FnMut(Option<&[u8]>, &mut Reply) -> CommandResult,
+    ) -> CommandResult {
         let mut work = Work::default();
         for element in elements {
             for pattern in &self.gets {
@@ -262,7 +262,7 @@ pub(crate) fn option_with_pattern(args: &[&[u8]]) -> Option<&'static str> {
 }
 
 /// Runs SORT_RO, or SORT without `STORE`.
-pub(crate) fn sort(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn sort(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let options = Options::parse(&args[2..], false)?;
     let source = source(items, args[1])?;
     let (elements, start) = (options.select(items, source.as_deref(), reply)?, reply.position());
@@ -274,7 +274,7 @@ pub(crate) fn sort(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
 }
 
 /// Runs SORT as a write. Missing values are stored as empty strings.
-pub(crate) fn store(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn store(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let options = Options::parse(&args[2..], true)?;
     let Some(destination) = options.destination else {
         return sort(items, args, reply);

@@ -3,7 +3,7 @@
 use super::expiry::{Expiry, Unit, clear_expiry, set_expiry};
 use crate::redis::decimal;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome, TOO_LONG, check_reply};
+use crate::redis::keyspace::limits::{CommandResult, MAX_VALUE_BYTES, TOO_LONG, check_reply};
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::item::{Item, Value};
 use crate::redis::keyspace::storage::items::Items;
@@ -35,18 +35,18 @@ pub(super) fn put(
     items.notify(Class::String, event, key);
 }
 
-pub(crate) fn get(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn get(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.bulk_or_null(string(items.get(args[1]))?);
     Ok(())
 }
 
-pub(crate) fn strlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn strlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.count(string(items.get(args[1]))?.map_or(0, <[u8]>::len));
     Ok(())
 }
 
 /// Runs GETRANGE or SUBSTR.
-pub(crate) fn getrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn getrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.bulk(range(items, args)?);
     Ok(())
 }
@@ -69,7 +69,7 @@ pub(crate) fn range<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a [u8], Er
 }
 
 /// Runs MGET. A key whose value is not a string is treated as missing.
-pub(crate) fn mget(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn mget(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let start = reply.position();
     reply.array(args.len() - 1);
     for keys in args[1..].chunks(PREFETCHED_KEYS) {
@@ -140,7 +140,7 @@ fn options<'a>(words: &[&'a [u8]]) -> Result<Options<'a>, Error> {
     Ok(options)
 }
 
-pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (key, value) = (args[1], args[2]);
     if args.len() == 3 {
         let position = items.locate_for_write(key);
@@ -179,16 +179,16 @@ pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
     Ok(())
 }
 
-pub(crate) fn setex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn setex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     set_expiring(items, args, reply, false)
 }
 
-pub(crate) fn psetex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn psetex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     set_expiring(items, args, reply, true)
 }
 
 /// Runs SETEX or PSETEX.
-fn set_expiring(items: &mut Items, args: &[&[u8]], reply: &mut Reply, is_in_ms: bool) -> Outcome {
+fn set_expiring(items: &mut Items, args: &[&[u8]], reply: &mut Reply, is_in_ms: bool) -> CommandResult {
     let (name, unit) = match is_in_ms {
         true => ("psetex", Unit::Ms),
         false => ("setex", Unit::Seconds),
@@ -202,7 +202,7 @@ fn set_expiring(items: &mut Items, args: &[&[u8]], reply: &mut Reply, is_in_ms: 
     Ok(())
 }
 
-pub(crate) fn setnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn setnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let position = items.locate_for_write(args[1]);
     let is_new = items.at(&position).is_none();
     if is_new {
@@ -212,21 +212,21 @@ pub(crate) fn setnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     Ok(())
 }
 
-pub(crate) fn getset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn getset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let position = items.locate_for_write(args[1]);
     reply.bulk_or_null(string(items.at(&position))?);
     put(items, &position, "set", [args[1], args[2]], None);
     Ok(())
 }
 
-pub(crate) fn getdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn getdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let position = items.locate_for_write(args[1]);
     reply.bulk_or_null(string(items.at(&position))?);
     items.delete(position);
     Ok(())
 }
 
-pub(crate) fn delifeq(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn delifeq(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let position = items.locate_for_write(args[1]);
     let is_equal = string(items.at(&position))? == Some(args[2]);
     if is_equal {
@@ -265,7 +265,7 @@ fn expiry_change<'a>(words: &[&'a [u8]]) -> Result<ExpiryChange<'a>, Error> {
     Ok(new)
 }
 
-pub(crate) fn getex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn getex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let new = expiry_change(&args[2..])?;
     let position = items.locate_for_write(args[1]);
     let value = string(items.at(&position))?;
@@ -300,13 +300,13 @@ fn put_all<'a>(items: &mut Items, pairs: impl Iterator<Item = (&'a [u8], &'a [u8
     }
 }
 
-pub(crate) fn mset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn mset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     put_all(items, pairs(args, "mset")?);
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn msetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn msetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let pairs = pairs(args, "msetnx")?;
     let are_new = pairs.clone().all(|(key, _)| items.get(key).is_none());
     if are_new {
@@ -316,13 +316,13 @@ pub(crate) fn msetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
     Ok(())
 }
 
-pub(crate) fn append(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn append(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let position = items.locate_for_write(args[1]);
     let len = string(items.at(&position))?.map_or(0, <[u8]>::len);
     overwrite(items, args[1], "append", &position, len, args[2], reply)
 }
 
-pub(crate) fn setrange(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn setrange(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let offset = integer(args[2]).ok_or(Error::NOT_INTEGER)?;
     let offset = usize::try_from(offset);
     let offset = offset.map_err(|_| Error::constant("ERR offset is out of range"))?;
@@ -347,7 +347,7 @@ fn overwrite(
     offset: usize,
     new: &[u8],
     reply: &mut Reply,
-) -> Outcome {
+) -> CommandResult {
     if offset.saturating_add(new.len()) > MAX_VALUE_BYTES {
         return Err(TOO_LONG);
     }
@@ -366,13 +366,13 @@ fn overwrite(
 }
 
 /// Runs INCR or INCRBY.
-pub(crate) fn increment(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn increment(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let by = amount(args)?;
     add(items, args[1], by, reply)
 }
 
 /// Runs DECR or DECRBY.
-pub(crate) fn decrement(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn decrement(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let by = amount(args)?.checked_neg();
     let by = by.ok_or(Error::constant("ERR decrement would overflow"))?;
     add(items, args[1], by, reply)
@@ -385,7 +385,7 @@ fn amount(args: &[&[u8]]) -> Result<i64, Error> {
     }
 }
 
-fn add(items: &mut Items, key: &[u8], by: i64, reply: &mut Reply) -> Outcome {
+fn add(items: &mut Items, key: &[u8], by: i64, reply: &mut Reply) -> CommandResult {
     let position = items.locate_for_write(key);
     let old = items.at(&position);
     let value = match string(old)? {
@@ -400,7 +400,7 @@ fn add(items: &mut Items, key: &[u8], by: i64, reply: &mut Reply) -> Outcome {
     Ok(())
 }
 
-pub(crate) fn incrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn incrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let position = items.locate_for_write(args[1]);
     let old = items.at(&position);
     let sum = decimal::sum(string(old)?.unwrap_or(b"0"), args[2])?;

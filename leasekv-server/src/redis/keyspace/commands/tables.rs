@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::arguments::{is, require, signed};
 use super::scans::{Extra, Scan, matching, parse_cursor};
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{Outcome, write_each};
+use crate::redis::keyspace::limits::{CommandResult, write_each};
 use crate::redis::keyspace::moment::Moment;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
@@ -81,19 +81,19 @@ fn in_order<'a, T: TableBacked>(mut all: impl Iterator<Item = Slot<'a>>, len: us
 }
 
 /// HLEN, SCARD and ZCARD.
-pub(crate) fn len<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn len<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.count(items.collection_or_empty::<T>(args[1])?.living_len(items.clock.ms));
     Ok(())
 }
 
 /// HEXISTS and SISMEMBER.
-pub(crate) fn has<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn has<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let all = items.collection_or_empty::<T>(args[1])?;
     write_each(&args[2..], reply, |name, reply| reply.count(all.living(name, items.clock.ms).is_some().into()))
 }
 
 /// HGET and ZSCORE.
-pub(crate) fn get<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn get<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let all = items.collection_or_empty::<T>(args[1])?;
     write_each(&args[2..], reply, |name, reply| match all.living(name, items.clock.ms) {
         Some(value) => T::write(value, false, reply),
@@ -102,13 +102,13 @@ pub(crate) fn get<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Rep
 }
 
 /// HMGET and ZMSCORE.
-pub(crate) fn get_many<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn get_many<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.array(args.len() - 2);
     get::<T>(items, args, reply)
 }
 
 /// HSCAN, SSCAN and ZSCAN.
-pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let first = parse_cursor(items, args[2])?;
     let all = items.collection_or_empty::<T>(args[1])?;
     let extra = (is(args[0], "hscan") && items.clock.log_version().has_options_of_7_4()).then_some(Extra::NoValues);
@@ -170,7 +170,12 @@ fn living_at<'a, T: TableBacked>(items: &Items, all: &'a T, positions: impl Iter
 }
 
 /// HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
-pub(crate) fn random<T: TableBacked>(items: &Items, args: &[&[u8]], moment: Moment, reply: &mut Reply) -> Outcome {
+pub(crate) fn random<T: TableBacked>(
+    items: &Items,
+    args: &[&[u8]],
+    moment: Moment,
+    reply: &mut Reply,
+) -> CommandResult {
     let random = |end| moment.random(items, end);
     if T::WITH_VALUES.is_none() && args.len() > 3 {
         return Err(Error::SYNTAX);

@@ -12,7 +12,7 @@ use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::commands::{copying, expiry, field_lifetimes, scans};
-use crate::redis::keyspace::limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES, Outcome, TOO_LONG};
+use crate::redis::keyspace::limits::{CommandResult, MAX_TOKEN_BYTES, MAX_VALUE_BYTES, TOO_LONG};
 use crate::redis::keyspace::observing::Flush;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::keyspace::storage::known_scripts::{KnownScripts, Origin};
@@ -67,11 +67,11 @@ impl Keyspace {
             Kind::Write => self.change(|keyspace| {
                 let (database, args) = split_prefix(args);
                 keyspace.begin_write(database);
-                let outcome = |reply: &mut Reply| match spec.op {
+                let command = |reply: &mut Reply| match spec.op {
                     Op::Once => keyspace.once(database, args, reply),
                     _ => keyspace.run_write(database, spec, args, reply),
                 };
-                run_or_reply_error(outcome, reply);
+                run_or_reply_error(command, reply);
                 keyspace.publish_events();
             }),
             Kind::Read => self.run_read(None, spec, args, self.time_ms(), reply),
@@ -123,7 +123,7 @@ impl Keyspace {
         }
     }
 
-    fn run_write(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    fn run_write(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
         spec.check_arity(args)?;
         if args.iter().any(|arg| arg.len() > MAX_VALUE_BYTES) {
             return Err(TOO_LONG);
@@ -165,7 +165,7 @@ impl Keyspace {
         }
     }
 
-    fn flush(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    fn flush(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
         let (databases, is_all) = (&mut self.replicated.databases, spec.op == Op::Flushall);
         let before = databases.len();
         scans::flush(databases.get_mut(database), args, reply)?;
@@ -200,7 +200,7 @@ impl Keyspace {
 
     /// `ONCE token command …`: runs a write, unless a write with the same token was run before. In that case it
     /// repeats the earlier reply.
-    fn once(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    fn once(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
         let (token, spec, args) = self.parse_once(args)?;
         if let Some(answered) = self.replicated.tokens.reply(token) {
             reply.replay(answered);
@@ -268,19 +268,19 @@ impl Keyspace {
     ) {
         let (database, args) = split_prefix(args);
         let items = self.replicated.databases.get(database);
-        let outcome = |reply: &mut Reply| {
+        let command = |reply: &mut Reply| {
             spec.check_arity(args)?;
             spec.check_version(args, self.clock().log_version())?;
             let spec = if spec.op == Op::Container { look_up(args)? } else { spec };
             let missed = items.activity.missed.get();
-            let outcome = match spec.handler {
+            let result = match spec.handler {
                 Handler::Read(run) => Some(run(items, args, reply)),
                 Handler::Momentary(run) => Some(run(items, args, self.moment(now_ms), reply)),
                 Handler::Write(_) | Handler::Special => None,
             };
-            if let Some(outcome) = outcome {
+            if let Some(result) = result {
                 self.count_lookups(items, spec, args, missed);
-                return outcome;
+                return result;
             }
             match spec.op {
                 Op::Ttl | Op::Pttl | Op::Expiretime | Op::Pexpiretime => {
@@ -320,7 +320,7 @@ impl Keyspace {
                 handler_ops!() | write_ops!() | internal_ops!() | server_ops!() => Err(not_a_data_command(spec)),
             }
         };
-        run_or_reply_error(outcome, reply);
+        run_or_reply_error(command, reply);
     }
 
     /// Whether a read must wait for a new log entry. Only entries advance the keyspace's time, so that time can lag
@@ -346,7 +346,7 @@ impl Keyspace {
 }
 
 /// Runs a command. If it returns an error, the error replaces everything that was written as its reply.
-pub(super) fn run_or_reply_error(run: impl FnOnce(&mut Reply) -> Outcome, reply: &mut Reply) {
+pub(super) fn run_or_reply_error(run: impl FnOnce(&mut Reply) -> CommandResult, reply: &mut Reply) {
     let start = reply.position();
     if let Err(error) = run(reply) {
         reply.truncate(start);

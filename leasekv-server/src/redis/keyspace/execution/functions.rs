@@ -7,7 +7,7 @@ use super::trial::Trial;
 use crate::redis::errors::Error;
 use crate::redis::glob::try_match;
 use crate::redis::keyspace::Keyspace;
-use crate::redis::keyspace::limits::{Outcome, Work};
+use crate::redis::keyspace::limits::{CommandResult, Work};
 use crate::redis::keyspace::storage::libraries::Libraries;
 use crate::redis::op::Op;
 use crate::redis::reply::Reply;
@@ -17,7 +17,7 @@ use crate::redis::table::Spec;
 
 impl Trial<'_> {
     /// Runs `FUNCTION LOAD`, `DELETE` or `FLUSH`.
-    pub(super) fn change_libraries(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    pub(super) fn change_libraries(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
         spec.check_arity(args)?;
         let (libraries, forget) = (&self.keyspace().replicated.libraries, FORGET_LIBRARIES.name.as_bytes());
         let is_mode = |how: &[u8]| how.eq_ignore_ascii_case(b"async") || how.eq_ignore_ascii_case(b"sync");
@@ -38,7 +38,7 @@ impl Trial<'_> {
         Ok(())
     }
 
-    fn load_library(&mut self, options: &[&[u8]], text: &[u8], reply: &mut Reply) -> Outcome {
+    fn load_library(&mut self, options: &[&[u8]], text: &[u8], reply: &mut Reply) -> CommandResult {
         if let Some(option) = options.iter().find(|option| !option.eq_ignore_ascii_case(b"replace")) {
             return Err(Error::from_template("ERR Unknown option given: %", &[option]));
         }
@@ -67,7 +67,7 @@ impl Keyspace {
     }
 }
 
-pub(super) fn list(libraries: &Libraries, mut options: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(super) fn list(libraries: &Libraries, mut options: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (mut has_code, mut pattern) = (false, None);
     while let [option, rest @ ..] = options {
         options = rest;

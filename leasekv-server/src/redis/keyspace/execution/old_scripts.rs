@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use crate::redis::database::with_prefix;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::commands::lists::legacy_bytes;
-use crate::redis::keyspace::limits::Outcome;
+use crate::redis::keyspace::limits::CommandResult;
 use crate::redis::keyspace::storage::clock::TYPES_VERSION;
 use crate::redis::op::Op;
 use crate::redis::reply::Reply;
@@ -16,7 +16,7 @@ use crate::redis::script::budget::BYTES_PER_STEP;
 use crate::redis::table::Spec;
 
 impl Keyspace {
-    pub(super) fn eval(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    pub(super) fn eval(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
         self.script_cache().add(args[1]);
         let version = self.clock().version();
         let unix_ms = self.clock().unix_ms();
@@ -32,7 +32,7 @@ impl Keyspace {
 
     /// Runs EVAL_RO. Commands such as TTL and TIME need the current time, but the clock that expires keys advances only
     /// with log entries. So the caller passes `now_ms`, an estimate of what that clock would read now.
-    pub(super) fn eval_ro(&self, database: usize, args: &[&[u8]], now_ms: u64, reply: &mut Reply) -> Outcome {
+    pub(super) fn eval_ro(&self, database: usize, args: &[&[u8]], now_ms: u64, reply: &mut Reply) -> CommandResult {
         self.script_cache().add(args[1]);
         let version = self.clock().version();
         let unix_ms = self.clock().to_unix_ms(now_ms);

@@ -10,7 +10,7 @@ use crate::redis::chance::Chance;
 use crate::redis::database::{self, with_prefix};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
-use crate::redis::keyspace::limits::Outcome;
+use crate::redis::keyspace::limits::CommandResult;
 use crate::redis::keyspace::storage::known_scripts::KnownScript;
 use crate::redis::op::Op;
 use crate::redis::reply::Reply;
@@ -161,7 +161,7 @@ pub(super) fn run_program(
     args: &[&[u8]],
     is_readonly: bool,
     reply: &mut Reply,
-) -> Outcome {
+) -> CommandResult {
     let keyspace = host.keyspace();
     let unix_us = keyspace.clock().to_unix_us(keyspace.ticks().take(host.now_ms().saturating_mul(1_000)));
     let random_seed = keyspace.local.chance.as_ref().unwrap_or(&Chance::new(unix_us)).next();
@@ -243,14 +243,14 @@ impl Keyspace {
         args: &[&[u8]],
         now_ms: u64,
         reply: &mut Reply,
-    ) -> Outcome {
+    ) -> CommandResult {
         let program = self.program_named(spec, args[1])?;
-        let outcome =
+        let result =
             run_program(&mut Reader { keyspace: self, requester, now_ms }, &program, database, args, true, reply);
-        if let (Err(_), Program::Script(sha1, text)) = (&outcome, &program) {
+        if let (Err(_), Program::Script(sha1, text)) = (&result, &program) {
             self.forget_if_invalid(sha1, text, reply);
         }
-        outcome
+        result
     }
 
     /// Removes a script that has failed from this member's cache if it does not compile. Returns whether it has.
@@ -264,7 +264,7 @@ impl Keyspace {
     }
 
     /// Runs a subcommand of `SCRIPT`. It changes only this member's own cache.
-    pub(super) fn answer_script(&self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    pub(super) fn answer_script(&self, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
         match look_up(args)?.op {
             Op::ScriptExists => {
                 reply.array(args.len() - 2);

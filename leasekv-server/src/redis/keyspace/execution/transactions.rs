@@ -3,7 +3,7 @@
 use super::dispatch::run_or_reply_error;
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{Outcome, check_reply};
+use crate::redis::keyspace::limits::{CommandResult, check_reply};
 use crate::redis::op::Op;
 use crate::redis::reply::Reply;
 use crate::redis::statistics::{Statistics, resolved};
@@ -20,22 +20,22 @@ pub(super) fn run(
     statistics: &Statistics,
     reply: &mut Reply,
     mut run: impl FnMut(&Spec, &[&[u8]], &mut Reply),
-) -> Outcome {
+) -> CommandResult {
     let start = reply.position();
     reply.array(count(args));
     let mut reader = Reader::new(args.get(1));
     while let Some((spec, args)) = reader.read() {
         reply.check_time()?;
         if let (Op::Echo, [_, _, answered]) = (spec.op, args) {
-            let outcome = |reply: &mut Reply| {
+            let command = |reply: &mut Reply| {
                 reply.encoded(answered);
                 check_reply(start, reply)
             };
-            run_or_reply_error(outcome, reply);
+            run_or_reply_error(command, reply);
             continue;
         }
         let (timer, own_start) = (statistics.start(spec), reply.position());
-        let outcome = |reply: &mut Reply| {
+        let command = |reply: &mut Reply| {
             match (spec.op, args) {
                 (Op::Ping, [_]) => reply.simple("PONG"),
                 (Op::Ping | Op::Echo, [_, text]) => reply.bulk(text),
@@ -48,7 +48,7 @@ pub(super) fn run(
             }
             check_reply(start, reply)
         };
-        run_or_reply_error(outcome, reply);
+        run_or_reply_error(command, reply);
         statistics.stop(timer, spec, args, None);
         statistics.note_reply(resolved(spec, split_prefix(args).1).number, reply.since(own_start));
     }

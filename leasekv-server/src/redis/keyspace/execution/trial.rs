@@ -24,7 +24,7 @@ use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::commands::expiry::FarExpiry;
 use crate::redis::keyspace::commands::streams::entries::ExactTrim;
-use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
+use crate::redis::keyspace::limits::{CommandResult, MAX_VALUE_BYTES};
 use crate::redis::keyspace::storage::clock::Clock;
 use crate::redis::keyspace::storage::known_scripts::Origin;
 use crate::redis::keyspace::storage::tokens;
@@ -331,7 +331,7 @@ impl Trial<'_> {
         {
             return reply.error(&error);
         }
-        let outcome = |reply: &mut Reply| match spec.op {
+        let command = |reply: &mut Reply| match spec.op {
             Op::Eval | Op::Evalsha | Op::Fcall => self.eval(database, spec, args, reply),
             Op::Once => self.once(database, args, reply),
             Op::Exec if spec.kind == Kind::Write => self.exec(spec, args, reply),
@@ -343,11 +343,11 @@ impl Trial<'_> {
                 Ok(())
             }
         };
-        run_or_reply_error(outcome, reply);
+        run_or_reply_error(command, reply);
     }
 
     /// Runs a write command under the request's limits.
-    fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
         if spec.is_flush() && self.keyspace.local.refuses_flushes {
             return Err(Error::FLUSH_REFUSED);
         }
@@ -382,7 +382,7 @@ impl Trial<'_> {
     }
 
     /// Fails if the request has used up its memory, or would do so by logging `more_bytes`.
-    fn check_memory(&self, more_bytes: usize, reply: &Reply) -> Outcome {
+    fn check_memory(&self, more_bytes: usize, reply: &Reply) -> CommandResult {
         let Some(guard) = &reply.guard else {
             return Ok(());
         };
@@ -419,7 +419,7 @@ impl Trial<'_> {
         bytes
     }
 
-    fn exec(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    fn exec(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
         // A transaction without commands ends the watches. Its reply is null if a watched key has changed.
         if let [_, _, watches] = args
             && Shape::of(&self.log_quietly(spec, &[b"exec", b"", watches])) != Shape::Array
@@ -432,7 +432,7 @@ impl Trial<'_> {
         transactions::run(args, &statistics, reply, |spec, args, reply| self.run(spec, args, reply))
     }
 
-    fn once(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    fn once(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
         let (token, spec, args) = self.keyspace.parse_once(args)?;
         if let Some(answered) = self.keyspace.replicated.tokens.reply(token) {
             reply.replay(answered);
@@ -456,7 +456,7 @@ impl Trial<'_> {
         Ok(())
     }
 
-    fn eval(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    fn eval(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
         spec.check_arity(args)?;
         let program = self.keyspace.program_named(spec, args[1])?;
         let outcome = run_program(self, &program, database, args, false, reply);
@@ -469,7 +469,7 @@ impl Trial<'_> {
     }
 
     /// Runs `SCRIPT LOAD`, `FLUSH` or `EXISTS`, and lets the other members know of the change.
-    fn script(&mut self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    fn script(&mut self, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
         self.keyspace.answer_script(args, reply)?;
         match look_up(args)?.op {
             Op::ScriptLoad => {

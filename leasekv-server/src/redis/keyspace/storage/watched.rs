@@ -9,7 +9,7 @@ use super::item::Item;
 use super::items::Items;
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::Outcome;
+use crate::redis::keyspace::limits::CommandResult;
 use crate::redis::reply::Reply;
 use crate::redis::transaction::watches;
 use crate::rope::{Element, Rope};
@@ -78,7 +78,7 @@ impl Watched {
 }
 
 /// Runs `WATCH`. The last argument is a random ID that the server has added, to tell apart watches on the same key.
-pub(in crate::redis::keyspace) fn watch(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(in crate::redis::keyspace) fn watch(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (keys, watch_id) = keys(args).ok_or(Error::SYNTAX)?;
     let mut fields_left = if items.clock.log_version().has_cleaning_watches() { MAX_FIELDS_PER_WATCH } else { 0 };
     for key in keys {

@@ -6,7 +6,7 @@ use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::commands::Order;
 use crate::redis::keyspace::commands::arguments::{integer, is, next_value, require, zero_as_unlimited};
-use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
+use crate::redis::keyspace::limits::{CommandResult, MAX_VALUE_BYTES};
 use crate::redis::keyspace::storage::databases::Databases;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
@@ -67,7 +67,7 @@ impl Options {
         }
     }
 
-    fn check(&self, is_xadd: bool) -> Outcome {
+    fn check(&self, is_xadd: bool) -> CommandResult {
         require(
             self.limit.unwrap_or(0) == 0 || self.strategy.is_some(),
             "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
@@ -130,7 +130,7 @@ impl<'a> ExactTrim<'a> {
     }
 }
 
-pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let mut rest = &args[2..];
     let options = Options::parse(&mut rest, true)?;
     let (ms, sequence) = match rest.split_off_first().copied() {
@@ -169,7 +169,7 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     Ok(())
 }
 
-pub(crate) fn xtrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn xtrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let mut rest = &args[2..];
     let options = Options::parse(&mut rest, false)?;
     if !rest.is_empty() {
@@ -180,7 +180,7 @@ pub(crate) fn xtrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     Ok(())
 }
 
-pub(crate) fn xdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn xdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let ids = items.stream(args[1])?.map_or(Ok(Vec::new()), |_| ids(&args[2..]))?;
     reply.count(items.edit(args[1], "xdel", |stream: &mut Stream| {
         let before = stream.entries.len();
@@ -195,13 +195,13 @@ pub(crate) fn xdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     Ok(())
 }
 
-pub(crate) fn xlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn xlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     reply.count(items.collection_or_empty::<Stream>(args[1])?.entries.len());
     Ok(())
 }
 
 /// XRANGE and XREVRANGE.
-pub(crate) fn xrange(items: &Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> Outcome {
+pub(crate) fn xrange(items: &Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> CommandResult {
     let (is_reversed, (ids, count)) = (order == Order::Descending, parse_range(args, order)?);
     match items.stream(args[1])?.map(|stream| stream.entries.range(stream.positions(ids))) {
         None => reply.array(0),
@@ -229,7 +229,7 @@ pub(crate) fn selected_len(items: &Items, args: &[&[u8]], order: Order) -> Optio
     Some(items.stream(args[1]).ok()??.positions(ids).len().min(count))
 }
 
-pub(crate) fn xsetid(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn xsetid(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (last_id, mut added, mut max_deleted) = (id(args[2])?, None, EntryId::MIN);
     for option in args[3..].chunks(2) {
         match option {

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::redis::errors::Error;
 use crate::redis::keyspace::commands::arguments::{at_least, integer, integer_or, next_value, require};
-use crate::redis::keyspace::limits::Outcome;
+use crate::redis::keyspace::limits::CommandResult;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
@@ -24,16 +24,16 @@ fn existing<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a Stream, Error> {
     ))
 }
 
-pub(crate) fn setid(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn setid(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     set(items, args, reply, false)
 }
 
-pub(crate) fn create(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn create(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     set(items, args, reply, true)
 }
 
 /// XGROUP CREATE and XGROUP SETID.
-fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply, creates: bool) -> Outcome {
+fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply, creates: bool) -> CommandResult {
     let (mut makes_stream, mut read, mut rest) = (false, -1, &args[5..]);
     while let Some(option) = rest.split_off_first() {
         match &*option.to_ascii_lowercase() {
@@ -68,7 +68,7 @@ fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply, creates: bool) -> O
     Ok(())
 }
 
-pub(crate) fn destroy(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn destroy(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let exists = existing(items, args)?.group(args[3]).is_some();
     reply.count(exists.into());
     if exists {
@@ -80,7 +80,7 @@ pub(crate) fn destroy(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
     })
 }
 
-pub(crate) fn create_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn create_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (group, now_ms) = (named_group(existing(items, args)?, args)?.clone(), items.clock.ms());
     edit_consumer(items, [args[2], args[3], args[4]], |stream| {
         let is_new = stream.consumer(args[3], args[4]).is_none();
@@ -92,7 +92,7 @@ pub(crate) fn create_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Rep
     })
 }
 
-pub(crate) fn delete_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn delete_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     named_group(existing(items, args)?, args)?;
     edit_consumer(items, [args[2], args[3], args[4]], |stream| {
         reply.count(stream.remove_consumer(args[3], args[4]));
@@ -100,7 +100,7 @@ pub(crate) fn delete_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Rep
     })
 }
 
-pub(crate) fn xack(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn xack(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     edit_groups(items, args[1], |stream| {
         let ids = stream.group(args[2]).map_or(Ok(Vec::new()), |_| ids(&args[3..]))?;
         reply.count(stream.acknowledge_all(args[2], &ids));
@@ -169,7 +169,7 @@ impl<'a> Claim<'a> {
         stream.set_pending(Pending { group, consumer, id, delivered_ms: self.delivered_ms, deliveries });
     }
 
-    fn write(&self, stream: &Stream, reply: &mut Reply) -> Outcome {
+    fn write(&self, stream: &Stream, reply: &mut Reply) -> CommandResult {
         write_all(self.claimed.iter(), reply, |&id, reply| match self.wants_only_ids {
             true => write_id(id, reply),
             false => write_entry(stream.entry(id).expect("a claim removes no entry"), reply),
@@ -177,7 +177,7 @@ impl<'a> Claim<'a> {
     }
 }
 
-pub(crate) fn xclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn xclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let mut claim = Claim::new(items, args)?;
     let ids: Vec<EntryId> = args[5..].iter().map_while(|arg| id(arg).ok()).collect();
     let (unix_ms, mut idle_ms, mut rest) = (items.clock.unix_ms() as i64, 0, &args[5 + ids.len()..]);
@@ -217,7 +217,7 @@ pub(crate) fn xclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
     })
 }
 
-pub(crate) fn xautoclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn xautoclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     const WRONG_COUNT: &str = "ERR COUNT must be > 0";
     integer_or(args[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
     let start = bound(args[5], false)?;

@@ -3,7 +3,7 @@
 use super::{NO_KEY, bound, find_group, named_group, write_all, write_entry, write_id};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::commands::arguments::{integer, is, zero_as_unlimited};
-use crate::redis::keyspace::limits::{Outcome, check_reply};
+use crate::redis::keyspace::limits::{CommandResult, check_reply};
 use crate::redis::keyspace::moment::Moment;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
@@ -20,7 +20,7 @@ fn idle_ms(moment: Moment, since_ms: u64) -> i64 {
     moment.now_ms.saturating_sub(since_ms) as i64
 }
 
-pub(crate) fn xpending(items: &Items, args: &[&[u8]], moment: Moment, reply: &mut Reply) -> Outcome {
+pub(crate) fn xpending(items: &Items, args: &[&[u8]], moment: Moment, reply: &mut Reply) -> CommandResult {
     let (min_idle_ms, rest) = match &args[3..] {
         [] => return summary(items, args, reply),
         rest if !(3..=6).contains(&rest.len()) => return Err(Error::SYNTAX),
@@ -53,7 +53,7 @@ fn write_pending(pending: &Pending, with_consumer: bool, ms: i64, reply: &mut Re
     reply.integer(pending.deliveries);
 }
 
-fn summary(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+fn summary(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let (stream, group) = find_group(items, args[1], args[2], "")?;
     let all = stream.pending(&group.name, EntryId::ALL);
     reply.array(4);
@@ -78,7 +78,7 @@ fn summary(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     })
 }
 
-pub(crate) fn consumers(items: &Items, args: &[&[u8]], moment: Moment, reply: &mut Reply) -> Outcome {
+pub(crate) fn consumers(items: &Items, args: &[&[u8]], moment: Moment, reply: &mut Reply) -> CommandResult {
     let stream = items.stream(args[2])?.ok_or(NO_KEY)?;
     write_all(stream.pending_of_consumers(&named_group(stream, args)?.name), reply, |(it, pending), reply| {
         reply.map(3);
@@ -88,7 +88,7 @@ pub(crate) fn consumers(items: &Items, args: &[&[u8]], moment: Moment, reply: &m
     })
 }
 
-pub(crate) fn groups(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn groups(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let stream = items.stream(args[2])?.ok_or(NO_KEY)?;
     write_all(stream.groups(), reply, |group, reply| {
         reply.map(6);
@@ -110,7 +110,7 @@ fn write_progress(stream: &Stream, group: &Group, is_exact: bool, reply: &mut Re
     }
 }
 
-pub(crate) fn stream(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn stream(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     const DEFAULT_COUNT: usize = 10;
     let stream = items.stream(args[2])?.ok_or(NO_KEY)?;
     let full_count = match args[3..] {
@@ -151,7 +151,7 @@ pub(crate) fn stream(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcom
 
 /// Describes a consumer group for `XINFO STREAM FULL`. Lists up to `count` pending entries for the group, and up to
 /// `count` for each consumer.
-fn write_group(items: &Items, stream: &Stream, group: &Group, count: usize, reply: &mut Reply) -> Outcome {
+fn write_group(items: &Items, stream: &Stream, group: &Group, count: usize, reply: &mut Reply) -> CommandResult {
     let to_unix_ms = |ms| items.clock.to_unix_ms(ms) as i64;
     let write_some = |all: crate::rope::Iter<Pending>, with_consumer, reply: &mut Reply| {
         field("pel-count", reply).count(all.len());

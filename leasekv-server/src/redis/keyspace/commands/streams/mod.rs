@@ -10,7 +10,7 @@
 //! | `info` | XINFO and XPENDING |
 
 use crate::redis::errors::Error;
-use crate::redis::keyspace::limits::{Outcome, write_each};
+use crate::redis::keyspace::limits::{CommandResult, write_each};
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
@@ -78,7 +78,7 @@ fn named_group<'a>(stream: &'a Stream, args: &[&[u8]]) -> Result<&'a Group, Erro
 }
 
 /// Changes the consumer groups of an existing stream. As in Redis, this does not abort transactions that watch the key.
-fn edit_groups(items: &mut Items, key: &[u8], change: impl FnOnce(&mut Stream) -> Outcome) -> Outcome {
+fn edit_groups(items: &mut Items, key: &[u8], change: impl FnOnce(&mut Stream) -> CommandResult) -> CommandResult {
     items.edit(key, "", |stream| change(stream).map(|()| 0))?;
     Ok(())
 }
@@ -87,19 +87,19 @@ fn edit_groups(items: &mut Items, key: &[u8], change: impl FnOnce(&mut Stream) -
 fn edit_consumer(
     items: &mut Items,
     [key, group, consumer]: [&[u8]; 3],
-    change: impl FnOnce(&mut Stream) -> Outcome,
-) -> Outcome {
+    change: impl FnOnce(&mut Stream) -> CommandResult,
+) -> CommandResult {
     let (is_wanted, mut event) = (items.event_setting.wants(Class::Stream), None);
-    let outcome = edit_groups(items, key, |stream| {
+    let result = edit_groups(items, key, |stream| {
         let exists = |stream: &Stream| is_wanted && stream.consumer(group, consumer).is_some();
         let existed = exists(stream);
-        let outcome = change(stream);
+        let result = change(stream);
         event =
             (exists(stream) != existed).then_some(if existed { "xgroup-delconsumer" } else { "xgroup-createconsumer" });
-        outcome
+        result
     });
     event.inspect(|event| items.notify(Class::Stream, event, key));
-    outcome
+    result
 }
 
 fn write_id(id: EntryId, reply: &mut Reply) {
@@ -118,13 +118,17 @@ fn write_entry(entry: Entry, reply: &mut Reply) {
 }
 
 /// Writes `all` as a RESP array, calling `write` to encode each element.
-fn write_all<T>(all: impl ExactSizeIterator<Item = T>, reply: &mut Reply, write: impl FnMut(T, &mut Reply)) -> Outcome {
+fn write_all<T>(
+    all: impl ExactSizeIterator<Item = T>,
+    reply: &mut Reply,
+    write: impl FnMut(T, &mut Reply),
+) -> CommandResult {
     reply.array(all.len());
     write_each(all, reply, write)
 }
 
 /// Checks the time limit before a pending entry is changed, if the names are long enough to make that slow.
-fn check_long_names(stream: &Stream, group: &[u8], consumer: &[u8], reply: &Reply) -> Outcome {
+fn check_long_names(stream: &Stream, group: &[u8], consumer: &[u8], reply: &Reply) -> CommandResult {
     match stream.average_name_bytes().max(group.len() + consumer.len()) > 256 {
         true => reply.check_time(),
         false => Ok(()),

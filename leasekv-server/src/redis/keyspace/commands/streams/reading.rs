@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{check_long_names, edit_consumer, find_group, id, write_all, write_entry, write_id};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::commands::arguments::{integer, integer_or, is, next_value, require, zero_as_unlimited};
-use crate::redis::keyspace::limits::{Outcome, check_length};
+use crate::redis::keyspace::limits::{CommandResult, check_length};
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
 use crate::redis::types::Stream;
@@ -140,7 +140,7 @@ fn write_streams(
     keys: &[&[u8]],
     reply: &mut Reply,
     mut write: impl FnMut(usize, &mut Reply) -> Result<bool, Error>,
-) -> Outcome {
+) -> CommandResult {
     let (start, weight, mut count) = (reply.position(), reply.approx_bytes(), 0);
     for (number, key) in keys.iter().enumerate() {
         let before = reply.position();
@@ -158,7 +158,7 @@ fn write_streams(
     Ok(())
 }
 
-pub(crate) fn xread(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn xread(items: &Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let reading = XreadArgs::parse(args)?;
     let starts = reading.start_ids(items)?;
     write_streams(reading.keys, reply, |number, reply| {
@@ -169,7 +169,7 @@ pub(crate) fn xread(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome
     })
 }
 
-pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     let reading = XreadArgs::parse(args)?;
     let (starts, now_ms) = (reading.start_ids(items)?, items.clock.ms());
     let is_exact = items.clock.log_version().has_exact_lags();
@@ -211,7 +211,7 @@ fn deliver_new(
     reading: &XreadArgs,
     is_exact: bool,
     reply: &mut Reply,
-) -> Outcome {
+) -> CommandResult {
     let entries = stream.after(group.last_id).take(reading.count);
     write_all(entries.clone(), reply, write_entry)?;
     for id in entries.map(|entry| entry.id).collect::<Vec<_>>() {
@@ -231,7 +231,7 @@ fn deliver_new(
 }
 
 /// Redelivers up to `count` of the consumer's pending entries, starting after `delivery.id`.
-fn deliver_again(stream: &mut Stream, delivery: &Pending, count: usize, reply: &mut Reply) -> Outcome {
+fn deliver_again(stream: &mut Stream, delivery: &Pending, count: usize, reply: &mut Reply) -> CommandResult {
     let owned = stream.consumer_pending(&delivery.group, &delivery.consumer, delivery.id..=EntryId::MAX);
     let owned: Vec<Pending> = owned.filter(|it| it.id > delivery.id).take(count).cloned().collect();
     write_all(owned.into_iter(), reply, |old, reply| match stream.entry(old.id) {

@@ -1,4 +1,4 @@
-//! A group: the requests that share one log entry, or one outcome of several entries.
+//! A proposal: the requests that share one log entry, or one outcome of several entries.
 
 use std::ops::Range;
 
@@ -17,7 +17,7 @@ const BYTES_PER_WORD: usize = 128;
 pub(crate) struct Load {
     /// Their size, with the padding that they ask for.
     pub bytes: usize,
-    /// As in [`Group::growth`].
+    /// As in [`Proposal::growth`].
     pub growth: usize,
     pub is_costly: bool,
 }
@@ -44,7 +44,7 @@ impl std::ops::Add for Load {
 
 /// Requests that wait for the same log entry, in the order of their arrival.
 #[derive(Debug, Default)]
-pub(crate) struct Group {
+pub(crate) struct Proposal {
     pub requests: Vec<Submitted>,
     /// The encoded arguments of all write requests. They are dropped when the entry is proposed.
     pub writes: Vec<u8>,
@@ -52,7 +52,7 @@ pub(crate) struct Group {
     pub logged: Range<usize>,
     /// The arguments of all read requests, encoded one after the other.
     reads: Vec<u8>,
-    /// The most padding, in bytes, that this group's `SETRANGE` commands can add by writing past the end of a value.
+    /// The most padding, in bytes, that this proposal's `SETRANGE` commands can add by writing past the end of a value.
     pub gap_bytes: usize,
     /// The most memory that the writes add to the keys, in bytes. It does not cover costly requests before their trial.
     pub growth: usize,
@@ -72,7 +72,7 @@ pub(crate) struct TriedReplies {
     pub observed: Vec<Tried>,
 }
 
-impl Group {
+impl Proposal {
     pub(crate) fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
@@ -100,9 +100,9 @@ impl Group {
         self.requests.push(request);
     }
 
-    /// Keeps the first `count` requests of a group that is not proposed yet, and returns the others.
-    pub(crate) fn split_off(&mut self, count: usize) -> Group {
-        let mut halves = [Group::default(), Group::default()];
+    /// Keeps the first `count` requests of a proposal that is not logged yet, and returns the others.
+    pub(crate) fn split_off(&mut self, count: usize) -> Proposal {
+        let mut halves = [Proposal::default(), Proposal::default()];
         if count < self.requests.len() {
             for (number, (request, args)) in self.each(&self.writes).enumerate() {
                 halves[usize::from(number >= count)].add(request.clone(), &args);
@@ -114,7 +114,7 @@ impl Group {
     }
 
     /// Returns each request with its arguments, in order. Pass the encoded write requests as `writes`: take them from
-    /// the log entry if the group has been proposed, and from `self.writes` otherwise.
+    /// the log entry if the proposal is logged, and from `self.writes` otherwise.
     pub(crate) fn each<'g>(&'g self, mut writes: &'g [u8]) -> impl Iterator<Item = (&'g Submitted, Args<'g>)> {
         let mut reads = &*self.reads;
         self.requests.iter().map(move |request| {
