@@ -1,10 +1,11 @@
-//! Tests of sending a large snapshot: its traffic, its duration, and faults in the middle of it.
+//! Tests of sending a large snapshot: its traffic, its duration, faults in the middle of it, and its receiver's clients.
 
 use std::time::Duration;
 
 use super::reads::set_round_trip;
 use crate::member::Options;
 use crate::simulation::SECOND;
+use crate::simulation::clients::connection::ConnectionId;
 use crate::simulation::system::with_network;
 use crate::simulation::world::{Plan, World};
 
@@ -124,4 +125,51 @@ fn a_distant_follower_gets_megabytes_in_each_round_trip() {
     world.cluster.start(follower);
     assert_eq!(world.wait_for("a transfer", 5 * SECOND, |it| it.cluster.snapshot_bytes > 0), Ok(()));
     assert_eq!(world.wait_for("the snapshot", 4 * ROUND_TRIP, |it| it.cluster.applied(follower) >= missed), Ok(()));
+}
+
+/// Connects a client for each list of requests to a follower. Then freezes that, and lets it miss so many writes that it
+/// needs a snapshot. The first ones are `missed`. The follower thaws within three seconds.
+fn skip_entries<const N: usize>(requests: [&[&str]; N], missed: &[&str]) -> (World, [ConnectionId; N]) {
+    let mut world = World::new(1, &Plan { has_faults: false, has_changes: true, ..Plan::default() });
+    world.cluster.options = Options { log_bytes: 0, ..Options::default() };
+    world.settle_down();
+    let leader = world.cluster.leader();
+    let follower = (leader + 1) % 3;
+    let clients = requests.map(|lines| {
+        let client = world.connect_standalone(follower);
+        lines.iter().for_each(|line| world.send(client, line));
+        client
+    });
+    world.run_for(SECOND);
+    world.cluster.freeze(follower, 3 * SECOND);
+    world.cluster.break_connections(follower);
+    let writer = world.connect_standalone(leader);
+    for line in missed.iter().chain(&["INCR filler"; 20]) {
+        world.send(writer, line);
+        world.run_for(SECOND / 8);
+    }
+    (world, clients)
+}
+
+#[test]
+fn a_member_that_gets_a_snapshot_closes_its_subscribers_and_keeps_its_blocked_clients() {
+    let (mut world, [subscriber, blocked]) =
+        skip_entries([&["SUBSCRIBE news"], &["BLPOP jobs 0"]], &["PUBLISH news skipped", "RPUSH jobs job"]);
+    world.run_for(5 * SECOND);
+    assert_eq!(world.replies(subscriber)[1..], ["closed"]);
+    assert_eq!(world.replies(blocked), ["*2\r\n$4\r\njobs\r\n$3\r\njob\r\n"]);
+}
+
+#[test]
+fn a_snapshot_invalidates_all_before_a_reply_shows_the_new_keys() {
+    let (mut world, [cache]) = skip_entries([&["HELLO 3", "CLIENT TRACKING ON", "GET first"]], &["SET first changed"]);
+    world.send(cache, "GET first");
+    world.run_for(5 * SECOND);
+    let writer = world.connect_standalone(0);
+    world.send(writer, "DEL first");
+    world.run_for(SECOND);
+    let mut replies = world.replies(cache).split_off(3);
+    replies.dedup();
+    let [all, first] = ["_", "*1\r\n$5\r\nfirst"].map(|keys| format!(">2\r\n$10\r\ninvalidate\r\n{keys}\r\n"));
+    assert_eq!(replies, [all, "$7\r\nchanged\r\n".to_owned(), first]);
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::thread;
+use std::time::Duration;
 
 use rustix::process::Signal;
 
@@ -11,7 +12,6 @@ use crate::addresses::free_addresses;
 use crate::child;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE, Transport, wait_until, with_and_without_tls};
-use crate::pauses::with_short_freezes;
 
 with_and_without_tls!(a_pipeline_at_a_follower_runs_in_order);
 
@@ -138,8 +138,9 @@ fn a_follower_serves_a_long_pipeline_of_large_values_that_it_has_not_seen_yet() 
     let cluster = Cluster::with_data(3, &[STANDALONE, "--max-buffers", "16mb"]);
     let (leader, value) = (cluster.leader(), "x".repeat(1 << 20));
     let mut reader = cluster.standalone_client((leader + 1) % 3);
+    let mut writer = cluster.standalone_client(leader);
     cluster.signal((leader + 1) % 3, Signal::STOP);
-    cluster.submit_with_retries(&["SET", "large", &value]);
+    assert_eq!(writer.submit(&["SET", "large", &value]), Value::ok());
     reader.send(&request(&["GET", "large"]).repeat(200)).expect("it is open");
     cluster.signal((leader + 1) % 3, Signal::CONT);
     assert!((0..200).all(|_| reader.read().expect("it stays open") == Value::bulk(&value)));
@@ -270,13 +271,21 @@ fn clients_of_the_followers_do_not_notice_that_the_leader_is_killed() {
 }
 
 #[test]
-fn clients_of_all_members_do_not_notice_that_the_leader_is_briefly_frozen_and_deposed() {
-    with_short_freezes(start, |cluster| {
-        check_failover(cluster, &[0, 1, 2], |cluster, leader, await_writes| {
-            cluster.signal(leader, Signal::STOP);
-            await_writes();
-            cluster.signal(leader, Signal::CONT);
-        })
+fn clients_of_the_followers_do_not_notice_that_the_leader_is_frozen_and_deposed() {
+    check_failover(&mut start(), &[1, 2], |cluster, leader, await_writes| {
+        cluster.signal(leader, Signal::STOP);
+        await_writes();
+        cluster.signal(leader, Signal::CONT);
+    });
+}
+
+#[test]
+fn clients_of_all_members_do_not_notice_that_the_leader_is_briefly_frozen() {
+    check_failover(&mut start(), &[0, 1, 2], |cluster, leader, _| {
+        cluster.signal(leader, Signal::STOP);
+        // This is usually enough for an election. Waiting for one could make the freeze a long one.
+        thread::sleep(Duration::from_millis(1_500));
+        cluster.signal(leader, Signal::CONT);
     });
 }
 
@@ -310,24 +319,6 @@ fn a_member_without_a_leader_closes_its_port_until_it_has_one() {
     wait_until("connections are refused", || TcpStream::connect(cluster.standalone_address(0)).err());
     cluster.restart(1);
     assert_eq!(cluster.standalone_client(0).submit(&["SET", "key", "y"]), Value::ok());
-}
-
-#[test]
-fn a_member_that_gets_a_snapshot_closes_its_subscribers_and_keeps_its_blocked_clients() {
-    with_short_freezes(start, |cluster| {
-        let leader = cluster.leader();
-        let follower = (leader + 1) % 3;
-        let (mut subscriber, mut blocked) = (subscriber(cluster, follower), cluster.standalone_client(follower));
-        block(cluster, follower, &mut blocked, 1);
-        cluster.signal(follower, Signal::STOP);
-        let (mut client, value) = (cluster.standalone_client(leader), "x".repeat(1 << 20));
-        (0..64).for_each(|_| assert_eq!(client.submit(&["SET", "key", &value]), Value::ok()));
-        client.submit(&["PUBLISH", "news", "skipped"]);
-        client.submit(&["RPUSH", "jobs", "job"]);
-        cluster.signal(follower, Signal::CONT);
-        assert!(subscriber.is_closed());
-        assert_eq!(blocked.read().expect("it stays open"), list(&["jobs", "job"]));
-    });
 }
 
 #[test]

@@ -7,7 +7,6 @@ use rustix::process::Signal;
 use crate::addresses::free_addresses;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
-use crate::pauses::with_short_freezes;
 
 const CHANNEL: &str = "__redis__:invalidate";
 
@@ -280,28 +279,6 @@ fn caches_at_followers_and_learners_stay_right_across_a_failover() {
     }
     let message = |keys| Value::List(vec![Value::bulk("message"), Value::bulk(CHANNEL), keys]);
     assert!(is_told(&mut subscriber, message(list(&["first"])), message(Value::Null)));
-}
-
-#[test]
-fn a_snapshot_invalidates_all_before_a_reply_shows_the_new_keys() {
-    let start = || Cluster::with_data(3, &[STANDALONE]);
-    with_short_freezes(start, |cluster| {
-        let leader = cluster.leader();
-        let follower = (leader + 1) % 3;
-        let cache = &mut tracker(cluster.standalone_client(follower), "");
-        submit(cache, "GET first");
-        cluster.signal(follower, Signal::STOP);
-        let (writer, value) = (&mut cluster.standalone_client(leader), "x".repeat(1 << 20));
-        (0..64).for_each(|_| assert_eq!(writer.submit(&["SET", "large", &value]), Value::ok()));
-        submit(writer, "SET first changed");
-        cache.send(&request(&["GET", "first"])).expect("it is open");
-        cluster.signal(follower, Signal::CONT);
-        let early: Vec<Value> =
-            std::iter::repeat_with(|| next(cache)).take_while(|it| *it != Value::bulk("changed")).collect();
-        assert!(!early.is_empty() && early.iter().all(|it| *it == invalidation_of_all()), "{early:?}");
-        submit(writer, "DEL first");
-        assert!(pushes(cache).contains(&invalidation(&["first"])));
-    });
 }
 
 #[test]
