@@ -28,6 +28,13 @@ impl Member {
     /// Handles a message about forwarded requests.
     pub fn receive_forwarded(&mut self, now: Time, from: Id, message: forwarding::Message) {
         self.core.set_clock(now);
+        // A leader that has committed nothing yet names an entry of a term whose time it does not have.
+        if let forwarding::Message::Answer { commit, at_ms, .. } = message
+            && commit.term == self.core.consensus.term()
+            && self.core.consensus.leader() == Some(from)
+        {
+            self.core.log_time.note_answer(commit.term, at_ms, self.core.now());
+        }
         // A learner could keep the only voter from ever finishing. It sends its requests again after the restart.
         let serves_origins = !self.succession.is_stopping_alone(&self.core);
         self.forwarding.receive(from, message, serves_origins, &self.core, &mut self.clients);

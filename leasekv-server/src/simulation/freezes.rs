@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::clients::connection::ConnectionId;
-use super::scenarios::join;
+use super::clients::connection::{ConnectionId, request};
+use super::clients::direct::quiet_world;
+use super::scenarios::{join, set_round_trip};
 use super::service::{RECONNECT_TIME, SHORT_FREEZE};
 use super::system::with_network;
-use super::world::World;
+use super::world::{Plan, World};
 use super::{SECOND, pick};
+use crate::member::forwarding::Availability;
 
 const ROUNDS: usize = 3;
 /// The manual's time after which a frozen member must close its standalone connections.
@@ -167,4 +169,92 @@ fn ask(world: &mut World, index: usize, line: &str) -> Result<String, String> {
     world.send(client, line);
     world.wait_for("a reply", 4 * SECOND, |it| !it.replies(client).is_empty())?;
     Ok(world.replies(client).concat())
+}
+
+/// Pauses the machine of a member for just over six seconds, while its client writes there, and then at another one.
+fn assert_pause_is_noticed(world: &mut World, victim: usize, client: ConnectionId) {
+    let (length, other) = (LONG_FREEZE + SECOND / 10, (victim + 1) % 3);
+    let paused = stand_still(world, victim, Extent::Machine, length, |world| {
+        world.send(client, "SET key old");
+        ask(world, other, "SET key new").map(drop)
+    });
+    assert_eq!(paused, Ok(()));
+    world.run_for(RECONNECT_TIME + SECOND + length);
+    assert_eq!(world.replies(client), ["closed"]);
+    assert_eq!(ask(world, victim, "GET key").as_deref(), Ok("$3\r\nnew\r\n"));
+}
+
+#[test]
+fn a_leader_notices_its_pause_although_its_successor_was_paused_since_the_last_entry() {
+    for seed in 0..5 {
+        let mut world = quiet_world(seed, Plan::default());
+        let leader = world.cluster.leader();
+        let [client, writer] = [(); 2].map(|()| world.connect_standalone(leader));
+        world.run_for(SECOND);
+        world.send(writer, "SET last entry");
+        world.await_replies(1);
+        // Each pause is too short to break a link, which could cause a new entry.
+        for follower in [1, 2, 1, 2].map(|offset| (leader + offset) % 3) {
+            assert_eq!(stand_still(&mut world, follower, Extent::ProcessAndClock, SECOND, |_| Ok(())), Ok(()));
+            world.run_for(SECOND / 50);
+        }
+        world.run_for(SECOND * 7 / 10);
+        assert_pause_is_noticed(&mut world, leader, client);
+    }
+}
+
+#[test]
+fn a_restarted_member_notices_a_pause_as_soon_as_its_port_is_open() {
+    for seed in 0..5 {
+        let mut world = quiet_world(seed, Plan::default());
+        let follower = (world.cluster.leader() + 1) % 3;
+        world.cluster.crash(follower);
+        assert!(ask(&mut world, (follower + 1) % 3, "SET missed entry").is_ok());
+        set_round_trip(SECOND / 16);
+        world.cluster.start(follower);
+        let is_open = |it: &World| it.availability(follower) == Some(Availability::Open);
+        assert_eq!(world.wait_for("an open port", 5 * SECOND, is_open), Ok(()));
+        world.run_for(SECOND / 500);
+        let client = world.connect_standalone(follower);
+        world.run_for(SECOND / 500);
+        assert_pause_is_noticed(&mut world, follower, client);
+    }
+}
+
+#[test]
+fn a_member_that_runs_a_long_script_keeps_its_clients() {
+    for (offset, command) in [(0, "EVAL"), (1, "EVAL_RO")] {
+        let plan = Plan { has_faults: false, has_changes: true, has_scripts: true, keeps_log: true, ..Plan::default() };
+        let mut world = World::new(1, &Plan { ticks_us: &[70_000], ..plan });
+        world.settle_down();
+        let clients = [0, 1, 2].map(|index| world.connect_standalone(index));
+        let busy = (world.cluster.leader() + offset) % 3;
+        world.send_all(clients[busy], &[request(&[command, "while true do end", "0"])]);
+        assert!(world.await_replies(1) > LONG_FREEZE);
+        world.run_for(RECONNECT_TIME);
+        assert!(clients.iter().all(|it| !world.cluster.connections[*it].has_ended), "{command}");
+    }
+}
+
+#[test]
+fn the_questions_of_many_idle_followers_cause_no_entries() {
+    let mut world = quiet_world(1, Plan { members: 5, ..Plan::default() });
+    world.run_for(20 * SECOND);
+    let before = world.cluster.applied(0);
+    world.run_for(20 * SECOND);
+    assert!(world.cluster.applied(0).0 - before.0 <= 4, "an idle cluster logs an entry every five seconds");
+}
+
+#[test]
+fn a_replaced_leader_that_still_tells_the_time_confirms_no_read() {
+    let mut world = quiet_world(1, Plan { members: 5, ..Plan::default() });
+    let leader = world.cluster.leader();
+    let [follower, other] = [1, 2].map(|offset| (leader + offset) % 5);
+    let reader = world.connect_standalone(follower);
+    world.run_for(SECOND);
+    [leader, follower].into_iter().for_each(|index| world.cluster.cut_off(index));
+    assert_eq!(ask(&mut world, other, "SET key new").as_deref(), Ok("+OK\r\n"));
+    world.send(reader, "GET key");
+    world.run_for(2 * SECOND);
+    assert_eq!(world.replies(reader), [""; 0]);
 }

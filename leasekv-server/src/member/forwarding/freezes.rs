@@ -104,6 +104,11 @@ impl Freezes {
         self.has_thawed && !core.consensus.members().is_sole_voter()
     }
 
+    /// Whether a leader has told its time. Before that, a pause of this member's clock would leave no trace.
+    pub(super) fn knows_time(&self) -> bool {
+        self.estimate.is_some()
+    }
+
     pub(super) fn is_question_due(&self, now: Time) -> bool {
         self.ask_at <= now
     }

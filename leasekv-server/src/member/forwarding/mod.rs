@@ -438,10 +438,11 @@ impl Forwarding {
         let is_fresh = freshness.is_fresh(&core.consensus, now);
         // The leader sends only so many entries that a follower has not stored.
         let is_left_behind = core.disk != DiskState::Works && !core.consensus.is_leader() && !is_fresh;
+        let awaits_time = has_switched && !core.consensus.is_leader() && !self.freezes.knows_time();
         let seen = Situation {
             has_leader: self.is_linked,
             // A member that is elected after its start has missed nothing.
-            is_fresh: is_fresh || core.consensus.is_leader() && !has_caught_up,
+            is_fresh: is_fresh && !awaits_time || core.consensus.is_leader() && !has_caught_up,
             is_able: match has_switched {
                 true => has_caught_up && !is_left_behind,
                 false => core.consensus.is_leader() && !may_switch,

@@ -2,7 +2,8 @@
 //!
 //! The leader puts a timestamp into each log entry. For another member, the time is the last entry's timestamp plus the
 //! time since that entry has arrived. This is late by the entry's delay, and never early: a member cannot tell a delayed
-//! entry from its own clock having gained, so any rule that is less late can end a lock too soon.
+//! entry from its own clock having gained, so any rule that is less late can end a lock too soon. A new leader
+//! also uses its predecessor's last answer, if that came after the entry. It proves as much as another entry would.
 //!
 //! A member that has restarted does not know the age of its entries. Until it gets a new one, it takes the lowest of
 //! its own time of day and its peers' [reports](TimeReport).
@@ -69,6 +70,8 @@ pub(crate) struct LogTime {
     clock: Clock,
     /// The last applied entry that has a timestamp, or the snapshot that covers it.
     anchor: Anchor,
+    /// The time in a leader's last answer to this member, and that leader's term.
+    answer: Option<(Term, Reading)>,
     /// The term in which this member leads, and the time from which it counts; `None` if it does not lead.
     leading: Option<(Term, Reading)>,
     /// This machine's wall-clock time.
@@ -140,6 +143,18 @@ impl LogTime {
         if self.closest.is_none_or(is_closer) {
             self.closest = Some((term, new));
         }
+    }
+
+    /// Records that the leader of `term` has told its time, `ms`, in an answer that has arrived `at`.
+    pub(crate) fn note_answer(&mut self, term: Term, ms: u64, at: Time) {
+        self.answer = Some((term, Reading { ms, at }));
+    }
+
+    /// The time from which a new leader goes on. An idle cluster's last entry is seconds old, and this member may have
+    /// been frozen when it came, or paused with its clock since.
+    fn take_over_from(&self, anchor: Anchor, now: Time) -> u64 {
+        let answer = self.answer.filter(|(term, reading)| *term == anchor.term && reading.at >= anchor.reading.at);
+        self.count_from(anchor, now).max(answer.map_or(0, |(_, reading)| reading.ms_at(now)))
     }
 
     fn count_from(&self, anchor: Anchor, now: Time) -> u64 {
@@ -276,7 +291,7 @@ impl LogTime {
             self.restored_by_peers = peers.map(|peer| (*peer, consensus.log().last_index())).collect();
             let anchor;
             (self.clock, anchor) = self.at_end_of_log(consensus, applied, clock);
-            self.leading = Some((consensus.term(), Reading { ms: self.count_from(anchor, now), at: now }));
+            self.leading = Some((consensus.term(), Reading { ms: self.take_over_from(anchor, now), at: now }));
         }
     }
 

@@ -25,6 +25,7 @@ use super::SECOND;
 use super::world::{Plan, World};
 
 pub(super) use changes::join;
+pub(super) use reads::set_round_trip;
 
 /// Creates a cluster without random faults, and runs it for a second.
 pub(crate) fn calm_world_of(seed: u64, plan: Plan) -> World {

@@ -25,7 +25,7 @@ fn entries(world: &World, leader: usize) -> u64 {
     world.cluster.member(leader).consensus().log().last_index().0
 }
 
-pub(super) fn set_round_trip(time: Duration) {
+pub(crate) fn set_round_trip(time: Duration) {
     let speed = Speed { bytes_a_second: 100 << 20, latency: time / 2 };
     let ways = (0..3).flat_map(|from| [1, 2].map(|step| ((from, (from + step) % 3), speed)));
     with_network(|network| network.speeds.extend(ways));
