@@ -202,6 +202,16 @@ mod order {
     }
 
     #[test]
+    fn a_woken_pop_that_is_refused_leaves_its_element_to_the_next() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"; 2]);
+        scene.write("rpush jobs a");
+        assert_eq!(scene.wake(), [1]);
+        let (request, _) = scene.dispatched.remove(0);
+        scene.clients.refuse(&request, &Error::LOADING);
+        assert_eq!(scene.wake(), [2]);
+    }
+
+    #[test]
     fn a_pop_that_has_waited_takes_the_key_that_was_filled_first() {
         let mut scene = Scene::with_blocked(&["blpop high low 0"]);
         scene.write("rpush low a");
@@ -359,6 +369,18 @@ mod served_pops {
         assert_eq!(scene.turn(), NONE);
         scene.clients.settle_served(PUSH, &scene.keyspace);
         assert_eq!(scene.turn(), ["1: a"]);
+    }
+
+    #[test]
+    fn a_trial_leaves_an_element_to_an_older_pop_until_that_is_in_the_log() {
+        let mut scene = Scene::with_blocked(&[]);
+        scene.write("rpush jobs first");
+        assert!(scene.submit(1, "blpop jobs 0"));
+        scene.block(2, "blpop jobs 0");
+        scene.write("lpop jobs");
+        assert_eq!(scene.try_push(), None);
+        scene.clients.blocked.note_all_logged();
+        assert_eq!(scene.try_push(), Some(2));
     }
 
     #[test]
