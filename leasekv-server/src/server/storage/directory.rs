@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use log::{info, warn};
 
-use super::disk_space::{DiskSpace, Reserve};
+use super::disk_space::{DiskSpace, Reserve, head_start};
 use super::guarded::{Guard, GuardedFiles};
 use super::history;
 use super::identity::Identity;
@@ -187,7 +187,9 @@ impl Directory {
             self.submissions.add(RaftWrite { ticket, number: write.number, at: now, bytes });
         }
         let (budget, since) = (self.space.log_budget(keys), self.snapshot_at.map(|at| now.since(at)));
-        if self.space.is_snapshot_due(keys, self.stored_bytes, self.logged_bytes, since)
+        let is_staggered = since.is_none() && !self.is_low_on_space;
+        let early = if is_staggered { head_start(keys, member.consensus().members()) } else { 0 };
+        if self.space.is_snapshot_due(keys, self.stored_bytes + early, self.logged_bytes, since)
             && !self.writer.progress().is_compacting
             && !member.keyspace().has_parts()
             && let Some(snapshot) = member.take_snapshot()

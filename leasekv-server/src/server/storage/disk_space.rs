@@ -26,6 +26,7 @@ use super::pruning::Space;
 use super::read_only::ReadOnly;
 use crate::redis::DiskRoom;
 use crate::server::config::fatal::Fatal;
+use leasekv::consensus::Members;
 use leasekv::disk::Failure;
 use leasekv::disk::log::index_before;
 
@@ -287,6 +288,15 @@ impl DiskSpace {
     }
 }
 
+/// By how many bytes of log a member takes its first snapshot early, at most a third of the usual distance.
+///
+/// All members have the same log, so they would otherwise write their snapshots together, and leave no majority with idle
+/// disks. The later snapshots follow at the usual distance, which keeps the members apart.
+pub(super) fn head_start(key_bytes: usize, members: &Members) -> usize {
+    let rank = members.peers().iter().filter(|peer| **peer < members.own_id()).count();
+    allowed_excess(key_bytes, false, None) / 3 / (members.peers().len() + 1) * rank
+}
+
 /// By how much the stored snapshot and log may exceed the keyspace's size before a snapshot is due.
 fn allowed_excess(key_bytes: usize, is_low_on_space: bool, since_snapshot: Option<Duration>) -> usize {
     let is_busy = since_snapshot.is_some_and(|time| time < BUSY_INTERVAL);
@@ -420,6 +430,13 @@ mod tests {
         directory.commit_snapshot(ValidLog::EntriesAfter).expect("a disk");
         directory.begin_snapshot(&SnapshotMeta { index: 5, term: 1, extra: Vec::new() }).expect("a disk");
         assert!(!directory.remove_one_obsolete().expect("a disk"), "what counts as free is free for the next snapshot");
+    }
+
+    #[test]
+    fn members_take_their_first_snapshots_apart_and_a_single_server_as_usual() {
+        let mib = |own, peers: &[Id]| head_start(1_200 << 20, &Members::new(Id(own), peers)) >> 20;
+        assert_eq!([mib(1, &[Id(4), Id(7)]), mib(4, &[Id(1), Id(7)]), mib(7, &[Id(1), Id(4)])], [0, 100, 200]);
+        assert_eq!(mib(7, &[]), 0);
     }
 
     #[test]
