@@ -98,7 +98,7 @@ impl Member {
     /// Records that a new link to `peer` has opened. Messages on the previous one may have been lost.
     pub fn note_link_opened(&mut self, peer: Id) {
         self.core.consensus.note_link_opened(peer);
-        self.forwarding.note_link_opened(peer);
+        self.forwarding.note_link_opened(peer, self.core.now());
         self.proposer.note_link_opened();
     }
 

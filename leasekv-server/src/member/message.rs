@@ -77,6 +77,8 @@ pub(super) enum Meaning {
     PaddedProbe { number: u64 },
     /// From the leader: the answer, which is as large.
     PaddedEcho { number: u64 },
+    /// On a new link: the log's time if the parcel's term had not ended. See [`freezes`](super::freezes).
+    FormerTime { ms: u64 },
 }
 
 impl Meaning {
@@ -86,6 +88,7 @@ impl Meaning {
             (true, Parcel { first: 1, run, .. }) => Meaning::Testimony { has_queue: run != 0 },
             (true, Parcel { first: 2, run, .. }) => Meaning::PaddedProbe { number: run },
             (true, Parcel { first: 3, run, .. }) => Meaning::PaddedEcho { number: run },
+            (true, Parcel { first: 4, run, .. }) => Meaning::FormerTime { ms: run },
             (_, parcel) => Meaning::Requests(parcel),
         }
     }
@@ -97,6 +100,7 @@ impl Meaning {
             Meaning::Testimony { has_queue } => (1, has_queue.into(), 0, None),
             Meaning::PaddedProbe { number } => (2, number, PADDING_BYTES, None),
             Meaning::PaddedEcho { number } => (3, number, PADDING_BYTES, None),
+            Meaning::FormerTime { ms } => (4, ms, 0, None),
         };
         Message::Parcel(Parcel { term, run, first, items: Vec::new(), writes: vec![0; padding], appendix })
     }

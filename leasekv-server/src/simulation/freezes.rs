@@ -173,10 +173,14 @@ fn ask(world: &mut World, index: usize, line: &str) -> Result<String, String> {
 
 /// Pauses the machine of a member for just over six seconds, while its client writes there, and then at another one.
 fn assert_pause_is_noticed(world: &mut World, victim: usize, client: ConnectionId) {
-    let (length, other) = (LONG_FREEZE + SECOND / 10, (victim + 1) % 3);
+    let length = LONG_FREEZE + SECOND / 10;
+    let other =
+        |it: &World| (0..3).find(|index| *index != victim && it.availability(*index) == Some(Availability::Open));
     let paused = stand_still(world, victim, Extent::Machine, length, |world| {
         world.send(client, "SET key old");
-        ask(world, other, "SET key new").map(drop)
+        world.wait_for("an open port", 5 * SECOND, |it| other(it).is_some())?;
+        world.run_for(SECOND / 500);
+        ask(world, other(world).expect("it is open"), "SET key new").map(drop)
     });
     assert_eq!(paused, Ok(()));
     world.run_for(RECONNECT_TIME + SECOND + length);
@@ -218,6 +222,67 @@ fn a_restarted_member_notices_a_pause_as_soon_as_its_port_is_open() {
         let client = world.connect_standalone(follower);
         world.run_for(SECOND / 500);
         assert_pause_is_noticed(&mut world, follower, client);
+    }
+}
+
+#[test]
+fn a_leader_notices_its_pause_although_its_successor_reads_the_last_entry_late() {
+    for seed in 0..5 {
+        let mut world = quiet_world(seed, Plan::default());
+        let leader = world.cluster.leader();
+        let [client, writer] = [(); 2].map(|()| world.connect_standalone(leader));
+        world.run_for(SECOND);
+        (1..3).for_each(|offset| world.cluster.freeze((leader + offset) % 3, 3 * SECOND));
+        world.send(writer, "SET last entry");
+        world.run_for(SECOND * 5 / 2);
+        assert_pause_is_noticed(&mut world, leader, client);
+    }
+}
+
+#[test]
+fn a_restarted_leader_notices_a_pause_before_its_first_commit() {
+    for seed in 0..5 {
+        let mut world = quiet_world(seed, Plan::default());
+        (0..3).for_each(|index| world.cluster.crash(index));
+        set_round_trip(SECOND / 16);
+        (0..3).for_each(|index| world.cluster.start(index));
+        let elected = |it: &World| (0..3).find(|index| it.availability(*index) == Some(Availability::Starting));
+        assert_eq!(world.wait_for("an election", 5 * SECOND, |it| elected(it).is_some()), Ok(()));
+        let leader = elected(&world).expect("a leader");
+        world.run_for(SECOND / 500);
+        let client = world.connect_standalone(leader);
+        world.run_for(SECOND / 500);
+        assert_pause_is_noticed(&mut world, leader, client);
+    }
+}
+
+#[test]
+fn a_member_notices_a_pause_during_which_the_others_have_founded_the_cluster() {
+    for seed in 0..5 {
+        let mut world = World::new(seed, &Plan { has_faults: false, has_changes: true, ..Plan::default() });
+        world.clients.is_idle = true;
+        world.cluster.machines.iter_mut().for_each(|machine| machine.host.wall_clock.ahead_ms = 0);
+        world.run_for(MOMENT);
+        (1..3).for_each(|index| world.cluster.crash_for(index, SECOND / 2));
+        world.run_for(SECOND / 5);
+        let client = world.connect_standalone(0);
+        world.run_for(SECOND / 5);
+        assert_eq!([0, 1, 2].map(|index| world.availability(index)), [Some(Availability::Starting), None, None]);
+        assert_pause_is_noticed(&mut world, 0, client);
+    }
+}
+
+#[test]
+fn founders_whose_wall_clocks_differ_keep_their_first_clients() {
+    for seed in 0..10 {
+        let mut world = World::new(seed, &Plan { has_faults: false, has_changes: true, ..Plan::default() });
+        world.clients.is_idle = true;
+        (0..3).for_each(|index| world.cluster.machines[index].host.wall_clock.ahead_ms = 60_000 * index as i64);
+        world.run_for(SECOND / 500);
+        let clients = [0, 1, 2].map(|index| world.connect_standalone(index));
+        clients.iter().for_each(|client| world.send(*client, "SET key value"));
+        world.settle_down();
+        assert_eq!(clients.map(|client| world.replies(client).concat()), ["+OK\r\n"; 3]);
     }
 }
 

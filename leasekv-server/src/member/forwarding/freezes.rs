@@ -7,6 +7,9 @@
 //! A delayed message proves only that the offset is at least some value, and a round trip that it is in some range.
 //! The estimate moves no further than such a proof demands. So no delay, however long, looks like a freeze.
 //!
+//! An election can set the log's time back, which would hide as much of a freeze. So each member also keeps its last
+//! estimate of the former term, and sends that term's time first on each new link.
+//!
 //! The proof arrives before an old write can take effect. The other members have closed the silent links after four
 //! seconds at most, and a new link carries no request before the leader has told the time. A former leader cannot commit
 //! its entries, and gets its peers' [`TimeReport`]s before their votes.
@@ -15,13 +18,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::member::log::Core;
+use crate::member::peers::Peers;
 use crate::member::peers::handshake::TimeReport;
 use leasekv::consensus::{Term, Time};
 use leasekv::id::Id;
 
 /// The manual promises that four seconds close nobody, and that six close all.
 pub(crate) const LONG_FREEZE: Duration = Duration::from_secs(5);
-/// The same for the gain of the log's time. That never overstates a freeze, but an election can make it too low.
+/// The same for the gain of the log's time. That never overstates a freeze, but delays make it too low.
 const LONG_GAIN_MS: i128 = 4_200;
 /// How often a follower asks for the time. Pauses with no answer between them count as one.
 const QUESTION_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,6 +37,10 @@ struct Offset(i128);
 impl Offset {
     fn between(log_ms: u64, own: Time) -> Offset {
         Offset(i128::from(log_ms) - own.since_epoch().as_millis() as i128)
+    }
+
+    fn log_ms(self, own: Time) -> Option<u64> {
+        u64::try_from(self.0 + own.since_epoch().as_millis() as i128).ok()
     }
 
     fn is_far_above(self, other: Offset) -> bool {
@@ -54,6 +62,10 @@ pub(super) struct Freezes {
     /// Whether a long freeze was noticed since the end of the last turn.
     pub has_thawed: bool,
     estimate: Option<Estimate>,
+    /// Whether a leader has told its time. Until then, `estimate` is at best a guess by the wall clocks.
+    pub knows_time: bool,
+    /// The last estimate of an earlier term.
+    former: Option<Estimate>,
     /// The serial number of the oldest unanswered question for the time, and when it was asked.
     asked: Option<(u64, Time)>,
     ask_at: Time,
@@ -63,12 +75,21 @@ pub(super) struct Freezes {
 
 impl Freezes {
     pub(super) fn note_turn(&mut self, core: &Core) {
+        let consensus = &core.consensus;
+        // A leader and a new cluster's member accept connections before they know the time.
+        if !self.knows_time && (consensus.is_leader() || !consensus.has_log() && self.estimate.is_none()) {
+            self.guess(if consensus.is_leader() { consensus.term() } else { Term(0) }, core.log_ms(), core.now());
+        }
         if !is_time_settled(core) {
             self.hurry();
-        } else if core.consensus.is_leader() {
-            self.note_round_trip(core.consensus.term(), core.log_ms(), core.now(), core.now());
-            self.new_links.retain(|peer, _| core.consensus.members().is_peer(*peer));
+        } else if consensus.is_leader() {
+            self.note_round_trip(consensus.term(), core.log_ms(), core.now(), core.now());
+            self.new_links.retain(|peer, _| consensus.members().is_peer(*peer));
         }
+    }
+
+    fn guess(&mut self, term: Term, log_ms: u64, now: Time) {
+        self.estimate = Some(Estimate { offset: Offset::between(log_ms, now), term, since: now });
     }
 
     pub(super) fn note_link_opened(&mut self, peer: Id) {
@@ -86,27 +107,41 @@ impl Freezes {
         !self.must_close(core) && !self.new_links.contains_key(&leader)
     }
 
+    /// The last term before the present one, and the time that its leader would have `now`.
+    pub(super) fn former_time(&self, now: Time) -> Option<(Term, u64)> {
+        let former = self.former?;
+        Some((former.term, former.offset.log_ms(now)?))
+    }
+
+    pub(super) fn note_reports(&mut self, peers: &Peers) {
+        peers.wall_clocks_of_empty().for_each(|(unix_ms, at)| self.note_founder(unix_ms, at));
+        for (report, at) in peers.time_reports() {
+            if let TimeReport::Counted { term, ms } = report {
+                self.note_time(Term(term), ms, at);
+            }
+        }
+    }
+
+    /// A new cluster's time begins at the wall clock of its first leader, which may be any peer without a log.
+    fn note_founder(&mut self, unix_ms: u64, at: Time) {
+        if let Some(Estimate { offset, term: Term(0), .. }) = &mut self.estimate {
+            *offset = Offset::between(unix_ms, at).max(*offset);
+        }
+    }
+
     /// Takes a time that has arrived `at`, with any delay. A smaller gain is ignored, or a member that lags could make
     /// one long freeze look like two short ones.
-    pub(super) fn note_report(&mut self, report: TimeReport, at: Time) {
-        let (TimeReport::Counted { term, ms }, Some(old)) = (report, self.estimate) else {
-            return;
-        };
-        let new = Estimate { offset: Offset::between(ms, at), term: Term(term), since: at };
-        if new.term >= old.term && at >= old.since && new.offset.is_far_above(old.offset) {
+    pub(super) fn note_time(&mut self, term: Term, log_ms: u64, at: Time) {
+        let offset = Offset::between(log_ms, at);
+        if self.estimate.is_some_and(|old| term >= old.term && at >= old.since && offset.is_far_above(old.offset)) {
             // An answer from before the freeze may still wait in a socket.
-            (self.has_thawed, self.estimate, self.asked) = (true, Some(new), None);
+            (self.has_thawed, self.estimate, self.asked) = (true, Some(Estimate { offset, term, since: at }), None);
         }
     }
 
     /// A sole voter keeps its clients, because nothing can have been written without it.
     pub(super) fn must_close(&self, core: &Core) -> bool {
         self.has_thawed && !core.consensus.members().is_sole_voter()
-    }
-
-    /// Whether a leader has told its time. Before that, a pause of this member's clock would leave no trace.
-    pub(super) fn knows_time(&self) -> bool {
-        self.estimate.is_some()
     }
 
     pub(super) fn is_question_due(&self, now: Time) -> bool {
@@ -124,7 +159,7 @@ impl Freezes {
         self.new_links.retain(|_, first| first.is_none_or(|first| first > serial));
         match self.asked.take_if(|(asked, _)| *asked <= serial) {
             Some((_, asked_at)) => self.note_round_trip(term, log_ms, asked_at, now),
-            None => self.note_report(TimeReport::Counted { term: term.0, ms: log_ms }, now),
+            None => self.note_time(term, log_ms, now),
         }
     }
 
@@ -132,10 +167,15 @@ impl Freezes {
     fn note_round_trip(&mut self, term: Term, log_ms: u64, since: Time, now: Time) {
         let (least, most) = (Offset::between(log_ms, now), Offset::between(log_ms, since));
         let old = self.estimate.unwrap_or(Estimate { offset: most, term, since });
-        if term >= old.term {
-            self.has_thawed |= least.is_far_above(old.offset);
-            self.estimate = Some(Estimate { offset: old.offset.clamp(least, most), term, since });
+        if term < old.term {
+            return;
         }
+        self.has_thawed |= least.is_far_above(old.offset);
+        if self.knows_time && term > old.term {
+            self.former = Some(old);
+        }
+        let offset = if self.knows_time { old.offset.clamp(least, most) } else { most };
+        (self.estimate, self.knows_time) = (Some(Estimate { offset, term, since }), true);
     }
 }
 
@@ -163,7 +203,7 @@ mod tests {
         }
 
         fn reported(&mut self, arrived: u64, log: u64) -> bool {
-            self.note_report(TimeReport::Counted { term: 1, ms: log * 1_000 }, at(arrived));
+            self.note_time(Term(1), log * 1_000, at(arrived));
             take(&mut self.has_thawed)
         }
     }
@@ -187,6 +227,49 @@ mod tests {
             it.note_answer(serial, Term(1), 0, at(1));
             assert_eq!(it.new_links.contains_key(&Id(2)), waits);
         }
+    }
+
+    #[test]
+    fn a_gain_is_a_freeze_from_4200_ms_on() {
+        for (gain_ms, is_freeze) in [(4_199, false), (4_200, true)] {
+            let mut it = Freezes::default();
+            it.answered(0, 0, 100);
+            it.note_time(Term(1), 100_000 + gain_ms, at(0));
+            assert_eq!(it.has_thawed, is_freeze);
+        }
+    }
+
+    #[test]
+    fn the_former_terms_time_counts_only_for_a_member_that_has_missed_the_election() {
+        let mut it = Freezes::default();
+        it.guess(Term(0), 100_000, at(0));
+        it.answered(0, 0, 100);
+        assert_eq!(it.former_time(at(1)), None, "a guess is not passed on");
+        it.note_round_trip(Term(2), 101_000, at(9), at(9));
+        it.note_round_trip(Term(2), 102_000, at(10), at(10));
+        assert_eq!(it.former_time(at(11)), Some((Term(1), 111_000)));
+        assert!(!it.reported(11, 111));
+    }
+
+    #[test]
+    fn a_new_clusters_member_expects_the_highest_wall_clock() {
+        for (log, is_freeze) in [(164, false), (165, true)] {
+            let mut it = Freezes::default();
+            it.guess(Term(0), 100_000, at(0));
+            for unix_ms in [160_000, 50_000] {
+                it.note_founder(unix_ms, at(0));
+            }
+            assert_eq!(it.answered(0, 0, log), is_freeze);
+            it.note_founder(170_000, at(0));
+            assert!(it.reported(0, 170), "later, wall clocks hide nothing");
+        }
+    }
+
+    #[test]
+    fn a_low_guess_and_a_late_answer_feign_no_freeze() {
+        let mut it = Freezes::default();
+        it.guess(Term(0), 80_000, at(0));
+        assert!(!it.answered(0, 20, 100) && !it.answered(21, 21, 121));
     }
 
     #[test]

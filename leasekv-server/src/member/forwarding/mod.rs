@@ -120,13 +120,17 @@ impl Forwarding {
     }
 
     /// Makes the next turn repair what may have been lost on the previous link to `peer`.
-    pub(super) fn note_link_opened(&mut self, peer: Id) {
+    pub(super) fn note_link_opened(&mut self, peer: Id, now: Time) {
         self.informed.note_link_opened(peer);
         self.health.note_break(peer);
         // The peer may have restarted, before its last connection was seen to break.
         self.inbox.drop_parcels(|origin| origin == peer);
         self.probe_at = Time::ZERO;
         self.freezes.note_link_opened(peer);
+        if let Some((term, ms)) = self.freezes.former_time(now) {
+            // This must arrive before an answer that is still waiting here.
+            self.outbox.insert(0, (peer, Meaning::FormerTime { ms }.encode(term)));
+        }
     }
 
     /// Other messages are repeated until they are answered, or may be lost.
@@ -199,6 +203,7 @@ impl Forwarding {
                     self.outbox.push((from, Meaning::PaddedEcho { number }.encode(term)))
                 }
                 Meaning::PaddedEcho { number } => health.note_echo(from, number, core.now()),
+                Meaning::FormerTime { ms } => self.freezes.note_time(term, ms, core.now()),
             },
             Message::Probe { .. } | Message::Question { .. } if !serves_origins => {}
             Message::Probe { run, sent } => {
@@ -262,7 +267,7 @@ impl Forwarding {
         core.keyspace().channels().elsewhere.retain(|member, _| peers.knows(Id(*member)));
         self.inbox.drop_parcels(|origin| origin != core.id() && !peers.knows(origin));
         self.health.note_links(|id| peers.is_linked(id));
-        peers.time_reports().for_each(|(report, at)| self.freezes.note_report(report, at));
+        self.freezes.note_reports(peers);
         self.is_linked = match core.consensus.leader() {
             None => false,
             Some(leader) if leader == core.id() && makes(Mistake::TrustsSignsOfLife) => peers.reaches_majority(),
@@ -438,7 +443,7 @@ impl Forwarding {
         let is_fresh = freshness.is_fresh(&core.consensus, now);
         // The leader sends only so many entries that a follower has not stored.
         let is_left_behind = core.disk != DiskState::Works && !core.consensus.is_leader() && !is_fresh;
-        let awaits_time = has_switched && !core.consensus.is_leader() && !self.freezes.knows_time();
+        let awaits_time = has_switched && !core.consensus.is_leader() && !self.freezes.knows_time;
         let seen = Situation {
             has_leader: self.is_linked,
             // A member that is elected after its start has missed nothing.

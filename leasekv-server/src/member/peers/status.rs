@@ -106,6 +106,14 @@ impl Peers {
         self.peers.values().filter_map(|peer| peer.time)
     }
 
+    /// The Unix times in milliseconds that peers without a log have reported, and when they arrived.
+    pub(crate) fn wall_clocks_of_empty(&self) -> impl Iterator<Item = (u64, Time)> {
+        self.peers.values().filter_map(|peer| match peer.time? {
+            (TimeReport::TimeOfDay { unix_ms }, at) if !peer.state?.has_log => Some((unix_ms, at)),
+            _ => None,
+        })
+    }
+
     /// Asks the leader of the present term to hand over. Returns `false` if such a request is about to be sent already.
     pub fn request_failover(&mut self) -> bool {
         self.failover_to_send.replace(self.log.term).is_none()
