@@ -2,8 +2,8 @@
 //! tests control through its WebDriver.
 //!
 //! The tests compare each page with the trace that it was made from. They are ignored by default, because they need
-//! Chromium and its driver. Run them with `cargo test --features all-tests --test sim browser:: -- --ignored`, as CI
-//! does. If the browser is missing, they fail rather than pass unchecked.
+//! Chromium and its driver. Run them with `cargo test --features all-tests --test sim browser:: -- --ignored`, or with
+//! `.ci/long browser`. If the browser is missing, they fail rather than pass unchecked.
 //!
 //! With `LEASEKV_SCREENSHOTS=DIR`, some tests also save screenshots in that directory.
 
