@@ -228,6 +228,12 @@ impl<C: Command> Core<C> {
         self.has_reliable_links
     }
 
+    /// Whether a follower in a long sync also answers new entries with a sign of life. A leader that sends entries only
+    /// once may send nothing else, because a steady stream of them leaves no pause for a heartbeat.
+    pub(super) fn reports_long_syncs(&self) -> bool {
+        self.has_reliable_links
+    }
+
     /// Whether the first commit index from a leader was surely sent after this process started. A connection, unlike a
     /// datagram, cannot be older than the process that receives on it.
     fn trusts_first_leader_commit(&self) -> bool {

@@ -353,6 +353,11 @@ impl WriteTracker {
         }
     }
 
+    /// When the leader of `term` sent the oldest message whose acknowledgement is postponed, by its clock.
+    pub(super) fn oldest_unacknowledged(&self, term: Term) -> Option<Time> {
+        self.pending_receipts.iter().find(|(_, receipt)| receipt.term == term).map(|(_, receipt)| receipt.sent_at)
+    }
+
     /// Drops the last postponed acknowledgement if `next` says the same after the same write. Otherwise each round during
     /// a long sync would leave one.
     pub(super) fn drop_repeated_receipt(&mut self, write: u64, next: &PendingReceipt) {

@@ -198,4 +198,19 @@ mod tests {
         }
         assert_eq!(unanswered, 16);
     }
+
+    #[test]
+    fn new_entries_are_answered_like_a_round_once_a_sync_has_taken_a_heartbeat_interval() {
+        for has_reliable_links in [true, false] {
+            let mut pair = Pair::new();
+            pair.follower.core.has_reliable_links = has_reliable_links;
+            let due = pair.now + Options::default().timing.heartbeat_interval;
+            for (now, is_due) in [(pair.now, false), (due - Duration::from_micros(1), false), (due, true)] {
+                pair.now = now;
+                pair.leader.propose(Put).expect("it leads");
+                let responses = pair.ask();
+                assert_eq!(responses.len(), usize::from(is_due && has_reliable_links), "{now:?}");
+            }
+        }
+    }
 }

@@ -56,6 +56,13 @@ pub(super) fn report_if_syncing<C: Command>(core: &mut Core<C>, leader: Id, sent
     }
 }
 
+/// Whether an append with new entries must be answered like a heartbeat, because the leader had waited a heartbeat
+/// interval for this follower's disk when it sent it. A quicker disk costs no extra message.
+pub(super) fn is_report_due<C: Command>(core: &Core<C>, sent_at: Time) -> bool {
+    let is_old = |oldest| sent_at.since(oldest) >= core.options.timing.heartbeat_interval;
+    core.reports_long_syncs() && core.write_tracker.oldest_unacknowledged(core.term).is_some_and(is_old)
+}
+
 /// The sequence number of the disk write that must finish before this follower may acknowledge entries; `None` if
 /// everything is durable.
 pub(super) fn awaited_write<C: Command>(core: &Core<C>) -> Option<u64> {

@@ -31,7 +31,7 @@ pub(crate) fn receive_append<C: Command>(core: &mut Core<C>, leader: Id, append:
         // A replica that started with empty storage (a newcomer) gains full voting rights once its log reaches the
         // leader's commit index.
         core.is_newcomer &= append.commit > matched;
-        if append.response_wanted && core.log.last() == last_before {
+        if append.response_wanted && (core.log.last() == last_before || receipts::is_report_due(core, append.sent_at)) {
             receipts::report_if_syncing(core, leader, append.sent_at);
         }
         AppendOutcome::Matched(matched)

@@ -8,6 +8,7 @@ mod expiry;
 mod failover;
 mod held;
 mod latency;
+mod readiness;
 mod reads;
 mod restarts;
 mod round_trips;
