@@ -226,3 +226,18 @@ fn a_witness_tells_a_queue_from_distance() {
     assert!(!has_queue(&[10, 10, 10, 10, 10, 10, 10, 200]));
     assert!(has_queue(&[10, 200, 300, 150]));
 }
+
+#[test]
+fn a_link_is_slow_once_a_round_trip_takes_the_given_time_or_one_and_a_half_seconds() {
+    for (limit_ms, ms, is_slow) in [(500, 499, false), (500, 501, true), (30_000, 1_499, false), (30_000, 1_501, true)]
+    {
+        let (limit, now) = (Duration::from_millis(limit_ms), Time::from_epoch(Duration::from_millis(ms)));
+        let mut health = Health::new(0);
+        health.follow(LEADER, Term(1), Time::ZERO);
+        health.measure(LEADER, |link| link.probe(false, 0, Time::ZERO, &mut Vec::new()));
+        assert_eq!(health.is_slow(limit, Term(1), now), is_slow, "no echo for {ms} ms");
+        health.note_echo(LEADER, 0, now);
+        assert_eq!(health.is_slow(limit, Term(1), now), is_slow, "an echo after {ms} ms");
+        assert!(!health.is_slow(limit, Term(2), now));
+    }
+}

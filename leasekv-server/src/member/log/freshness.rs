@@ -134,3 +134,23 @@ impl Freshness {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use leasekv::consensus::Options;
+    use leasekv::id::Id;
+
+    #[test]
+    fn a_followers_keys_may_be_five_seconds_old_and_only_reads_count_the_network_delay() {
+        let follower = Consensus::new(Id(1), &[Id(2)], Options::default(), 1, Time::ZERO);
+        let at = |ms| Time::from_epoch(Duration::from_millis(ms));
+        let verdicts = |it: &Freshness, ms| (it.is_fresh(&follower, at(ms)), it.is_readable(&follower, at(ms)));
+        assert_eq!(verdicts(&Freshness::default(), 0), (false, false), "it has never caught up");
+        let heard = Freshness { current_at: at(1_000), fresh_at: Some(at(2_000)), ..Freshness::default() };
+        assert_eq!(verdicts(&heard, 6_000), (true, true));
+        assert_eq!(verdicts(&heard, 6_001), (true, false));
+        assert_eq!(verdicts(&heard, 7_000), (true, false));
+        assert_eq!(verdicts(&heard, 7_001), (false, false));
+    }
+}

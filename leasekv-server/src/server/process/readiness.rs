@@ -156,6 +156,7 @@ mod tests {
     #[test]
     fn a_leader_that_was_cut_off_is_ready_only_once_a_majority_has_responded() {
         for (reaches_majority, awaits_quorum, doubts_quorum, was_cut_off, is_ready) in [
+            (true, false, false, false, true),
             (true, true, false, false, true),
             (true, true, true, false, false),
             (false, false, false, false, false),
@@ -191,6 +192,24 @@ mod tests {
         let begun = Facts { has_log: true, admission: Some(stranger), ..empty };
         assert_eq!(begun.problem(), Some(Problem::Joining));
         assert_eq!(Facts { has_cluster_id: true, ..begun }.problem(), Some(Problem::NotAdmitted(stranger)));
+    }
+
+    #[test]
+    fn only_a_member_without_a_vote_and_without_data_is_joining() {
+        let learner = Facts { is_voter: false, may_be_learner: true, ..READY };
+        assert_eq!(Facts { has_log: false, ..learner }.problem(), Some(Problem::Joining));
+        assert_eq!(Facts { has_cluster_id: false, ..learner }.problem(), None);
+        let founder = Facts { role: Role::Leaderless, has_log: false, has_cluster_id: false, ..READY };
+        assert_eq!(founder.problem(), Some(Problem::NoLeader(None)));
+    }
+
+    #[test]
+    fn not_serving_is_named_before_not_counting_for_the_majority() {
+        let unlinked = Facts { unlinked_leader: Some(PEER), half_linked_voter: Some(Id(3)), was_ready: false, ..READY };
+        assert_eq!(unlinked.problem(), Some(Problem::Unlinked(PEER)));
+        assert_eq!(Facts { is_voter: false, may_be_learner: true, ..unlinked }.problem(), None);
+        let leaderless = Facts { role: Role::Leaderless, is_storing_received_snapshot: true, ..unlinked };
+        assert_eq!(reason(leaderless), Some(Unready::Problem(Problem::NoLeader(None))));
     }
 
     #[test]
