@@ -11,6 +11,7 @@ use super::event::Event;
 use super::link_faults::{self, LinkFault};
 use super::operators::Operators;
 use super::service::RECONNECT_TIME;
+use super::system::delays::Wait;
 use super::system::network::Speed;
 use super::system::with_network;
 use super::world::Plan;
@@ -64,6 +65,7 @@ impl Cluster {
         let before = machine.frozen_until.max(self.now);
         machine.frozen_until = before.max(self.now + duration);
         machine.duty.note_freeze(before..machine.frozen_until);
+        with_network(|network| network.delays.begin(Wait::Turn(index), self.now));
     }
 
     /// Lets all other members stand still, so that a leader loses its quorum and may get it back.

@@ -13,6 +13,7 @@ use super::clients::probes::restricted;
 use super::cluster::{Cluster, LISTEN_PORT, id};
 use super::coverage::Case;
 use super::event::Event;
+use super::system::delays::Wait;
 use super::system::network::address;
 use super::system::{self, Directory, Events, Signals, Tick, Waker, enter, with_network};
 use crate::redis::Keyspace;
@@ -223,6 +224,7 @@ impl Cluster {
         let server = server.expect("the ports are free");
         if let Some(bytes) = self.limits.link_bytes {
             lock(&server.links).max_waiting_bytes = bytes;
+            with_network(|network| network.link_bytes = Some(bytes));
         }
         if let Some(keys) = self.limits.tracked_keys {
             server.shared.member().max_tracked_keys().set(keys);
@@ -253,6 +255,7 @@ impl Cluster {
         let pause = following.map(|it| if let Phase::Input { pause } = it { pause } else { Duration::ZERO });
         *busy_until = self.now + work;
         self.note_work(index, work);
+        self.note_delays(index, part, work);
         if part == Phase::Output {
             self.store(index);
             self.note_turn(index);
@@ -269,6 +272,22 @@ impl Cluster {
             self.wake(index);
         }
         self.judge_hang_ups();
+    }
+
+    fn note_delays(&self, index: usize, part: Phase, work: Duration) {
+        let (machine, turn, end) = (&self.machines[index], Wait::Turn(index), self.now + work);
+        // A member sends nothing while it waits for its peers' handshakes, and a sole voter that stops answers no learner.
+        let is_stopping_alone = machine.voter_count == 1 && machine.process.as_ref().is_some_and(Process::is_stopping);
+        let drops_messages = !machine.takes_part(self.now) || is_stopping_alone;
+        with_network(|network| {
+            network.delays.begin(turn, self.now);
+            if part == Phase::Output {
+                network.delays.end(turn, end);
+            }
+            if drops_messages {
+                network.delays.note_loss(turn, end);
+            }
+        });
     }
 
     pub(crate) fn run_keep_alive(&mut self, index: usize) {

@@ -8,10 +8,12 @@
 //! | this one | clocks, chance and threads |
 //! | `network` | TCP between the machines |
 //! | `defects` | its lasting faults |
+//! | `delays` | how long the members' messages have taken |
 //! | `sockets` | the handles and the events of mio, and signals |
 //! | `directory` | stands in for the data directory and its thread |
 
 pub(super) mod defects;
+pub(super) mod delays;
 mod directory;
 pub(super) mod network;
 mod sockets;

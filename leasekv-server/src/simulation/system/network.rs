@@ -13,7 +13,8 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use rustc_hash::FxHasher;
 
-use super::defects::Defects;
+use super::defects::{Defects, Route};
+use super::delays::{Delays, Wait};
 use crate::simulation::cluster::MAX_MACHINES;
 
 /// The machine of all clients. Its ways are never cut or slow.
@@ -124,6 +125,8 @@ pub(super) struct Socket {
     has_ended_output: bool,
     /// Whether a write has found no room, so that an event is due once there is some.
     is_blocked: bool,
+    /// Whether the last write has left bytes with the process.
+    has_unwritten: bool,
     pub(super) resets_on_close: bool,
     pub(super) token: Option<Token>,
     has_event: bool,
@@ -170,6 +173,9 @@ pub(crate) struct Network {
     /// The slow ways, by sender and receiver.
     pub(crate) speeds: BTreeMap<(usize, usize), Speed>,
     pub(crate) defects: Defects,
+    pub(crate) delays: Delays,
+    /// A member drops messages while it has more than this to write to a peer; `None` with the usual, large limit.
+    pub(crate) link_bytes: Option<usize>,
     /// How long the first bytes of the next connection take, by sender and receiver.
     pub(crate) handshake_delays: BTreeMap<(usize, usize), Duration>,
     /// The opener's end of the latest connection from one member to another.
@@ -201,6 +207,8 @@ impl Network {
             paused: None,
             speeds: BTreeMap::new(),
             defects: Defects::default(),
+            delays: Delays::default(),
+            link_bytes: None,
             handshake_delays: BTreeMap::new(),
             links: BTreeMap::new(),
             heard_links: BTreeMap::new(),
@@ -217,6 +225,11 @@ impl Network {
     /// The machines from which and to which the way to `id` leads.
     fn route(&self, id: SocketId) -> (usize, usize) {
         (self.sockets[id.other_end().0].host, self.sockets[id.0].host)
+    }
+
+    /// The route of a socket on which one member now sends its messages to another.
+    fn link_route(&self, sender: SocketId) -> Option<Route> {
+        Some(self.route(sender.other_end())).filter(|route| self.links.get(route) == Some(&sender))
     }
 
     fn split(&mut self, bytes: usize) -> usize {
@@ -263,6 +276,7 @@ impl Network {
                 has_received_end: false,
                 has_ended_output: false,
                 is_blocked: false,
+                has_unwritten: false,
                 resets_on_close: false,
                 token: None,
                 has_event: false,
@@ -293,6 +307,13 @@ impl Network {
             to[..count].copy_from_slice(&socket.received.make_contiguous()[..count]);
         } else {
             socket.received.read_exact(&mut to[..count])?;
+            let has_read_all = socket.received.is_empty() && socket.way.bytes == 0;
+            if has_read_all
+                && !self.socket(id.other_end()).has_unwritten
+                && let Some(route) = self.link_route(id.other_end())
+            {
+                self.delays.end(Wait::Transit(route), self.now);
+            }
             self.schedule_arrival(id);
         }
         Ok(count)
@@ -300,7 +321,14 @@ impl Network {
 
     pub(super) fn write(&mut self, id: SocketId, bytes: &[u8]) -> io::Result<usize> {
         let room = self.buffer_bytes.saturating_sub(self.sockets[id.other_end().0].way.bytes);
+        if let Some(route) = self.link_route(id) {
+            self.delays.begin(Wait::Transit(route), self.now);
+            if self.link_bytes.is_some_and(|limit| bytes.len() > limit) {
+                self.delays.note_loss(Wait::Transit(route), self.now);
+            }
+        }
         let socket = self.socket(id);
+        socket.has_unwritten = true;
         match socket.state {
             State::Failed(kind) => return Err(kind.into()),
             _ if socket.has_ended_output => return Err(ErrorKind::BrokenPipe.into()),
@@ -311,6 +339,7 @@ impl Network {
             }
         }
         let count = self.split(bytes.len().min(room));
+        self.socket(id).has_unwritten = count < bytes.len();
         if count > 0 {
             self.transmit(id.other_end(), Packet::Bytes(bytes[..count].to_vec().into()));
         }
@@ -482,6 +511,9 @@ impl Network {
     fn receive(&mut self, id: SocketId, due: Duration, packet: Packet, most: usize) {
         let route = self.route(id);
         if packet.len() > 0 && route.0 != CLIENT_HOST && id.0 % 2 == 1 && !self.sockets[id.0].has_received {
+            if self.heard_links.contains_key(&route) {
+                self.delays.note_loss(Wait::Transit(route), self.now);
+            }
             let latest = self.heard_links.entry(route).or_insert(id);
             self.has_overtaken_handshake |= *latest > id;
             *latest = id.max(*latest);
@@ -558,6 +590,18 @@ impl Network {
             *state == State::Open && way.held_until <= self.now && !has_received_end && !is_ending
         };
         self.link(from, to).is_some_and(|id| works(id) && works(id.other_end()))
+    }
+
+    /// An upper bound for the round trips from one member to another since `since`; `Duration::MAX` if one may have failed.
+    pub(crate) fn longest_round_trip(&self, from: usize, to: usize, since: Duration) -> Duration {
+        let works = |from, to| {
+            self.has_working_link(from, to)
+                && self.link(from, to).is_some_and(|id| self.sockets[id.other_end().0].has_received)
+        };
+        match works(from, to) && works(to, from) {
+            true => self.delays.longest_round_trip((from, to), since, self.now),
+            false => Duration::MAX,
+        }
     }
 
     /// Whether the first bytes of a connection between members are still going to arrive.

@@ -2,7 +2,8 @@
 //!
 //! - No worker stays blocked beside a job, or beyond its timeout. None times out early.
 //! - Each job is delivered once, or is still there. Only a pop that was under way when its worker was lost may lose one.
-//! - No worker gets a job while one that was blocked at its member before it came still is, except in place of its timeout.
+//! - No worker gets a job while one that was blocked at its member before it came still is, except in place of its timeout,
+//!   or behind a slow link.
 //! - A change of rights loses no job. A worker that has lost its right does not stay blocked, and the others notice nothing.
 
 use std::time::Duration;
@@ -19,6 +20,7 @@ use crate::simulation::cluster::Cluster;
 use crate::simulation::coverage::Case;
 use crate::simulation::judge::read;
 use crate::simulation::service::Cause;
+use crate::simulation::system::with_network;
 
 /// How to push, to pop and to count. `@` stands for the queue, `%` for a job, and `~` for a timeout.
 const KINDS: [[&str; 3]; 4] = [
@@ -32,6 +34,9 @@ const TIME_FOR_RIVAL: Duration = Duration::from_millis(2 * 220);
 const MAX_WORKERS: usize = 5;
 /// The manual's bound for a member that may soon step aside.
 const MAX_DEFERRAL: Duration = Duration::from_secs(15);
+/// A member measures its link about once a second or more often, and in whole milliseconds.
+const MEASUREMENT_AGE: Duration = Duration::from_millis(1_250);
+const MEASUREMENT_ERROR: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -56,6 +61,8 @@ struct Worker {
     login: Login,
     /// The workers that were blocked at its member when it came.
     older: Vec<ConnectionId>,
+    /// Whom its member took for the leader then.
+    leader: Option<usize>,
     /// When its user has lost the right to the queue, or was disabled.
     revoked_at: Option<Duration>,
     /// Zero if it waits for ever.
@@ -119,16 +126,13 @@ impl Round {
             login = Login::Sent;
         }
         send(cluster, id, &[self.kind[1].replace('@', &self.queue).replace('~', &timeout.as_secs_f64().to_string())]);
-        let is_older = |it: &&Worker| {
-            cluster.connections[it.id].member == member
-                && cluster.is_blocked(it.id)
-                && !skips_line(cluster, id, timeout)
-        };
+        let is_older = |it: &&Worker| cluster.connections[it.id].member == member && cluster.is_blocked(it.id);
         self.workers.push(Worker {
             id,
             state: State::Waiting,
             login,
             older: self.waiting().filter(is_older).map(|it| it.id).collect(),
+            leader: leader_of(cluster, member),
             revoked_at: None,
             timeout,
             blocked_at: None,
@@ -268,9 +272,37 @@ impl Round {
     }
 }
 
-/// A pop with a timeout need not wait for its turn at a member with a slow link.
-fn skips_line(cluster: &Cluster, id: ConnectionId, timeout: Duration) -> bool {
-    cluster.machines[cluster.connections[id].member].member().is_some_and(|it| it.has_slow_link(timeout))
+fn leader_of(cluster: &Cluster, member: usize) -> Option<usize> {
+    cluster.machines[member].member()?.leader().map(|id| usize::from(id.0))
+}
+
+/// An upper bound for the round trips to `leader` that a member can have gone by since `since`.
+fn longest_round_trip(cluster: &Cluster, member: usize, leader: Option<usize>, since: Duration) -> Duration {
+    match leader {
+        Some(leader) if leader == member => Duration::ZERO,
+        Some(leader) if cluster.leader_term(leader).is_some() => {
+            with_network(|network| network.longest_round_trip(member, leader, since.saturating_sub(MEASUREMENT_AGE)))
+                .saturating_add(MEASUREMENT_ERROR)
+        }
+        _ => Duration::MAX,
+    }
+}
+
+impl Worker {
+    /// The manual's rule: a new pop with a timeout runs at once while a round trip to the leader takes over half of that
+    /// timeout. These timeouts are too short for its other limit, of 1.5 s.
+    fn may_skip_line(&self, cluster: &Cluster) -> bool {
+        let connection = &cluster.connections[self.id];
+        let is_slow = |leader| {
+            longest_round_trip(cluster, connection.member, leader, connection.opened_at) > self.least_timeout() / 2
+        };
+        !self.timeout.is_zero() && (is_slow(self.leader) || is_slow(leader_of(cluster, connection.member)))
+    }
+
+    /// How long its timeout takes on a fast clock.
+    fn least_timeout(&self) -> Duration {
+        self.timeout * 9 / 10
+    }
 }
 
 impl Probe for Workers {
@@ -328,8 +360,8 @@ impl Probe for Workers {
         };
         worker.state = State::Answered;
         let may_time_out =
-            !worker.timeout.is_zero() && cluster.now > cluster.connections[id].opened_at + worker.timeout * 9 / 10;
-        let may_overtake = may_time_out || skips_line(cluster, id, worker.timeout);
+            !worker.timeout.is_zero() && cluster.now > cluster.connections[id].opened_at + worker.least_timeout();
+        let may_overtake = may_time_out || worker.may_skip_line(cluster);
         match reply.lines().find(|line| line.starts_with("job")).map(str::to_owned) {
             Some(job) if round.delivered.contains(&job) => return Err((id, format!("{job} is delivered twice"))),
             Some(_) if !may_overtake && worker.older.iter().any(|older| cluster.is_blocked(*older)) => {
