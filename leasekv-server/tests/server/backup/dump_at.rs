@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
 use crate::child;
-use crate::client::{Client, Value, request};
+use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::operator::run_with_status;
 
@@ -251,7 +251,7 @@ fn loaded_scripts_and_the_setting_for_notifications_are_restored() {
         target.kill(0);
         target.restart(0);
         assert_eq!(target.submit_with_retries(&["EVALSHA", &script, "0"]), Value::Integer(42));
-        assert!(matches!(target.submit_with_retries(&["TTL", "first"]), Value::Integer(1..)));
+        assert_matches!(target.submit_with_retries(&["TTL", "first"]), Value::Integer(1..));
         let setting = target.client(0).submit(&["CONFIG", "GET", "notify-keyspace-events"]);
         assert_eq!(setting, Value::List(vec![Value::bulk("notify-keyspace-events"), Value::bulk("xE")]));
     }
@@ -268,7 +268,7 @@ fn stalled_dumps() -> (Cluster, [Client; 4]) {
     }
     let stalled = ["KEYS", "BACKUP", "KEYS", "BACKUP"].map(|kind| {
         let mut client = cluster.client(0);
-        assert!(matches!(client.submit(&["LEASEKV.DUMP", kind, "16777216"]), Value::Bulk(_)));
+        assert_matches!(client.submit(&["LEASEKV.DUMP", kind, "16777216"]), Value::Bulk(_));
         client
     });
     let said = run_with_status(&mut command(PROGRAM, &format!("--dump --at {}", cluster.address(0))), 2);

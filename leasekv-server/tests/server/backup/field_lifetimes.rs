@@ -3,7 +3,7 @@
 use super::dump_at::{PROGRAM, run_with_input};
 use crate::child;
 use crate::client::{Client, Value};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, await_text, wait_until};
 
 const END: i64 = 4_000_000_000_000;
 
@@ -15,9 +15,7 @@ fn send(client: &mut Client, requests: &str) -> Value {
 
 /// When the fields `a`, `b` and `c` expire, in hours after [`END`]. -1 and -2 stay.
 fn ends(cluster: &Cluster, key: &str) -> Vec<i64> {
-    let Value::List(all) = send(&mut cluster.leader_client(), &format!("HPEXPIRETIME {key} FIELDS 3 a b c")) else {
-        panic!("expected a list");
-    };
+    let all = send(&mut cluster.leader_client(), &format!("HPEXPIRETIME {key} FIELDS 3 a b c")).into_list();
     let hours = |ms: i64| if ms < 0 { ms } else { (ms - END + 1_800_000) / 3_600_000 };
     all.iter().map(|it| hours(it.text().parse().expect("a time"))).collect()
 }
@@ -106,9 +104,7 @@ fn a_target_that_has_not_switched_gets_no_hash_without_its_lifetimes() {
     target.terminate(0);
     target.set_options(&[]);
     target.restart(0);
-    wait_until("it has switched", || {
-        target.submit_with_retries(&["INFO"]).text().contains("log_version:8").then_some(())
-    });
+    await_text("it has switched", || target.submit_with_retries(&["INFO"]), "log_version:8");
     run_with_input(PROGRAM, &line, b"", 0);
     assert_eq!(ends(&target, "timed"), [0, -1, -2]);
 }

@@ -143,7 +143,7 @@ fn a_server_whose_files_were_replaced_or_shortened_stores_nothing_more() {
         shell(&cluster.data_dir(0), line);
         cluster.await_log(0, "log-000000000001 was replaced or shortened");
         cluster.await_log(0, "its memory may be the last copy");
-        assert!(cluster.client(0).submit(&["SET", "never", "1"]).text().starts_with("MISCONF"));
+        cluster.client(0).submit(&["SET", "never", "1"]).assert_starts_with("MISCONF");
         assert!(dump(&cluster.running_addresses()).contains("\r\nkept\r\n"));
     }
 }
@@ -189,7 +189,7 @@ fn members_that_have_all_lost_files_refuse_writes_and_give_their_keys() {
             let is_refused = |reply: Value| reply.text().starts_with("MISCONF files of this server's");
             wait_until("the others' state is known", || is_refused(client.submit(&["DEL", "first"])).then_some(()));
             let read = client.submit(&["GET", "first"]);
-            assert!(if count == 1 { read == Value::bulk("kept") } else { is_refused(read) });
+            assert!(if count == 1 { read == Value::bulk("kept") } else { is_refused(read.clone()) }, "{read:?}");
         }
         let backup = dump(&cluster.running_addresses());
         assert!(backup.contains("\r\nkept\r\n") && backup.contains("warning: files of the member"), "{backup}");
@@ -238,7 +238,7 @@ fn an_option_refuses_flushes_in_every_form() {
     let cluster = Cluster::with_data(3, &["--refuse-flush", STANDALONE]);
     for mut client in [cluster.leader_client(), cluster.standalone_client((cluster.leader() + 1) % 3)] {
         for words in [&["FLUSHALL"][..], &["flushdb", "async"], &["ONCE", "token", "FLUSHDB"], &["EVAL", script, "0"]] {
-            assert!(client.submit(words).text().contains("--refuse-flush"), "{words:?}");
+            client.submit(words).assert_contains("--refuse-flush");
         }
         let replies = ["MULTI", "FLUSHALL", "EXEC"].map(|command| client.submit(&[command]).text());
         assert!(replies[1].contains("--refuse-flush") && replies[2].starts_with("EXECABORT"), "{replies:?}");
@@ -247,5 +247,5 @@ fn an_option_refuses_flushes_in_every_form() {
     let held = Cluster::with_data(1, &["--refuse-flush", "--hold-version"]);
     let mut client = held.client(0);
     let sha1 = client.submit(&["SCRIPT", "LOAD", "return redis.call('flushall')"]).text();
-    assert!(client.submit(&["EVALSHA", &sha1, "0"]).text().contains("--refuse-flush"));
+    client.submit(&["EVALSHA", &sha1, "0"]).assert_contains("--refuse-flush");
 }

@@ -6,7 +6,7 @@ use std::io::Write;
 use super::import::contents::{assert_equal, call, info_number, repeat, send};
 use super::import::programs::{Running, import, run};
 use crate::client::{Value, request};
-use crate::cluster::{Cluster, users_of_manual, wait_until};
+use crate::cluster::{Cluster, await_reply, users_of_manual, wait_until};
 
 #[test]
 fn a_backup_is_restored_only_if_it_is_whole() {
@@ -67,7 +67,7 @@ fn a_restore_counts_the_keys_that_have_expired() {
         send(&mut client, &format!("SET brief 1 PX {lifetime_ms}"));
         Some(target.dump(0)).filter(|it| String::from_utf8_lossy(it).contains("brief"))
     });
-    wait_until("it has expired", || (client.submit(&["EXISTS", "brief"]) == Value::Integer(0)).then_some(()));
+    await_reply("it has expired", || client.submit(&["EXISTS", "brief"]), &Value::Integer(0));
     send(&mut client, "FLUSHALL");
     let file = file_with(&backup);
     run(&mut import(&file.path().display().to_string(), target.address(0)), 0, &["restored 2 keys; 1 key had expired"]);

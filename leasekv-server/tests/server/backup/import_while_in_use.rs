@@ -7,7 +7,7 @@ use tempfile::NamedTempFile;
 
 use super::import::contents::{assert_equal, call, fill, repeat, send};
 use super::import::programs::{Running, import, run};
-use crate::client::{Client, Value, request};
+use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, wait_until};
 use crate::proxy::Proxy;
 
@@ -31,7 +31,7 @@ fn restore(file: &NamedTempFile, at: std::net::SocketAddr, options: &str) -> Com
 /// The keys of a database with the values of strings, such as `a=1 list`.
 fn strings(client: &mut Client, database: usize) -> String {
     send(client, &format!("SELECT {database}"));
-    let Value::List(keys) = client.submit(&["KEYS", "*"]) else { panic!("no list") };
+    let keys = client.submit(&["KEYS", "*"]).into_list();
     let mut all: Vec<String> = keys.iter().map(Value::text).collect();
     all.sort();
     for key in &mut all {
@@ -215,7 +215,7 @@ fn missing_libraries_are_loaded_and_none_is_replaced() {
         load(&mut client, "same", "same", "old");
         for part in ["--database 0", "--match *"] {
             run(&mut restore(&file, at, &format!("{mode} {part}")), 0, &["and any libraries"]);
-            assert!(matches!(client.submit(&["FCALL", "lost", "0"]), Value::Error(_)));
+            assert_matches!(client.submit(&["FCALL", "lost", "0"]), Value::Error(_));
         }
         let said =
             ["restored the library \"#!lua name=lost", "changed, which differs", "Function moved already exists"];

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use super::import::contents::{repeat, send};
 use super::manual::{CONFIG, block, shell};
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, await_reply, wait_until};
 use crate::operator::run_with_status;
 use crate::replication::crashes::StopGuard;
 
@@ -203,9 +203,7 @@ fn workers_that_go_on_polling_get_each_flushed_job_once() {
         let mut machine = Machine::of(&cluster, cluster.leader());
         machine.run("cp -al");
         assert!(machine.follow("After a flush", "FLUSHALL").contains("restored 2 keys"));
-        wait_until("all are taken", || {
-            (cluster.submit_with_retries(&["LLEN", "jobs"]) == Value::Integer(0)).then_some(())
-        });
+        await_reply("all are taken", || cluster.submit_with_retries(&["LLEN", "jobs"]), &Value::Integer(0));
         drop(stop);
         workers
             .into_iter()

@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 use super::dump_at::{PROGRAM, run_with_input};
 use crate::child;
 use crate::client::Value;
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::cluster::{Cluster, STANDALONE, await_reply, wait_until};
 use crate::operator::run_with_status;
 
 fn command(data: &Path, arguments: &[&str]) -> Command {
@@ -83,7 +83,8 @@ fn the_listing_names_each_write_and_no_value() {
         &["EVAL", large, "0"],
         &["DEL", "last"],
     ] {
-        assert!(!matches!(client.submit(request), Value::Error(_)), "{request:?}");
+        let reply = client.submit(request);
+        assert!(!matches!(reply, Value::Error(_)), "{request:?}: {reply:?}");
     }
     let listing = wait_until("all is known to be committed", || {
         Some(run(&data, &["--list-writes"]).0).filter(|it| it.ends_with(" DEL last\n"))
@@ -123,7 +124,7 @@ fn a_flush_is_undone_by_index_by_time_or_by_skipping_it() {
     let mut cluster = Cluster::with_data(1, &[]);
     let data = cluster.data_dir(0);
     cluster.submit_with_retries(&["SET", "brief", "1", "PX", "1"]);
-    wait_until("the key has expired", || (cluster.submit_with_retries(&["DBSIZE"]) == Value::Integer(1)).then_some(()));
+    await_reply("the key has expired", || cluster.submit_with_retries(&["DBSIZE"]), &Value::Integer(1));
     cluster.submit_with_retries(&["FLUSHALL"]);
     outgrow_segment(&cluster, 1);
     cluster.submit_with_retries(&["SET", "later", "1"]);

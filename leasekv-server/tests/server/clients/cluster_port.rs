@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::addresses::free_addresses;
 use crate::client::{Value, request};
-use crate::cluster::{Cluster, Transport, wait_until, with_and_without_tls};
+use crate::cluster::{Cluster, Transport, await_reply, wait_until, with_and_without_tls};
 
 #[test]
 fn three_servers_are_one_store_and_followers_name_the_leader() {
@@ -21,7 +21,7 @@ fn three_servers_are_one_store_and_followers_name_the_leader() {
     assert_eq!(moved, Value::Error(expected));
     // After `READONLY` the follower answers reads itself. It may lag behind the leader, so poll for the value.
     assert_eq!(follower.submit(&["READONLY"]), Value::ok());
-    wait_until("the follower knows it", || (follower.submit(&["GET", "a"]) == Value::bulk("1")).then_some(()));
+    await_reply("the follower knows it", || follower.submit(&["GET", "a"]), &Value::bulk("1"));
 }
 
 #[test]
@@ -34,9 +34,7 @@ fn clients_find_the_leader_and_all_members() {
             let info = client.submit(&["INFO"]).text();
             info.contains(&format!("leader:000{}", leader + 1)).then_some(())
         });
-        let Value::List(ranges) = client.submit(&["CLUSTER", "SLOTS"]) else {
-            panic!("no list");
-        };
+        let ranges = client.submit(&["CLUSTER", "SLOTS"]).into_list();
         let [Value::List(range)] = &ranges[..] else {
             panic!("{ranges:?}: expected one range");
         };
@@ -50,7 +48,7 @@ fn clients_find_the_leader_and_all_members() {
         let nodes = client.submit(&["CLUSTER", "NODES"]).text();
         assert_eq!(nodes.lines().count(), 3);
         assert_eq!(nodes.matches("myself").count(), 1);
-        assert!(client.submit(&["CLUSTER", "INFO"]).text().contains("cluster_state:ok"));
+        client.submit(&["CLUSTER", "INFO"]).assert_contains("cluster_state:ok");
     }
 }
 
@@ -78,19 +76,17 @@ fn replies_of_a_long_pipeline_come_in_order_whoever_gives_them(transport: Transp
 fn a_client_introduces_itself_in_either_protocol() {
     let cluster = Cluster::start(1, &[]);
     let mut client = cluster.leader_client();
-    let Value::List(hello) = client.submit(&["HELLO", "3", "SETNAME", "me"]) else {
-        panic!("no map");
-    };
+    let hello = client.submit(&["HELLO", "3", "SETNAME", "me"]).into_list();
     assert_eq!(hello[..2], [Value::bulk("server"), Value::bulk("redis")]);
     assert_eq!(client.submit(&["GET", "none"]), Value::Null);
     assert_eq!(client.submit(&["CLIENT", "GETNAME"]), Value::bulk("me"));
-    assert!(client.submit(&["CLIENT", "LIST"]).text().contains("name=me"));
+    client.submit(&["CLIENT", "LIST"]).assert_contains("name=me");
     let refused = client.submit(&["HELLO", "4"]);
     assert_eq!(refused, Value::Error("NOPROTO unsupported protocol version".to_owned()));
     let unknown = client.submit(&["GEOPOS", "a"]).text();
     assert!(unknown.starts_with("ERR unknown command 'GEOPOS'"), "{unknown}");
     assert_eq!(client.submit(&["SELECT", "0"]), Value::ok());
-    assert!(client.submit(&["SELECT", "16"]).text().starts_with("ERR"));
+    client.submit(&["SELECT", "16"]).assert_starts_with("ERR");
     assert_eq!(client.submit(&["CONFIG", "GET", "appendo*"]), {
         Value::List(vec![Value::bulk("appendonly"), Value::bulk("yes")])
     });

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, STANDALONE, Transport, wait_until, with_and_without_tls};
+use crate::client::{Client, Value, assert_matches, request};
+use crate::cluster::{Cluster, STANDALONE, Transport, await_reply, await_text, wait_until, with_and_without_tls};
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
@@ -40,7 +40,7 @@ fn one_client_too_many_is_told_so() {
     let refused = cluster.client(0).submit(&["GET", "a"]);
     assert_eq!(refused, Value::Error("ERR max number of clients reached".to_owned()));
     clients.clear();
-    wait_until("there is room again", || (cluster.client(0).submit(&["GET", "a"]) == Value::Null).then_some(()));
+    await_reply("there is room again", || cluster.client(0).submit(&["GET", "a"]), &Value::Null);
 }
 
 /// If a client does not read its replies, the server stops reading its requests. It continues when the client reads.
@@ -101,7 +101,7 @@ fn a_request_that_is_too_long_ends_its_connection_with_a_word() {
     let reply = client.submit(&["SET", "a", &"x".repeat(9_000)]);
     assert_eq!(reply, Value::ok());
     client.send(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$20000\r\n").expect("it is read");
-    assert!(client.read().expect("a word").text().contains("Protocol error"));
+    client.read().expect("a word").assert_contains("Protocol error");
     assert!(client.is_closed());
 }
 
@@ -124,7 +124,7 @@ with_and_without_tls!(
 
 fn await_blocked(observer: &mut Client, count: usize) {
     let line = format!("blocked_clients:{count}\r");
-    wait_until("clients are blocked", || observer.submit(&["INFO", "clients"]).text().contains(&line).then_some(()));
+    await_text("clients are blocked", || observer.submit(&["INFO", "clients"]), &line);
 }
 
 /// A field in the client's line of `CLIENT LIST`.
@@ -200,5 +200,6 @@ fn wait_counts_the_members_that_have_the_write() {
     clients[2].send(&request(&["WAIT", "9", "0"])).expect("it is open");
     await_blocked(&mut cluster.client(follower), 1);
     assert!(cluster.terminate(follower).success());
-    assert!(matches!(clients[2].read(), Ok(Value::Integer(1 | 2))), "a stop ends the wait");
+    // A stop ends the wait.
+    assert_matches!(clients[2].read(), Ok(Value::Integer(1 | 2)));
 }

@@ -4,8 +4,8 @@ use std::io::Read;
 
 use rustix::process::Signal;
 
-use crate::client::{Client, Value};
-use crate::cluster::{Cluster, STANDALONE, Transport, wait_until, with_and_without_tls};
+use crate::client::{Client, Value, assert_matches};
+use crate::cluster::{Cluster, STANDALONE, Transport, await_text, wait_until, with_and_without_tls};
 
 /// Closes the sending side, and returns all that arrives until the server closes the connection.
 fn half_close(client: Client) -> String {
@@ -46,9 +46,7 @@ fn nothing_runs_behind_a_blocked_command_once_its_client_has_gone() {
             assert_eq!(half_close(sent(connect(), &format!("{command}\r\n"))), "", "{command}");
 
             let blocked = sent(connect(), &pipeline);
-            wait_until("it is blocked", || {
-                member.submit(&["INFO", "clients"]).text().contains("blocked_clients:1\r").then_some(())
-            });
+            await_text("it is blocked", || member.submit(&["INFO", "clients"]), "blocked_clients:1\r");
             assert_eq!(half_close(blocked), "+OK\r\n", "{command}");
         }
     }
@@ -95,7 +93,7 @@ fn replies_arrive_although_the_client_sends_more_after_a_stop(transport: Transpo
     for client in clients {
         let mut client = sent(client, "PING\r\n");
         assert_eq!(client.read().expect("a reply").text().len(), LONG);
-        assert!(matches!(client.read(), Ok(Value::Integer(1 | 2))));
+        assert_matches!(client.read(), Ok(Value::Integer(1 | 2)));
     }
     assert!(cluster.await_exit(0).success());
 }
@@ -109,7 +107,7 @@ fn replies_arrive_although_the_client_sends_much_behind_its_last_request(transpo
         for _ in 0..gets {
             assert_eq!(client.read().expect("a reply").text().len(), LONG);
         }
-        assert!(client.read().expect("a reply").text().starts_with(reply));
+        client.read().expect("a reply").assert_starts_with(reply);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::client::{Client, Value, request};
+use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, Transport, with_and_without_tls};
 
 /// Sends a whole pipeline, and then reads its replies.
@@ -21,7 +21,7 @@ fn a_pipeline_is_answered_though_nothing_is_read_before_its_end(transport: Trans
     let replies = answers(&mut client, &both.concat().repeat(COUNT), 2 * COUNT);
     for (position, pair) in replies.chunks(2).enumerate() {
         assert_eq!(pair[0], Value::Integer(position as i64 + 1));
-        assert!(position == 0 || pair[1] == Value::bulk(&value));
+        assert_matches!(pair[1], reply if position == 0 || *reply == Value::bulk(&value));
     }
 }
 

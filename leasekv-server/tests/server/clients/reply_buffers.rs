@@ -1,6 +1,6 @@
 //! Replies that are switched off, replies that are far longer than their estimates, and bursts of messages.
 
-use crate::client::{Client, Value, request};
+use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, STANDALONE, Transport, with_and_without_tls};
 
 with_and_without_tls!(
@@ -106,7 +106,9 @@ fn subscribers_that_read_survive_a_burst(transport: Transport) {
             &format!("MULTI; {}EXEC", format!("PUBLISH news {text}; ").repeat(count)),
         );
         for subscriber in &mut all {
-            (0..count).for_each(|_| assert!(shown(&subscriber.read().expect("a message")).ends_with(&text)));
+            (0..count).for_each(
+                |_| assert_matches!(shown(&subscriber.read().expect("a message")), it if it.ends_with(&text)),
+            );
         }
     }
 }

@@ -54,7 +54,7 @@ fn the_limit_is_exact_and_further_places_serve_only_operators(transport: Transpo
     assert!(metric(address, "leasekv_connections_rejected_total") >= rejected + 2.0);
 
     let mut operator = cluster.client(0);
-    assert!(operator.submit(&["INFO", "clients"]).text().contains("connected_clients:3\r"));
+    operator.submit(&["INFO", "clients"]).assert_contains("connected_clients:3\r");
     let id = applications[0].submit(&["CLIENT", "ID"]).text();
     assert_eq!(operator.submit(&["CLIENT", "KILL", "ID", &id]), Value::Integer(1));
     assert_eq!(operator.submit(&["GET", "a"]), Value::Null, "it gets the free place");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::client::{Client, Value, request};
+use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 /// Looks up the field `name` in a `SENTINEL` reply, which is a flat list of names and values.
@@ -90,7 +90,7 @@ fn every_member_names_the_leader_and_the_others() {
         let master = client.submit(&["SENTINEL", "MASTER", "mymaster"]);
         (field(&master, "flags") == "s_down,o_down,master").then_some(())
     });
-    assert!(client.submit_line("INFO sentinel").text().contains("status=odown"));
+    client.submit_line("INFO sentinel").assert_contains("status=odown");
     wait_until("node-redis would ask the next member", || {
         matches!(client.submit_line("SENTINEL REPLICAS mymaster"), Value::Error(_)).then_some(())
     });
@@ -119,8 +119,8 @@ fn info_has_a_sentinel_section_only_where_a_client_must_look_for_the_leader() {
     let cluster = Cluster::start(3, &[STANDALONE]);
     let (address, mut client) = (cluster.address(cluster.leader()), cluster.leader_client());
     let line = format!("master0:name=mymaster,status=ok,address={address},slaves=0,sentinels=3\r\n");
-    assert!(client.submit_line("INFO sentinel").text().contains(&line));
-    assert!(!client.submit_line("INFO all").text().contains("# Sentinel"));
+    client.submit_line("INFO sentinel").assert_contains(&line);
+    client.submit_line("INFO all").assert_lacks("# Sentinel");
     assert_eq!(cluster.standalone_client(0).submit_line("INFO sentinel").text(), "");
     assert_eq!(Cluster::start(1, &[]).client(0).submit_line("INFO sentinel").text(), "");
 }
@@ -136,8 +136,8 @@ fn an_unknown_master_is_a_null_array_and_the_metadata_of_slots_is_a_map() {
         text
     };
     assert_eq!(raw_reply("2", &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "other"]), "*-1\r\n+OK\r\n");
-    assert!(raw_reply("2", &["CLUSTER", "SLOTS"]).ends_with("\r\n*0\r\n+OK\r\n"));
-    assert!(raw_reply("3", &["CLUSTER", "SLOTS"]).ends_with("\r\n%0\r\n+OK\r\n"));
+    assert_matches!(raw_reply("2", &["CLUSTER", "SLOTS"]), reply if reply.ends_with("\r\n*0\r\n+OK\r\n"));
+    assert_matches!(raw_reply("3", &["CLUSTER", "SLOTS"]), reply if reply.ends_with("\r\n%0\r\n+OK\r\n"));
 }
 
 #[test]
@@ -219,9 +219,7 @@ fn subscribed_clients_get_the_address_of_a_new_leader() {
     wait_for_leader(&mut resp2);
     let words = |words: &[&str]| Value::List(words.iter().map(|word| Value::bulk(word)).collect());
     for (number, channel) in (1..).zip(["news", "+switch-master"]) {
-        let Value::List(reply) = resp2.submit(&["SUBSCRIBE", channel]) else {
-            panic!("expected a list");
-        };
+        let reply = resp2.submit(&["SUBSCRIBE", channel]).into_list();
         assert_eq!(reply[1..], [Value::bulk(channel), Value::Integer(number)]);
     }
     resp3.submit(&["HELLO", "3"]);
@@ -317,7 +315,7 @@ fn a_follower_disconnects_only_the_clients_that_ignore_its_redirects() {
     let clients = cases.map(|(first, ..)| {
         let mut client = cluster.client(follower);
         client.submit_line(first);
-        assert!(client.submit_line("PUBLISH news 1").text().starts_with("MOVED "));
+        client.submit_line("PUBLISH news 1").assert_starts_with("MOVED ");
         client
     });
     std::thread::sleep(Duration::from_secs(1));

@@ -10,8 +10,8 @@ use rustix::process::Signal;
 
 use crate::addresses::free_addresses;
 use crate::child;
-use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, STANDALONE, Transport, wait_until, with_and_without_tls};
+use crate::client::{Client, Value, assert_matches, request, shortened};
+use crate::cluster::{Cluster, STANDALONE, Transport, await_reply, await_text, wait_until, with_and_without_tls};
 
 with_and_without_tls!(a_pipeline_at_a_follower_runs_in_order);
 
@@ -37,7 +37,7 @@ fn subscriber(cluster: &Cluster, position: usize) -> Client {
 fn block(cluster: &Cluster, position: usize, client: &mut Client, count: usize) {
     client.send(&request(&["BLPOP", "jobs", "0"])).expect("it is open");
     let (mut observer, line) = (cluster.client(position), format!("blocked_clients:{count}\r"));
-    wait_until("the client is blocked", || observer.submit(&["INFO", "clients"]).text().contains(&line).then_some(()));
+    await_text("the client is blocked", || observer.submit(&["INFO", "clients"]), &line);
 }
 
 #[test]
@@ -51,11 +51,11 @@ fn every_member_is_a_master_that_is_no_cluster_and_no_sentinel() {
         for line in ["redis_mode:standalone", "role:master", "cluster_enabled:0", &format!("tcp_port:{port}")] {
             assert!(info.lines().any(|it| it == line), "{line}: {info}");
         }
-        assert!(matches!(client.submit(&["ROLE"]), Value::List(role) if role[0] == Value::bulk("master")));
-        assert!(matches!(client.submit(&["HELLO"]), Value::List(all) if all.contains(&Value::bulk("standalone"))));
+        assert_matches!(client.submit(&["ROLE"]), Value::List(role) if role[0] == Value::bulk("master"));
+        assert_matches!(client.submit(&["HELLO"]), Value::List(all) if all.contains(&Value::bulk("standalone")));
         assert_eq!(client.submit(&["CONFIG", "GET", "cluster-enabled"]), list(&["cluster-enabled", "no"]));
-        assert!(client.submit(&["CLUSTER", "SLOTS"]).text().contains("cluster support disabled"));
-        assert!(client.submit(&["SENTINEL", "MASTERS"]).text().contains("unknown command"));
+        client.submit(&["CLUSTER", "SLOTS"]).assert_contains("cluster support disabled");
+        client.submit(&["SENTINEL", "MASTERS"]).assert_contains("unknown command");
         assert_eq!(client.submit(&["SELECT", "15"]), Value::ok());
         assert_eq!(client.submit(&["INCR", "visits"]), Value::Integer(position as i64 + 1));
     }
@@ -66,7 +66,7 @@ fn operators_and_members_are_sent_to_the_other_port() {
     let cluster = Cluster::start(1, &[STANDALONE]);
     let mut client = cluster.standalone_client(0);
     for words in [&["SHUTDOWN"][..], &["LEASEKV.MEMBER", "REMOVE", "1"], &["LEASEKV.DUMP", "KEYS", "1000"]] {
-        assert!(client.submit(words).text().contains("use the address of --listen"), "{words:?}");
+        client.submit(words).assert_contains("use the address of --listen");
     }
     let address = cluster.standalone_address(0).to_string();
     let tool = child::command(env!("CARGO_BIN_EXE_leasekv-server")).args(["member", "list", "--at", &address]).output();
@@ -108,7 +108,8 @@ fn a_pipeline_at_a_follower_runs_in_order(transport: Transport) {
     add(&["EXISTS", "large"], Value::Integer(0));
     client.send(&pipeline).expect("it is open");
     for (number, expected) in expected.into_iter().enumerate() {
-        assert!(client.read().expect("a reply") == expected, "reply {number}");
+        let reply = client.read().expect("a reply");
+        assert!(reply == expected, "reply {number}: {}", shortened(&reply));
     }
 }
 
@@ -143,7 +144,7 @@ fn a_follower_serves_a_long_pipeline_of_large_values_that_it_has_not_seen_yet() 
     assert_eq!(writer.submit(&["SET", "large", &value]), Value::ok());
     reader.send(&request(&["GET", "large"]).repeat(200)).expect("it is open");
     cluster.signal((leader + 1) % 3, Signal::CONT);
-    assert!((0..200).all(|_| reader.read().expect("it stays open") == Value::bulk(&value)));
+    (0..200).for_each(|_| assert_matches!(reader.read(), Ok(reply) if *reply == Value::bulk(&value)));
 }
 
 #[test]
@@ -168,14 +169,14 @@ fn subscribers_at_all_members_are_counted_and_get_only_later_messages() {
     let subscribers = [0, 1, 2].map(subscribe);
     let mut watcher = cluster.standalone_client(2);
     watcher.submit(&["PSUBSCRIBE", "n*"]);
-    wait_until("all are counted", || (publisher.submit(&["PUBLISH", "news", "x"]) == Value::Integer(4)).then_some(()));
+    await_reply("all are counted", || publisher.submit(&["PUBLISH", "news", "x"]), &Value::Integer(4));
     assert_eq!(publisher.submit(&["EVAL", "return redis.call('PUBLISH', 'news', 'x')", "0"]), Value::Integer(4));
     let counted = |count| Value::List(vec![Value::bulk("news"), Value::Integer(count)]);
     assert_eq!(publisher.submit(&["PUBSUB", "NUMSUB", "news"]), counted(3));
     assert_eq!(publisher.submit(&["PUBSUB", "NUMPAT"]), Value::Integer(1));
     assert_eq!(cluster.client(0).submit(&["PUBSUB", "NUMSUB", "news"]), counted(1));
     drop(subscribers);
-    wait_until("they are gone", || (publisher.submit(&["PUBSUB", "CHANNELS"]) == list(&[])).then_some(()));
+    await_reply("they are gone", || publisher.submit(&["PUBSUB", "CHANNELS"]), &list(&[]));
 }
 
 #[test]
@@ -327,7 +328,7 @@ fn before_the_switch_of_the_version_only_the_leader_accepts_connections() {
     let leader = cluster.leader();
     assert_eq!(cluster.standalone_client(leader).submit(&["INCR", "n"]), Value::Integer(1));
     let follower = cluster.standalone_address((leader + 1) % 3);
-    assert!(Client::connect(follower).and_then(|mut client| client.try_submit(&["PING"])).is_err());
+    assert_matches!(Client::connect(follower).and_then(|mut client| client.try_submit(&["PING"])), Err(_));
     wait_until("connections are refused", || TcpStream::connect(follower).err());
 }
 
@@ -346,9 +347,9 @@ fn the_port_takes_two_passwords_of_its_own_and_reloads_them() {
         wait_until("it is read", || (cluster.log(0).matches("--listen-standalone:").count() >= count).then_some(()));
     };
     let mut client = cluster.standalone_client(0);
-    assert!(client.submit(&["GET", "key"]).text().starts_with("NOAUTH"));
+    client.submit(&["GET", "key"]).assert_starts_with("NOAUTH");
     assert_eq!(client.submit(&["AUTH", "old"]), Value::ok());
-    assert!(cluster.client(0).submit(&["AUTH", "old"]).text().starts_with("WRONGPASS"));
+    cluster.client(0).submit(&["AUTH", "old"]).assert_starts_with("WRONGPASS");
     assert_eq!(accepted(), [false, true, false]);
     reload("\u{feff}old\r\n\r\nnew", 1);
     assert_eq!(accepted(), [false, true, true]);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use rustix::process::Signal;
 
 use crate::addresses::free_addresses;
-use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::client::{Client, Value, assert_matches, request};
+use crate::cluster::{Cluster, STANDALONE, await_reply, await_text, wait_until};
 
 const CHANNEL: &str = "__redis__:invalidate";
 
@@ -141,9 +141,7 @@ fn a_blocked_reader_is_told_of_earlier_writes_also_if_a_worker_is_served_with_it
     assert_eq!(submit(&mut worker, "LLEN taken"), Value::Integer(0));
     reader.send(&request(&["XREAD", "BLOCK", "0", "STREAMS", "events", "0"])).expect("it is open");
     worker.send(&request(&["BLMOVE", "jobs", "taken", "LEFT", "LEFT", "0"])).expect("it is open");
-    wait_until("both are blocked", || {
-        submit(&mut writer, "INFO clients").text().contains("blocked_clients:2").then_some(())
-    });
+    await_text("both are blocked", || submit(&mut writer, "INFO clients"), "blocked_clients:2");
     exchange(&mut writer, "MULTI | SET task new | XADD events * a b | RPUSH jobs a | EXEC");
     assert_eq!(next(&mut reader), invalidation(&["task"]));
     assert_eq!(next(&mut worker), Value::bulk("a"));
@@ -161,7 +159,7 @@ fn the_reads_of_a_transaction_are_tracked_at_their_place_and_a_trial_invalidates
 
         let endless =
             "redis.call('select',3) redis.call('set','far',1) while true do redis.call('set','x',('x'):rep(1e5)) end";
-        assert!(matches!(writer.submit(&["EVAL", endless, "0"]), Value::Error(_)));
+        assert_matches!(writer.submit(&["EVAL", endless, "0"]), Value::Error(_));
         assert_eq!(pushes(cache), []);
         writer.submit(&["EVAL", "redis.call('select',3) redis.call('set','far',1)", "0"]);
         assert_eq!(pushes(cache), [invalidation(&["far"])]);
@@ -297,7 +295,7 @@ fn a_member_that_is_cut_off_closes_the_connections_that_track_or_get_invalidatio
     for client in caches.iter_mut().chain([&mut receiver]) {
         wait_until("it is closed", || client.is_closed().then_some(()).or_else(|| client.read().ok().and(None)));
     }
-    assert!(submit(&mut plain, "INFO clients").text().contains("tracking_clients:0\r"));
+    submit(&mut plain, "INFO clients").assert_contains("tracking_clients:0\r");
 }
 
 #[test]
@@ -312,7 +310,7 @@ fn ids_name_nobody_at_another_member_or_after_a_restart() {
         }
         let id: u64 = submit(client, "CLIENT ID").text().parse().expect("a number");
         assert!(id < 1 << 53 && ids.iter().all(|other: &u64| other >> 20 != id >> 20), "{id} and {ids:?}");
-        assert!(submit(client, &format!("CLIENT LIST ID {id}")).text().starts_with(&format!("id={id} ")));
+        submit(client, &format!("CLIENT LIST ID {id}")).assert_starts_with(&format!("id={id} "));
         ids.insert(id);
         if ids.len() == 3 {
             cluster.kill(2);
@@ -336,7 +334,7 @@ fn at_the_limit_the_oldest_keys_are_invalidated() {
         assert!(line.contains(field), "{field}: {line}");
     }
     submit(cache, "RESET");
-    assert!(submit(observer, "INFO").text().contains("tracking_total_keys:0\r"));
+    submit(observer, "INFO").assert_contains("tracking_total_keys:0\r");
 }
 
 #[test]
@@ -380,7 +378,7 @@ fn unread_replies_do_not_count_as_unread_invalidations() {
     let (mut client, mut writer) = (tracker(cluster.client(0), ""), cluster.client(0));
     submit(&mut writer, "SETRANGE key 1000000 x");
     client.send(&[request(&["GET", "key"]).repeat(60), request(&["DEL", "key"])].concat()).expect("it is open");
-    wait_until("the key is deleted", || (submit(&mut writer, "EXISTS key") == Value::Integer(0)).then_some(()));
+    await_reply("the key is deleted", || submit(&mut writer, "EXISTS key"), &Value::Integer(0));
     let arrived: Vec<Value> = (0..62).map(|_| next(&mut client)).collect();
     assert_eq!(arrived.iter().filter(|it| is_invalidation(it)).count(), 1);
 }

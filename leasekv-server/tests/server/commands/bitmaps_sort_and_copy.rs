@@ -1,7 +1,7 @@
 //! Tests of bitmaps, HyperLogLog, SORT, COPY and MOVE in a cluster. `tests/redis` compares their replies with Redis'.
 
 use crate::client::{Client, Value};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::cluster::{Cluster, STANDALONE, await_text};
 
 /// Sends the lines in one pipeline, and returns each reply with its elements separated by spaces.
 fn replies<const N: usize>(client: &mut Client, lines: [&str; N]) -> [String; N] {
@@ -58,7 +58,7 @@ fn a_list_that_arrives_from_elsewhere_wakes_a_blocked_client() {
         replies(&mut writer, ["FLUSHALL", "RPUSH ready 7"]);
         worker.submit(&["SELECT", database]);
         worker.send(b"BLPOP jobs 0\r\n").expect("it is open");
-        wait_until("a blocked client", || writer.submit(&["INFO"]).text().contains("blocked_clients:1").then_some(()));
+        await_text("a blocked client", || writer.submit(&["INFO"]), "blocked_clients:1");
         replies(&mut writer, [if database == "2" { "RENAME ready jobs" } else { "PING" }, line]);
         assert_eq!(worker.read().expect("a reply"), Value::List(vec![Value::bulk("jobs"), Value::bulk("7")]), "{line}");
     }

@@ -1,7 +1,7 @@
 //! Tests of blocking commands and of messages to subscribers.
 
-use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::client::{Client, Value, assert_matches, request};
+use crate::cluster::{Cluster, STANDALONE, await_text, wait_until};
 
 fn list(words: &[&str]) -> Value {
     Value::List(words.iter().map(|word| Value::bulk(word)).collect())
@@ -20,7 +20,7 @@ fn start(count: usize) -> (Cluster, Client) {
 
 fn await_blocked(cluster: &Cluster, count: usize) {
     let line = format!("blocked_clients:{count}\r");
-    wait_until(&line, || submit(&mut cluster.leader_client(), "INFO clients").text().contains(&line).then_some(()));
+    await_text(&line, || submit(&mut cluster.leader_client(), "INFO clients"), &line);
 }
 
 /// Sends each request on a new connection, and waits until the request is blocked.
@@ -94,7 +94,7 @@ fn an_entry_reaches_each_reader_and_one_consumer_of_each_group() {
     }
     await_blocked(&cluster, 1);
     submit(&mut client, "FLUSHALL");
-    assert!(reply(&mut left).text().starts_with("UNBLOCKED "));
+    reply(&mut left).assert_starts_with("UNBLOCKED ");
 }
 
 /// The replies take 60 MiB together, and the server buffers at most 40. Each is short enough for its socket's buffer.
@@ -116,7 +116,7 @@ fn a_large_entry_reaches_more_groups_than_the_reply_buffers_hold() {
         let entry = client.submit(&["XREAD", "STREAMS", key, "0"]);
         for mut reader in readers {
             assert_eq!(reply(&mut reader), Value::ok());
-            assert!(reply(&mut reader) == entry);
+            assert_matches!(reply(&mut reader), reply if *reply == entry);
         }
     }
 }
@@ -127,7 +127,7 @@ fn a_large_push_is_followed_at_once_by_its_pop() {
     let ([mut worker], job) = (block(&cluster, ["BLPOP a 0"]), "x".repeat(2 << 20));
     client.send(&[request(&["RPUSH", "a", &job]), request(&["DEL", "a"])].concat()).expect("a connection");
     assert_eq!([(); 2].map(|()| reply(&mut client)), [1, 0].map(Value::Integer));
-    assert!(reply(&mut worker) == list(&["a", &job]));
+    assert_matches!(reply(&mut worker), reply if *reply == list(&["a", &job]));
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn a_key_that_gets_another_type_does_not_end_the_wait_for_the_others() {
     assert_eq!(reply(&mut pop), list(&["l", "1"]));
     assert_eq!(reply(&mut multi), Value::List(vec![Value::bulk("m"), list(&["2"])]));
     assert_eq!(reply(&mut sorted), list(&["z", "a", "3"]));
-    assert!(matches!(reply(&mut stream), Value::List(streams) if streams.len() == 1));
+    assert_matches!(reply(&mut stream), Value::List(streams) if streams.len() == 1);
     submit(&mut client, "DEL k");
     submit(&mut client, "RPUSH k 4");
     assert_eq!(reply(&mut patient), list(&["k", "4"]));

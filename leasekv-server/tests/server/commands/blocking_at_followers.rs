@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::client::{Client, Value, assert_matches, request};
+use crate::cluster::{Cluster, STANDALONE, await_text, wait_until};
 
 fn await_blocked(cluster: &Cluster, position: usize, count: usize) {
     let (mut client, line) = (cluster.client(position), format!("blocked_clients:{count}\r"));
-    wait_until(&line, || client.submit_line("INFO clients").text().contains(&line).then_some(()));
+    await_text(&line, || client.submit_line("INFO clients"), &line);
 }
 
 /// Returns a client whose request is the only blocked one at its member.
@@ -121,7 +121,8 @@ fn a_consumer_exists_after_a_timeout_that_is_shorter_than_a_sync() {
     for (number, mut client) in clients.enumerate() {
         client.submit_line(&format!("XGROUP CREATE s{number} g 0 MKSTREAM"));
         assert_eq!(client.submit_line(&format!("XREADGROUP GROUP g worker BLOCK 1 STREAMS s{number} >")), Value::Null);
-        assert!(flat(&client.submit_line(&format!("XINFO CONSUMERS s{number} g"))).starts_with("name worker"));
+        let consumers = flat(&client.submit_line(&format!("XINFO CONSUMERS s{number} g")));
+        assert!(consumers.starts_with("name worker"), "{consumers}");
     }
 }
 
@@ -137,7 +138,8 @@ fn a_pop_on_empty_keys_gets_the_errors_of_its_arguments_and_types() {
         ("XREADGROUP GROUP g c BLOCK 0 STREAMS a >", "NOGROUP No such key"),
     ] {
         client.send(&request(&Vec::from_iter(line.split(' ')))).expect("it is read");
-        assert!(reply(&mut client).starts_with(error), "{line}");
+        let reply = reply(&mut client);
+        assert!(reply.starts_with(error), "{line}: {reply}");
     }
 }
 
@@ -148,7 +150,7 @@ fn pops_that_come_together_keep_the_priority_of_their_keys() {
         let mut workers = [(); 6].map(|()| cluster.standalone_client(position));
         pipeline(&mut cluster.leader_client(), "RPUSH low 1 2; RPUSH high 1 2 3 4 5 6");
         workers.iter_mut().for_each(|worker| send(worker, "BLPOP high low 0"));
-        workers.iter_mut().for_each(|worker| assert!(reply(worker).starts_with("high")));
+        workers.iter_mut().for_each(|worker| assert_matches!(reply(worker), popped if popped.starts_with("high")));
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, wait_until};
+use crate::client::{Client, Value, assert_matches, request};
+use crate::cluster::{Cluster, await_reply, await_text, wait_until};
 
 /// Starts three members with `--max-memory 50mb`, whose processes cannot allocate more than 300 MB.
 fn small_cluster(options: &[&str]) -> Cluster {
@@ -52,17 +52,18 @@ fn transaction(client: &mut Client, commands: Vec<Vec<String>>) -> Value {
     pipeline(client, &requests).pop().expect("a reply")
 }
 
+#[track_caller]
 fn assert_error(reply: &Value, code: &str, option: &str) {
-    let is_right = matches!(reply, Value::Error(text) if text.starts_with(code) && text.contains(option));
-    assert!(is_right, "{:.300}", format!("{reply:?}"));
+    assert_matches!(*reply, Value::Error(text) if text.starts_with(code) && text.contains(option));
 }
 
 /// Waits until every member gives `expected` as its reply to a read.
+#[track_caller]
 fn await_everywhere(cluster: &Cluster, words: &[&str], expected: &Value) {
     for position in 0..3 {
         let mut client = cluster.client(position);
         client.submit(&["READONLY"]);
-        wait_until("the member has caught up", || (client.submit(words) == *expected).then_some(()));
+        await_reply("the member has caught up", || client.submit(words), expected);
     }
 }
 
@@ -161,7 +162,7 @@ fn many_clients_that_read_a_large_value_take_turns() {
             for client in &mut clients {
                 scope.spawn(|| {
                     let value = client.read().expect("a reply");
-                    assert!(matches!(value, Value::Bulk(bytes) if bytes.len() == 16_000_000));
+                    assert_matches!(value, Value::Bulk(bytes) if bytes.len() == 16_000_000);
                 });
             }
         });
@@ -177,9 +178,7 @@ fn a_large_entry_for_many_blocked_readers_ends_no_member() {
         let read = request(&["XREAD", "BLOCK", "0", "STREAMS", "s", "0"]);
         reader.send(&read).expect("it is read");
     }
-    wait_until("all readers are blocked", || {
-        writer.submit(&["INFO", "clients"]).text().contains("blocked_clients:100").then_some(())
-    });
+    await_text("all readers are blocked", || writer.submit(&["INFO", "clients"]), "blocked_clients:100");
     writer.submit(&["XADD", "s", "*", "field", &"x".repeat(8 << 20)]);
     assert_eq!(writer.submit(&["XLEN", "s"]), Value::Integer(1));
 }

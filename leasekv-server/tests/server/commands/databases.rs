@@ -1,6 +1,6 @@
 //! Tests of numbered databases (`SELECT`).
 
-use crate::client::{Client, Value, request};
+use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, wait_until};
 
 fn select(client: &mut Client, database: usize) {
@@ -45,10 +45,7 @@ fn check(client: &mut Client) {
     }
     assert_eq!(client.submit(&["LLEN", "list"]), Value::Integer(2));
     assert_eq!(client.submit(&["GET", "count"]), Value::bulk("1"));
-    let Value::Integer(ttl @ 900..=1000) = client.submit(&["TTL", "ending"]) else {
-        panic!("it does not end");
-    };
-    assert!(ttl > 0);
+    assert_matches!(client.submit(&["TTL", "ending"]), Value::Integer(900..=1000));
 }
 
 #[test]

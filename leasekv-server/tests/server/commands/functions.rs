@@ -2,7 +2,7 @@
 
 use crate::backup::dump_at::{PROGRAM, run_with_input};
 use crate::child;
-use crate::client::{Client, Value, request};
+use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 const LIBRARY: &str = "#!lua name=counters
@@ -79,7 +79,7 @@ fn a_follower_redirects_forwards_and_tracks_functions() {
     monitor.submit(&["MONITOR"]);
     client.submit(PEEK);
     for expected in [r#""FCALL_RO" "peek" "0" "n""#, r#"[2 lua] "GET" "n""#] {
-        assert!(monitor.read().expect("a line").text().ends_with(expected));
+        assert_matches!(monitor.read().expect("a line").text(), reply if reply.ends_with(expected));
     }
 
     pipeline(&mut client, &[&["HELLO", "3"], &["CLIENT", "TRACKING", "ON"], &["SELECT", "0"]]);

@@ -1,6 +1,6 @@
 //! Tests of `MONITOR`.
 
-use crate::client::{Client, Value, request};
+use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 fn monitor(mut client: Client) -> Client {
@@ -83,7 +83,7 @@ fn the_commands_of_a_transaction_that_is_refused_at_its_end_are_not_shown() {
     pipeline(&mut client, "MULTI; SET a 1");
     cluster.submit_with_retries(&["SETRANGE", "large", "2000000", "x"]);
     let mut monitor = monitor(cluster.client(0));
-    assert!(matches!(client.submit(&["EXEC"]), Value::Error(error) if error.contains("OOM")));
+    assert_matches!(client.submit(&["EXEC"]), Value::Error(error) if error.contains("OOM"));
     client.submit(&["ECHO", "end"]);
     assert_eq!(names(&mut monitor), "EXEC");
 }
@@ -94,7 +94,7 @@ fn lines_have_no_passwords_and_no_raw_bytes() {
     let (mut client, mut monitor) = (cluster.client(0), monitor(cluster.client(0)));
     let address = client.submit(&["CLIENT", "INFO"]).text();
     let address = address.split(' ').find_map(|it| it.strip_prefix("addr=")).expect("an address");
-    assert!(monitor.read().expect("it is open").text().ends_with(&format!(r#" [0 {address}] "CLIENT" "INFO""#)));
+    assert_matches!(monitor.read().expect("it is open").text(), reply if reply.ends_with(&format!(r#" [0 {address}] "CLIENT" "INFO""#)));
     client.submit(&["SELECT", "7"]);
     client.submit(&["GET", "\"\\'\r\n\t\x07\x08\0\x7fé"]);
     monitor.read().expect("it is open");
@@ -126,7 +126,7 @@ fn a_slow_monitor_is_disconnected_and_delays_nobody() {
     let cluster = Cluster::with_data(1, &["--max-buffers", "1mb", "--max-request", "256kb"]);
     let (_monitor, mut client) = (monitor(cluster.client(0)), cluster.client(0));
     let key = "k".repeat(200_000);
-    assert!(client.submit(&["CLIENT", "LIST"]).text().contains("flags=O"));
+    client.submit(&["CLIENT", "LIST"]).assert_contains("flags=O");
     wait_until("it is gone", || {
         (0..8).for_each(|_| assert_eq!(client.submit(&["GET", &key]), Value::Null));
         (!client.submit(&["CLIENT", "LIST"]).text().contains("flags=O")).then_some(())

@@ -2,8 +2,8 @@
 
 use rustix::process::Signal;
 
-use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::client::{Client, Value, assert_matches, request};
+use crate::cluster::{Cluster, STANDALONE, await_reply, wait_until};
 
 const SETTING: &str = "notify-keyspace-events";
 
@@ -18,9 +18,7 @@ fn subscribed(mut client: Client) -> Client {
 
 /// Reads a notification, and returns it as `DATABASE:KEY EVENT`.
 fn next_event(subscriber: &mut Client) -> String {
-    let Value::List(message) = subscriber.read().expect("a notification") else {
-        panic!("not a message");
-    };
+    let message = subscriber.read().expect("a notification").into_list();
     format!("{} {}", message[2].text().replace("__keyspace@", "").replace("__:", ":"), message[3].text())
 }
 
@@ -45,7 +43,7 @@ fn subscribers_at_all_members_get_each_event_once_across_a_failover() {
             cluster.kill(leader);
         }
     }
-    (0..400).for_each(|_| assert!(!matches!(writer.read().expect("a reply"), Value::Error(_))));
+    (0..400).for_each(|_| assert_matches!(writer.read(), Ok(Value::Integer(_) | Value::Bulk(_))));
     writer.submit(&["SELECT", "3"]);
     writer.submit(&["SET", "brief", "x", "PX", "50"]);
     expected.extend(["3:brief set", "3:brief expire", "3:brief expired"].map(str::to_owned));
@@ -60,7 +58,7 @@ fn a_script_that_is_undone_has_no_events() {
     let (mut client, mut subscriber) = (cluster.client(0), subscribed(cluster.client(0)));
     assert_eq!(client.submit(&["CONFIG", "SET", SETTING, "KAn"]), Value::ok());
     let script = "redis.call('SET', 'small', 'x'); redis.call('SET', 'large', string.rep('x', 2^21))";
-    assert!(client.submit(&["EVAL", script, "0"]).text().starts_with("OOM"));
+    client.submit(&["EVAL", script, "0"]).assert_starts_with("OOM");
     client.submit(&["SET", "next", "x"]);
     assert_eq!([(); 2].map(|()| next_event(&mut subscriber)), ["0:next new", "0:next set"]);
 }
@@ -74,7 +72,7 @@ fn the_setting_is_a_write_in_pipelines_and_transactions_and_survives_a_restart()
         [&["CONFIG", "SET", SETTING, "Ex"][..], &["CONFIG", "GET", SETTING], &["CONFIG", "SET", SETTING, "Q"]];
     client.send(&pipeline.map(request).concat()).expect("it is open");
     assert_eq!([(); 2].map(|()| client.read().expect("a reply")), [Value::ok(), list(&[SETTING, "xE"])]);
-    assert!(client.read().expect("a reply").text().contains("Invalid event class character"));
+    client.read().expect("a reply").assert_contains("Invalid event class character");
 
     let mut subscriber = subscribed(cluster.client(0));
     for words in [&["MULTI"][..], &["SET", "before", "x"], &["CONFIG", "SET", SETTING, "K$"], &["SET", "after", "x"]] {
@@ -112,7 +110,7 @@ fn a_member_that_skips_entries_closes_its_subscribers_and_learns_the_setting() {
 #[test]
 fn a_cluster_in_an_old_format_refuses_the_setting_and_says_why() {
     let cluster = Cluster::start(1, &["--hold-version"]);
-    assert!(cluster.client(0).submit(&["CONFIG", "SET", SETTING, "KEA"]).text().contains("--hold-version"));
+    cluster.client(0).submit(&["CONFIG", "SET", SETTING, "KEA"]).assert_contains("--hold-version");
 }
 
 #[test]
@@ -122,7 +120,7 @@ fn shard_channels_reach_all_members_and_are_apart_from_ordinary_ones() {
     sharded.submit(&["SSUBSCRIBE", "news"]);
     ordinary.submit(&["PSUBSCRIBE", "*"]);
     let counted = Value::List(vec![Value::bulk("news"), Value::Integer(1)]);
-    wait_until("it is counted", || (publisher.submit(&["PUBSUB", "SHARDNUMSUB", "news"]) == counted).then_some(()));
+    await_reply("it is counted", || publisher.submit(&["PUBSUB", "SHARDNUMSUB", "news"]), &counted);
     assert_eq!(publisher.submit(&["PUBSUB", "SHARDCHANNELS"]), list(&["news"]));
     assert_eq!(publisher.submit(&["PUBSUB", "CHANNELS"]), list(&[]));
 

@@ -1,6 +1,6 @@
 //! Tests of scripts in a cluster. Replies are compared with a real Redis in `tests/redis`.
 
-use crate::client::{Value, request};
+use crate::client::{Value, assert_matches, request};
 use crate::cluster::{Cluster, wait_until};
 
 /// A script that stores a random number, a random key name and the time. The members agree on the result only if
@@ -96,7 +96,7 @@ fn scripts_and_transactions_have_commands_about_the_server() {
     assert_eq!(client.submit(&["EVAL", script, "0"]), Value::Integer(1));
     assert_eq!(client.submit(&["EXISTS", "a"]), Value::Integer(0));
     client.submit(&["SELECT", "2"]);
-    assert!(client.submit(&["GET", "a"]).text().contains("redis_version:"));
+    client.submit(&["GET", "a"]).assert_contains("redis_version:");
 
     client.submit(&["MULTI"]);
     let sha1 = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
@@ -111,10 +111,10 @@ fn scripts_and_transactions_have_commands_about_the_server() {
     for words in commands {
         assert_eq!(client.submit(words).text(), "QUEUED", "{words:?}");
     }
-    let Value::List(replies) = client.submit(&["EXEC"]) else { panic!("no array") };
+    let replies = client.submit(&["EXEC"]).into_list();
     assert_eq!(replies[..4], [Value::ok(), Value::bulk("mine"), Value::bulk(sha1), Value::Integer(1)]);
-    assert!(matches!(&replies[4], Value::List(time) if time.len() == 2));
-    assert!(replies[5].text().contains("process_id:"));
+    assert_matches!(&replies[4], Value::List(time) if time.len() == 2);
+    replies[5].assert_contains("process_id:");
 }
 
 /// With `--hold-version`, the log must stay readable by the previous release, which has no scripting. So EVAL is

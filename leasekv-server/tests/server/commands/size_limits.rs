@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::client::Value;
+use crate::client::{Value, assert_matches};
 use crate::cluster::{Cluster, STANDALONE, Transport, with_and_without_tls};
 
 with_and_without_tls!(a_client_that_sends_far_too_much_still_reads_why);
@@ -27,7 +27,7 @@ fn values_and_offsets_beyond_a_string_are_refused_with_the_limit() {
         &["GETBIT", "k", "134217728"],
         &["BITFIELD", "k", "GET", "u8", "0", "INCRBY", "i16", "#8388608", "1"],
     ] {
-        assert!(client.submit(words).text().ends_with(VALUE_LIMIT), "{}", words[0]);
+        assert_matches!(client.submit(words), Value::Error(text) if text.ends_with(VALUE_LIMIT));
     }
     assert_eq!(client.submit(&["ONCE", "token", "SETBIT", "k", "134217727", "1"]), Value::Integer(0));
     assert_eq!(client.submit(&["EVAL", "return #ARGV[1]", "0", &long]), Value::Integer((16 << 20) + 1));

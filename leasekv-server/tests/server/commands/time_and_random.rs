@@ -6,21 +6,15 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::client::{Client, Value, request};
+use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 const SCRIPT_TIME: [&str; 3] = ["EVAL", "return redis.call('TIME')", "0"];
 
-fn items(value: Value) -> Vec<Value> {
-    match value {
-        Value::List(items) => items,
-        other => panic!("{other:?} is no list"),
-    }
-}
-
 /// Converts a reply of `TIME` to microseconds.
+#[track_caller]
 fn micros(time: Value) -> u64 {
-    items(time).iter().fold(0, |sum, part| sum * 1_000_000 + part.text().parse::<u64>().expect("a number"))
+    time.into_list().iter().fold(0, |sum, part| sum * 1_000_000 + part.text().parse::<u64>().expect("a number"))
 }
 
 fn pipeline(client: &mut Client, requests: &[&[&str]]) -> Vec<Value> {
@@ -81,11 +75,11 @@ fn a_later_script_or_stream_id_is_not_before_time() {
     for mut client in clients(&cluster) {
         for _ in 0..50 {
             let before = micros(client.submit(&["TIME"]));
-            assert!(micros(client.submit(&SCRIPT_TIME)) > before);
+            assert_matches!(micros(client.submit(&SCRIPT_TIME)), time if *time > before);
             let before_ms = (micros(client.submit(&["TIME"])) / 1_000).to_string();
             let id = client.submit(&["XADD", "s", "*", "f", "v"]);
-            let found = items(client.submit(&["XRANGE", "s", &before_ms, "+"]));
-            assert_eq!(found.into_iter().next_back().map(|entry| items(entry).remove(0)), Some(id));
+            let found = client.submit(&["XRANGE", "s", &before_ms, "+"]).into_list();
+            assert_eq!(found.into_iter().next_back().map(|entry| entry.into_list().remove(0)), Some(id));
         }
     }
 }
@@ -101,7 +95,7 @@ fn writes_share_log_entries_although_time_is_between_them() {
             // The leader may add entries of its own meanwhile.
             wait_until("ten writes take one entry", || {
                 let before = last_index(&mut leader);
-                assert!(matches!(pipeline(&mut client, &requests.repeat(10)).pop(), Some(Value::Integer(_))));
+                assert_matches!(pipeline(&mut client, &requests.repeat(10)).pop(), Some(Value::Integer(_)));
                 (last_index(&mut leader) == before + 1).then_some(())
             });
         }
@@ -177,7 +171,7 @@ fn a_member_without_a_leader_answers_time() {
     let mut client = cluster.client(0);
     let first = micros(client.submit(&["TIME"]));
     sleep(Duration::from_millis(20));
-    assert!(micros(client.submit(&["TIME"])) >= first + 10_000);
+    assert_matches!(micros(client.submit(&["TIME"])) - first, 10_000..);
 }
 
 /// Each has at least 10^21 possible results.
@@ -200,7 +194,7 @@ fn random_results_differ_between_requests_members_leaders_and_restarts() {
         for words in DRAWS {
             for mut client in clients(cluster) {
                 for reply in pipeline(&mut client, &[words; 5]) {
-                    assert!(seen.insert(format!("{:?}", items(reply))), "{words:?} repeats a result");
+                    assert!(seen.insert(format!("{:?}", reply.into_list())), "{words:?} repeats a result");
                 }
             }
         }
@@ -228,7 +222,7 @@ fn idle_times_grow_without_log_entries() {
         for script in [pending, idle] {
             assert_eq!(client.submit(&["EVAL_RO", script, "0"]), Value::Integer(1), "{script}");
         }
-        assert_eq!(items(client.submit_line("XPENDING s g IDLE 250 - + 10")).len(), 1);
+        assert_eq!(client.submit_line("XPENDING s g IDLE 250 - + 10").into_list().len(), 1);
     }
     assert_eq!(last_index(&mut writer), before);
 }
@@ -241,8 +235,8 @@ fn a_scan_goes_on_from_a_cursor_that_lua_has_rounded() {
     for (command, count) in [("SCAN", 1_001), ("SSCAN 0", 999)] {
         let (mut cursor, mut found) = ("0".to_owned(), BTreeSet::new());
         loop {
-            let mut page = items(client.submit_line(&format!("{command} {cursor} COUNT 50")));
-            found.extend(items(page.remove(1)).iter().map(Value::text));
+            let mut page = client.submit_line(&format!("{command} {cursor} COUNT 50")).into_list();
+            found.extend(page.remove(1).into_list().iter().map(Value::text));
             cursor = client.submit(&["EVAL_RO", "return tostring(tonumber(ARGV[1]))", "0", &page[0].text()]).text();
             if cursor == "0" {
                 break;

@@ -114,10 +114,7 @@ fn nobody_sees_half_a_transaction_even_if_leaders_are_killed() {
     let read = |client: &mut Client| see_equal(client, &[&["GET", "a"], &["GET", "b"]]);
     let all: [Transaction<'_>; 6] = [&write, &write, &write, &read, &read, &read];
     repeat_while_leaders_are_killed(&mut cluster, &all);
-    let values = cluster.submit_with_retries(&["MGET", "a", "b"]);
-    let Value::List(values) = values else {
-        panic!("{values:?}: expected a list");
-    };
+    let values = cluster.submit_with_retries(&["MGET", "a", "b"]).into_list();
     assert_eq!(values[0], values[1]);
 }
 
@@ -221,9 +218,7 @@ fn reads_in_transactions_see_no_expired_keys() {
         for commands in [&[&["GET", "a"][..]][..], &[&["GET", "a"], &["SET", "b", "1"]]] {
             assert_eq!(client.submit(&["SET", "a", "1", "PX", "30"]), Value::ok());
             std::thread::sleep(std::time::Duration::from_millis(31));
-            let Value::List(replies) = transact(&mut client, commands) else {
-                panic!("expected a list");
-            };
+            let replies = transact(&mut client, commands).into_list();
             assert_eq!(replies[0], Value::Null);
         }
     }
@@ -240,9 +235,7 @@ fn a_transaction_has_limits() {
     assert_eq!(replies, [queued(), queued(), too_much, queued()]);
     assert_eq!(end, error(ABORTED));
     let commands = vec![&["INCR", "n"][..]; 200_000];
-    let Value::List(replies) = transact(&mut client, &commands) else {
-        panic!("expected a list");
-    };
+    let replies = transact(&mut client, &commands).into_list();
     assert_eq!(replies.last(), Some(&Value::Integer(200_000)));
     assert_eq!(client.submit(&["GET", "n"]), Value::bulk("200000"));
 
@@ -255,8 +248,8 @@ fn a_transaction_has_limits() {
         let key = client.submit(&["DBSIZE"]);
         (client.submit(&["SET", &format!("{key:?}"), &long]) == error(oom)).then_some(())
     });
-    assert!(other.submit(&["EXEC"]).text().starts_with(oom));
-    assert!(transact(&mut client, &[&["SET", "b", "1"]]).text().starts_with(oom));
+    other.submit(&["EXEC"]).assert_starts_with(oom);
+    transact(&mut client, &[&["SET", "b", "1"]]).assert_starts_with(oom);
     assert_eq!(client.submit(&["EXISTS", "b"]), Value::Integer(0));
     let freed = transact(&mut client, &[&["GET", "n"], &["FLUSHALL"]]);
     assert_eq!(freed, Value::List(vec![Value::bulk("200000"), Value::ok()]));

@@ -28,9 +28,7 @@ fn replies(client: &mut Client, requests: &[&[&str]]) -> Vec<String> {
 }
 
 fn reported_versions(client: &mut Client) -> [String; 2] {
-    let Value::List(hello) = client.submit(&["HELLO"]) else {
-        panic!("expected a list");
-    };
+    let hello = client.submit(&["HELLO"]).into_list();
     let info = client.submit(&["INFO", "server"]).text();
     let line = info.lines().find_map(|line| line.strip_prefix("redis_version:"));
     [hello[3].text(), line.expect("a version").to_owned()]
@@ -40,10 +38,7 @@ fn reported_versions(client: &mut Client) -> [String; 2] {
 fn consumers_after_an_empty_poll(client: &mut Client) -> usize {
     client.submit(&["XGROUP", "CREATE", "polled", "g", "0", "MKSTREAM"]);
     assert_eq!(client.submit(&["XREADGROUP", "GROUP", "g", "c", "BLOCK", "1", "STREAMS", "polled", ">"]), Value::Null);
-    match client.submit(&["XINFO", "CONSUMERS", "polled", "g"]) {
-        Value::List(consumers) => consumers.len(),
-        other => panic!("{other:?}"),
-    }
+    client.submit(&["XINFO", "CONSUMERS", "polled", "g"]).into_list().len()
 }
 
 impl Cluster {
@@ -69,7 +64,7 @@ impl Cluster {
         assert_eq!(consumers_after_an_empty_poll(&mut client), 0);
         for mut client in [client, self.client(position)] {
             for (name, words) in newer_requests() {
-                assert!(client.submit(&words).text().starts_with(&format!("ERR '{name}' needs an upgrade")), "{name}");
+                client.submit(&words).assert_starts_with(&format!("ERR '{name}' needs an upgrade"));
             }
             assert_eq!(client.submit(&["FUNCTION", "FLUSH"]), Value::ok());
             let replies = replies(&mut client, &[&["MULTI"], &["ZRANK", "z", "a", "WITHSCORE"], &["EXEC"]]);
@@ -88,7 +83,8 @@ impl Cluster {
     pub(crate) fn assert_has_switched(&self, position: usize) {
         let mut client = self.standalone_client(position);
         for (name, words) in newer_requests() {
-            assert!(!matches!(client.submit(&words), Value::Error(text) if text.contains("upgrade")), "{name}");
+            let reply = client.submit(&words);
+            assert!(!matches!(&reply, Value::Error(text) if text.contains("upgrade")), "{name}: {reply:?}");
         }
         client.submit(&["ZADD", "ranked", "1.5", "a"]);
         let rank = client.submit(&["ZRANK", "ranked", "a", "WITHSCORE"]);

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use crate::backup::dump_at::{PROGRAM, command, dump, run_with_input};
 use crate::child;
 use crate::client::{Client, Value, request};
-use crate::cluster::{Addresses, Cluster, STANDALONE, wait_until};
+use crate::cluster::{Addresses, Cluster, STANDALONE, await_reply, wait_until};
 use crate::operator::run_with_status;
 use crate::random_commands::{Scale, random_command};
 
@@ -119,7 +119,7 @@ fn restart_on_binary(cluster: &mut Cluster, position: usize, release: Option<&st
     cluster.submit_with_retries(&["SET", &key, &value]);
     let mut client = cluster.client(position);
     client.submit(&["READONLY"]);
-    wait_until("it has caught up", || (client.submit(&["GET", &key]) == Value::bulk(&value)).then_some(()));
+    await_reply("it has caught up", || client.submit(&["GET", &key]), &Value::bulk(&value));
 }
 
 /// Appends numbers to a list until `is_over` is set, and returns the acknowledged ones.
@@ -167,9 +167,7 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
         }
         all.into_iter().flatten().collect::<BTreeSet<String>>()
     });
-    let Value::List(there) = cluster.submit_with_retries(&["LRANGE", "all", "0", "-1"]) else {
-        panic!("expected a list");
-    };
+    let there = cluster.submit_with_retries(&["LRANGE", "all", "0", "-1"]).into_list();
     let there: BTreeSet<String> = there.iter().map(Value::text).collect();
     let lost: Vec<&String> = acknowledged.difference(&there).collect();
     assert!(acknowledged.len() > 100 && lost.is_empty(), "lost: {lost:?}");
@@ -218,10 +216,7 @@ fn run_transactions(addresses: &Addresses, is_over: &AtomicBool) -> Vec<Value> {
 }
 
 fn elements(cluster: &Cluster, key: &str) -> Vec<Value> {
-    match cluster.submit_with_retries(&["LRANGE", key, "0", "-1"]) {
-        Value::List(elements) => elements,
-        other => panic!("{other:?}"),
-    }
+    cluster.submit_with_retries(&["LRANGE", key, "0", "-1"]).into_list()
 }
 
 /// Updates all members while one of them holds the version, goes back, and then updates them for good.
@@ -359,7 +354,8 @@ fn the_tools_of_the_third_release_work_with_these_servers_and_the_reverse() {
     let mut client = cluster.leader_client();
     for words in ["SET a 1", "SCRIPT LOAD return(1)", "CONFIG SET notify-keyspace-events Ex", "SELECT 2", "HSET h a b"]
     {
-        assert!(!matches!(client.submit(&words.split(' ').collect::<Vec<_>>()), Value::Error(_)), "{words}");
+        let reply = client.submit_line(words);
+        assert!(!matches!(reply, Value::Error(_)), "{words}: {reply:?}");
     }
     let at = format!("--at {}", cluster.running_addresses());
     let own = format!("--data {} --listen {}", cluster.data_dir(0).display(), cluster.address(0));

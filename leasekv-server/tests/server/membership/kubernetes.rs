@@ -6,7 +6,7 @@ use std::net::TcpListener;
 
 use rustix::process::Signal;
 
-use crate::client::Value;
+use crate::client::{Value, assert_matches};
 use crate::cluster::Transport::{self, Plain};
 use crate::cluster::{release, wait_until, with_and_without_tls};
 use crate::operator::run_with_status;
@@ -53,12 +53,12 @@ fn a_waiting_pod_checks_the_password_and_ends_at_sigterm() {
     pods.await_reason(0, "cannot be reached");
     pods.signal(0, Signal::HUP);
     let mut client = pods.connect(0).expect("it listens");
-    assert!(client.submit(&["LEASEKV.MEMBER", "STATE"]).text().starts_with("NOAUTH"));
-    assert!(client.submit(&["AUTH", "wrong"]).text().starts_with("WRONGPASS"));
+    client.submit(&["LEASEKV.MEMBER", "STATE"]).assert_starts_with("NOAUTH");
+    client.submit(&["AUTH", "wrong"]).assert_starts_with("WRONGPASS");
     assert_eq!(client.submit(&["AUTH", pods.password]), Value::ok());
-    assert!(client.submit(&["SET", "a", "1"]).text().starts_with("CLUSTERDOWN this directory is empty"));
+    client.submit(&["SET", "a", "1"]).assert_starts_with("CLUSTERDOWN this directory is empty");
     client.send(b"*1\r\n$x\r\n").expect("it is open");
-    assert!(client.read().is_err());
+    assert_matches!(client.read(), Err(_));
     assert!(pods.stop(0, Signal::TERM).success());
 }
 

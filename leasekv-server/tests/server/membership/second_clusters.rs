@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use crate::addresses::free_addresses;
-use crate::client::Value;
+use crate::client::{Value, assert_matches};
 use crate::cluster::{Cluster, wait_until};
 use crate::operator::{member_command, run_with_status};
 
@@ -80,7 +80,7 @@ fn assert_no_second_cluster_is_founded(mut cluster: Cluster) {
     cluster.restart(2);
     await_readiness(&probes, 503, "member recover");
     for position in 0..2 {
-        assert!(matches!(cluster.client(position).submit(&LOCK), Value::Error(_)));
+        assert_matches!(cluster.client(position).submit(&LOCK), Value::Error(_));
         assert!(!cluster.data_dir(position).join("header").exists());
     }
     (0..3).for_each(|position| cluster.kill(position));

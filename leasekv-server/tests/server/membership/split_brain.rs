@@ -11,8 +11,8 @@ use super::second_clusters::{LOCK, await_readiness};
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
 use crate::child;
-use crate::client::{Client, Value};
-use crate::cluster::{Cluster, STANDALONE, users_of_manual, wait_until};
+use crate::client::{Client, Value, assert_matches};
+use crate::cluster::{Cluster, STANDALONE, await_reply, users_of_manual, wait_until};
 use crate::operator::run_with_status;
 use crate::proxy::Proxy;
 
@@ -223,10 +223,10 @@ impl Cluster {
         assert!(TcpStream::connect(self.standalone_address(position)).is_err());
         let mut client = self.client(position);
         client.submit(&["READONLY"]);
-        assert!(matches!(client.submit(&["GET", "lock"]), Value::Error(_)));
-        assert!(client.submit(&["INFO"]).text().contains("\nready:0"));
+        assert_matches!(client.submit(&["GET", "lock"]), Value::Error(_));
+        client.submit(&["INFO"]).assert_contains("\nready:0");
         assert_eq!(client.submit(&["LEASEKV.MEMBER", "STATE"]), Value::bulk("member"));
-        assert!(matches!(client.submit(&["LEASEKV.MEMBER", "JOIN", "127.0.0.1:1", "7", "", ""]), Value::Error(_)));
+        assert_matches!(client.submit(&["LEASEKV.MEMBER", "JOIN", "127.0.0.1:1", "7", "", ""]), Value::Error(_));
     }
 }
 
@@ -658,19 +658,19 @@ fn an_empty_stray_without_a_list_stops_the_server_in_use_only_once_it_has_keys()
     cluster.restart(stray);
     std::thread::sleep(std::time::Duration::from_secs(9));
     assert_eq!(cluster.client(0).submit(&["GET", "first"]), Value::bulk("kept"));
-    wait_until("a write", || (cluster.client(stray).submit(&["SET", "lock", "x"]) == Value::ok()).then_some(()));
+    await_reply("a write", || cluster.client(stray).submit(&["SET", "lock", "x"]), &Value::ok());
     cluster.await_log(0, "has stopped serving");
 }
 
 #[test]
 fn a_listed_member_that_has_seen_every_command_stops_a_single_server() {
     let other = Cluster::with_data(1, &[]);
-    let Value::List(names) = other.client(0).submit_line("COMMAND LIST") else { panic!("expected a list") };
+    let names = other.client(0).submit_line("COMMAND LIST").into_list();
     for name in names.iter().map(Value::text).filter(|name| name != "shutdown" && name != "config|resetstat") {
         // A rejected call gets a line, too.
         other.client(0).submit_line(&name.replace('|', " "));
     }
-    assert!(other.client(0).submit_line("INFO commandstats").text().len() > 16 << 10);
+    assert_matches!(other.client(0).submit_line("INFO commandstats").text(), text if text.len() > 16 << 10);
     other.client(0).submit(&LOCK);
     Cluster::single_that_lists(other.address(0)).await_stop(0);
 }
@@ -697,7 +697,7 @@ fn an_unreadable_answer_is_reported_stops_nothing_and_is_asked_for_again() {
     }
     single.await_stop(0);
     assert_eq!(single.log(0).matches(&format!("cannot check whether {}", proxy.address)).count(), 1);
-    assert!(!single.client(0).submit(&["INFO"]).text().contains("cannot check"));
+    single.client(0).submit(&["INFO"]).assert_lacks("cannot check");
 }
 
 #[test]

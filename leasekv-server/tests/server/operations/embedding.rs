@@ -62,7 +62,8 @@ fn the_example_and_serve_with_obey_the_config_file_and_keep_their_keys() {
     for program in ["example", "serve_with"] {
         let mut cluster = start(program);
         assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
-        assert!(matches!(cluster.submit_with_retries(&["FLUSHALL"]), Value::Error(_)), "{program}");
+        let reply = cluster.submit_with_retries(&["FLUSHALL"]);
+        assert!(matches!(reply, Value::Error(_)), "{program}: {reply:?}");
         assert!(cluster.terminate(0).success());
         cluster.restart(0);
         assert_eq!(cluster.submit_with_retries(&["GET", "a"]), Value::bulk("1"));

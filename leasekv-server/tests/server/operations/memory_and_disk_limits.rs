@@ -1,8 +1,8 @@
 //! Tests of a server that is short of memory or disk space. It must refuse writes that need more space, and keep
 //! serving all other requests.
 
-use crate::client::{Client, Value};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::client::{Client, Value, assert_matches};
+use crate::cluster::{Cluster, STANDALONE, await_reply, wait_until};
 
 fn error(text: &str) -> Value {
     Value::Error(text.to_owned())
@@ -72,7 +72,7 @@ fn the_log_of_a_clients_member_tells_when_writes_are_refused_for_memory_and_when
     for position in 0..2 {
         let mut client = cluster.standalone_client(position);
         for request in [["SET", "new", "1"], script].repeat(10) {
-            assert!(matches!(client.submit(&request), Value::Error(text) if text.starts_with("OOM")));
+            assert_matches!(client.submit(&request), Value::Error(text) if text.starts_with("OOM"));
         }
         cluster.await_log(position, "refusing writes (OOM)");
     }
@@ -105,10 +105,10 @@ fn writes_that_need_room_are_refused_once_most_disks_are_short() {
     cluster.terminate(others[1]);
     cluster.restart_with(others[1], ENDLESS);
     let misconf = error("MISCONF Errors writing to the AOF file: No space left on device");
-    wait_until("the leader knows it", || (cluster.submit_with_retries(&["SET", "d", "1"]) == misconf).then_some(()));
+    await_reply("the leader knows it", || cluster.submit_with_retries(&["SET", "d", "1"]), &misconf);
     assert_only_growth_refused(&mut cluster.leader_client(), &misconf);
 
     cluster.terminate(others[0]);
     cluster.restart(others[0]);
-    wait_until("there is room", || (cluster.submit_with_retries(&["SET", "d", "1"]) == Value::ok()).then_some(()));
+    await_reply("there is room", || cluster.submit_with_retries(&["SET", "d", "1"]), &Value::ok());
 }

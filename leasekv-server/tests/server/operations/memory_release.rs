@@ -1,6 +1,6 @@
 //! Tests that a server returns the memory that it no longer needs to the system.
 
-use crate::client::{Client, Value, request};
+use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, wait_until};
 
 fn resident_bytes(client: &mut Client) -> u64 {
@@ -117,7 +117,7 @@ fn subscribers_share_a_long_message() {
     for client in &mut subscribers {
         for text in &messages {
             let message = client.read().expect("it is still connected");
-            assert!(matches!(message, Value::List(words) if words.last() == Some(&Value::bulk(text))));
+            assert_matches!(message, Value::List(words) if words.last() == Some(&Value::bulk(text)));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use super::probes_and_signals::http;
 use crate::addresses::free_addresses;
-use crate::client::{Client, Value};
+use crate::client::{Client, Value, assert_matches};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 /// The metrics that have a value for each follower.
@@ -133,21 +133,14 @@ fn files_of_redis_in_the_directory_get_a_warning() {
 /// A script that runs for well over a millisecond.
 const SLOW: &str = "for i = 1, 2e6 do end return redis.call('incr', 'n')";
 
-fn list(value: Value) -> Vec<Value> {
-    match value {
-        Value::List(all) => all,
-        other => panic!("{other:?} is no list"),
-    }
-}
-
 fn texts(value: Value) -> Vec<String> {
-    list(value).iter().map(Value::text).collect()
+    value.into_list().iter().map(Value::text).collect()
 }
 
 /// Sends a request, and returns the words that the slow log then has for it.
 fn logged(client: &mut Client, words: &[&str]) -> Vec<String> {
     client.submit(words);
-    texts(list(list(client.submit(&["SLOWLOG", "GET", "1"])).remove(0)).remove(3))
+    texts(client.submit(&["SLOWLOG", "GET", "1"]).into_list().remove(0).into_list().remove(3))
 }
 
 #[test]
@@ -162,15 +155,18 @@ fn a_slow_request_is_logged_once_at_the_member_that_has_its_client() {
         client.submit(&["CONFIG", "RESETSTAT"]);
         client.submit(&["SLOWLOG", "RESET"]);
         client.submit(&["EVAL", SLOW, "0"]);
-        let mut entries: Vec<_> = list(client.submit(&["SLOWLOG", "GET"])).into_iter().map(list).collect();
+        let mut entries: Vec<_> =
+            client.submit(&["SLOWLOG", "GET"]).into_list().into_iter().map(Value::into_list).collect();
         entries.retain(|entry| texts(entry[3].clone()) == ["EVAL", SLOW, "0"]);
         let [entry] = &entries[..] else { panic!("{entries:?}") };
         assert!(matches!(entry[1..3], [Value::Integer(1_700_000_000..), Value::Integer(1_000..)]), "{entry:?}");
-        assert!(client.submit(&["CLIENT", "INFO"]).text().contains(&format!(" addr={} ", entry[4].text())));
+        client.submit(&["CLIENT", "INFO"]).assert_contains(&format!(" addr={} ", entry[4].text()));
         assert_eq!(entry[5].text(), "worker");
-        assert!(info(&mut client, "cmdstat_eval").starts_with(&format!("calls=1,usec={},", entry[2].text())));
+        let usage = format!("calls=1,usec={},", entry[2].text());
+        assert_matches!(info(&mut client, "cmdstat_eval"), it if it.starts_with(&usage));
     }
-    assert!(info(&mut cluster.client(leader), "cmdstat_incr").starts_with("calls=2,"), "the leader runs all scripts");
+    // The leader runs all scripts.
+    assert_matches!(info(&mut cluster.client(leader), "cmdstat_incr"), it if it.starts_with("calls=2,"));
 }
 
 #[test]
@@ -202,15 +198,15 @@ fn the_latency_monitor_records_long_commands_and_commits() {
     client.submit(&["CONFIG", "SET", "latency-monitor-threshold", "1"]);
     client.submit(&["EVAL", SLOW, "0"]);
     let events: Vec<_> =
-        list(client.submit(&["LATENCY", "LATEST"])).into_iter().map(|it| texts(it).remove(0)).collect();
+        client.submit(&["LATENCY", "LATEST"]).into_list().into_iter().map(|it| texts(it).remove(0)).collect();
     assert!(["command", "commit"].iter().all(|name| events.iter().any(|it| it == name)), "{events:?}");
-    assert_eq!(list(client.submit(&["LATENCY", "HISTORY", "commit"])).len(), 1);
-    assert!(client.submit(&["LATENCY", "GRAPH", "commit"]).text().starts_with("commit - high "));
-    assert!(client.submit(&["LATENCY", "DOCTOR"]).text().contains("commit: 1 latency spikes"));
+    assert_eq!(client.submit(&["LATENCY", "HISTORY", "commit"]).into_list().len(), 1);
+    client.submit(&["LATENCY", "GRAPH", "commit"]).assert_starts_with("commit - high ");
+    client.submit(&["LATENCY", "DOCTOR"]).assert_contains("commit: 1 latency spikes");
     assert_eq!(client.submit(&["LATENCY", "RESET", "commit", "none"]), Value::Integer(1));
-    let histogram = list(list(client.submit(&["LATENCY", "HISTOGRAM", "EVAL"])).remove(1));
+    let histogram = client.submit(&["LATENCY", "HISTOGRAM", "EVAL"]).into_list().remove(1).into_list();
     assert_eq!(histogram[..2], [Value::bulk("calls"), Value::Integer(2)]);
-    assert_eq!(list(histogram[3].clone()).last(), Some(&Value::Integer(2)));
+    assert_eq!(histogram[3].clone().into_list().last(), Some(&Value::Integer(2)));
 }
 
 #[test]
@@ -252,8 +248,8 @@ fn info_has_what_dashboards_read() {
     for name in ["uptime_in_days", "evicted_keys", "rejected_connections", "rdb_bgsave_in_progress"] {
         assert_eq!(info(&mut client, name), "0");
     }
-    assert!(info(&mut client, "slave1").starts_with("ip=127."));
-    assert!(info(&mut client, "latency_percentiles_usec_get").starts_with("p50="));
+    assert_matches!(info(&mut client, "slave1"), it if it.starts_with("ip=127."));
+    assert_matches!(info(&mut client, "latency_percentiles_usec_get"), it if it.starts_with("p50="));
     let usual = client.submit(&["INFO"]).text();
     assert!(usual.contains("# Errorstats") && usual.contains("# CPU") && !usual.contains("cmdstat_"), "{usual}");
     follower.submit(&["CONFIG", "RESETSTAT"]);

@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
-use crate::client::{Client, Value};
+use crate::client::{Client, Value, assert_matches};
 use crate::cluster::{Cluster, wait_until};
 
 /// Sends a signal to the server that `client` is connected to.
@@ -96,7 +96,7 @@ fn renewed_certificates_are_used_after_sighup_and_connections_end_properly() {
     says("reloaded the TLS files");
     let mut renewed = Client::connect_with(cluster.address(0), Some(&after.client_config())).expect("it listens");
     assert_eq!(renewed.submit(&["GET", "a"]), Value::bulk("1"));
-    assert!(cluster.client(0).try_submit(&["PING"]).is_err());
+    assert_matches!(cluster.client(0).try_submit(&["PING"]), Err(_));
     // A connection opened before the certificate was renewed still works, and ends with a clean TLS shutdown.
     assert_eq!(client.submit(&["QUIT"]), Value::ok());
     assert!(client.is_closed());

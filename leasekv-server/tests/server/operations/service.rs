@@ -137,6 +137,6 @@ fn all_members_serve_quorum_reads() {
         let (mut client, value) = (cluster.standalone_client(position), position.to_string());
         cluster.submit_with_retries(&["SET", "k", &value]);
         assert_eq!(client.submit(&["GET", "k"]), Value::bulk(&value));
-        assert!(client.submit(&["INFO"]).text().contains("\nreads:quorum\r"));
+        client.submit(&["INFO"]).assert_contains("\nreads:quorum\r");
     }
 }

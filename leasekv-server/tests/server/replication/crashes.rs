@@ -3,16 +3,12 @@
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use crate::client::Value;
+use crate::client::{Value, assert_matches};
 use crate::cluster::{Cluster, wait_until};
 
 /// Reads back the Redis list that the test's clients append to.
 fn elements(cluster: &Cluster) -> HashSet<String> {
-    let list = cluster.submit_with_retries(&["LRANGE", "all", "0", "-1"]);
-    let Value::List(elements) = list else {
-        panic!("{list:?}: expected a list");
-    };
-    elements.iter().map(Value::text).collect()
+    cluster.submit_with_retries(&["LRANGE", "all", "0", "-1"]).into_list().iter().map(Value::text).collect()
 }
 
 /// Stops the clients when it is dropped, even after a panic. Otherwise a failed test would never end.
@@ -111,7 +107,7 @@ fn a_single_server_is_a_durable_store() {
     cluster.restart(0);
     assert_eq!(cluster.leader_client().submit(&["GET", "a"]), Value::bulk("1"));
     assert_eq!(cluster.leader_client().submit(&["SET", "a", "2"]), Value::ok());
-    assert!(cluster.leader_client().try_submit(&["SHUTDOWN"]).is_err());
+    assert_matches!(cluster.leader_client().try_submit(&["SHUTDOWN"]), Err(_));
     assert_eq!(cluster.await_exit(0).code(), Some(0), "{}", cluster.log(0));
     cluster.restart(0);
     assert_eq!(cluster.leader_client().submit(&["GET", "a"]), Value::bulk("2"));
@@ -163,8 +159,6 @@ fn a_full_disk_ends_the_server_and_loses_nothing() {
 
     cluster.set_shell_prelude("");
     cluster.restart(0);
-    let Value::Integer(found) = cluster.submit_with_retries(&["DBSIZE"]) else {
-        panic!("no number");
-    };
+    let found = cluster.submit_with_retries(&["DBSIZE"]).integer();
     assert!(found >= acknowledged as i64, "{found} of {acknowledged} are left");
 }

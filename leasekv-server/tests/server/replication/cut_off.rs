@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::client::{Client, Value};
+use crate::client::{Client, Value, assert_matches};
 use crate::cluster::{Cluster, wait_until};
 
 fn subscriber(cluster: &Cluster, position: usize) -> Client {
@@ -32,10 +32,10 @@ fn a_leader_that_is_cut_off_closes_its_clients_and_stops_claiming_to_lead() {
     assert!(info.contains("role:slave") && info.contains("master_link_status:down"), "{info}");
     let down = info.lines().find_map(|line| line.strip_prefix("master_link_down_since_seconds:")?.parse::<u64>().ok());
     assert!(down.is_some() && info.contains("master_last_io_seconds_ago:-1"), "{info}");
-    assert!(matches!(observer.submit(&["ROLE"]), Value::List(role) if role[0] == Value::bulk("slave")));
-    assert!(matches!(observer.submit(&["HELLO"]), Value::List(all) if all.contains(&Value::bulk("replica"))));
-    assert!(observer.submit(&["CLUSTER", "NODES"]).text().contains("myself,master,fail"));
-    assert!(observer.submit(&["CLUSTER", "SLOTS"]).text().starts_with("CLUSTERDOWN"));
+    assert_matches!(observer.submit(&["ROLE"]), Value::List(role) if role[0] == Value::bulk("slave"));
+    assert_matches!(observer.submit(&["HELLO"]), Value::List(all) if all.contains(&Value::bulk("replica")));
+    observer.submit(&["CLUSTER", "NODES"]).assert_contains("myself,master,fail");
+    observer.submit(&["CLUSTER", "SLOTS"]).assert_starts_with("CLUSTERDOWN");
 
     signal_others(&cluster, leader, Signal::CONT);
     assert_eq!(cluster.submit_with_retries(&["GET", "first"]), Value::bulk("kept"));

@@ -2,7 +2,7 @@
 //! restart of all members.
 
 use crate::client::Value;
-use crate::cluster::{Cluster, Transport, wait_until};
+use crate::cluster::{Cluster, Transport, await_reply, wait_until};
 
 /// The maximum length of a request and of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;
@@ -33,10 +33,7 @@ fn write_list(cluster: &Cluster) -> i64 {
     let words: Vec<&str> = ["RPUSH", "list"].into_iter().chain(std::iter::repeat_n("e", batch_size)).collect();
     let mut length = 0;
     while length * 5 <= MAX_BYTES as i64 {
-        let Value::Integer(more) = cluster.submit_with_retries(&words) else {
-            panic!("refused after {length} elements");
-        };
-        length = more;
+        length = cluster.submit_with_retries(&words).integer();
     }
     assert!(length > 3_000_000, "{length}");
     length
@@ -44,9 +41,7 @@ fn write_list(cluster: &Cluster) -> i64 {
 
 fn keys_of_any_size_survive_snapshots_transfers_and_restarts(transport: Transport) {
     let mut cluster = Cluster::start_over(transport, 3, &[]);
-    wait_until("the log has switched", || {
-        (cluster.submit_with_retries(&["HMSET", "first", "a", "1"]) == Value::ok()).then_some(())
-    });
+    await_reply("the log has switched", || cluster.submit_with_retries(&["HMSET", "first", "a", "1"]), &Value::ok());
     let late = (cluster.leader() + 1) % 3;
     cluster.kill(late);
     let elements = write_list(&cluster);
@@ -70,7 +65,7 @@ fn keys_of_any_size_survive_snapshots_transfers_and_restarts(transport: Transpor
         for length in lengths() {
             let found = cluster.submit_with_retries(&["GET", &format!("string {length}")]);
             let Value::Bulk(bytes) = found else {
-                panic!("{length}: {found:?}");
+                panic!("{length}: {}", crate::client::shortened(&found));
             };
             let (first, rest) = bytes.split_at(length / 2);
             assert!(first.iter().all(|&byte| byte == b'x'), "{length}, {round}");

@@ -40,7 +40,7 @@ fn every_member_takes_a_failover() {
 fn only_a_voter_that_responds_can_take_over() {
     let mut cluster = Cluster::with_data(1, &[]);
     cluster.assert_member_fails("transfer", 1, "the only one with a vote");
-    assert!(cluster.client(0).submit(FAILOVER).text().starts_with("NOGOODSLAVE "));
+    cluster.client(0).submit(FAILOVER).assert_starts_with("NOGOODSLAVE ");
     for id in 2..=4 {
         cluster.join();
         if id < 4 {

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use crate::certificates::Authority;
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::cluster::{Cluster, STANDALONE, await_reply, wait_until};
 use crate::pauses::without_pauses;
 
 /// The number of elements in the sorted set `z`.
@@ -107,9 +107,7 @@ fn wait_for_a_busy_follower(cluster: &mut Cluster) {
     let [mut client, mut reader] = [(); 2].map(|()| {
         let mut client = cluster.client(busy);
         assert_eq!(client.submit(&["READONLY"]), Value::ok());
-        wait_until("the follower has the keys", || {
-            (client.submit(&["EXISTS", "z"]) == Value::Integer(1)).then_some(())
-        });
+        await_reply("the follower has the keys", || client.submit(&["EXISTS", "z"]), &Value::Integer(1));
         client
     });
     let logged = [leader, busy].map(|position| cluster.log(position).len());
@@ -172,5 +170,5 @@ fn connections_take_turns_with_their_costly_reads() {
     // The write waits for the reads, which are quick enough to share a turn.
     other.send(&[request(&["SINTER", "a"]).repeat(32), request(&["SET", "served", "1"])].concat()).expect("it is read");
     let replies: Vec<_> = (1..32).map(|_| busy.read().expect("a reply")).collect();
-    assert!(replies.contains(&Value::Integer(1)));
+    assert!(replies.contains(&Value::Integer(1)), "{replies:?}");
 }

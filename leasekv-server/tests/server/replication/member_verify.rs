@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::certificates::Authority;
 use crate::child;
-use crate::client::{Value, request};
+use crate::client::{Value, assert_matches, request};
 use crate::cluster::Cluster;
 use crate::operator::{member_command, run_with_status};
 
@@ -112,7 +112,7 @@ fn verify_passes_under_a_steady_load_of_scripts() {
     let verified = std::thread::scope(|scope| {
         scope.spawn(|| {
             while !is_done.load(Ordering::Relaxed) {
-                assert!(matches!(client.read(), Ok(Value::Integer(_))));
+                assert_matches!(client.read(), Ok(Value::Integer(_)));
                 client.send(&script).expect("it is read");
             }
         });

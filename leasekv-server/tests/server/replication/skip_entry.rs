@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::child;
-use crate::client::Value;
+use crate::client::{Value, assert_matches};
 use crate::cluster::Cluster;
 use crate::operator::run_with_status;
 
@@ -27,7 +27,7 @@ fn harmed() -> Cluster {
     cluster.kill(0);
     cluster.set_shell_prelude(LITTLE_MEMORY);
     cluster.restart(0);
-    assert!(cluster.client(0).try_submit(&["EVAL", HARMFUL, "0"]).is_err());
+    assert_matches!(cluster.client(0).try_submit(&["EVAL", HARMFUL, "0"]), Err(_));
     assert_eq!(cluster.await_exit(0).code(), None);
     cluster
 }

@@ -26,7 +26,7 @@ fn failed_logins_are_counted_and_logged_without_passwords_and_hide_no_flush() {
     client.submit(&["AUTH", "applications-secret"]);
     client.submit(&["FLUSHALL"]);
     client.submit(&["CONFIG", "RESETSTAT"]);
-    assert!(client.submit(&["INFO", "stats"]).text().contains("acl_access_denied_auth:2002\r\n"));
+    client.submit(&["INFO", "stats"]).assert_contains("acl_access_denied_auth:2002\r\n");
 
     let info = client.submit(&["CLIENT", "INFO"]).text();
     let address = info.split(' ').find_map(|field| field.strip_prefix("addr=")).expect("an address");

@@ -1,6 +1,6 @@
 //! Tests with invalid connections: random bytes, wrong passwords, and members of other clusters.
 
-use crate::client::{Client, Value};
+use crate::client::{Client, Value, assert_matches};
 use crate::cluster::{Cluster, wait_until};
 
 #[test]
@@ -43,7 +43,7 @@ fn without_the_password_nothing_is_told_or_done() {
     assert_eq!(client.submit(&["AUTH", "secret"]), Value::ok());
     assert_eq!(client.submit(&["PING"]), Value::Simple("PONG".to_owned()));
     let mut other = cluster.client(0);
-    assert!(matches!(other.submit(&["HELLO", "2", "AUTH", "default", "secret"]), Value::List(_)));
+    assert_matches!(other.submit(&["HELLO", "2", "AUTH", "default", "secret"]), Value::List(_));
 }
 
 /// A member tries to rejoin its two peers: first with a wrong password, then with another cluster's ID. Each time it

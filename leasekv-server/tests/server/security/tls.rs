@@ -13,7 +13,7 @@ use rustls::{ClientConnection, StreamOwned};
 use crate::addresses::free_addresses;
 use crate::backup::dump_at::{PROGRAM, command};
 use crate::certificates::Authority;
-use crate::client::{Client, Value, request};
+use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, STANDALONE, Transport, wait_until};
 use crate::operator::run_with_status;
 
@@ -46,7 +46,7 @@ fn clients_and_members_speak_encrypted_and_strangers_are_refused() {
     }
 
     let mut plain = Client::connect(cluster.address(0)).expect("it listens");
-    assert!(plain.try_submit(&["PING"]).is_err());
+    assert_matches!(plain.try_submit(&["PING"]), Err(_));
 
     // A server with a certificate of another authority must not become a member.
     cluster.terminate(2);
@@ -222,7 +222,10 @@ fn an_application_may_have_any_certificate_and_failed_handshakes_are_logged() {
     assert!(ping(cluster.address(0)).is_err());
     cluster.await_log(0, "a client should send none");
     for _ in 0..100 {
-        assert!(Client::connect(cluster.standalone_address(0)).expect("it listens").try_submit(&["PING"]).is_err());
+        assert_matches!(
+            Client::connect(cluster.standalone_address(0)).expect("it listens").try_submit(&["PING"]),
+            Err(_)
+        );
     }
     cluster.await_log(0, "must begin with rediss://");
     cluster.await_log(0, "further connections that were closed");

@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::backup::dump_at::{PROGRAM, command};
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, MEMBERS_PASSWORD, users_of_manual, wait_until};
+use crate::cluster::{Cluster, MEMBERS_PASSWORD, await_text, users_of_manual};
 use crate::operator::run_with_status;
 use crate::stalls::Stalls;
 
@@ -113,14 +113,14 @@ fn even_a_user_with_all_rights_does_not_reach_operators() {
     let cluster = start(1, &[]);
     let (mut operator, mut admin) = (cluster.client(0), cluster.client(0).logged_in("admin"));
     let id = operator.submit_line("CLIENT ID").text();
-    assert!(!admin.submit_line("CLIENT LIST").text().contains("user=default"));
+    admin.submit_line("CLIENT LIST").assert_lacks("user=default");
     assert_reply(&mut admin, &format!("CLIENT KILL ID {id}"), "0");
     assert_reply(&mut admin, &format!("CLIENT TRACKING ON REDIRECT {id}"), "does not exist");
     assert_reply(&mut admin, "MONITOR", "OK");
     operator.submit_line("EVAL redis.call('GET','hidden') 0");
     operator.logged_in("app").submit_line("GET app:1");
     for expected in ["\"AUTH\" \"(redacted)\"", "app:1"] {
-        assert!(admin.read().expect("a line").text().contains(expected));
+        admin.read().expect("a line").assert_contains(expected);
     }
 }
 
@@ -132,7 +132,7 @@ fn a_reload_changes_rights_and_passwords_and_removes_users() {
     cluster.reload_users("user default off\nuser app on +@all -flushal");
     cluster.await_log(0, "line 2: word 5: it denies an unknown command");
     app.send(&request(&["BLPOP", "app:jobs", "0"])).expect("a connection");
-    wait_until("it blocks", || admin.submit_line("CLIENT LIST").text().contains("flags=b").then_some(()));
+    await_text("it blocks", || admin.submit_line("CLIENT LIST"), "flags=b");
 
     cluster.reload_users(&users_of_manual().replace(" ~app:*", " ~shop:*").replace("READER-", "NEW-"));
     assert!(admin.is_closed());
@@ -157,7 +157,7 @@ fn begin(cluster: &Cluster, position: usize, client: Client, line: &str) -> Clie
     let (id, mut operator) = (client.submit_line("CLIENT ID").text(), cluster.client(position));
     client.send(&request(&words)).expect("a connection");
     let shown = format!("cmd={} ", words[0].to_lowercase());
-    wait_until(line, || operator.submit(&["CLIENT", "LIST", "ID", &id]).text().contains(&shown).then_some(()));
+    await_text(line, || operator.submit(&["CLIENT", "LIST", "ID", &id]), &shown);
     client
 }
 
@@ -178,7 +178,7 @@ fn a_reload_cancels_only_the_waiting_requests_that_have_lost_their_right() {
     .map(|line| begin(&cluster, follower, cluster.standalone_client(follower), line));
     cluster.reload_users(&admin_with("resetkeys ~kept -bzpopmin"));
     for mut client in refused {
-        assert!(client.read().expect("a reply").text().starts_with("NOPERM"));
+        client.read().expect("a reply").assert_starts_with("NOPERM");
         assert_reply(&mut client, "BLPOP kept 0.001", "Null");
     }
     assert_reply(&mut other, "EVAL return(redis.call('GET','lost')) 0", NO_KEY);

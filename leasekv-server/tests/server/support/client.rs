@@ -1,5 +1,6 @@
 //! A simple RESP client, which returns each reply unchanged.
 
+use std::fmt::{self, Debug};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 /// The timeout for a reply.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Value {
     Simple(String),
     Error(String),
@@ -32,15 +33,77 @@ impl Value {
     }
 
     /// The text of the value. Panics for null and lists.
+    #[track_caller]
     pub(crate) fn text(&self) -> String {
         match self {
             Value::Simple(text) | Value::Error(text) => text.clone(),
             Value::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
             Value::Integer(number) => number.to_string(),
-            Value::Null | Value::List(_) => panic!("{self:?} has no text"),
+            Value::Null | Value::List(_) => panic!("expected a text, got {}", shortened(self)),
+        }
+    }
+
+    #[track_caller]
+    pub(crate) fn integer(&self) -> i64 {
+        let Value::Integer(number) = self else { panic!("expected an integer, got {}", shortened(self)) };
+        *number
+    }
+
+    #[track_caller]
+    pub(crate) fn into_list(self) -> Vec<Value> {
+        let Value::List(items) = self else { panic!("expected a list, got {}", shortened(&self)) };
+        items
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_starts_with(&self, start: &str) {
+        assert!(self.text().starts_with(start), "expected the start {start:?}, got {}", shortened(self));
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_contains(&self, part: &str) {
+        assert!(self.text().contains(part), "expected {part:?} in {}", shortened(self));
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_lacks(&self, part: &str) {
+        assert!(!self.text().contains(part), "expected no {part:?} in {}", shortened(self));
+    }
+}
+
+/// Shows all of the value, because some tests compare this text.
+impl Debug for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Value::Simple(text) => write!(f, "Simple({text:?})"),
+            Value::Error(text) => write!(f, "Error({text:?})"),
+            Value::Integer(number) => write!(f, "Integer({number})"),
+            Value::Bulk(bytes) => write!(f, "Bulk(\"{}\")", bytes.escape_ascii()),
+            Value::Null => write!(f, "Null"),
+            Value::List(items) => write!(f, "List({items:?})"),
         }
     }
 }
+
+/// Formats a reply or a request for a failure message. The limit leaves room for the reply to `INFO`.
+pub(crate) fn shortened(value: &impl Debug) -> String {
+    let text = format!("{value:?}");
+    match text.char_indices().nth(8_000) {
+        Some((end, _)) => format!("{} and {} more bytes", &text[..end], text.len() - end),
+        None => text,
+    }
+}
+
+/// Like `assert!(matches!(..))`, but a failure shows the value.
+macro_rules! assert_matches {
+    ($value:expr, $pattern:pat $(if $guard:expr)? $(,)?) => {
+        match &$value {
+            $pattern $(if $guard)? => {}
+            other => panic!("expected {}, got {}", stringify!($pattern $(if $guard)?), $crate::client::shortened(other)),
+        }
+    };
+}
+pub(crate) use assert_matches;
 
 /// A plain or encrypted connection.
 trait Wire: Read + Write + Send {}
@@ -129,17 +192,22 @@ impl Client {
     }
 
     /// Sends a request, and returns the reply. Panics if the connection fails.
+    #[track_caller]
     pub(crate) fn submit(&mut self, words: &[&str]) -> Value {
-        let reply = self.try_submit(words);
-        reply.unwrap_or_else(|error| panic!("{words:?}: {error}"))
+        match self.try_submit(words) {
+            Ok(reply) => reply,
+            Err(error) => panic!("{error}: {}", shortened(&words)),
+        }
     }
 
     /// Like [`submit`](Self::submit), for words that are separated by spaces.
+    #[track_caller]
     pub(crate) fn submit_line(&mut self, line: &str) -> Value {
         self.submit(&line.split(' ').collect::<Vec<_>>())
     }
 
     /// Logs in with a password of the manual's form, such as `APP-PASSWORD`.
+    #[track_caller]
     pub(crate) fn logged_in(mut self, user: &str) -> Client {
         assert_eq!(self.submit(&["AUTH", user, &format!("{}-PASSWORD", user.to_uppercase())]), Value::ok());
         self
@@ -189,7 +257,7 @@ impl Client {
     }
 
     /// Returns the received bytes as a stream, without parsing them.
-    pub(crate) fn stream(&mut self) -> &mut impl Read {
+    pub(crate) fn stream(&mut self) -> &mut impl BufRead {
         &mut self.wire
     }
 

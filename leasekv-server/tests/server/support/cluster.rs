@@ -1,5 +1,6 @@
 //! Starts servers on free ports and with temporary directories for a test, and stops them at its end.
 
+use std::fmt::Debug;
 use std::fs::{self, File};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -16,7 +17,7 @@ use tempfile::TempDir;
 use crate::addresses::{free_addresses, is_free};
 use crate::certificates::Authority;
 use crate::child;
-use crate::client::{Client, Value};
+use crate::client::{Client, Value, shortened};
 
 /// The timeout of [`wait_until`]. It is generous, because the machine may be busy.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -362,6 +363,7 @@ impl Cluster {
     }
 
     /// Repeats a request until a leader answers it: see [`Addresses::submit_with_retries`].
+    #[track_caller]
     pub(crate) fn submit_with_retries(&self, words: &[&str]) -> Value {
         self.addresses().submit_with_retries(&mut None, words)
     }
@@ -374,25 +376,26 @@ pub(crate) struct Addresses(Vec<SocketAddr>, Option<Arc<ClientConfig>>);
 impl Addresses {
     /// Sends a request like a cluster client: follows redirects, and repeats the request until a leader answers it.
     /// So a write may take effect more than once.
+    #[track_caller]
     pub(crate) fn submit_with_retries(&self, connection: &mut Option<Client>, words: &[&str]) -> Value {
         let mut next = self.0.iter().cycle();
         let connect = |address| Client::connect_with(address, self.1.as_ref()).ok();
-        wait_until("a request is answered", || {
+        retry_until("a request is answered", || {
             let client = match connection {
                 Some(client) => client,
-                None => connection.insert(connect(*next.next()?)?),
+                None => connection.insert(next.next().and_then(|it| connect(*it)).ok_or("no connection")?),
             };
             match client.try_submit(words) {
                 Ok(Value::Error(error)) if error.starts_with("MOVED ") => {
-                    let address = error.rsplit(' ').next()?.parse().expect("an address");
+                    let address = error.rsplit(' ').next().and_then(|it| it.parse().ok()).expect("an address");
                     *connection = connect(address);
-                    None
+                    Err(error)
                 }
-                Ok(Value::Error(error)) if error.starts_with("CLUSTERDOWN") => None,
-                Ok(value) => Some(value),
-                Err(_) => {
+                Ok(Value::Error(error)) if error.starts_with("CLUSTERDOWN") => Err(error),
+                Ok(value) => Ok(value),
+                Err(error) => {
                     *connection = None;
-                    None
+                    Err(error.to_string())
                 }
             }
         })
@@ -412,15 +415,40 @@ pub(crate) fn release(listener: TcpListener) {
 }
 
 /// Repeats a check until it returns a value. Panics after a timeout.
+#[track_caller]
 pub(crate) fn wait_until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
+    retry_until(what, || check().ok_or("not yet"))
+}
+
+/// Like [`wait_until`], but a failure shows the last error, such as an unwanted reply.
+#[track_caller]
+fn retry_until<T, E: Debug>(what: &str, mut check: impl FnMut() -> Result<T, E>) -> T {
     let until = Instant::now() + TIMEOUT;
     loop {
-        if let Some(found) = check() {
-            return found;
+        match check() {
+            Ok(found) => return found,
+            Err(last) => assert!(Instant::now() < until, "waited in vain until {what}: {}", shortened(&last)),
         }
-        assert!(Instant::now() < until, "waited in vain until {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
+}
+
+/// Repeats a request until it gets the `expected` reply.
+#[track_caller]
+pub(crate) fn await_reply(what: &str, mut submit: impl FnMut() -> Value, expected: &Value) {
+    retry_until(what, || match submit() {
+        reply if reply == *expected => Ok(()),
+        reply => Err(reply),
+    });
+}
+
+/// Repeats a request until its reply contains `part`.
+#[track_caller]
+pub(crate) fn await_text(what: &str, mut submit: impl FnMut() -> Value, part: &str) {
+    retry_until(what, || match submit() {
+        reply if reply.text().contains(part) => Ok(()),
+        reply => Err(reply),
+    });
 }
 
 impl Drop for Cluster {

@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::addresses::free_addresses;
 use crate::child;
 use crate::client::Value;
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, await_reply, wait_until};
 
 /// Runs a command, checks its exit status, and returns all that it has printed.
 #[track_caller]
@@ -102,12 +102,14 @@ impl Cluster {
     }
 
     /// Waits until the server with index `position` has applied `key` = `value`. The server may be a follower.
+    #[track_caller]
     pub(crate) fn await_value(&self, position: usize, key: &str, value: &str) {
         let mut client = self.client(position);
         client.submit(&["READONLY"]);
-        wait_until("it has caught up", || (client.submit(&["GET", key]) == Value::bulk(value)).then_some(()));
+        await_reply("it has caught up", || client.submit(&["GET", key]), &Value::bulk(value));
     }
 
+    #[track_caller]
     pub(crate) fn await_log(&self, position: usize, text: &str) {
         wait_until(&format!("server {} logs {text:?}", position + 1), || {
             self.log(position).contains(text).then_some(())
