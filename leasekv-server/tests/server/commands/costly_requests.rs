@@ -1,9 +1,7 @@
 //! Tests of requests that take far more time or memory than their size shows. None of them may harm the cluster.
 
-use std::time::Duration;
-
 use crate::client::{Client, Value, assert_matches, request};
-use crate::cluster::{Cluster, await_reply, await_text, wait_until};
+use crate::cluster::{Cluster, LONG_REQUESTS, await_reply, await_text, wait_until};
 
 /// Starts three members with `--max-memory 50mb`, whose processes cannot allocate more than 300 MB.
 fn small_cluster(options: &[&str]) -> Cluster {
@@ -11,7 +9,7 @@ fn small_cluster(options: &[&str]) -> Cluster {
 }
 
 fn limited_cluster(limit_kib: usize, options: &[&str]) -> Cluster {
-    let mut cluster = Cluster::start(3, &[&["--max-memory", "50mb"], options].concat());
+    let mut cluster = Cluster::start(3, &[&["--max-memory", "50mb"], LONG_REQUESTS, options].concat());
     cluster.set_shell_prelude(&format!("ulimit -d {limit_kib}; "));
     restart_all(&mut cluster);
     // During the format upgrade of a new cluster, a pipeline waits at its first read, and other clients overtake it.
@@ -71,7 +69,7 @@ fn await_everywhere(cluster: &Cluster, words: &[&str], expected: &Value) {
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn requests_that_need_too_much_memory_change_nothing_and_end_no_member() {
     let mut cluster = small_cluster(&[]);
-    let mut client = cluster.leader_client();
+    let mut client = cluster.patient_client();
     client.submit(&["SET", "value", &"x".repeat(8_000_000)]);
     for script in [
         "for i = 1, 100 do redis.call('SETRANGE', 'k' .. i, 16000000, 'x') end",
@@ -117,8 +115,8 @@ fn an_outcome_of_many_entries_reaches_all_members_and_survives_restarts() {
         redis.call('zremrangebyrank', 'delayed', 0, #due - 1) \
         for i = 1, #due, 100 do redis.call('rpush', 'queue', unpack(due, i, math.min(i + 99, #due))) end \
         return #due";
-    let mut cluster = Cluster::start(3, &["--max-outcome", "30mb"]);
-    let mut client = cluster.leader_client();
+    let mut cluster = Cluster::start(3, &[&["--max-outcome", "30mb"], LONG_REQUESTS].concat());
+    let mut client = cluster.patient_client();
     let job = format!("ZADD delayed # #{}#", "j".repeat(20_000));
     pipeline(&mut client, &numbered(&job, 1_000));
     assert_eq!(client.submit(&["EVAL", MOVE_DUE_JOBS, "0"]), Value::Integer(1_000));
@@ -185,10 +183,8 @@ fn a_large_entry_for_many_blocked_readers_ends_no_member() {
 
 #[test]
 fn a_transaction_that_reaches_a_limit_selects_no_database() {
-    // On a busy machine, the usual time limit would come first.
-    let cluster = small_cluster(&["--max-request-time", "120"]);
-    let mut client = cluster.leader_client();
-    client.set_reply_timeout(Duration::from_secs(120));
+    let cluster = small_cluster(&[]);
+    let mut client = cluster.patient_client();
     assert_eq!(client.submit(&["SET", "here", "1"]), Value::ok());
     let commands = [numbered("SELECT 1", 1), numbered("SETRANGE k# 16000000 x", 20)];
     assert_error(&transaction(&mut client, commands.concat()), "OOM", "--max-memory");
@@ -198,10 +194,8 @@ fn a_transaction_that_reaches_a_limit_selects_no_database() {
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn many_short_elements_reach_the_limit_before_the_process_does() {
-    // On a busy machine, the usual time limit would come first.
-    let cluster = small_cluster(&["--max-request-time", "120"]);
-    let mut client = cluster.leader_client();
-    client.set_reply_timeout(Duration::from_secs(120));
+    let cluster = small_cluster(&[]);
+    let mut client = cluster.patient_client();
     let fill = "for i = 1, 20000 do redis.call('ZADD', 'z', i, 'm' .. i) end";
     client.submit(&["EVAL", fill, "0"]);
     let reply = transaction(&mut client, numbered("ZUNIONSTORE k# 1 z", 300));
@@ -217,7 +211,7 @@ fn large_outcomes_in_a_pipeline_do_not_add_up() {
     let cluster = limited_cluster(600_000, &[]);
     let script = "local s = string.rep('x', 1000000) for i = 1, 140 do redis.call('SET', 'k', s) end return 1";
     let requests = vec![["EVAL", script, "0"].map(str::to_owned).to_vec(); 2];
-    assert_eq!(pipeline(&mut cluster.leader_client(), &requests), [Value::Integer(1), Value::Integer(1)]);
+    assert_eq!(pipeline(&mut cluster.patient_client(), &requests), [Value::Integer(1), Value::Integer(1)]);
     for process in cluster.process_ids() {
         let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it runs");
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));

@@ -1,9 +1,7 @@
 //! Requests, databases and libraries that have grown large.
 
-use std::time::Duration;
-
 use crate::client::{Value, assert_matches};
-use crate::cluster::{Cluster, STANDALONE, Transport, with_and_without_tls};
+use crate::cluster::{Cluster, LONG_REQUESTS, STANDALONE, Transport, with_and_without_tls};
 
 with_and_without_tls!(a_client_that_sends_far_too_much_still_reads_why);
 
@@ -68,10 +66,8 @@ fn keys_is_still_refused_where_all_members_run_scripts() {
 
 #[test]
 fn a_library_stays_loaded_although_it_or_an_argument_is_large() {
-    // On a busy machine, compiling the library would reach the usual time limit.
-    let cluster = Cluster::start(1, &["--max-request-time", "120"]);
-    let mut client = cluster.leader_client();
-    client.set_reply_timeout(Duration::from_secs(240));
+    let cluster = Cluster::start(1, LONG_REQUESTS);
+    let mut client = cluster.patient_client();
     for (functions, argument_bytes) in [(10, 4 << 20), (60_000, 1)] {
         let line = |n| format!("t[{n}] = function(a, b) if a > {n} then return b .. 'x{n}' end return a + b end\n");
         let library = format!(

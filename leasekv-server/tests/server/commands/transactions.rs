@@ -5,7 +5,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, LONG_REQUESTS, wait_until};
 
 const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
@@ -226,8 +226,9 @@ fn reads_in_transactions_see_no_expired_keys() {
 
 #[test]
 fn a_transaction_has_limits() {
-    let cluster = Cluster::start(1, &["--max-memory", "40mb"]);
-    let mut client = cluster.leader_client();
+    // `EXEC` must not be the first write: behind a slow sync of the server's start, it gets `CLUSTERDOWN`.
+    let cluster = Cluster::with_data(1, &[&["--max-memory", "40mb"], LONG_REQUESTS].concat());
+    let mut client = cluster.patient_client();
     let long = "x".repeat(6_000_000);
     let set: &[&str] = &["SET", "a", &long];
     let (replies, end) = try_transact(&mut client, &[set, set, set, set]).expect("replies");

@@ -23,6 +23,9 @@ use crate::client::{Client, Value, shortened};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) const STANDALONE: &str = "--listen-standalone";
+/// The options for requests that take a good part of a second. The time limit counts elapsed time, so on a busy
+/// machine they could reach the usual one. See also [`Cluster::patient_client`].
+pub(crate) const LONG_REQUESTS: &[&str] = &["--max-request-time", "120"];
 pub(crate) const MEMBERS_PASSWORD: &str = "MEMBERS-PASSWORD";
 pub(crate) const USERS_PAGE: &str = include_str!("../../../../docs/server/users.md");
 
@@ -355,6 +358,13 @@ impl Cluster {
 
     pub(crate) fn leader_client(&self) -> Client {
         self.client(self.leader())
+    }
+
+    /// A client of the leader that waits long enough for [`LONG_REQUESTS`].
+    pub(crate) fn patient_client(&self) -> Client {
+        let client = self.leader_client();
+        client.set_reply_timeout(Duration::from_secs(240));
+        client
     }
 
     /// Returns the addresses and settings that clients need to connect. They stay valid while servers are restarted.
