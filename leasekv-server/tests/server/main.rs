@@ -12,6 +12,7 @@ mod compatibility;
 mod membership;
 mod operations;
 mod replication;
+mod rules;
 mod security;
 
-use support::{addresses, certificates, client, cluster, operator, pauses, pods, proxy, random_commands, stalls};
+use support::{addresses, certificates, client, cluster, operator, pauses, pods, proxy, random_commands, stalls, ways};

@@ -7,6 +7,7 @@ use crate::child;
 use crate::client::{Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::operator::run_with_status;
+use crate::ways::{PLAIN, WRITES, on_each_route};
 
 fn shell(directory: &Path, line: &str) {
     run_with_status(child::command("sh").args(["-c", line]).current_dir(directory), 0);
@@ -234,16 +235,16 @@ fn every_member_logs_each_flush_with_its_entry() {
 
 #[test]
 fn an_option_refuses_flushes_in_every_form() {
-    let script = "return redis.call('FLUSH' .. 'ALL')";
-    let cluster = Cluster::with_data(3, &["--refuse-flush", STANDALONE]);
-    for mut client in [cluster.leader_client(), cluster.standalone_client((cluster.leader() + 1) % 3)] {
-        for words in [&["FLUSHALL"][..], &["flushdb", "async"], &["ONCE", "token", "FLUSHDB"], &["EVAL", script, "0"]] {
-            client.submit(words).assert_contains("--refuse-flush");
+    on_each_route(2, &["--refuse-flush"], |_, caller| {
+        caller.expect(PLAIN, "SET k 1", "+OK");
+        for way in WRITES {
+            caller.expect_error(way, "FLUSHALL", "ERR", "--refuse-flush");
+            caller.expect_error(way, "flushdb async", "ERR", "--refuse-flush");
         }
-        let replies = ["MULTI", "FLUSHALL", "EXEC"].map(|command| client.submit(&[command]).text());
-        assert!(replies[1].contains("--refuse-flush") && replies[2].starts_with("EXECABORT"), "{replies:?}");
-        assert_eq!(client.submit(&["GET", "first"]), Value::bulk("kept"));
-    }
+        caller.client.submit(&["EVAL", "return redis.call('FLUSH' .. 'ALL')", "0"]).assert_contains("--refuse-flush");
+        caller.expect_error(PLAIN, "MULTI; FLUSHALL; EXEC", "EXECABORT", "");
+        caller.expect(PLAIN, "EXISTS k", ":1");
+    });
     let held = Cluster::with_data(1, &["--refuse-flush", "--hold-version"]);
     let mut client = held.client(0);
     let sha1 = client.submit(&["SCRIPT", "LOAD", "return redis.call('flushall')"]).text();

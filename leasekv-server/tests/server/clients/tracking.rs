@@ -205,26 +205,6 @@ fn expiry_and_flushes_invalidate_without_notifications() {
 }
 
 #[test]
-fn a_script_is_tracked_by_its_keys_wherever_it_runs() {
-    let cluster = Cluster::with_data(3, &[STANDALONE]);
-    let (leader, mut writer) = (cluster.leader(), cluster.standalone_client(0));
-    let follower = || cluster.standalone_client((leader + 1) % 3);
-    for (client, command) in [
-        (cluster.client(leader), "EVAL"),
-        (cluster.standalone_client(leader), "EVAL"),
-        (follower(), "EVAL_RO"),
-        (follower(), "EVAL"),
-    ] {
-        let cache = &mut tracker(client, "");
-        assert_eq!(exchange(cache, &format!("{command} return(redis.call('get','a')) 0")).len(), 1);
-        for _ in 0..2 {
-            submit(&mut writer, "MSET other 1 a 1");
-        }
-        assert_eq!(pushes(cache), [invalidation(&["a"])], "{command}");
-    }
-}
-
-#[test]
 fn renewing_a_lock_by_a_script_leaves_the_caches_of_other_holders_alone() {
     on_each_route(|client, writer| {
         let renew = "if(redis.call('get',KEYS[1]))then(redis.call)('pexpire',KEYS[1],60000)end";

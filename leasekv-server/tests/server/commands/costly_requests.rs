@@ -92,23 +92,6 @@ fn requests_that_need_too_much_memory_change_nothing_and_end_no_member() {
 }
 
 #[test]
-fn requests_that_take_too_long_change_nothing() {
-    let cluster = Cluster::start(3, &["--max-request-time", "0.2"]);
-    let mut client = cluster.leader_client();
-    pipeline(&mut client, &numbered("ZADD z # member#", 5_000));
-    let reply = transaction(&mut client, numbered("ZUNIONSTORE d 1 z", 20_000));
-    assert_error(&reply, "ERR", "--max-request-time");
-    for words in [
-        &["EVAL", "redis.call('incr', 'n') while true do end", "0"][..],
-        &["EVAL_RO", "while true do end", "0"],
-        &[&["ZUNIONSTORE", "d", "100000"][..], &vec!["z"; 100_000]].concat(),
-    ] {
-        assert_error(&client.submit(words), "ERR", "--max-request-time");
-    }
-    await_everywhere(&cluster, &["DBSIZE"], &Value::Integer(1));
-}
-
-#[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn an_outcome_of_many_entries_reaches_all_members_and_survives_restarts() {
     const MOVE_DUE_JOBS: &str = "local due = redis.call('zrangebyscore', 'delayed', '-inf', '+inf') \

@@ -95,18 +95,6 @@ fn a_follower_redirects_forwards_and_tracks_functions() {
 }
 
 #[test]
-fn a_function_sees_no_expired_key() {
-    let cluster = Cluster::with_data(1, &[]);
-    let mut client = cluster.leader_client();
-    client.submit(LOAD);
-    for _ in 0..5 {
-        client.submit(&["SET", "n", "1", "PX", "2"]);
-        std::thread::sleep(std::time::Duration::from_millis(10));
-        assert_eq!(client.submit(PEEK), Value::Null);
-    }
-}
-
-#[test]
 fn backups_and_the_history_have_the_libraries() {
     let (cluster, target) = (Cluster::with_data(1, &[]), Cluster::with_data(1, &[]));
     let has_format = |backup: &[u8], number| {

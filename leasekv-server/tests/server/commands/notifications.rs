@@ -53,17 +53,6 @@ fn subscribers_at_all_members_get_each_event_once_across_a_failover() {
 }
 
 #[test]
-fn a_script_that_is_undone_has_no_events() {
-    let cluster = Cluster::start(1, &["--max-memory", "1mb"]);
-    let (mut client, mut subscriber) = (cluster.client(0), subscribed(cluster.client(0)));
-    assert_eq!(client.submit(&["CONFIG", "SET", SETTING, "KAn"]), Value::ok());
-    let script = "redis.call('SET', 'small', 'x'); redis.call('SET', 'large', string.rep('x', 2^21))";
-    client.submit(&["EVAL", script, "0"]).assert_starts_with("OOM");
-    client.submit(&["SET", "next", "x"]);
-    assert_eq!([(); 2].map(|()| next_event(&mut subscriber)), ["0:next new", "0:next set"]);
-}
-
-#[test]
 fn the_setting_is_a_write_in_pipelines_and_transactions_and_survives_a_restart() {
     let mut cluster = Cluster::start(1, &[]);
     let mut client = cluster.client(0);

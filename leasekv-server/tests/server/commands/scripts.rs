@@ -1,7 +1,8 @@
 //! Tests of scripts in a cluster. Replies are compared with a real Redis in `tests/redis`.
 
-use crate::client::{Value, assert_matches, request};
+use crate::client::{Value, assert_matches, request, shortened};
 use crate::cluster::{Cluster, wait_until};
+use crate::ways::{PLAIN, Route};
 
 /// A script that stores a random number, a random key name and the time. The members agree on the result only if
 /// one of them runs the script for all.
@@ -117,6 +118,63 @@ fn scripts_and_transactions_have_commands_about_the_server() {
     replies[5].assert_contains("process_id:");
 }
 
+/// Limits on depth and on Lua's stack must not count the values that stand side by side.
+#[test]
+fn wide_and_deep_values_pass_between_lua_and_replies() {
+    let cluster = Cluster::with_data(1, &[]);
+    let mut caller = cluster.caller(Route { protocol: 3, ..cluster.routes()[0] });
+    let mut assert_result = |script: &str, expected: &str| {
+        for command in ["EVAL", "EVAL_RO"] {
+            caller.client.send(&request(&[command, script, "0"])).expect("it is read");
+            let reply = caller.read();
+            assert!(reply.starts_with(expected), "{command} {script}: {}", shortened(&reply));
+        }
+    };
+    let wide = |count, item| format!("local all = {{}} for i = 1, {count} do all[i] = {item} end");
+    let deep = |levels| format!("local all = {{}} for i = 2, {levels} do all = {{all}} end");
+    for (item, reply) in [
+        ("{1}", "*1 :1"),
+        ("{}", "*0"),
+        ("{ok = 'fine'}", "+fine"),
+        ("{err = 'ERR no'}", "-ERR no"),
+        ("{double = 1.5}", ",1.5"),
+        ("{map = {a = {1}}}", "%1 $1 a *1 :1"),
+        ("{set = {a = true}}", "~1 $1 a"),
+        ("redis.call('ZRANGE', 'none', 0, -1)", "*0"),
+    ] {
+        assert_result(
+            &format!("{} return all", wide(1_100, item)),
+            &format!("*1100{}", format!(" {reply}").repeat(1_100)),
+        );
+    }
+    assert_result(
+        &format!("{} return {{all, all}}", deep(499)),
+        &format!("*2{}", format!("{} *0", " *1".repeat(498)).repeat(2)),
+    );
+    assert_result(&format!("{} return all", deep(501)), "-ERR");
+    assert_result(&format!("{} return all", wide(9_000, "{}")), &format!("*9000{}", " *0".repeat(9_000)));
+    for (encode, decode) in [("cjson.encode", "cjson.decode"), ("cmsgpack.pack", "cmsgpack.unpack")] {
+        let last = format!("all = {decode}({encode}(all)) return {{#all, all[#all][1], all[#all][2].a}}");
+        assert_result(&format!("{} {last}", wide(1_100, "{i, {a = i}}")), "*3 :1100 :1100 :1100");
+    }
+    assert_result(&format!("{} return #cjson.decode(cjson.encode(all))", deep(1_000)), ":1");
+    assert_result(&format!("{} return #cjson.encode(all)", deep(1_001)), "-ERR");
+
+    // A script that returns a command's reply gives the same as the command.
+    cluster.prepare_ways();
+    let fill = "for i = 1, 1100 do redis.call('XADD', 's', i, 'f', i) redis.call('ZADD', 'z', i, i) end \
+        for i = 1, 9 do redis.call('RPUSH', 'list', unpack(redis.call('ZRANGE', 'z', 0, -1))) end return 1";
+    assert_eq!(caller.client.submit(&["EVAL", fill, "0"]), Value::Integer(1));
+    for protocol in [2, 3] {
+        let mut caller = cluster.caller(Route { protocol, ..caller.route });
+        for line in ["XREAD STREAMS s 0", "ZRANGE z 0 -1 WITHSCORES", "LRANGE list 0 -1"] {
+            let expected = caller.submit(PLAIN, line);
+            assert!(expected.ends_with("1100"), "{line}: {}", shortened(&expected));
+            ["EVAL", "FCALL_RO"].into_iter().for_each(|way| caller.expect(way, line, &expected));
+        }
+    }
+}
+
 /// With `--hold-version`, the log must stay readable by the previous release, which has no scripting. So EVAL is
 /// refused.
 #[test]
@@ -127,7 +185,8 @@ fn scripts_are_refused_while_the_log_must_stay_readable_for_the_previous_release
     let expected = "ERR 'eval' needs an upgrade of all members, and none may run with --hold-version";
     assert_eq!(reply, Value::Error(expected.to_owned()));
     assert_eq!(client.submit(&["EXISTS", "a"]), Value::Integer(0));
-    assert_eq!(client.submit(&["EVAL_RO", "return 1", "0"]), Value::Integer(1));
+    let wide = "local all = {} for i = 1, 600 do all[i] = {1} end return all";
+    assert_eq!(client.submit(&["EVAL_RO", wide, "0"]).into_list(), vec![Value::List(vec![Value::Integer(1)]); 600]);
 }
 
 #[test]

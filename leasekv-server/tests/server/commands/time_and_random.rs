@@ -8,6 +8,8 @@ use rustix::process::Signal;
 
 use crate::client::{Client, Value, assert_matches, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
+#[cfg(target_os = "linux")]
+use crate::ways::{READS, Route};
 
 const SCRIPT_TIME: [&str; 3] = ["EVAL", "return redis.call('TIME')", "0"];
 
@@ -125,6 +127,12 @@ fn assert_exat_follows_time(cluster: &Cluster, position: usize) {
     let ttl = client.submit(&["TTL", "lock"]);
     assert!(matches!(ttl, Value::Integer(ttl) if (TTL / 2..=TTL).contains(&ttl)), "{ttl:?}");
     client.submit(&["DEL", "lock"]);
+
+    let mut caller = cluster.caller(Route { position, is_standalone: true, protocol: 2, database: 0 });
+    for way in READS {
+        let ahead = (caller.time(way) / 1_000_000).cast_signed() - (end - TTL);
+        assert!(ahead.abs() < TTL / 2, "{way:?}: {ahead} s");
+    }
 }
 
 #[test]
@@ -132,6 +140,7 @@ fn assert_exat_follows_time(cluster: &Cluster, position: usize) {
 fn time_is_the_leaders_clock_at_a_member_whose_own_is_wrong() {
     let mut cluster = Cluster::with_data(3, &[STANDALONE]);
     let follower = (cluster.leader() + 1) % 3;
+    cluster.prepare_ways();
     for hours in [2, -2] {
         cluster.kill(follower);
         cluster.shift_wall_clock(hours * 3_600);

@@ -210,21 +210,6 @@ fn followers_redirect_transactions_and_run_reads_if_asked() {
 }
 
 #[test]
-fn reads_in_transactions_see_no_expired_keys() {
-    let cluster = Cluster::start(1, &[]);
-    let mut client = cluster.leader_client();
-    for database in ["0", "7"] {
-        assert_eq!(client.submit(&["SELECT", database]), Value::ok());
-        for commands in [&[&["GET", "a"][..]][..], &[&["GET", "a"], &["SET", "b", "1"]]] {
-            assert_eq!(client.submit(&["SET", "a", "1", "PX", "30"]), Value::ok());
-            std::thread::sleep(std::time::Duration::from_millis(31));
-            let replies = transact(&mut client, commands).into_list();
-            assert_eq!(replies[0], Value::Null);
-        }
-    }
-}
-
-#[test]
 fn a_transaction_has_limits() {
     // `EXEC` must not be the first write: behind a slow sync of the server's start, it gets `CLUSTERDOWN`.
     let cluster = Cluster::with_data(1, &[&["--max-memory", "40mb"], LONG_REQUESTS].concat());

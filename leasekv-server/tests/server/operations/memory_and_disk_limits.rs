@@ -3,6 +3,7 @@
 
 use crate::client::{Client, Value, assert_matches};
 use crate::cluster::{Cluster, STANDALONE, await_reply, wait_until};
+use crate::ways::WRITES;
 
 fn error(text: &str) -> Value {
     Value::Error(text.to_owned())
@@ -95,6 +96,8 @@ fn writes_that_need_room_are_refused_once_most_disks_are_short() {
     for key in ["a", "b", "c"] {
         assert_eq!(cluster.submit_with_retries(&["SET", key, "1"]), Value::ok());
     }
+    (0..3).for_each(|position| cluster.await_log(position, "contents have version 8"));
+    cluster.prepare_ways();
     let first = cluster.leader();
     let others = [(first + 1) % 3, (first + 2) % 3];
     cluster.terminate(others[0]);
@@ -107,6 +110,11 @@ fn writes_that_need_room_are_refused_once_most_disks_are_short() {
     let misconf = error("MISCONF Errors writing to the AOF file: No space left on device");
     await_reply("the leader knows it", || cluster.submit_with_retries(&["SET", "d", "1"]), &misconf);
     assert_only_growth_refused(&mut cluster.leader_client(), &misconf);
+    let mut caller = cluster.caller(cluster.routes()[0]);
+    for way in WRITES {
+        caller.expect_error(way, "SET new 1", "MISCONF", "No space left on device");
+        caller.expect(way, "DEL new", ":0");
+    }
 
     cluster.terminate(others[0]);
     cluster.restart(others[0]);

@@ -13,3 +13,4 @@ mod slow_syncs;
 pub(crate) mod stalls;
 #[cfg(target_os = "linux")]
 mod wall_clock;
+pub(crate) mod ways;
