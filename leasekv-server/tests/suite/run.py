@@ -19,6 +19,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import known
+
 TYPES = ["string", "incr", "list", "list-2", "list-3", "hash", "set", "zset", "stream", "stream-cgroups"]
 VALUES = ["bitops", "bitfield", "hyperloglog", "sort"]
 KEYS = ["keyspace", "expire", "scan", "multi", "pubsub", "pubsubshard", "scripting", "functions", "tracking"]
@@ -53,7 +55,7 @@ SKIPPED |= {
     ]
 }
 HOST = "127.0.0.1"
-WANTED_SHARE = 0.97
+KNOWN = Path(__file__).with_name("known.txt")
 # The timeout in seconds for starting the server, and for each test.
 PATIENCE = 600
 
@@ -64,7 +66,7 @@ class Results:
 
     passed: int = 0
     # The name and message of each failed test.
-    failed: list[str] = field(default_factory=list)
+    failed: list[tuple[str, str]] = field(default_factory=list)
     # Tests excluded because the server lacks a command, as (command, test name).
     excluded: list[tuple[str, str]] = field(default_factory=list)
     # Errors outside of tests. Each one skips an unknown number of tests.
@@ -75,6 +77,11 @@ class Results:
         self.failed += other.failed
         self.excluded += other.excluded
         self.aborts += other.aborts
+
+    def as_unit(self) -> known.Unit:
+        not_passed = [(name, known.FAILED) for name, _ in self.failed]
+        not_passed += [(name, known.excluded_without(command)) for command, name in self.excluded]
+        return known.Unit(self.passed + len(not_passed), not_passed)
 
     def row(self, name: str) -> str:
         return f"{name:20}{self.passed:9}{len(self.failed):9}{len(self.excluded):9}"
@@ -98,18 +105,18 @@ def parse(unit: str, lines: list[str]) -> Results:
     for line in lines:
         status, text, refusal = line.split("\t")
         if status == "testing":
-            running.append(text)
+            running.append(text.strip())
         elif status == "ok":
             running.pop()
             results.passed += 1
         elif status == "skip" and text in SKIPPED:
-            results.excluded.append((SKIPPED[text], f"{unit}: {text}"))
+            results.excluded.append((SKIPPED[text], text))
         elif status == "err" and running:
             name = running.pop()
             if command := missing_command(refusal):
-                results.excluded.append((command, f"{unit}: {name}"))
+                results.excluded.append((command, name))
             else:
-                results.failed.append(text)
+                results.failed.append((name, text))
         elif status in ("err", "exception"):
             results.aborts.append(f"{unit}: {text}")
         elif status == "done":
@@ -198,7 +205,6 @@ def main() -> int:
     parser.add_argument("source", type=Path, help="the directory with Redis' source")
     parser.add_argument("server", type=Path, help="the program leasekv-server")
     parser.add_argument("units", nargs="*", default=UNITS, help="units such as type/hash or expire (default: all)")
-    parser.add_argument("--list-excluded", action="store_true", help="print the name of each excluded test")
     arguments = parser.parse_args()
     for path in [arguments.server, *(arguments.source / f"tests/unit/{unit}.tcl" for unit in arguments.units)]:
         if not path.is_file():
@@ -206,25 +212,27 @@ def main() -> int:
     if not shutil.which("tclsh"):
         parser.error("tclsh is not installed")
 
-    total = Results()
+    expected = known.parse(KNOWN.read_text())
+    total, differences = Results(), []
     print(f"{'unit':20}{'passed':>9}{'failed':>9}{'excluded':>9}")
     for unit in arguments.units:
         results = run_unit(arguments.source, arguments.server.resolve(), unit)
         print(results.row(unit), flush=True)
         total.add(results)
+        differences += [
+            f"{unit}: {line}" for line in known.differences(expected.get(unit, known.Unit()), results.as_unit())
+        ]
     print(total.row("total"), end="\n\n")
     for command, count in Counter(command for command, _ in total.excluded).most_common():
         print(f"excluded: {count} without {command}")
-        for needed, name in total.excluded:
-            if arguments.list_excluded and needed == command:
-                print(f"    {name}")
-    for text in total.failed:
+    for _, text in total.failed:
         print(f"failed: {text}")
     for text in total.aborts:
         print(f"aborted: {text}")
-    share = total.passed / max(1, total.passed + len(total.failed))
-    print(f"\n{share:.1%} passed, wanted {WANTED_SHARE:.0%}" + ("; the run is incomplete" if total.aborts else ""))
-    return 0 if share >= WANTED_SHARE and not total.aborts else 1
+    print(f"\n{len(differences)} differences from {KNOWN.name}" + ("; the run is incomplete" if total.aborts else ""))
+    for text in differences:
+        print(text)
+    return 1 if differences or total.aborts else 0
 
 
 if __name__ == "__main__":
