@@ -3,13 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use super::clock::Clock;
+use super::clock::{Clock, LATEST_VERSION};
 use super::events::Setting;
 use super::items::Items;
 use crate::redis::keyspace::observing::Changes;
 
-/// An empty database. Reads use it in place of a database that has not been created yet.
-static EMPTY: LazyLock<Items> = LazyLock::new(|| Items::new(0));
+/// An empty database for each log version. Reads use it in place of a database that has not been created yet, and
+/// learn from it which options exist.
+static EMPTY: LazyLock<Vec<Items>> = LazyLock::new(|| {
+    let empty = |version| {
+        let mut items = Items::new(0);
+        items.clock.upgrade_to(version);
+        items
+    };
+    (0..=LATEST_VERSION).map(empty).collect()
+});
 
 #[derive(Debug)]
 pub(in crate::redis::keyspace) struct Databases {
@@ -90,7 +98,9 @@ impl Databases {
     pub(in crate::redis::keyspace) fn get(&self, number: usize) -> &Items {
         match number {
             0 => &self.first,
-            _ => self.others.get(&number).unwrap_or(&EMPTY),
+            _ => {
+                self.others.get(&number).unwrap_or_else(|| &EMPTY[self.clock().version().min(LATEST_VERSION) as usize])
+            }
         }
     }
 
