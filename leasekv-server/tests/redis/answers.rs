@@ -1,12 +1,11 @@
 //! Runs random commands on this project's keyspace and on a real Redis, and compares the replies.
 
 use std::fmt::Write as _;
-use std::io::{Read, Write as _};
-use std::net::TcpStream;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use leasekv_server::redis::database::with_prefix;
 use leasekv_server::redis::keyspace::clock::OUTCOME_VERSION;
-use leasekv_server::redis::transaction::EXEC_WRITES;
+use leasekv_server::redis::transaction::{EXEC_READS, EXEC_WRITES};
 use leasekv_server::redis::{Command, Keyspace, Kind, Protocol, Reply, answer_command, look_up, pack};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
@@ -14,7 +13,9 @@ use rand::{RngExt, SeedableRng};
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
-use super::server::{Redis, encode_request};
+use super::replies::{show, split};
+use super::server::Redis;
+use super::setting::{Connection, Setting, Way, Words, spec};
 
 const SEQUENCES: u64 = 2000;
 const COMMANDS: usize = 40;
@@ -163,53 +164,77 @@ pub(crate) fn now_ms() -> u64 {
 
 /// Runs commands on both a real Redis and this project's keyspace, so that the replies can be compared.
 pub(crate) struct Both {
-    redis: TcpStream,
-    protocol: Protocol,
+    pub(super) redis: Connection,
 }
 
 impl Both {
+    /// Begins with plain requests in database 0.
     pub(crate) fn new(redis: &Redis, protocol: Protocol) -> Both {
-        let mut both = Both { redis: redis.connect(), protocol };
-        if protocol == Protocol::Resp3 {
-            both.theirs(&[vec![b"HELLO".to_vec(), b"3".to_vec()]]);
-        }
-        both
+        Both { redis: Connection::open(redis.address(), Setting { protocol, ..Setting::of(0) }) }
+    }
+
+    /// Switches to a setting, and empties Redis.
+    pub(super) fn begin(&mut self, setting: Setting) {
+        self.redis.switch(setting);
+        self.redis.exchange(&parse_commands(&["flushall"]));
     }
 
     /// Sends commands to Redis, and returns all replies.
     pub(crate) fn theirs(&mut self, commands: &[Vec<Vec<u8>>]) -> Vec<u8> {
-        const END: &[u8] = b"$13\r\nthis was all.\r\n";
-        let mut requests = Vec::new();
-        commands.iter().for_each(|command| encode_request(command, &mut requests));
-        encode_request(&["ECHO", "this was all."], &mut requests);
-        self.redis.write_all(&requests).expect("it takes all");
-        let mut answers = Vec::new();
-        while !answers.ends_with(END) {
-            let mut bytes = [0; 65_536];
-            let count = match self.redis.read(&mut bytes) {
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
-                read => read.expect("answers"),
-            };
-            assert!(count > 0, "Redis closed the connection");
-            answers.extend_from_slice(&bytes[..count]);
-        }
-        answers.truncate(answers.len() - END.len());
-        answers
+        self.redis.run(commands).concat()
     }
 
     /// Runs a command on this project's keyspace, and returns the reply.
     pub(crate) fn ours(&self, keyspace: &mut Keyspace, command: &[Vec<u8>]) -> Vec<u8> {
-        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        self.ours_once(keyspace, command, None)
+    }
+
+    /// Like [`ours`](Self::ours). With a token, a write gets the prefix `ONCE token`.
+    pub(super) fn ours_once(&self, keyspace: &mut Keyspace, command: &[Vec<u8>], token: Option<usize>) -> Vec<u8> {
+        let setting = self.redis.setting;
+        let mut request = setting.request(command);
+        if let Some(token) = token.filter(|_| spec(command).is_some_and(|it| it.kind == Kind::Write)) {
+            request.splice(..0, ["once".into(), token.to_string().into()]);
+        }
+        if setting.way_of(command) == Way::Transaction {
+            let reply = self.our_transaction(keyspace, &[request]);
+            return reply.strip_prefix(b"*1\r\n").unwrap_or_else(|| panic!("{setting:?}: {}", show(&reply))).to_vec();
+        }
+        let args: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
+        let prefixed = with_prefix(setting.database, &args);
         let mut answer = Vec::new();
-        let mut reply = Reply::new(self.protocol, &mut answer);
+        let mut reply = Reply::new(setting.protocol, &mut answer);
         match look_up(&args) {
             Err(error) => reply.error(&error),
             Ok(spec) if spec.kind == Kind::Connection => answer_command(spec, &args, &mut reply),
-            Ok(spec) if spec.kind == Kind::Read => keyspace.read(spec, &args, keyspace.time_ms(), &mut reply),
-            Ok(spec) => keyspace.write(spec, &args, &mut reply),
+            Ok(spec) if spec.kind == Kind::Read => keyspace.read(spec, &prefixed, keyspace.time_ms(), &mut reply),
+            Ok(spec) => keyspace.write(spec, &prefixed, &mut reply),
         }
         answer
     }
+
+    /// Returns the reply to `EXEC`.
+    fn our_transaction(&self, keyspace: &mut Keyspace, requests: &[Words]) -> Vec<u8> {
+        let (mut packed, mut answer) = (Vec::new(), Vec::new());
+        for request in requests {
+            let args: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
+            pack(&with_prefix(self.redis.setting.database, &args), &mut packed);
+        }
+        let mut reply = Reply::new(self.redis.setting.protocol, &mut answer);
+        match requests.iter().all(|request| spec(request).is_some_and(|it| it.kind == Kind::Read)) {
+            true => keyspace.read(&EXEC_READS, &[b"exec", &packed], keyspace.time_ms(), &mut reply),
+            false => keyspace.write(&EXEC_WRITES, &[b"exec", &packed], &mut reply),
+        }
+        answer
+    }
+}
+
+/// An empty keyspace of the first or the latest log version, which run transactions differently.
+fn first_or_latest(setting: Setting) -> Keyspace {
+    let is_first = setting.way != Way::Script && setting.seed.is_multiple_of(3);
+    let mut keyspace = if is_first { Keyspace::new(setting.seed) } else { Keyspace::latest(setting.seed) };
+    keyspace.set_time(now_ms());
+    keyspace
 }
 
 /// An empty keyspace of the last log version that reports Redis 7.0.
@@ -236,101 +261,69 @@ pub(crate) fn compare(protocol: Protocol) {
     let redis = Redis::start();
     let mut both = Both::new(&redis, protocol);
     for seed in 0..SEQUENCES {
-        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let mut commands = vec![vec![b"flushall".to_vec()]];
-        commands.extend((0..COMMANDS).map(|_| command(&mut rng)));
-        let mut keyspace = Keyspace::new(seed);
-        keyspace.set_time(now_ms());
-        let answers = both.theirs(&commands);
+        let (mut rng, setting) = (Xoshiro256PlusPlus::seed_from_u64(seed), Setting { protocol, ..Setting::of(seed) });
+        let commands: Vec<Words> = (0..COMMANDS).map(|_| command(&mut rng)).collect();
+        both.begin(setting);
+        let mut keyspace = first_or_latest(setting);
+        let answers = both.redis.run(&commands);
         let elapsed_ms = now_ms() - keyspace.time_ms();
-        let mut theirs = &answers[..];
-        for (number, command) in commands.iter().enumerate() {
+        for (number, (command, theirs)) in commands.iter().zip(&answers).enumerate() {
             let ours = both.ours(&mut keyspace, command);
-            let used = match theirs.starts_with(&ours) {
-                true => Some(ours.len()),
-                false => same_but_for_time_and_order(command, &ours, theirs, elapsed_ms),
-            };
-            let Some(used) = used else {
-                panic!(
-                    "seed {seed}: we answer {:?} and Redis {:?} after\n{}",
-                    String::from_utf8_lossy(&ours),
-                    String::from_utf8_lossy(&theirs[..theirs.len().min(200)]),
-                    format_commands(&commands[..=number])
-                );
-            };
-            theirs = &theirs[used..];
+            assert!(
+                ours == *theirs || same_but_for_time_and_order(command, &ours, theirs, elapsed_ms),
+                "{setting:?}: we answer {} and Redis {} after\n{}",
+                show(&ours),
+                show(theirs),
+                format_commands(&commands[..=number])
+            );
         }
-        assert_eq!(theirs, b"", "seed {seed}");
     }
 }
 
-/// Compares the replies to random transactions.
+/// Compares the replies to random transactions, which may consist of scripts.
 pub(crate) fn compare_transactions() {
     const TRANSACTIONS: usize = 8;
     let redis = Redis::start();
     let mut both = Both::new(&redis, Protocol::Resp2);
     for seed in 0..SEQUENCES {
-        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let mut keyspace = Keyspace::new(seed);
-        keyspace.set_time(now_ms());
-        both.theirs(&parse_commands(&["flushall"]));
+        let (mut rng, setting) = (Xoshiro256PlusPlus::seed_from_u64(seed), Setting::of(seed));
+        both.begin(setting);
+        let mut keyspace = first_or_latest(setting);
         for _ in 0..TRANSACTIONS {
             let count = rng.random_range(0..10);
-            let mut commands: Vec<Vec<Vec<u8>>> = (0..count).map(|_| command(&mut rng)).collect();
+            let mut commands: Vec<Words> = (0..count).map(|_| command(&mut rng)).collect();
             // Leave out commands that cannot be queued in a transaction. The module `connections` tests how the server
             // refuses them.
-            commands.retain(|command| {
-                let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-                look_up(&args).is_ok_and(|spec| spec.kind != Kind::Connection)
-            });
-            let mut packed = Vec::new();
-            for command in &commands {
-                let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-                pack(&args, &mut packed);
-            }
-            let requests = [&parse_commands(&["multi"]), &commands[..], &parse_commands(&["exec"])].concat();
-            let theirs = both.theirs(&requests);
+            commands.retain(|command| spec(command).is_some_and(|spec| spec.kind != Kind::Connection));
+            let requests = Vec::from_iter(commands.iter().map(|command| setting.request(command)));
+            let all = [&parse_commands(&["multi"]), &requests[..], &parse_commands(&["exec"])].concat();
+            let (their_head, theirs) = split(&both.redis.exchange(&all).pop().expect("a reply"));
             let elapsed_ms = now_ms() - keyspace.time_ms();
-            let mut ours = Vec::new();
-            let mut reply = Reply::new(Protocol::Resp2, &mut ours);
-            keyspace.write(&EXEC_WRITES, &[b"exec", &packed], &mut reply);
-
-            let count = commands.len();
-            let header = format!("*{count}\r\n");
-            let queued = format!("+OK\r\n{}{header}", "+QUEUED\r\n".repeat(count));
-            let mut theirs = theirs.strip_prefix(queued.as_bytes()).expect("an array");
-            let mut ours = ours.strip_prefix(header.as_bytes()).expect("an array");
-            for command in &commands {
-                let (_, bytes) = decode(ours).expect("a reply").expect("a whole one");
-                let used = match theirs.starts_with(&ours[..bytes]) {
-                    true => Some(bytes),
-                    false => same_but_for_time_and_order(command, ours, theirs, elapsed_ms),
-                };
-                let Some(used) = used else {
-                    panic!(
-                        "seed {seed}: we answer {:?} and Redis {:?} to {}in\n{}",
-                        String::from_utf8_lossy(&ours[..bytes]),
-                        String::from_utf8_lossy(&theirs[..theirs.len().min(200)]),
-                        format_commands(std::slice::from_ref(command)),
-                        format_commands(&commands)
-                    );
-                };
-                (ours, theirs) = (&ours[bytes..], &theirs[used..]);
+            let (our_head, ours) = split(&both.our_transaction(&mut keyspace, &requests));
+            assert_eq!((show(&our_head), ours.len()), (show(&their_head), commands.len()), "{setting:?}");
+            for ((command, ours), theirs) in commands.iter().zip(&ours).zip(&theirs) {
+                assert!(
+                    ours == theirs || same_but_for_time_and_order(command, ours, theirs, elapsed_ms),
+                    "{setting:?}: we answer {} and Redis {} to {}in\n{}",
+                    show(ours),
+                    show(theirs),
+                    format_commands(std::slice::from_ref(command)),
+                    format_commands(&commands)
+                );
             }
-            assert_eq!((ours, theirs), (&b""[..], &b""[..]), "seed {seed}");
         }
     }
 }
 
 /// Compares our reply with Redis' reply. Ignores the order of keys, small differences in expiry times, and the results
-/// of `RANDOMKEY` and `DBSIZE`. If the replies match, returns the number of bytes consumed from `theirs`.
+/// of `RANDOMKEY` and `DBSIZE`.
 ///
 /// `elapsed_ms` is the time from setting our keyspace's clock until Redis' replies had arrived.
-fn same_but_for_time_and_order(command: &[Vec<u8>], ours: &[u8], theirs: &[u8], elapsed_ms: u64) -> Option<usize> {
-    let name = look_up(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).ok()?.command;
-    let (theirs, bytes) = decode(theirs).ok()??;
-    let (ours, _) = decode(ours).ok()??;
-    let is_same = match (name, ours, theirs) {
+fn same_but_for_time_and_order(command: &[Vec<u8>], ours: &[u8], theirs: &[u8], elapsed_ms: u64) -> bool {
+    let (Some(spec), Ok(Some((ours, _))), Ok(Some((theirs, _)))) = (spec(command), decode(ours), decode(theirs)) else {
+        return false;
+    };
+    match (spec.command, ours, theirs) {
         // Our clock stands still during the test while Redis' clock runs, so Redis' TTL may be up to `elapsed_ms`
         // lower.
         (Command::Pttl, OwnedFrame::Integer(ours), OwnedFrame::Integer(theirs)) => {
@@ -352,8 +345,7 @@ fn same_but_for_time_and_order(command: &[Vec<u8>], ours: &[u8], theirs: &[u8], 
         (Command::Scan, ..) if command[1] != b"0" => true,
         (Command::Scan, OwnedFrame::Array(ours), OwnedFrame::Array(theirs)) => scan_parts(ours) == scan_parts(theirs),
         _ => false,
-    };
-    is_same.then_some(bytes)
+    }
 }
 
 fn sorted(frames: Vec<OwnedFrame>) -> Vec<String> {

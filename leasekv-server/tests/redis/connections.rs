@@ -4,7 +4,11 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
+use leasekv_server::redis::Protocol;
+
+use super::replies;
 use super::server::Redis;
+use super::setting::{Port, Setting};
 use crate::cluster::{Cluster, STANDALONE};
 
 /// The requests to send to both servers. Each line uses a new connection, and `|` separates requests.
@@ -115,19 +119,35 @@ fn answers(address: SocketAddr, stream: &[u8]) -> String {
     String::from_utf8_lossy(&answers).into_owned()
 }
 
-fn compare_streams(streams: &str, ours: &Cluster, theirs: &Redis) {
-    for line in streams.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let stream = format!("{}\r\n", line.replace(" | ", "\r\n"));
-        let ours = answers(ours.address(0), stream.as_bytes());
-        let theirs = answers(theirs.address(), stream.as_bytes());
-        assert_eq!(ours, theirs, "Redis on the right: {line}");
-    }
+fn lines(streams: &str) -> impl Iterator<Item = &str> {
+    streams.lines().map(str::trim).filter(|line| !line.is_empty())
 }
 
+fn stream(line: &str) -> String {
+    format!("{}\r\n", line.replace(" | ", "\r\n"))
+}
+
+/// The lines choose their databases and transactions themselves, so only the protocol and the port vary.
 pub(crate) fn compare() {
-    let (ours, theirs) = (Cluster::start(1, &[]), Redis::start());
-    ours.leader();
-    compare_streams(STREAMS, &ours, &theirs);
+    for setting in [0, 1, 4, 5].map(Setting::of) {
+        let (ours, theirs) = (Cluster::with_data(1, &[STANDALONE]), Redis::start());
+        ours.submit_with_retries(&["FLUSHALL"]);
+        let addresses = [setting.address(&ours), theirs.address()];
+        for line in lines(STREAMS) {
+            // The standalone port refuses SHUTDOWN. In RESP3, a subscriber may ask for its ID and begin a transaction.
+            if setting.port != Port::Cluster && line.contains("SHUTDOWN") {
+                continue;
+            }
+            let line =
+                if setting.protocol == Protocol::Resp3 { &line.replace("CLIENT ID | MULTI | ", "") } else { line };
+            let [ours, theirs] = addresses.map(|address| {
+                let answers = answers(address, stream(&format!("HELLO {} | {line}", setting.version())).as_bytes());
+                let hello = replies::read(&mut answers.as_bytes()).expect("a reply");
+                answers[hello.len()..].to_owned()
+            });
+            assert_eq!(ours, theirs, "{setting:?}, Redis on the right: {line}");
+        }
+    }
 }
 
 /// Runs [`COUNTED`], and returns the lines of `INFO` about it, without durations.
@@ -162,5 +182,8 @@ pub(crate) fn compare_with_password() {
     let (ours, theirs) = (Cluster::start(1, &["--password-file", file]), Redis::start());
     let set = theirs.answers(b"CONFIG SET requirepass secret\r\n");
     assert_eq!(set, b"+OK\r\n");
-    compare_streams(WITH_PASSWORD, &ours, &theirs);
+    for line in lines(WITH_PASSWORD) {
+        let [ours, theirs] = [ours.address(0), theirs.address()].map(|it| answers(it, stream(line).as_bytes()));
+        assert_eq!(ours, theirs, "Redis on the right: {line}");
+    }
 }

@@ -4,22 +4,21 @@ use std::collections::BTreeSet;
 use std::io::{BufReader, Read, Write};
 
 use leasekv_server::redis::transaction::SET_EVENTS;
-use leasekv_server::redis::{Keyspace, Protocol, Reply, look_up};
+use leasekv_server::redis::{Keyspace, Protocol, Reply};
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::answers::{self, Both, format_commands, now_ms, parse_commands};
 use super::server::{Redis, encode_request};
+use super::setting::{Setting, Way, Words};
 use super::types;
 
 const SEQUENCES: u64 = 1_000;
 const COMMANDS: usize = 60;
 const PATTERN: &[u8] = b"__key*";
-const SETTINGS: [&str; 5] = ["KEAn", "KEAn", "Eg$lsn", "Khzt", "A"];
+const LETTERS: [&str; 5] = ["KEAn", "KEAn", "Eg$lsn", "Khzt", "A"];
 
-type Words = Vec<Vec<u8>>;
-
-fn random_commands(seed: u64) -> Vec<Words> {
+pub(super) fn random_commands(seed: u64) -> Vec<Words> {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let templates = types::TEMPLATES.get(seed as usize % (types::TEMPLATES.len() + 1));
     let commands = std::iter::repeat_with(|| match templates {
@@ -29,14 +28,6 @@ fn random_commands(seed: u64) -> Vec<Words> {
     // Redis removes a key that is set with a time in the past at some later moment.
     let is_past = |pair: &[Vec<u8>]| pair[0].to_ascii_lowercase().ends_with(b"xat") && pair[1].len() < 10;
     commands.filter(|command| !command.windows(2).any(is_past)).take(COMMANDS).collect()
-}
-
-/// Redis runs a blocking command at once only in a transaction.
-fn without_blocking(command: &Words) -> Vec<Words> {
-    match look_up(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).is_ok_and(|spec| spec.may_block()) {
-        true => [parse_commands(&["multi"]), vec![command.clone()], parse_commands(&["exec"])].concat(),
-        false => vec![command.clone()],
-    }
 }
 
 pub(crate) fn compare() {
@@ -51,18 +42,19 @@ pub(crate) fn compare_commands(redis: &Redis, sequences: u64, random_commands: i
     // This follows each command, so that a missing event shows at once.
     let end = parse_commands(&["publish __key end"]).remove(0);
     for seed in 0..sequences {
-        let (commands, setting) = (random_commands(seed), SETTINGS[(seed / 11) as usize % SETTINGS.len()]);
+        let (commands, letters) = (random_commands(seed), LETTERS[(seed / 11) as usize % LETTERS.len()]);
         // From log version 6 on, empty polls create their consumers. `options` compares those events with Redis 7.4.
         let has_groups = commands.iter().flatten().any(|word| word == b"xgroup");
         let mut keyspace = if has_groups { answers::before_7_4(seed) } else { Keyspace::latest(seed) };
         keyspace.set_time(now_ms());
         keyspace.channels().by_pattern.insert(PATTERN.into(), BTreeSet::from([1]));
-        let set = [SET_EVENTS.name.as_bytes(), setting.as_bytes()];
+        let set = [SET_EVENTS.name.as_bytes(), letters.as_bytes()];
         keyspace.write(&SET_EVENTS, &set, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
-        both.theirs(&parse_commands(&["flushall", &format!("config set notify-keyspace-events {setting}")]));
-        both.theirs(
-            &commands.iter().flat_map(|it| [without_blocking(it), vec![end.clone()]].concat()).collect::<Vec<_>>(),
-        );
+        // Without a log, a keyspace publishes no events of scripts and transactions. `ports` compares those.
+        let setting = Setting { way: Way::Plain, ..Setting::of(seed) };
+        both.begin(setting);
+        both.theirs(&parse_commands(&[&format!("config set notify-keyspace-events {letters}")]));
+        both.theirs(&commands.iter().flat_map(|it| [it.clone(), end.clone()]).collect::<Vec<_>>());
         for (number, command) in commands.iter().enumerate() {
             both.ours(&mut keyspace, command);
             both.ours(&mut keyspace, &end);
@@ -77,7 +69,7 @@ pub(crate) fn compare_commands(redis: &Redis, sequences: u64, random_commands: i
                 theirs.extend(byte);
             }
             let [ours, theirs] = [&ours, &theirs].map(|bytes| String::from_utf8_lossy(bytes).replace("\r\n", " "));
-            assert_eq!(ours, theirs, "with {setting}, after\n{}", format_commands(&commands[..=number]));
+            assert_eq!(ours, theirs, "{setting:?}, with {letters}, after\n{}", format_commands(&commands[..=number]));
         }
     }
 }

@@ -7,6 +7,7 @@ use rand::{RngExt, SeedableRng};
 use super::answers::{Both, format_commands, now_ms, parse_commands};
 use super::releases::Release;
 use super::server::Redis;
+use super::setting::Setting;
 use super::{events, types};
 
 const SEQUENCES: u64 = 150;
@@ -28,7 +29,7 @@ const OF_8: &str = "hset K V V V V, hset a|b a 1 b 2 c 3, hmget K a b c 1 2, hle
     hsetex K fnx|fxx ex|px @|@|0|-1|x fields 2 V V V V, hsetex K ex|px @|@|0 fields 2 V V V V, \
     hsetex K pxat 4102444800000|4102444800001|1|70368744177664 fields 1 V V ? keepttl";
 
-fn random_commands(release: Release, seed: u64) -> Vec<Vec<Vec<u8>>> {
+pub(super) fn random_commands(release: Release, seed: u64) -> Vec<Vec<Vec<u8>>> {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let templates = if release == Release::REDIS_7_4 { OF_7_4 } else { OF_8 };
     let mut commands: Vec<_> = (0..COMMANDS).map(|_| types::command(templates, &mut rng)).collect();
@@ -47,11 +48,12 @@ fn is_alike(ours: &str, theirs: &str, is_in_ms: bool, elapsed_ms: u64) -> bool {
 
 pub(crate) fn compare(release: Release) {
     let redis = Redis::start_release(release);
+    let mut both = Both::new(&redis, Protocol::Resp2);
     for seed in 0..SEQUENCES {
-        let mut both = Both::new(&redis, [Protocol::Resp2, Protocol::Resp3][seed as usize % 2]);
+        let setting = Setting::of(seed);
         let (commands, mut keyspace) = (random_commands(release, seed), Keyspace::latest(seed));
         keyspace.set_time(now_ms());
-        both.theirs(&parse_commands(&["flushall"]));
+        both.begin(setting);
         let theirs = String::from_utf8(both.theirs(&commands)).expect("text");
         let (mut theirs, elapsed_ms) = (theirs.lines(), now_ms() - keyspace.time_ms());
         for (number, command) in commands.iter().enumerate() {
@@ -59,10 +61,14 @@ pub(crate) fn compare(release: Release) {
             for ours in String::from_utf8(both.ours(&mut keyspace, command)).expect("text").lines() {
                 let theirs = theirs.next().expect("a reply");
                 let is_alike = is_alike(ours, theirs, name.starts_with(b"hp") || name == b"pexpiretime", elapsed_ms);
-                assert!(is_alike, "{ours} instead of {theirs} after\n{}", format_commands(&commands[..=number]));
+                assert!(
+                    is_alike,
+                    "{setting:?}: {ours} instead of {theirs} after\n{}",
+                    format_commands(&commands[..=number])
+                );
             }
         }
-        assert_eq!(theirs.next(), None, "seed {seed}");
+        assert_eq!(theirs.next(), None, "{setting:?}");
     }
     events::compare_commands(&redis, SEQUENCES, |seed| random_commands(release, seed));
 }

@@ -5,9 +5,10 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::releases::Release;
+use super::replies::{show, split};
 use super::server::Redis;
-use crate::client::{Client, Value, request};
-use crate::cluster::Cluster;
+use super::setting::{Connection, Setting};
+use crate::cluster::{Cluster, STANDALONE};
 
 const ROUNDS: u64 = 60;
 const REQUESTS: usize = 100;
@@ -165,29 +166,24 @@ fn fill(template: &str, rng: &mut Xoshiro256PlusPlus) -> String {
 
 /// Removes what depends on the order of Redis' hash tables: that of libraries and functions, and which of several
 /// functions is named as existing.
-fn normalized(value: Value) -> Value {
-    match value {
-        Value::List(items) => {
-            let mut items: Vec<Value> = items.into_iter().map(normalized).collect();
-            let names = ["library_name", "name"].map(Value::bulk);
-            if matches!(items.first(), Some(Value::List(first)) if first.first().is_some_and(|it| names.contains(it))) {
-                items.sort_by_key(|item| format!("{item:?}"));
-            }
-            Value::List(items)
-        }
-        Value::Error(text) if text.starts_with("ERR Function ") && text.ends_with(" already exists") => {
-            Value::Error("ERR Function … already exists".to_owned())
-        }
-        other => other,
+fn normalized(reply: &[u8]) -> String {
+    let (head, elements) = split(reply);
+    if head.starts_with(b"-ERR Function ") && head.ends_with(b" already exists\r\n") {
+        return "-ERR Function … already exists".to_owned();
     }
+    let mut texts = Vec::from_iter(elements.iter().map(|it| normalized(it)));
+    let is_name = |word: &Vec<u8>| word.ends_with(b"\nlibrary_name\r\n") || word.ends_with(b"\nname\r\n");
+    if elements.first().is_some_and(|first| split(first).1.first().is_some_and(is_name)) {
+        texts.sort();
+    }
+    show(&head) + &texts.concat()
 }
 
 pub(crate) fn compare() {
-    let (redis, cluster) = (Redis::start_release(Release::REDIS_7_4), Cluster::start(1, &[]));
-    let mut clients = [Client::connect(redis.address()).expect("it listens"), cluster.leader_client()];
+    let (redis, cluster) = (Redis::start_release(Release::REDIS_7_4), Cluster::with_data(3, &[STANDALONE]));
     let (mut differences, mut results) = (Vec::new(), 0);
     for seed in 0..ROUNDS {
-        let rng = &mut Xoshiro256PlusPlus::seed_from_u64(seed);
+        let (rng, setting) = (&mut Xoshiro256PlusPlus::seed_from_u64(seed), Setting::of(seed));
         let mut lines = vec!["function|flush".to_owned(), "flushall".to_owned()];
         while lines.len() < REQUESTS {
             let is_transaction = rng.random_bool(0.1);
@@ -195,18 +191,14 @@ pub(crate) fn compare() {
             lines.extend((0..3).map(|_| fill(REQUEST.choose(rng).expect("there are some"), rng)));
             lines.extend(is_transaction.then(|| "exec".to_owned()));
         }
-        let pipeline: Vec<u8> = lines.iter().flat_map(|line| request(&line.split('|').collect::<Vec<_>>())).collect();
-        let [theirs, ours] = clients.each_mut().map(|client| {
-            client.submit(&["HELLO", if seed % 2 == 0 { "2" } else { "3" }]);
-            client.send(&pipeline).expect("it is read");
-            lines.iter().map(|_| normalized(client.read().expect("a reply"))).collect::<Vec<_>>()
+        let requests = Vec::from_iter(lines.iter().map(|line| line.split('|').map(Vec::from).collect()));
+        let [theirs, ours] = [redis.address(), setting.address(&cluster)].map(|address| {
+            Vec::from_iter(Connection::open(address, setting).exchange(&requests).iter().map(|it| normalized(it)))
         });
-        let is_result =
-            |(line, reply): &(&String, &Value)| line.starts_with("fcall") && !matches!(reply, Value::Error(_));
+        let is_result = |(line, reply): &(&String, &String)| line.starts_with("fcall") && !reply.starts_with('-');
         results += lines.iter().zip(&ours).filter(is_result).count();
         if let Some(at) = (0..lines.len()).find(|at| theirs[*at] != ours[*at]) {
-            differences
-                .push(format!("seed {seed}: {:?}\n  Redis: {:?}\n  here:  {:?}", lines[at], theirs[at], ours[at]));
+            differences.push(format!("{setting:?}: {:?}\n  Redis: {}\n  here:  {}", lines[at], theirs[at], ours[at]));
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));

@@ -3,6 +3,9 @@
 //! Each test starts its own `redis-server`, the oldest of the [`releases`] that has its commands. If that is not
 //! installed, the test is ignored. The parser is also compared with the crate redis-protocol.
 //!
+//! The seed also chooses a [`setting`]: the protocol, the database, the port, and a plain request, a transaction or a
+//! script.
+//!
 //! These differences are intended:
 //!
 //! | case | Redis | this project |
@@ -27,14 +30,18 @@ mod field_lifetimes;
 mod functions;
 mod options;
 mod parsing;
+mod ports;
 pub(crate) mod releases;
+mod replies;
 mod requests;
 mod rights;
 mod scripts;
 mod server;
+mod setting;
 mod types;
 mod values;
 mod watches;
+mod wide;
 
 use leasekv_server::redis::Protocol;
 use libtest_mimic::Trial;
@@ -61,6 +68,10 @@ pub(crate) fn trials() -> Vec<Trial> {
         redis_7_4.trial("field_lifetimes_are_those_of_redis_7_4", || field_lifetimes::compare(Release::REDIS_7_4)),
         redis_8.trial("field_lifetimes_are_those_of_redis_8", || field_lifetimes::compare(Release::REDIS_8)),
         redis_7_4.and(&redis_8).trial("field_lifetimes_are_described_alike", field_lifetimes::compare_command_info),
+        against_redis("all_ports_answer_as_redis_7_0", ports::compare_with_7_0),
+        redis_7_4.trial("all_ports_answer_as_redis_7_4", ports::compare_with_7_4),
+        redis_8.trial("all_ports_answer_as_redis_8", ports::compare_with_8),
+        redis_7_4.trial("wide_results_and_cursors_are_the_same", wide::compare),
         against_redis("hyperloglogs_have_the_same_bytes", values::compare_sketches),
         against_redis("corrupt_hyperloglogs_are_refused_alike", values::compare_corrupt_sketches),
         against_redis("streams_are_trimmed_alike", values::compare_trimming),

@@ -13,6 +13,7 @@ use rand::{RngExt, SeedableRng};
 use super::answers::{Both, format_commands, now_ms, parse_commands};
 use super::releases::Release;
 use super::server::{Redis, encode_request};
+use super::setting::{Setting, Way, Words};
 
 const SEQUENCES: u64 = 150;
 const COMMANDS: usize = 60;
@@ -36,8 +37,6 @@ const CONSUMERS: &str = "local all = {} for _, key in ipairs({'a', 'b'}) do \
     for _, it in ipairs(redis.pcall('xinfo', 'consumers', key, 'g')) do all[#all + 1] = {key, it[2], it[4]} end end return all";
 const CALL: &str = "return redis.pcall(unpack(ARGV))";
 
-type Words = Vec<Vec<u8>>;
-
 fn eval(script: &str, arguments: Words) -> Words {
     [vec!["eval".into(), script.into(), "0".into()], arguments].concat()
 }
@@ -57,6 +56,15 @@ fn command(templates: &str, has_scripts: bool, rng: &mut Xoshiro256PlusPlus) -> 
     if would_block(template) || has_scripts && rng.random_ratio(1, 5) { eval(CALL, command) } else { command }
 }
 
+pub(super) fn random_commands(templates: usize, has_scripts: bool, seed: u64) -> Vec<Words> {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+    let commands = (0..COMMANDS).map(|number| match number % 10 {
+        9 => eval(CONSUMERS, Words::new()),
+        _ => command(TEMPLATES[templates], has_scripts, &mut rng),
+    });
+    commands.collect()
+}
+
 /// Compares replies and events.
 pub(crate) fn compare(protocol: Protocol) {
     let redis = Redis::start_release(Release::REDIS_7_4);
@@ -65,27 +73,22 @@ pub(crate) fn compare(protocol: Protocol) {
     subscriber.read_exact(&mut [0; b"*3\r\n$10\r\npsubscribe\r\n$6\r\n__key*\r\n:1\r\n".len()]).expect("a reply");
     both.theirs(&parse_commands(&["config set notify-keyspace-events KEA"]));
     for seed in 0..SEQUENCES {
-        let mut rng = Xoshiro256PlusPlus::seed_from_u64(2 * seed + protocol as u64);
-        let templates = TEMPLATES[seed as usize % TEMPLATES.len()];
-        // Without a log, a keyspace publishes no events of scripts.
-        let has_scripts = seed % 2 == 0;
-        let mut commands = parse_commands(&["flushall"]);
-        commands.extend((0..COMMANDS).map(|number| match number % 10 {
-            9 => eval(CONSUMERS, Words::new()),
-            _ => command(templates, has_scripts, &mut rng),
-        }));
+        // Without a log, a keyspace publishes no events of scripts and transactions.
+        let (has_scripts, setting) = (seed % 2 == 0, Setting::of(seed));
+        let setting = Setting { protocol, way: if has_scripts { setting.way } else { Way::Plain }, ..setting };
+        both.begin(setting);
+        let mut commands = random_commands(seed as usize % TEMPLATES.len(), has_scripts, 2 * seed + protocol as u64);
         commands.extend(parse_commands(&["publish __key end"]));
         let mut keyspace = Keyspace::latest(seed);
         keyspace.set_time(now_ms());
         keyspace.channels().by_pattern.insert(b"__key*"[..].into(), BTreeSet::from([1]));
         let set = [SET_EVENTS.name.as_bytes(), b"KEA"];
         keyspace.write(&SET_EVENTS, &set, &mut Reply::new(protocol, &mut Vec::new()));
-        let replies = both.theirs(&commands);
-        let mut rest = &replies[..];
+        let replies = both.redis.run(&commands);
         for (number, command) in commands.iter().enumerate() {
             let ours = both.ours(&mut keyspace, command);
-            let theirs = rest.split_off(..ours.len().min(rest.len())).expect("it is long enough");
-            assert_eq!(text(&ours), text(theirs), "after\n{}", format_commands(&commands[..=number]));
+            let theirs = &replies[number];
+            assert_eq!(text(&ours), text(theirs), "{setting:?}, after\n{}", format_commands(&commands[..=number]));
         }
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for (_, channel, text) in keyspace.channels().take_messages() {
@@ -97,7 +100,7 @@ pub(crate) fn compare(protocol: Protocol) {
             theirs.extend(byte);
         }
         if !has_scripts {
-            assert_eq!(text(&ours), text(&theirs), "after\n{}", format_commands(&commands));
+            assert_eq!(text(&ours), text(&theirs), "{setting:?}, after\n{}", format_commands(&commands));
         }
     }
     let described = parse_commands(&["command info zrank zrevrank"]);

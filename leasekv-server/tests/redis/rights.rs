@@ -7,6 +7,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::releases::Release;
 use super::server::Redis;
+use super::setting::{Port, Setting};
 use crate::client::{Client, Value};
 use crate::cluster::Cluster;
 
@@ -128,11 +129,19 @@ pub(crate) fn compare() {
     for (n, rules) in rules.iter().enumerate() {
         let user = &format!("u{n}");
         assert_eq!(reference.submit_line(&format!("ACL SETUSER {user} on >U{n}-PASSWORD {rules}")), Value::ok());
-        let [mut ours, mut theirs] = [server.client(0), connect(&redis)].map(|client| client.logged_in(user));
+        let setting = Setting::of(n as u64);
+        let [mut ours, mut theirs] = [setting.address(&server), redis.address()].map(|address| {
+            let mut client = Client::connect(address).expect("a connection").logged_in(user);
+            assert!(matches!(client.submit(&["HELLO", setting.version()]), Value::List(_)), "{setting:?}");
+            client
+        });
+        // The rules may deny this.
+        let select = format!("SELECT {}", setting.database);
+        assert_eq!(ours.submit_line(&select), theirs.submit_line(&select), "{setting:?} with {rules}");
         for (spec, words) in
             specs.iter().flat_map(|spec| random_requests(spec, random).into_iter().map(move |it| (spec, it)))
         {
-            let case = format!("{words:?} with {rules}");
+            let case = format!("{setting:?}: {words:?} with {rules}");
             let dry_run = [&["ACL", "DRYRUN", user], &words[..]].concat();
             let (verdict, expected) = (operator.submit(&dry_run), reference.submit(&dry_run));
             // Redis checks the options of SORT only when it runs.
@@ -143,8 +152,10 @@ pub(crate) fn compare() {
                 expected.text()
             );
             let is_denied = verdict != Value::ok();
+            // The standalone port refuses these whatever the rights.
+            let is_at_port = setting.port == Port::Cluster || (spec.group != "cluster" && spec.name != "shutdown");
             // A command such as QUIT or SHUTDOWN would end the test.
-            if is_denied || spec.kind != Kind::Connection {
+            if (is_denied || spec.kind != Kind::Connection) && is_at_port {
                 let (reply, expected) = (ours.submit(&words), theirs.submit(&words));
                 assert_eq!([is_denial(&reply), is_denial(&expected)], [is_denied; 2], "{case}");
                 assert!(!is_denied || reply == expected, "{case}: {reply:?}, {expected:?}");

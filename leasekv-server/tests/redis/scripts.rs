@@ -8,6 +8,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::answers::Both;
 use super::server::Redis;
+use super::setting::{Setting, Way};
 
 const SEQUENCES: u64 = 2000;
 const SCRIPTS: usize = 10;
@@ -413,14 +414,19 @@ pub(crate) fn compare_handwritten() {
     let mut keyspace = super::answers::before_7_4(0);
     let packing = packing_scripts();
     let mut differences = Vec::new();
-    for text in HANDWRITTEN.iter().copied().chain(packing.iter().map(String::as_str)) {
+    let in_resp2 =
+        HANDWRITTEN.iter().copied().chain(packing.iter().map(String::as_str)).map(|it| (it, Protocol::Resp2));
+    for (text, protocol) in in_resp2.chain(HANDWRITTEN.iter().map(|it| (*it, Protocol::Resp3))) {
+        if protocol != both.redis.setting.protocol {
+            both.begin(Setting { protocol, ..both.redis.setting });
+        }
         let words = ["eval", text, "0", "a", "b", "c", "d", "e"];
         let command: Vec<Vec<u8>> = words.map(|word| word.as_bytes().to_vec()).to_vec();
-        let ours = eval(&mut keyspace, Protocol::Resp2, &words);
+        let ours = eval(&mut keyspace, protocol, &words);
         let theirs = both.theirs(&[command]);
         if ours != theirs {
             let [ours, theirs] = [ours, theirs].map(|reply| reply.escape_ascii().to_string());
-            differences.push(format!("we answer {ours} and Redis {theirs} to\n{text}"));
+            differences.push(format!("{protocol:?}: we answer {ours} and Redis {theirs} to\n{text}"));
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
@@ -433,17 +439,20 @@ pub(crate) fn compare(protocol: Protocol) {
     for seed in 0..SEQUENCES {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut keyspace = Keyspace::latest(seed);
-        both.theirs(&[vec![b"flushall".to_vec()]]);
+        let setting = Setting::of(seed);
+        let way = if setting.way == Way::Script { Way::Plain } else { setting.way };
+        let setting = Setting { protocol, way, ..setting };
+        both.begin(setting);
         for _ in 0..SCRIPTS {
             let text = script(&mut rng);
             let words = ["eval", &text, "3", "k", "l", "m", "arg"];
             let command: Vec<Vec<u8>> = words.map(|word| word.as_bytes().to_vec()).to_vec();
-            let ours = eval(&mut keyspace, protocol, &words);
+            let ours = both.ours(&mut keyspace, &command);
             let theirs = both.theirs(&[command]);
             errors += usize::from(ours.starts_with(b"-"));
             if ours != theirs {
                 differences.push(format!(
-                    "seed {seed}: we answer {:?} and Redis {:?} to\n{text}",
+                    "{setting:?}: we answer {:?} and Redis {:?} to\n{text}",
                     String::from_utf8_lossy(&ours),
                     String::from_utf8_lossy(&theirs),
                 ));

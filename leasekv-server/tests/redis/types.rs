@@ -1,7 +1,7 @@
 //! Compares the replies to random commands for collections, bitmaps and HyperLogLog with those of a real Redis.
 
 use leasekv_server::redis::keyspace::clock::{LATEST_VERSION, SCRIPT_FIXES_VERSION};
-use leasekv_server::redis::{Keyspace, Kind, Protocol, look_up, table};
+use leasekv_server::redis::{Keyspace, Protocol, table};
 use leasekv_server::server::backup::requests::Export;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
@@ -9,6 +9,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::answers::{Both, format_commands, now_ms, parse_commands};
 use super::server::Redis;
+use super::setting::{Setting, spec};
 
 const SEQUENCES: u64 = 2_250;
 const COMMANDS: usize = 100;
@@ -113,7 +114,7 @@ pub(crate) fn command(templates: &str, rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<
 }
 
 /// Converts replies to lines of text. Bytes that are not printable are escaped, also line breaks in a bulk string.
-fn text(mut replies: &[u8]) -> String {
+pub(super) fn text(mut replies: &[u8]) -> String {
     let mut text = String::new();
     let mut bulk_len = None;
     while let Some(end) = bulk_len.or_else(|| replies.iter().position(|byte| *byte == b'\r')) {
@@ -125,22 +126,9 @@ fn text(mut replies: &[u8]) -> String {
     text
 }
 
-/// Consumes and returns the lines of one RESP reply.
-fn next_reply<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Vec<&'a str> {
-    let first = lines.next().expect("a reply");
-    let mut reply = vec![first];
-    match (&first[..1], first[1..].parse::<usize>()) {
-        ("$", Ok(_)) => reply.extend(lines.next()),
-        ("*" | "~", Ok(count)) => (0..count).for_each(|_| reply.extend(next_reply(lines))),
-        ("%", Ok(count)) => (0..2 * count).for_each(|_| reply.extend(next_reply(lines))),
-        _ => {}
-    }
-    reply
-}
-
 /// Removes from a reply what may legitimately differ between our server and Redis: the order of sets, random choices,
 /// times, and internal statistics.
-fn comparable<'a>(name: &str, mut reply: Vec<&'a str>) -> Vec<&'a str> {
+pub(super) fn comparable<'a>(name: &str, mut reply: Vec<&'a str>) -> Vec<&'a str> {
     match name {
         "smembers" | "sunion" | "sinter" | "sdiff" | "spop" | "sscan" => reply.sort_unstable(),
         // Redis' PFCOUNT stores its estimate in the value's header, and ours does not.
@@ -164,10 +152,6 @@ fn comparable<'a>(name: &str, mut reply: Vec<&'a str>) -> Vec<&'a str> {
     reply
 }
 
-fn spec(command: &[Vec<u8>]) -> Option<&'static table::Spec> {
-    look_up(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).ok()
-}
-
 fn snapshot(keyspace: &Keyspace) -> Vec<u8> {
     keyspace.freeze().encode_chunk(0, usize::MAX).0
 }
@@ -182,30 +166,20 @@ fn assert_same(
     commands: &[Vec<Vec<u8>>],
     once_tokens: &mut impl Iterator<Item = Option<usize>>,
 ) {
-    // Our keyspace answers blocking commands such as BLPOP immediately. Redis does that only inside a transaction, so
-    // wrap them in one.
-    let blocks = |command: &[Vec<u8>]| spec(command).is_some_and(|spec| spec.may_block());
-    let requests = commands.iter().flat_map(|command| match blocks(command) {
-        true => [parse_commands(&["multi"]), vec![command.clone()], parse_commands(&["exec"])].concat(),
-        false => vec![command.clone()],
-    });
-    let theirs = text(&both.theirs(&requests.collect::<Vec<_>>()));
-    let theirs = theirs.replace("+OK\r\n+QUEUED\r\n*1\r\n", "");
-    let mut theirs = theirs.lines();
+    let theirs = both.redis.run(commands);
     for (number, command) in commands.iter().enumerate() {
-        let name = spec(command).map_or("", |spec| spec.name);
-        let expected = comparable(name, next_reply(&mut theirs));
-        let request =
-            match once_tokens.next().flatten().filter(|_| spec(command).is_some_and(|it| it.kind == Kind::Write)) {
-                Some(token) => [&parse_commands(&[&format!("once {token}")])[0][..], command].concat(),
-                None => command.clone(),
-            };
+        let token = once_tokens.next().flatten();
         for keyspace in &mut *keyspaces {
-            let ours = text(&both.ours(keyspace, &request));
+            let ours = both.ours_once(keyspace, command, token);
+            if ours == theirs[number] {
+                continue;
+            }
+            let (name, ours, theirs) = (spec(command).map_or("", |spec| spec.name), text(&ours), text(&theirs[number]));
             assert_eq!(
                 comparable(name, ours.lines().collect()),
-                expected,
-                "after\n{}",
+                comparable(name, theirs.lines().collect()),
+                "{:?}, after\n{}",
+                both.redis.setting,
                 format_commands(&commands[..=number])
             );
         }
@@ -237,18 +211,19 @@ pub(crate) fn compare(protocol: Protocol) {
         clock.upgrade_to(if has_groups { SCRIPT_FIXES_VERSION } else { LATEST_VERSION });
         keyspaces[0].set_clock(clock);
         keyspaces[0].set_time(now_ms());
-        both.theirs(&parse_commands(&["flushall"]));
+        let setting = Setting { protocol, ..Setting::of(seed) };
+        both.begin(setting);
         let (first, second) = commands.split_at(COMMANDS / 2);
         assert_same(&mut both, &mut keyspaces[..1], first, &mut once_tokens);
         let items = snapshot(&keyspaces[0]);
         keyspaces[1].load_chunk(&items).expect("a snapshot");
         assert_same(&mut both, &mut keyspaces, &[second, &reads].concat(), &mut once_tokens);
-        assert_eq!(snapshot(&keyspaces[0]), snapshot(&keyspaces[1]), "seed {seed}");
+        assert_eq!(snapshot(&keyspaces[0]), snapshot(&keyspaces[1]), "{setting:?}");
 
         let mut backup = b"flushall\r\n".to_vec();
         Export::begin(&keyspaces[0], 1 << 20).expect("few exports").write(&mut backup).expect("memory");
         let restored = String::from_utf8(redis.answers(&backup)).expect("text");
-        assert!(!restored.contains("\n-"), "seed {seed}: {restored}");
+        assert!(!restored.contains("\n-"), "{setting:?}: {restored}");
         assert_same(&mut both, &mut keyspaces, &reads, &mut once_tokens);
     }
 }

@@ -6,6 +6,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::answers::Both;
 use super::server::Redis;
+use super::setting::{Setting, Way};
 
 /// A Redis and a keyspace that get the same commands.
 struct Pair {
@@ -24,6 +25,11 @@ impl Pair {
         Pair { both: Both::new(&redis, Protocol::Resp2), keyspace: Keyspace::latest(0), _redis: redis }
     }
 
+    /// Switches to the setting of a seed, but stays in the database with the values.
+    fn vary(&mut self, seed: usize) {
+        self.both.redis.switch(Setting { database: 0, ..Setting::of(seed as u64) });
+    }
+
     /// Our reply and that of Redis.
     fn replies(&mut self, command: Vec<Vec<u8>>) -> [Vec<u8>; 2] {
         [self.both.ours(&mut self.keyspace, &command), self.both.theirs(&[command])]
@@ -33,7 +39,12 @@ impl Pair {
     #[track_caller]
     fn run(&mut self, line: &str) -> Vec<u8> {
         let [ours, theirs] = self.replies(words(line));
-        assert_eq!(ours.escape_ascii().to_string(), theirs.escape_ascii().to_string(), "{line}");
+        assert_eq!(
+            ours.escape_ascii().to_string(),
+            theirs.escape_ascii().to_string(),
+            "{:?}: {line}",
+            self.both.redis.setting
+        );
         ours
     }
 
@@ -58,6 +69,7 @@ fn random_elements(count: usize, rng: &mut Xoshiro256PlusPlus) -> String {
 pub(crate) fn compare_sketches() {
     let (mut pair, mut rng) = (Pair::start(), Xoshiro256PlusPlus::seed_from_u64(1));
     for round in 0..150 {
+        pair.vary(round);
         let count = if round < 120 { 50 } else { 3000 };
         pair.run(&format!("pfadd {}{}", ["a", "b"][round % 2], random_elements(count, &mut rng)));
         for line in ["del new", "pfmerge new a b", "pfmerge old a", "get a", "get new", "get old", "pfcount a b"] {
@@ -82,7 +94,8 @@ pub(crate) fn compare_corrupt_sketches() {
     for count in [0, 3, 200, 5000] {
         pair.run(&format!("pfadd whole{}", random_elements(count, &mut rng)));
         let whole = pair.get("whole");
-        for _ in 0..100 {
+        for round in 0..100 {
+            pair.vary(round);
             let (mut value, at) = (whole.clone(), rng.random_range(0..whole.len()));
             // A cached estimate would hide the damage.
             match rng.random_range(0..3) {
@@ -98,20 +111,22 @@ pub(crate) fn compare_corrupt_sketches() {
     }
 }
 
-/// Streams of similar entries lose the same blocks. Only in a script do those also end by their size.
+/// Streams of similar entries lose the same blocks. Only in a script or transaction do those also end by their size.
 pub(crate) fn compare_trimming() {
     let (mut pair, mut rng) = (Pair::start(), Xoshiro256PlusPlus::seed_from_u64(3));
-    let script = "eval return(redis.call(unpack(ARGV))) 0 ";
-    for (by, value_bytes) in [("", 1), (script, 1), (script, 40), (script, 70), (script, 300), (script, 5000)] {
+    let cases = [1, 40, 70, 300, 5000].map(|bytes| (Way::Script, bytes));
+    let cases = [&[(Way::Plain, 1)], &cases[..], &[(Way::Transaction, 70)]].concat();
+    for ((way, value_bytes), seed) in cases.into_iter().zip(0..) {
+        pair.both.redis.switch(Setting { way, ..Setting::of(seed) });
         let mut ms = 0;
         for number in 0..600 {
             ms += rng.random_range(1..200);
             let (name, value) = (["a", "a", "b"][number % 3], "v".repeat(value_bytes + number % 7));
-            pair.run(&format!("{by}xadd s maxlen ~ 250 {ms}-{} {name} {value} n {number}", number % 5));
+            pair.run(&format!("xadd s maxlen ~ 250 {ms}-{} {name} {value} n {number}", number % 5));
             pair.run("xlen s");
         }
         for line in ["xtrim s maxlen ~ 5 limit 120", &format!("xtrim s minid ~ {}", ms - 1000), "del s"] {
-            pair.run(&format!("{by}{line}"));
+            pair.run(line);
         }
     }
 }
@@ -121,15 +136,18 @@ pub(crate) fn compare_encodings() {
     let mut pair = Pair::start();
     let forms =
         [("sadd", "sscan", " #"), ("hset", "hscan", " # v"), ("hset", "hscan", " f# #"), ("zadd", "zscan", " 1 #")];
+    let mut settings = (0..).map(Setting::of);
     for (add, scan, form) in forms {
         for (len, name_bytes) in [(100, 0), (128, 0), (129, 0), (512, 0), (513, 0), (100, 63), (100, 64), (100, 65)] {
+            let setting = settings.next().expect("they have no end");
+            pair.both.redis.switch(setting);
             let members: String = (0..len).map(|it| form.replace('#', &format!("{it:x>name_bytes$}"))).collect();
             for line in ["del k", &format!("{add} k{members}"), "object encoding k"] {
                 pair.run(line);
             }
             let is_done =
                 pair.replies(words(&format!("{scan} k 0 count 5"))).map(|it| it.starts_with(b"*2\r\n$1\r\n0"));
-            assert_eq!(is_done[0], is_done[1], "{scan} of {len} names with {name_bytes} bytes");
+            assert_eq!(is_done[0], is_done[1], "{setting:?}: {scan} of {len} names with {name_bytes} bytes");
         }
     }
 }

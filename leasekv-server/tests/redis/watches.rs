@@ -9,15 +9,14 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::answers::command;
-use super::server::{Redis, encode_request};
-use crate::client::{Client, Value};
-use crate::cluster::Cluster;
+use super::replies::{NAMED_LIMIT, show};
+use super::server::Redis;
+use super::setting::{Connection, PERIOD, Port, Setting};
+use crate::cluster::{Cluster, STANDALONE};
 
 const SEQUENCES: u64 = 300;
 /// The number of pipelines in each random test case. Each pipeline is sent on a random connection.
 const PIPELINES: usize = 20;
-/// What the server adds to Redis' words when it refuses a size.
-const NAMED_LIMIT: &str = ": a value can have up to 16777216 bytes (no option raises that)";
 const CONNECTIONS: usize = 3;
 
 /// The commands to choose from while no transaction is open. K stands for a random key.
@@ -56,8 +55,8 @@ const KEYS: [&str; 4] = ["a", "b", "c", "{a}d"];
 
 /// Two connections that get identical requests: one to our server, and one to Redis.
 struct Pair {
-    ours: Client,
-    theirs: Client,
+    ours: Connection,
+    theirs: Connection,
     is_in_transaction: bool,
 }
 
@@ -65,7 +64,7 @@ impl Pair {
     /// Picks a random request, and updates the connection's `MULTI` and `WATCH` state to match.
     fn request(&mut self, rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
         if rng.random_bool(0.6) {
-            return key_command(rng);
+            return self.ours.setting.request(&key_command(rng));
         }
         let forms = match self.is_in_transaction {
             true => &INSIDE_MULTI[..],
@@ -83,17 +82,9 @@ impl Pair {
     }
 
     /// Sends requests to both servers, and returns the replies of each.
-    fn submit(&mut self, requests: &[Vec<Vec<u8>>]) -> [Vec<Value>; 2] {
-        let mut bytes = Vec::new();
-        requests.iter().for_each(|it| encode_request(it, &mut bytes));
-        [&mut self.ours, &mut self.theirs].map(|client| {
-            client.send(&bytes).expect("it takes all");
-            let replies = requests.iter().map(|_| match client.read().expect("a reply") {
-                Value::Error(text) => Value::Error(text.trim_end_matches(NAMED_LIMIT).to_owned()),
-                reply => reply,
-            });
-            replies.collect()
-        })
+    fn submit(&mut self, requests: &[Vec<Vec<u8>>]) -> [Vec<String>; 2] {
+        [&mut self.ours, &mut self.theirs]
+            .map(|it| it.exchange(requests).iter().map(|reply| show(reply).replace(NAMED_LIMIT, "")).collect())
     }
 }
 
@@ -144,21 +135,20 @@ fn words(line: &str) -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn compare() {
-    let (ours, theirs) = (Cluster::start(1, &[]), Redis::start());
-    ours.leader();
-    let mut pairs = [(); CONNECTIONS].map(|()| Pair {
-        ours: ours.client(0),
-        theirs: Client::connect(theirs.address()).expect("it listens"),
-        is_in_transaction: false,
-    });
+    let ([single, cluster], redis) = ([1, 3].map(|count| Cluster::with_data(count, &[STANDALONE])), Redis::start());
     let (mut run, mut aborted) = (0, 0);
     for seed in 0..SEQUENCES {
-        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let (mut rng, setting) = (Xoshiro256PlusPlus::seed_from_u64(seed), Setting::of(seed));
         let mut log = String::new();
-        for pair in &mut pairs {
-            pair.submit(&[words("reset"), words("flushall")]);
-            pair.is_in_transaction = false;
-        }
+        // A single server is faster.
+        let address =
+            setting.address(if setting.port == Port::Follower && seed < 2 * PERIOD { &cluster } else { &single });
+        let mut pairs = [(); CONNECTIONS].map(|()| Pair {
+            ours: Connection::open(address, setting),
+            theirs: Connection::open(redis.address(), setting),
+            is_in_transaction: false,
+        });
+        pairs[0].submit(&[words("flushall")]);
         for _ in 0..PIPELINES {
             let number = rng.random_range(0..CONNECTIONS);
             let pair = &mut pairs[number];
@@ -171,11 +161,12 @@ pub(crate) fn compare() {
             let [ours, theirs] = pair.submit(&requests);
             for (request, reply) in requests.iter().zip(&ours) {
                 let request = String::from_utf8_lossy(&request.join(&b' ')).into_owned();
-                log += &format!("{number}: {request:?} {reply:?}\n");
-                run += usize::from(request == "exec" && matches!(reply, Value::List(_)));
-                aborted += usize::from(request == "exec" && *reply == Value::Null);
+                log += &format!("{number}: {request:?} {reply}\n");
+                let is_null = reply.starts_with("*-1") || reply.starts_with('_');
+                run += usize::from(request == "exec" && reply.starts_with('*') && !is_null);
+                aborted += usize::from(request == "exec" && is_null);
             }
-            assert_eq!(ours, theirs, "seed {seed}, Redis on the right, after\n{log}");
+            assert_eq!(ours, theirs, "{setting:?}, Redis on the right, after\n{log}");
             if expires_key {
                 // A key was just given a TTL of 1 ms. Let it expire on both servers before the next request.
                 std::thread::sleep(Duration::from_millis(3));
