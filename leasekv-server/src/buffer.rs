@@ -57,3 +57,31 @@ pub(crate) fn relocate(bytes: &mut Arc<[u8]>) {
         *bytes = copy;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_buffer_doubles_below_a_mebibyte_and_then_grows_by_an_eighth() {
+        const MIB: usize = 1 << 20;
+        for (length, additional, capacity) in
+            [(MIB - 1, 1, 2 * MIB - 2), (MIB, 0, MIB), (MIB, 1, MIB / 8 * 9), (MIB, MIB, 2 * MIB)]
+        {
+            let mut buffer = vec![0; length];
+            reserve(&mut buffer, additional);
+            assert_eq!(buffer.capacity(), capacity, "{length} + {additional}");
+        }
+    }
+
+    #[test]
+    fn only_short_bytes_that_are_not_shared_are_relocated() {
+        for (length, is_shared, moves) in [(512 << 10, false, true), ((512 << 10) + 1, false, false), (1, true, false)]
+        {
+            let mut bytes: Arc<[u8]> = vec![0; length].into();
+            let (before, _other) = (bytes.as_ptr(), is_shared.then(|| Arc::clone(&bytes)));
+            relocate(&mut bytes);
+            assert_eq!(bytes.as_ptr() != before, moves, "{length}");
+        }
+    }
+}

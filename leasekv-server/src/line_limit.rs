@@ -26,3 +26,17 @@ impl LineLimit {
         last_unlogged.map(|last| (count - LINES_PER_TICK, last))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_tick_admits_ten_lines_and_counts_the_rest() {
+        let mut limit = LineLimit::default();
+        for (lines, left_out) in [(13, Some((3, "13".to_owned()))), (10, None), (11, Some((1, "11".to_owned())))] {
+            assert_eq!((1..=lines).filter_map(|line| limit.admit(line.to_string())).count(), 10);
+            assert_eq!(limit.tick(), left_out);
+        }
+    }
+}

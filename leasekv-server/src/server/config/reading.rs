@@ -229,4 +229,44 @@ mod tests {
         assert!(!format!("{settings:?}").contains("secret"));
         assert!(read("--data d", Some("")).is_err());
     }
+
+    impl Settings {
+        /// The settings of a server with these options besides `--data`.
+        pub(crate) fn with(options: &str, password: Option<&str>) -> Settings {
+            read(&format!("--data d {options}"), password).expect(options)
+        }
+    }
+
+    #[test]
+    fn each_limit_takes_the_ends_of_its_range_and_nothing_beyond() {
+        for (option, valid, invalid) in [
+            ("max-clients", ["1", "1000000"], ["0", "1000001"]),
+            ("max-request", ["1024", "33554432"], ["1023", "33554433"]),
+            ("max-request-time", ["0.001", "1000000"], ["0", "1000001"]),
+            ("max-buffers", ["1048576", "1gb"], ["1048575", "0"]),
+        ] {
+            let is_valid = |value| read(&format!("--data d --{option} {value}"), None).is_ok();
+            assert_eq!((valid.map(is_valid), invalid.map(is_valid)), ([true; 2], [false; 2]), "{option}");
+        }
+        assert_eq!(Settings::with("--max-memory 0", None).max_memory, None);
+        let is_valid = |bytes| read("--data d", Some(&"x".repeat(bytes))).is_ok();
+        assert_eq!([0, 1, 512, 513].map(is_valid), [false, true, true, false]);
+    }
+
+    #[test]
+    fn the_default_buffers_take_a_sixth_of_the_process_but_hold_two_requests() {
+        for (options, process_mib, buffer_mib) in [
+            ("--max-memory 1mb", 600, 100),
+            ("--max-memory 1mb", 6_000, 256),
+            ("--max-memory 1mb --max-request 1mb", 60, 32),
+            ("--max-memory 1mb --max-request 32mb", 60, 64),
+            ("--max-memory 1mb --max-buffers 200mb", 600, 200),
+            ("", 600, 256),
+        ] {
+            let mut settings = Settings::with(options, None);
+            settings.fit_buffers_into(process_mib << 20);
+            assert_eq!(settings.max_buffer_bytes, buffer_mib << 20, "{options}");
+            assert_eq!(settings.max_unread_bytes(), (2 * buffer_mib + 32) << 20, "{options}");
+        }
+    }
 }
