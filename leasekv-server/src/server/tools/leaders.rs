@@ -71,3 +71,17 @@ fn find_leader(address: &str, settings: &Settings) -> Option<Leader> {
     let voters: Vec<String> = nodes.ok()?.lines().filter_map(|line| Some(line.split_once('@')?.0.to_owned())).collect();
     (!voters.is_empty()).then(|| Leader { through: address.to_owned(), voters })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leaders_are_on_one_side_only_if_each_lists_the_other() {
+        for (lists, count) in [("abc bac cab", 1), ("a b", 2), ("ab b", 2), ("b ab", 2), ("abc d bac", 2)] {
+            let leader =
+                |list: &str| Leader { through: String::new(), voters: list.chars().map(String::from).collect() };
+            assert_eq!(sides(&Vec::from_iter(lists.split(' ').map(leader))).len(), count, "{lists}");
+        }
+    }
+}

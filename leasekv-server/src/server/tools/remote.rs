@@ -293,3 +293,110 @@ impl Server {
         self.request_up_to(&[&["INFO"], sections].concat(), MAX_INFO_BYTES)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::TcpListener;
+
+    #[test]
+    fn each_error_reply_has_its_meaning() {
+        use ErrorReply::*;
+        for (error, expected) in [
+            ("MOVED 0 a:1", Moved("a:1")),
+            ("MOVED 0", Other),
+            ("TRYAGAIN it waits", TryAgain("it waits")),
+            ("ASK 0 a:1", NotReady),
+            ("BUSY Redis is busy running a script", NotReady),
+            ("CLUSTERDOWN", NotReady),
+            ("LOADING Redis is loading the dataset in memory", NotReady),
+            ("MASTERDOWN Link with MASTER is down", NotReady),
+            ("NOAUTH Authentication required.", NeedsPassword),
+            ("WRONGPASS invalid username-password pair", WrongPassword),
+            ("DENIED Redis is running in protected mode", Denied),
+            ("NOPERM No permissions to access a key", NoPermission),
+            ("OOM command not allowed", OutOfMemory),
+            ("MISCONF this member stores nothing more", LostFiles),
+            ("MISCONF Errors writing to the AOF file", OutOfDiskSpace),
+            ("WRONGTYPE Operation against a key", WrongType),
+            ("NOGROUP No such key", NoGroup),
+            ("ERR no such key", NoSuchKey),
+            ("ERR max number of clients reached", TooManyClients),
+            ("ERR AUTH <password> called without any password configured", NeedsNoPassword),
+            ("ERR Client sent AUTH, but no password is set", NeedsNoPassword),
+            ("ERR unknown command 'a'", UnknownCommand),
+            ("ERR syntax error", Syntax),
+            ("ERR something else", Refused("something else")),
+            ("BUSYKEY Target key name already exists.", Other),
+        ] {
+            assert_eq!(ErrorReply::parse(error), expected, "{error}");
+        }
+    }
+
+    #[test]
+    fn only_a_missing_or_untrusted_tls_is_a_matter_of_options() {
+        let invalid = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
+        for (error, is_tls) in [
+            (io::Error::other(invalid), true),
+            (io::Error::other(UsesTls), true),
+            (io::Error::other(rustls::Error::DecryptError), false),
+            (ErrorKind::InvalidData.into(), false),
+            (ErrorKind::ConnectionRefused.into(), false),
+        ] {
+            let error = RequestError::from(error);
+            assert_eq!(matches!(error, RequestError::Tls(_)), is_tls, "{error:?}");
+        }
+        assert_eq!(RequestError::from(io::Error::from(ErrorKind::WouldBlock)).to_string(), "it does not reply");
+    }
+
+    #[test]
+    fn tls_has_failed_only_once_it_has_at_all_present_addresses() {
+        let mut failures = TlsFailures::default();
+        let mut add = |address, all: &str| failures.add(address, &all.split(',').map(str::to_owned).collect());
+        assert_eq!([add("a", "a,b"), add("a", "a,b"), add("b", "a,b")], [false, false, true]);
+        assert_eq!([add("b", "b,c"), add("c", "a,b,c")], [false, false], "a was forgotten");
+    }
+
+    #[test]
+    fn each_reason_is_reported_once_up_to_a_limit() {
+        let mut reported = Reported::default();
+        assert_eq!([reported.add("0"), reported.add("0")], [true, false]);
+        assert_eq!((1..300).filter(|number| reported.add(&number.to_string())).count(), 255);
+    }
+
+    #[test]
+    fn a_wildcard_is_reached_at_the_loopback_address_of_its_family() {
+        for (listen, expected) in [("0.0.0.0:1", "127.0.0.1:1"), ("[::]:1", "[::1]:1"), ("192.0.2.1:1", "192.0.2.1:1")]
+        {
+            let address = own_address(listen.parse().expect(listen));
+            assert_eq!(resolve(expected), Ok(vec![address]));
+        }
+    }
+
+    impl Server {
+        /// What a server with TLS replies to plain text.
+        pub(crate) const TLS_ALERT: &str = "\x15\x03\x03\r\n";
+
+        /// Starts a server that sends each of `replies` on a connection of its own, and returns its address.
+        pub(crate) fn scripted(replies: &'static [&str]) -> String {
+            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
+            let address = listener.local_addr().expect("it is bound").to_string();
+            std::thread::spawn(move || {
+                for (reply, mut socket) in replies.iter().zip(listener.incoming().flatten()) {
+                    let _ = socket.write_all(reply.as_bytes()).and_then(|()| io::copy(&mut socket, &mut io::sink()));
+                }
+            });
+            address
+        }
+    }
+
+    #[test]
+    fn a_needless_password_is_no_error_and_a_missing_tls_is_named() {
+        let address = Server::scripted(&["-ERR AUTH needs a password\r\n:7\r\n", "-WRONGPASS\r\n", Server::TLS_ALERT]);
+        let connect =
+            || Server::resolve_and_connect(&address, &Settings::with("", Some("secret")), Duration::from_secs(60));
+        let replies = [(); 3].map(|()| format!("{:?}", connect().and_then(|mut server| server.request(&["DBSIZE"]))));
+        let tls = r#"Err(Tls("it uses TLS, so --tls-ca FILE is needed"))"#;
+        assert_eq!(replies, [r#"Ok("7")"#, r#"Err(Reply("WRONGPASS"))"#, tls]);
+    }
+}

@@ -237,4 +237,87 @@ mod tests {
             assert_eq!(reply(start).expect_err("it is refused").kind(), ErrorKind::InvalidData);
         }
     }
+
+    const LIMITS: Limits = Limits { line_bytes: 8, text_bytes: 4, kept_bytes: Some(2), reply_bytes: 1_000, depth: 2 };
+
+    /// A client whose server has sent `replies`, with ";" for each line's end.
+    fn client(replies: &str) -> Client {
+        Client::new(io::Cursor::new(replies.replace(';', "\r\n").into_bytes()))
+    }
+
+    fn text(text: &str) -> Value {
+        Value::Text(text.into())
+    }
+
+    #[test]
+    fn a_reply_is_read_up_to_its_end() {
+        use Value::{Integer, List, Null};
+        for (reply, expected) in [
+            ("+12345;", text("12345")),
+            ("-ERR a;", Value::Error("ERR a".to_owned())),
+            (":-7;", Integer(-7)),
+            ("$-1;", Null),
+            ("*-1;", Null),
+            ("_;", Null),
+            ("$0;;", text("")),
+            ("$4;a;b;", text("a\r\nb")),
+            ("$5;abcde;", Value::LongText("ab".into())),
+            ("*0;", List(Vec::new())),
+            ("*2;*1;:1;*1;:2;", List(vec![List(vec![Integer(1)]), List(vec![Integer(2)])])),
+            (">1;:1;", List(vec![Integer(1)])),
+            ("%1;+a;:1;", List(vec![text("a"), Integer(1)])),
+            (&format!("*99;{}", ":1;".repeat(99)), Value::LongReply),
+        ] {
+            let mut client = client(&format!("{reply}+next;"));
+            assert_eq!([(); 2].map(|()| client.reply(&LIMITS).expect(reply)), [expected, text("next")], "{reply}");
+        }
+    }
+
+    #[test]
+    fn a_reply_that_is_cut_off_differs_from_one_in_another_protocol() {
+        let error = |reply, limits| client(reply).reply(limits).expect_err(reply).to_string();
+        for reply in ["", "+OK", "-", ":1\r", "$", "*", ">", "%", "_", "$3;a", "$3;abc", "$9;abc", "*2;:1;"] {
+            assert_eq!(error(reply, &LIMITS), "the server has closed the connection", "{reply}");
+        }
+        for reply in ["HTTP/1.1 400;", "SSH", "+OK\n", ";", ":a;", "$-2;", "*-2;", "_1;", "*1;*1;*0;"] {
+            assert_eq!(error(reply, &LIMITS), "its reply is not in Redis' protocol", "{reply}");
+        }
+        assert_eq!(error("\x15\x03\x03", &LIMITS), "it uses TLS");
+        assert_eq!(error("$5;abcde;", &Limits { kept_bytes: None, ..LIMITS }), "its reply is too long");
+        assert!(client("+123456;").reply(&LIMITS).is_err(), "the line is too long");
+    }
+
+    #[test]
+    fn a_reply_may_take_all_the_memory_of_its_limit() {
+        let bytes = 3 * size_of::<Value>() + "2 4 abcd 10".replace(' ', "").len();
+        let read =
+            |reply_bytes| client("*2;$4;abcd;:10;").reply(&Limits { reply_bytes, ..LIMITS }).expect("it is valid");
+        assert_eq!(read(bytes), Value::List(vec![text("abcd"), Value::Integer(10)]));
+        assert_eq!(read(bytes - 1), Value::LongReply);
+        let read_line = |bytes: usize| client(&format!("+{};", "x".repeat(bytes - 3))).reply(&Limits::text(0)).is_ok();
+        assert_eq!([16_384, 16_385].map(read_line), [true, false]);
+    }
+
+    #[test]
+    fn only_whole_strings_are_copied() {
+        let (mut whole, mut copy) = (client("$1;a;$3;bcd;$0;;"), Vec::new());
+        assert_eq!([(); 3].map(|()| whole.copy_text(&mut copy).expect("a string")), [1, 3, 0]);
+        assert_eq!(copy, b"abcd");
+        let closed = "the server has closed the connection";
+        for (reply, error) in
+            [("-ERR no;", "-ERR no"), ("$-1;", "$-1"), (":0;", ":0"), ("$3;ab", closed), ("$1;abc", closed)]
+        {
+            assert_eq!(client(reply).copy_text(&mut copy).expect_err(reply).to_string(), error);
+        }
+    }
+
+    #[test]
+    fn a_field_is_found_by_its_whole_name() {
+        let info = Value::Text(b"# Server\r\nready_at:1\r\n\xff:1\r\nready:0\r\nleader:a:1\r\nempty:".to_vec());
+        let found = ["ready", "leader", "empty", "read"].map(|name| info.info(name));
+        assert_eq!(found, [Some("0"), Some("a:1"), Some(""), None]);
+        let pairs = Value::List(vec![text("a"), text("b"), text("b"), text("-2"), text("c"), Value::Integer(3)]);
+        let numbers = ["a", "b", "c", "d"].map(|name| pairs.field(name).map(Value::integer));
+        assert_eq!(numbers, [Some(None), Some(Some(-2)), Some(Some(3)), None]);
+    }
 }

@@ -268,4 +268,24 @@ mod tests {
         assert_eq!(keys.map(shown), expected);
         assert_eq!(shown(&[b'k'; 5_000]), format!("\"{}\"...", "k".repeat(MAX_KEY_BYTES)));
     }
+
+    #[test]
+    fn a_write_that_only_the_log_knows_is_named_as_its_client_has_sent_it() {
+        for (logged, expected) in [
+            ("!script load text", Some("db0 SCRIPT LOAD")),
+            ("!script eval text", None),
+            ("!noscripts", Some("db0 SCRIPT FLUSH")),
+            ("!events KEA", Some("db0 CONFIG SET")),
+            ("!library tools text", Some("db0 FUNCTION LOAD tools")),
+            ("!nolibrary tools", Some("db0 FUNCTION DELETE tools")),
+            ("!nolibrary", Some("db0 FUNCTION FLUSH")),
+            ("!token token reply", None),
+        ] {
+            assert_eq!(
+                described(&Vec::from_iter(logged.split(' ').map(str::as_bytes))),
+                expected.as_slice(),
+                "{logged}"
+            );
+        }
+    }
 }

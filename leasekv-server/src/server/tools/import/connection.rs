@@ -238,4 +238,14 @@ mod tests {
         assert!(matches!(connection.reply(), Ok(Value::LongReply)));
         assert_eq!(connection.reply().expect("it is whole").bytes(), b"x");
     }
+
+    #[test]
+    fn only_an_error_about_the_server_is_trouble() {
+        for error in ["LOADING", "TRYAGAIN later", "ERR max number of clients reached"] {
+            assert!(matches!(Trouble::of(error), Some(Trouble::Passing(Cause::NotReady, _))), "{error}");
+        }
+        assert!(matches!(Trouble::of("NOAUTH"), Some(Trouble::Passing(Cause::NeedsPassword, _))));
+        assert!(matches!(Trouble::of("MOVED 0 a:1"), Some(Trouble::Moved(address)) if address == "a:1"));
+        assert!(["NOPERM", "OOM", "WRONGTYPE", "ERR no"].iter().all(|error| Trouble::of(error).is_none()));
+    }
 }

@@ -106,7 +106,7 @@ mod tests {
     fn a_large_key_lengthens_the_pause_until_it_stays_unchanged() {
         let (mut pace, start) = (Pace::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        assert_eq!(pace.pause(), QUIET);
+        assert_eq!(pace.pause(), Duration::from_millis(1_200));
         pace.note_large(b"big".to_vec(), Effort::since(at(0), at(3)));
         pace.note_small(Effort::since(at(20), at(21)));
         pace.note_round(Duration::from_secs(1), Duration::ZERO, 0);

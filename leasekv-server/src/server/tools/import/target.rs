@@ -191,3 +191,34 @@ impl<'a> Target<'a> {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_of_tls_ends_the_import_only_at_all_addresses_and_before_a_leader_has_replied() {
+        for (version, expected) in [(None, [false, true]), (Some(LogVersion::LATEST), [false, false])] {
+            let at = [(); 2].map(|()| Server::scripted(&[Server::TLS_ALERT]));
+            let destination =
+                Destination { at: at.to_vec(), settings: Settings::with("", None), timeout: Duration::MAX };
+            let mut dialer = TargetDialer {
+                destination: &destination,
+                addresses: at.clone().into(),
+                tls_failures: TlsFailures::default(),
+                held_since: None,
+                version,
+                max_request_bytes: usize::MAX,
+                clock_offset_ms: 0,
+                marker_database: 0,
+            };
+            assert_eq!(at.map(|address| matches!(dialer.connect(&address), Err(Trouble::Lasting(_)))), expected);
+        }
+    }
+
+    #[test]
+    fn only_a_missing_permission_ends_the_import() {
+        let replies = [Value::Error("NOPERM no".into()), Value::Error("ERR no".into()), Value::Text("NOPERM".into())];
+        assert_eq!(replies.map(|reply| matches!(permitted(reply), Err(Trouble::Lasting(_)))), [true, false, false]);
+    }
+}

@@ -261,3 +261,44 @@ pub(crate) fn explained(error: &str, address: &str) -> String {
         _ => format!("the server at {address}: {error}"),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_leader_is_asked_first_among_at_most_64_addresses() {
+        let settings = Settings::with("", None);
+        let mut cluster = Cluster::patient(["a", "b", "c"].map(str::to_owned).into(), &settings, Instant::now());
+        cluster.prefer("b");
+        assert_eq!(cluster.addresses, ["b", "a", "c"]);
+        (0..100).for_each(|number| cluster.prefer(&number.to_string()));
+        assert_eq!((cluster.addresses.len(), &*cluster.addresses[0]), (64, "99"));
+    }
+
+    #[test]
+    fn an_error_is_explained_by_its_likely_cause() {
+        for (error, part) in [
+            ("ERR unknown command 'a'", "is not a leasekv-server"),
+            ("ERR syntax error", "lacks this command"),
+            ("NOAUTH", "needs its password"),
+            ("WRONGPASS", "needs its password"),
+            ("NOPERM", "--users-file"),
+            ("OOM", "the server at a:1: OOM"),
+        ] {
+            assert!(explained(error, "a:1").contains(part), "{error}");
+        }
+        assert_eq!(explained("ERR there is no member 7", "a:1"), "there is no member 7");
+    }
+
+    #[test]
+    fn only_an_operator_gives_up_for_tls_and_only_before_the_first_reply() {
+        const DONE: &str = "+PONG\r\n+done\r\n";
+        let (settings, until) = (Settings::with("", None), Instant::now() + Duration::from_secs(60));
+        let succeeds = |cluster: &mut Cluster<'_>| cluster.submit_with_retries(&["LIST"], |_| ()).is_ok();
+        let address = Server::scripted(&[Server::TLS_ALERT, DONE, Server::TLS_ALERT, DONE]);
+        let mut operator = Cluster::for_operator(vec![address], &settings, until);
+        assert_eq!([(); 3].map(|()| succeeds(&mut operator)), [false, true, true]);
+        assert!(succeeds(&mut Cluster::patient(vec![Server::scripted(&[Server::TLS_ALERT, DONE])], &settings, until)));
+    }
+}

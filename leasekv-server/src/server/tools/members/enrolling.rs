@@ -54,8 +54,8 @@ impl Joiners {
         }
     }
 
-    fn contains(&self, address: &str) -> bool {
-        self.0.lock().expect("no holder panics").get(address).is_some_and(|at| at.elapsed() < JOINER_TIMEOUT)
+    pub(crate) fn contains(&self, address: &str, now: Instant) -> bool {
+        self.0.lock().expect("no holder panics").get(address).is_some_and(|at| now < *at + JOINER_TIMEOUT)
     }
 }
 
@@ -154,18 +154,23 @@ pub(crate) fn find_other_member(
     run_id: &[u8],
 ) -> Result<Option<OtherMember>, CheckError> {
     let server = Server::resolve_and_connect(address, settings, TIMEOUT);
-    server.and_then(|server| other_member(server, run_id)).or_else(|error| match error {
+    server.and_then(|server| other_member(server, run_id)).or_else(|error| judge_failure(error).map(|()| None))
+}
+
+/// `Ok` if the failure of a request shows that no member serves at its address.
+fn judge_failure(error: RequestError) -> Result<(), CheckError> {
+    match error {
         RequestError::Tls(problem) => Err(CheckError::Refused(problem)),
         RequestError::Connection(problem) if problem.contains(TOO_LONG) || problem.contains(NOT_RESP) => {
             Err(CheckError::Unreadable(problem))
         }
-        RequestError::Connection(_) => Ok(None),
+        RequestError::Connection(_) => Ok(()),
         RequestError::Reply(error) => match ErrorReply::parse(&error) {
             ErrorReply::NeedsPassword | ErrorReply::WrongPassword => Err(CheckError::Refused(error)),
-            ErrorReply::NotReady | ErrorReply::TryAgain(_) => Ok(None),
+            ErrorReply::NotReady | ErrorReply::TryAgain(_) => Ok(()),
             _ => Err(CheckError::Unreadable(error)),
         },
-    })
+    }
 }
 
 /// Whether a server has keys, or has had some and has received a write since its start. One for locks is mostly empty.
@@ -175,13 +180,19 @@ pub(crate) fn is_used(has_keys: bool, peak_bytes: usize, mut called: impl Iterat
     has_keys || peak_bytes > 0 && called.any(|spec| spec.kind == Kind::Write)
 }
 
+fn unknown() -> RequestError {
+    RequestError::Reply("its reply is not that of a leasekv-server".to_owned())
+}
+
 fn other_member(mut server: Server, run_id: &[u8]) -> Result<Option<OtherMember>, RequestError> {
-    let unknown = || RequestError::Reply("its reply is not that of a leasekv-server".to_owned());
     if State::parse(&server.request(&[COMMAND, "STATE"])?).ok_or_else(unknown)? != State::Member {
         return Ok(None);
     }
     // A server that is starting holds commands on keys, but answers `INFO`.
-    let info = server.info(&["server", "replication", "keyspace", "memory", "commandstats"])?;
+    member_in(&server.info(&["server", "replication", "keyspace", "memory", "commandstats"])?, run_id)
+}
+
+fn member_in(info: &str, run_id: &[u8]) -> Result<Option<OtherMember>, RequestError> {
     let other_run_id = info_field(info.as_bytes(), "run_id").ok_or_else(unknown)?;
     let field = |name| info_field(info.as_bytes(), name).unwrap_or_default();
     let is_other = other_run_id != hex(run_id) && !field("not_ready_reason").contains(HAS_STOPPED);
@@ -210,7 +221,7 @@ fn ask(address: &str, settings: &Settings) -> Result<State, String> {
 /// Why an answer does not allow this server to found a cluster.
 fn obstacle((asked, state): &Answer<'_>, settings: &Settings, joiners: &Joiners) -> Option<String> {
     match state {
-        Err(_) if joiners.contains(asked) => Some(format!(
+        Err(_) if joiners.contains(asked, Instant::now()) => Some(format!(
             "{asked} is empty too, but has --join, and so waits for this server. If it is a standby, restart this server \
              without it in --members, and list it again once it has joined. If it is to vote, restart it with this --members \
              in place of --join"
@@ -265,4 +276,91 @@ pub(crate) fn claim_vote(settings: &Settings, node: &Node) -> io::Result<()> {
         }
     };
     thread::Builder::new().name("vote".to_owned()).spawn(claim).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings() -> Settings {
+        Settings::with("--insecure --advertise a:1 --members a:1,b:1", None)
+    }
+
+    #[test]
+    fn a_listed_server_counts_as_a_joiner_for_15_seconds_after_its_last_request() {
+        let joiners = Joiners::default();
+        joiners.0.lock().expect("no holder panics").insert("b:1".to_owned(), Instant::now() - Duration::from_secs(1));
+        let before = Instant::now();
+        [b"b:1", b"c:1"].iter().for_each(|address| joiners.note(*address, &settings()));
+        assert!(joiners.contains("b:1", before + Duration::from_millis(14_999)));
+        assert!(!joiners.contains("b:1", Instant::now() + Duration::from_secs(15)));
+        assert!(!joiners.contains("a:1", before) && !joiners.contains("c:1", before));
+    }
+
+    #[test]
+    fn only_an_empty_server_with_the_same_list_and_its_own_address_is_no_obstacle() {
+        let (settings, joiners) = (settings(), Joiners::default());
+        joiners
+            .0
+            .lock()
+            .expect("no holder panics")
+            .insert("c:1".to_owned(), Instant::now() + Duration::from_secs(3_600));
+        for (asked, reply, start) in [
+            ("b:1", "empty b:1 a:1,b:1", None),
+            ("c:1", "empty c:1 a:1,b:1", None),
+            ("b:1", "empty a:1 a:1,b:1", Some("the server that answers at b:1 has the address a:1")),
+            ("b:1", "empty b:1 a:1,b:1,c:1", Some("b:1 has another list, a:1,b:1,c:1")),
+            ("b:1", "member", Some("b:1 belongs to a cluster")),
+            ("b:1", "", Some("it is down")),
+            ("c:1", "", Some("c:1 is empty too, but has --join, and so waits for this server")),
+        ] {
+            let answer = (asked, State::parse(reply).ok_or_else(|| "it is down".to_owned()));
+            let obstacle = obstacle(&answer, &settings, &joiners);
+            assert_eq!(obstacle.as_deref().and_then(|it| it.split('.').next()), start, "{reply}");
+        }
+    }
+
+    #[test]
+    fn a_server_that_is_down_or_loading_is_no_error_of_the_check() {
+        use RequestError::{Connection, Reply, Tls};
+        for (error, expected) in [
+            (Connection("Connection refused".into()), "none"),
+            (Connection("it does not reply".into()), "none"),
+            (Reply("LOADING".into()), "none"),
+            (Reply("TRYAGAIN later".into()), "none"),
+            (Tls("it uses TLS".into()), "refused"),
+            (Reply("NOAUTH".into()), "refused"),
+            (Reply("WRONGPASS".into()), "refused"),
+            (Connection(format!("{TOO_LONG}. If it uses TLS")), "unreadable"),
+            (Connection(format!("{NOT_RESP}. If it uses TLS")), "unreadable"),
+            (Reply("ERR max number of clients reached".into()), "unreadable"),
+            (Reply("ERR unknown command".into()), "unreadable"),
+        ] {
+            let text = error.to_string();
+            let found = match judge_failure(error) {
+                Ok(()) => "none",
+                Err(CheckError::Refused(_)) => "refused",
+                Err(CheckError::Unreadable(_)) => "unreadable",
+            };
+            assert_eq!(found, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn info_shows_whether_another_member_is_ready_and_in_use() {
+        for (info, expected) in [
+            ("run_id:01;ready:1;uptime_in_seconds:7", Some((true, false, 7))),
+            ("run_id:01;ready:0;not_ready_reason:there is no leader", Some((false, false, 0))),
+            ("run_id:01;db3:keys=1,expires=0", Some((false, true, 0))),
+            ("run_id:01;used_memory_peak:1;cmdstat_get:calls=1;cmdstat_set:calls=1", Some((false, true, 0))),
+            ("run_id:01;used_memory_peak:1;cmdstat_get:calls=1;cmdstat_info:calls=1", Some((false, false, 0))),
+            ("run_id:01;used_memory_peak:0;cmdstat_del:calls=1", Some((false, false, 0))),
+            ("run_id:01;ready:0;not_ready_reason:this server has stopped serving", None),
+            ("run_id:ab;ready:1", None),
+        ] {
+            let member = member_in(&info.replace(';', "\r\n"), &[0xab]).expect(info);
+            assert_eq!(member.map(|it| (it.is_ready, it.is_used, it.uptime_seconds)), expected, "{info}");
+        }
+        assert!(member_in("ready:1", &[0xab]).is_err());
+    }
 }

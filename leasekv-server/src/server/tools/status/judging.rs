@@ -279,4 +279,78 @@ mod tests {
         assert_eq!(json["members"][1]["problem"], "not ready: \"\\\u{fffd}");
         assert!(!report.table().contains('\x1b'));
     }
+
+    #[test]
+    fn each_problem_begins_at_the_figure_of_the_manual() {
+        use Verdict::{Healthy, NotServing, Problem};
+        for (fields, bound, below, from) in [
+            ("follower_lag_entries:0003=9\nfollower_lag_ms:0003=", 5_000, Healthy, Problem),
+            ("commit_wait_ms:", 1_000, Healthy, Problem),
+            ("commit_wait_ms:", 10_000, Problem, NotServing),
+            ("maxmemory:1000\nused_memory:", 990, Healthy, Problem),
+            ("maxclients:9\nconnected_clients:", 9, Healthy, Problem),
+            ("maxclients:9\nconnected_clients:9\nmaxclients_reached:", 1, Healthy, Problem),
+        ] {
+            let verdicts =
+                [bound - 1, bound].map(|value| judge(&answers([&format!("{fields}{value}"), "", ""])).verdict);
+            assert_eq!(verdicts, [below, from], "{fields}");
+        }
+    }
+
+    #[test]
+    fn a_risk_is_a_note_that_does_not_change_the_verdict() {
+        for (field, note) in [
+            ("bootstrap_warning:unsafe options", "unsafe options"),
+            ("split_brain_warning:cannot check", "cannot check"),
+            ("reload_failed:/users", "member 0002 could not reload /users,"),
+            ("certificate_issuer_unknown:1", "member 0002 is not signed by an authority"),
+            ("certificate_expiry_seconds:0", "member 0002 or one of its issuers expires within a day"),
+            ("certificate_expiry_seconds:86399", "expires within a day"),
+            ("certificate_expiry_seconds:86400", "expires within 2 days"),
+        ] {
+            let Report { notes, verdict, .. } = judge(&answers(["", field, ""]));
+            assert!(notes.len() == 1 && notes[0].contains(note) && verdict == Verdict::Healthy, "{field}: {notes:?}");
+        }
+        assert_eq!(judge(&answers(["bootstrap_warning:the same"; 3])).notes, ["the same"]);
+    }
+
+    #[test]
+    fn a_leader_needs_more_than_half_of_the_voters_and_a_sole_voter_gives_its_own_reason() {
+        let no_majority = "member 0001 leads, but has no working majority";
+        for (voters, own_state, others, reason) in [
+            (1, "disk hangs", &["learner  up to date"][..], "its reason"),
+            (2, "up to date", &["follower  unreachable", "learner  up to date"], no_majority),
+            (3, "up to date", &["follower  unreachable", "follower  disk hangs"], no_majority),
+            (
+                3,
+                "up to date",
+                &["follower  unreachable", "follower  catching up"],
+                "member 0001 leads; look at 0002, 0003",
+            ),
+        ] {
+            let lines = others.iter().zip(2..).map(|(other, id)| format!("000{id}  other:{id}  {other}\n"));
+            let list = Ok(format!("ID\n0001  a:1  leader  {own_state}\n{}", String::from_iter(lines)));
+            let info = format!("member:0001\nraft_role:leader\nvoters:{voters}\nnot_ready_reason:its reason");
+            assert_eq!(judge(&[("a:1".to_owned(), Ok(Answer { info, list }))].into()).reason, reason);
+        }
+    }
+
+    #[test]
+    fn a_silent_member_is_busy_only_if_others_hear_it() {
+        let kind = |is_heard| absence(&Err(Failure::Silent), is_heard).split(':').next().map(str::to_owned);
+        assert_eq!([Some(true), Some(false), None].map(kind), ["busy", "frozen", "no reply"].map(|it| Some(it.into())));
+    }
+
+    #[test]
+    fn the_latest_term_decides_who_leads_whatever_the_releases() {
+        for [old, new] in [["0.9.0", "0.10.0"], ["0.10.0", "0.9.0"]] {
+            let changes = [format!("term:9\nleasekv_version:{old}"), format!("term:10\nleasekv_version:{new}")];
+            let mut answers = answers([&changes[0], &changes[1], "term:10"]);
+            let second = answers.get_mut("b:1").and_then(|it| it.as_mut().ok()).expect("it answers");
+            (second.info, second.list) = (format!("raft_role:leader\n{}", second.info), Ok(TABLE.to_owned()));
+            let report = judge(&answers);
+            assert_eq!((report.verdict, &*report.reason), (Verdict::Healthy, "member 0002 leads"));
+            assert_eq!(Vec::from_iter(report.rows.iter().filter_map(|row| row.version.as_deref())), [old, new]);
+        }
+    }
 }

@@ -156,4 +156,35 @@ mod tests {
         assert_eq!(conclusion([300; 6]), Some((5, Verdict::Healthy)));
         assert_eq!(conclusion([1_500, 10, 10, 10, 10, 10]), Some((2, Verdict::Healthy)));
     }
+
+    #[test]
+    fn a_wait_is_quick_below_100_ms_and_a_slow_one_is_remembered_for_two_seconds() {
+        assert_eq!(conclusion([100, 99, 0, 0, 0, 0]), Some((1, Verdict::Healthy)));
+        assert_eq!(conclusion([999, 0, 0, 0, 0, 0]), Some((1, Verdict::Healthy)));
+        let mut commits = SlowCommits::default();
+        let ends = [(0, 1_000), (1_999, 0), (2_000, 0)].map(|(ms, wait_ms)| {
+            let report =
+                Report { rows: Vec::new(), notes: Vec::new(), verdict: Verdict::Healthy, reason: String::new() };
+            commits.conclude(report, Some(wait_ms), Duration::from_millis(ms), false).is_some()
+        });
+        assert_eq!(ends, [false, false, true]);
+    }
+
+    #[test]
+    fn only_a_refusal_of_this_tool_says_nothing_about_a_server() {
+        use RequestError::{Connection, Reply, Tls};
+        for (error, start) in [
+            (Connection("it does not reply. If it uses TLS".into()), "Silent"),
+            (Connection("Connection refused".into()), "Unavailable(\"unreachable"),
+            (Tls("it uses TLS".into()), "Unavailable(\"unreachable"),
+            (Reply("LOADING".into()), "Unavailable(\"not ready"),
+            (Reply("TRYAGAIN later".into()), "Unavailable(\"not ready"),
+            (Reply("ERR max number of clients reached".into()), "Unavailable(\"not ready"),
+            (Reply("NOPERM".into()), "Refused(\"the server at a:1: NOPERM. `status` needs"),
+            (Reply("WRONGPASS".into()), "Refused(\"the server at a:1 needs its password"),
+        ] {
+            let found = format!("{:?}", failure(error, "a:1"));
+            assert!(found.starts_with(start), "{found}");
+        }
+    }
 }

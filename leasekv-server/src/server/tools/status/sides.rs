@@ -77,3 +77,87 @@ pub(super) fn describe(side: &Answers) -> String {
     };
     format!("{} with {keys}", addresses.join(", "))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The server whose ID is `id`, at the address of the same name. It lists the members in `listed`, and leads them
+    /// unless its `fields` name a leader. A member in capitals is unreachable.
+    fn server(id: char, listed: &str, fields: &str) -> (String, Result<Answer, Failure>) {
+        let line = |id: char| match id.to_ascii_lowercase() {
+            lower if lower == id => format!("{id}  {id}  follower  up to date\n"),
+            lower => format!("{lower}  {lower}  follower  unreachable\n"),
+        };
+        let (role, list) = match fields.contains("leader:") {
+            true => ("follower", Err(String::new())),
+            false => ("leader", Ok(format!("ID\n{}", String::from_iter(listed.chars().map(line))))),
+        };
+        let addresses = Vec::from_iter(listed.to_lowercase().chars().map(|id| format!("{id}={id}"))).join(",");
+        let info =
+            format!("{fields};run_id:{id};member:{id};leader:{id};raft_role:{role};member_addresses:{addresses}");
+        (id.to_string(), Ok(Answer { info: info.replace(';', "\r\n"), list }))
+    }
+
+    /// The servers of each side, in alphabetical order.
+    fn sides(servers: &[(char, &str, &str)]) -> String {
+        let sides = split(&servers.iter().map(|(id, listed, fields)| server(*id, listed, fields)).collect());
+        let names = |side: &Answers| String::from_iter(side.iter().filter(|it| it.1.is_ok()).map(|it| it.0.as_str()));
+        let mut names = Vec::from_iter(sides.iter().map(names));
+        names.sort();
+        names.join(" ")
+    }
+
+    #[test]
+    fn servers_are_separate_by_their_cluster_ids_their_lists_or_their_own_words() {
+        let stranger = "leader:-;not_ready_reason:a belongs to another cluster";
+        for (servers, expected) in [
+            ([('a', "ab", "cluster_id:1"), ('b', "ab", "cluster_id:1")], "ab"),
+            ([('a', "ab", "cluster_id:1"), ('b', "ab", "cluster_id:2;leader:-")], "a b"),
+            ([('a', "ab", "cluster_id:1"), ('b', "ab", "leader:-")], "ab"),
+            ([('a', "a", "cluster_id:1"), ('b', "b", "cluster_id:1")], "a b"),
+            ([('a', "A", ""), ('b', "b", "")], "a b"),
+            ([('a', "ab", ""), ('b', "b", "")], "a b"),
+            ([('a', "a", ""), ('b', "ab", "")], "a b"),
+            ([('a', "a", ""), ('b', "Ab", "")], "ab"),
+            ([('a', "a", ""), ('b', "ab", stranger)], "a b"),
+            ([('a', "aB", ""), ('b', "ab", stranger)], "ab"),
+            ([('a', "a", "not_ready_reason:b remembers another directory"), ('b', "ab", "leader:-")], "a b"),
+            ([('a', "ab", "not_ready_reason:c remembers another directory"), ('b', "ab", "leader:-")], "ab"),
+        ] {
+            assert_eq!(sides(&servers), expected, "{servers:?}");
+        }
+    }
+
+    #[test]
+    fn a_server_that_may_belong_to_either_side_goes_by_the_strongest_evidence() {
+        let stranger = "term:1;not_ready_reason:a belongs to another cluster";
+        for (listed_by_b, fields_of_c, expected) in [
+            ("Abc", "cluster_id:1;term:1;leader:b;master_last_io_seconds_ago:0", "a bc"),
+            ("Abc", "cluster_id:1;term:1;leader:b;master_last_io_seconds_ago:1", "ac b"),
+            ("Abc", "cluster_id:1;term:2;leader:b;master_last_io_seconds_ago:0", "ac b"),
+            ("Abc", "cluster_id:1;term:1;leader:d;master_last_io_seconds_ago:0", "ac b"),
+            ("Abc", "leader:-", "a bc"),
+            ("Abc", "cluster_id:1;leader:-", "ac b"),
+            ("Abd", "term:1;leader:b;master_last_io_seconds_ago:0", "ac b"),
+        ] {
+            let servers =
+                [('a', "aBc", "cluster_id:1;term:5"), ('b', listed_by_b, stranger), ('c', "abc", fields_of_c)];
+            assert_eq!(sides(&servers), expected, "{listed_by_b}, {fields_of_c}");
+        }
+    }
+
+    #[test]
+    fn a_side_has_the_keys_of_all_databases_at_the_member_that_has_applied_most() {
+        for (fields, keys) in [
+            ("", "0 keys"),
+            ("db0:keys=1,expires=1", "1 key"),
+            ("db0:keys=2,expires=1;db7:keys=10,expires=0", "12 keys"),
+            ("state_age_ms:-1", "an unknown number of keys (its log is not applied yet)"),
+        ] {
+            let ahead = server('a', "ab", &format!("applied_index:10;{fields}"));
+            let side = [ahead, server('b', "ab", "applied_index:9;db0:keys=99,expires=0")].into();
+            assert_eq!(describe(&side), format!("a, b with {keys}"));
+        }
+    }
+}
