@@ -26,8 +26,7 @@ enum Change {
 impl FullMemory {
     pub(super) fn tick(&mut self, now: Time, shared: &Shared) {
         let used = shared.keyspace().used_memory();
-        // Writes are refused before the keys reach the limit.
-        let is_full = shared.settings.max_memory.is_some_and(|max| used >= max - max / 100);
+        let is_full = is_full(used, shared.settings.max_memory);
         match self.advance(now, shared.statistics().refused_for_memory.take(), is_full) {
             Some(Change::Began) => warn!(
                 "refusing writes (OOM) that would exceed the leader's --max-memory; the keys take {used} bytes. Delete \
@@ -55,6 +54,11 @@ impl FullMemory {
     }
 }
 
+/// Writes are refused before the keys reach the limit.
+fn is_full(used: usize, max: Option<usize>) -> bool {
+    max.is_some_and(|max| used >= max - max / 100)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -72,5 +76,19 @@ mod tests {
         assert_eq!(at(91, 0, false), Some(Change::Ended { refused: 7 }));
         assert_eq!(at(92, 0, false), None);
         assert_eq!(at(93, 1, false), Some(Change::Began));
+    }
+
+    #[test]
+    fn the_end_comes_ten_seconds_after_the_last_refusal() {
+        let mut memory = FullMemory::default();
+        let mut at = |ms, refused| memory.advance(Time::from_epoch(Duration::from_millis(ms)), refused, false);
+        assert_eq!([at(1_000, 1), at(5_000, 1), at(14_999, 0)], [Some(Change::Began), None, None]);
+        assert_eq!(at(15_000, 0), Some(Change::Ended { refused: 2 }));
+    }
+
+    #[test]
+    fn memory_is_full_from_99_percent_of_its_limit() {
+        assert_eq!([989, 990].map(|used| is_full(used, Some(1_000))), [false, true]);
+        assert!(!is_full(usize::MAX, None));
     }
 }

@@ -143,3 +143,101 @@ impl Inquiry {
         self.listed.iter().map(|it| it.ask_at).min()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::process::system::Registry;
+    use mio::Token;
+
+    const SERVING: Own = Own { is_starting: false, is_used: true };
+    /// A member in use that has started after the server that asks.
+    const YOUNGER: OtherMember = OtherMember { is_ready: true, is_used: true, uptime_seconds: 99 };
+    const OLDER: OtherMember = OtherMember { uptime_seconds: 100, ..YOUNGER };
+
+    /// The time `ms` after the server that asks has run for 100 seconds.
+    fn at(ms: u64) -> Time {
+        Time::from_epoch(Duration::from_millis(100_000 + ms))
+    }
+
+    fn inquiry() -> Inquiry {
+        let settings = Settings::with("--insecure --advertise b:1 --members a:1,b:1,c:1", None);
+        Inquiry::new(&settings, Arc::new(Waker::new(&Registry, Token(0)).expect("it is simulated")))
+    }
+
+    fn listed() -> Listed {
+        inquiry().listed.remove(0)
+    }
+
+    #[test]
+    fn each_other_address_is_asked_at_once_and_then_on_its_own_schedule() {
+        let mut inquiry = inquiry();
+        assert_eq!(Vec::from_iter(inquiry.listed.iter().map(|it| &it.address)), ["a:1", "c:1"]);
+        assert_eq!(inquiry.deadline(), Some(Time::ZERO));
+        inquiry.listed[0].note(Ok(None), SERVING, at(50));
+        assert_eq!([0, 1].map(|it| inquiry.listed[it].was_asked), [true, false]);
+        inquiry.listed[1].note(Ok(None), SERVING, at(0));
+        assert_eq!(inquiry.deadline(), Some(at(100)));
+    }
+
+    #[test]
+    fn the_pause_doubles_up_to_two_seconds_and_is_a_minute_after_a_refusal() {
+        let mut listed = listed();
+        let mut pause_ms = |answer| {
+            assert!(!listed.note(answer, SERVING, at(0)));
+            listed.ask_at.since(at(0)).as_millis()
+        };
+        assert_eq!([(); 8].map(|()| pause_ms(Ok(None))), [100, 200, 400, 800, 1_600, 2_000, 2_000, 2_000]);
+        assert_eq!(pause_ms(Err(CheckError::Refused(String::new()))), 60_000);
+        assert_eq!(pause_ms(Err(CheckError::Unreadable(String::new()))), 2_000);
+    }
+
+    #[test]
+    fn an_error_stops_nothing_and_is_a_warning_until_the_next_answer() {
+        for error in [CheckError::Refused, CheckError::Unreadable] {
+            let (mut listed, starting) = (listed(), Own { is_starting: true, ..SERVING });
+            assert!(!listed.note(Err(error("x".repeat(401))), starting, at(0)));
+            let expected =
+                format!("cannot check whether a:1 in --members serves another cluster: {}…", "x".repeat(400));
+            assert_eq!((listed.was_asked, &listed.warning), (true, &Some(expected)));
+            assert!(!listed.note(Ok(None), starting, at(0)));
+            assert_eq!(listed.warning, None);
+        }
+    }
+
+    #[test]
+    fn a_server_stops_at_its_start_for_any_member_and_later_only_for_one_that_serves() {
+        let unused = Own { is_used: false, ..SERVING };
+        for (own, other, stops_at_once, stops_later) in [
+            (
+                Own { is_starting: true, ..SERVING },
+                OtherMember { is_ready: false, is_used: false, ..YOUNGER },
+                true,
+                true,
+            ),
+            (SERVING, OLDER, true, true),
+            (SERVING, YOUNGER, false, true),
+            (unused, YOUNGER, false, true),
+            (unused, OtherMember { is_ready: false, ..OLDER }, false, false),
+            (SERVING, OtherMember { is_used: false, ..OLDER }, false, false),
+            (unused, OtherMember { is_used: false, ..OLDER }, true, true),
+            (unused, OtherMember { is_used: false, ..YOUNGER }, false, false),
+        ] {
+            let (mut listed, later) = (listed(), OtherMember { uptime_seconds: other.uptime_seconds + 60, ..other });
+            let stops = [(other, 0), (later, 60_000)].map(|(other, ms)| listed.note(Ok(Some(other)), own, at(ms)));
+            assert_eq!(stops, [stops_at_once, stops_later], "{own:?}, {other:?}");
+        }
+    }
+
+    #[test]
+    fn a_younger_member_must_serve_for_five_seconds_without_a_break() {
+        let unready = OtherMember { is_ready: false, ..YOUNGER };
+        for interruption in [Ok(None), Ok(Some(unready)), Err(CheckError::Unreadable(String::new()))] {
+            let mut listed = listed();
+            assert!(!listed.note(Ok(Some(YOUNGER)), SERVING, at(0)));
+            assert!(!listed.note(interruption, SERVING, at(1_000)));
+            let stops = [2_000, 4_000, 6_999, 7_000].map(|ms| listed.note(Ok(Some(YOUNGER)), SERVING, at(ms)));
+            assert_eq!(stops, [false, false, false, true]);
+        }
+    }
+}

@@ -86,3 +86,40 @@ fn must_stay(Closed { stream, sending_at, .. }: &mut Closed) -> bool {
     }
     true
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::process::system::TcpStream;
+    use std::io::Write;
+
+    /// Whether a connection whose `output` is undelivered still lingers `ms` after it was closed.
+    fn lingers(output: &str, may_be_sending: bool, ms: u64) -> bool {
+        let ((_client, mut socket), mut lingering) = (TcpStream::pair(), Lingering::default());
+        socket.write_all(output.as_bytes()).expect("there is room");
+        lingering.add(Stream::Plain(socket), may_be_sending);
+        let then = system::now() - Duration::from_millis(ms);
+        for closed in &mut lingering.streams {
+            (closed.since, closed.sending_at) = (then, closed.sending_at.and(Some(then)));
+        }
+        lingering.due_at = lingering.due_at.and(Some(then));
+        lingering.advance();
+        assert_eq!(lingering.pause().is_none(), lingering.streams.is_empty());
+        !lingering.streams.is_empty()
+    }
+
+    #[test]
+    fn a_connection_stays_a_minute_for_its_output_and_a_second_for_the_rest_of_a_request() {
+        for (output, may_be_sending, ms, expected) in [
+            ("", false, 0, false),
+            ("+", false, 59_999, true),
+            ("+", false, 60_000, false),
+            ("", true, 999, true),
+            ("", true, 1_000, false),
+        ] {
+            // Each thread has its own simulated network, with one pair.
+            let found = std::thread::spawn(move || lingers(output, may_be_sending, ms)).join();
+            assert_eq!(found.ok(), Some(expected), "{output:?} after {ms} ms");
+        }
+    }
+}

@@ -281,3 +281,117 @@ pub(super) fn replace_users(users: Users, shared: &mut Shared, output: &mut Outp
     info!("SIGHUP: users: {}; {}; connections to close: {}", users.names().len(), list(&changes), closing.len());
     connections.users = Some(users);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc::{Sender, channel};
+
+    /// A reader that hangs until the sender is dropped.
+    fn hanging() -> (Sender<()>, JoinHandle<Outcome>) {
+        let (sender, receiver) = channel();
+        (sender, thread::spawn(move || Ok(receiver.recv().ok().and(None))))
+    }
+
+    fn await_end(reader: &JoinHandle<Outcome>) {
+        while !reader.is_finished() {
+            thread::yield_now();
+        }
+    }
+
+    fn advance(reloader: &mut Reloader) {
+        reloader.advance(&mut Settings::with("", None), |_, _| Ok(()));
+    }
+
+    #[test]
+    fn a_failure_names_the_files_in_its_problem_or_else_all_of_its_group() {
+        let settings = Settings::with("--tls-cert /tls --tls-key /tls.key --tls-ca /ca", None);
+        for (problem, files) in [
+            ("/tls: there is no certificate in it", "/tls"),
+            ("/tls.key: there is no private key in it", "/tls.key"),
+            ("\"/ca\" is not a regular file", "/ca"),
+            ("reading the files has not ended in 5s", "/tls or /tls.key or /ca"),
+        ] {
+            assert_eq!(Group::Tls.files_with(problem, &settings), files, "{problem}");
+        }
+    }
+
+    #[test]
+    fn each_group_has_its_own_files() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [first, second, standalone] = ["1", "2", "3"].map(|name| {
+            let path = directory.path().join(name);
+            std::fs::write(&path, name).expect("a file");
+            path.display().to_string()
+        });
+        let options = format!(
+            "--password-file {first} --second-password-file {second} --standalone-password-file {standalone} \
+             --listen-standalone 127.0.0.1:1"
+        );
+        let settings = Settings::with(&options, None);
+        let groups = [Group::Tls, Group::Passwords, Group::StandalonePasswords, Group::Users("a\nb".into())];
+        let expected = ["", &format!("{first} or {second}"), &standalone, "a\u{fffd}b"];
+        assert_eq!(groups.map(|group| group.files_with("", &settings)), expected);
+    }
+
+    #[test]
+    fn a_reload_gets_five_seconds_and_its_failure_lasts_until_one_succeeds() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("users");
+        let mut reloader = Reloader::new(Group::Users(file.clone()));
+        for (text, applied, has_failed) in [
+            ("nonsense", Ok(()), true),
+            ("user default off", Ok(()), false),
+            ("user default off", Err("it is refused".to_owned()), true),
+        ] {
+            std::fs::write(&file, text).expect("a file");
+            reloader.request();
+            let before = system::now();
+            advance(&mut reloader);
+            assert_eq!(reloader.deadline.map(|at| (at - before).as_millis()), Some(5_000));
+            await_end(reloader.reader.as_ref().expect("it has begun"));
+            reloader.advance(&mut Settings::with("", None), |_, _| applied);
+            assert_eq!(reloader.failed, has_failed.then(|| file.display().to_string()), "{text}");
+            assert!(reloader.reader.is_none() && reloader.deadline.is_none(), "one signal causes one reload");
+        }
+    }
+
+    #[test]
+    fn a_reload_that_hangs_counts_as_failed_from_its_deadline_until_it_ends() {
+        let ((sender, reader), mut reloader) = (hanging(), Reloader::new(Group::Users("users".into())));
+        (reloader.reader, reloader.deadline) = (Some(reader), Some(system::now() + Duration::from_millis(1)));
+        advance(&mut reloader);
+        assert_eq!(reloader.failed, None);
+        reloader.deadline = Some(system::now());
+        advance(&mut reloader);
+        assert_eq!((reloader.failed.as_deref(), reloader.deadline), (Some("users"), None));
+        drop(sender);
+        await_end(reloader.reader.as_ref().expect("it is still awaited"));
+        advance(&mut reloader);
+        assert_eq!(reloader.failed, None);
+    }
+
+    #[test]
+    fn a_further_reload_waits_for_the_deadline_of_the_last_and_while_sixteen_hang() {
+        let (mut senders, mut readers): (Vec<_>, Vec<_>) = (0..16).map(|_| hanging()).unzip();
+        let mut reloader = Reloader { reader: readers.pop(), abandoned: readers, ..Reloader::new(Group::Tls) };
+        reloader.request();
+        advance(&mut reloader);
+        assert!(reloader.is_requested);
+        drop(senders.remove(0));
+        await_end(&reloader.abandoned[0]);
+        reloader.deadline = Some(system::now() + Duration::from_secs(1));
+        advance(&mut reloader);
+        assert!(reloader.is_requested);
+        reloader.deadline = None;
+        advance(&mut reloader);
+        assert_eq!((reloader.is_requested, reloader.abandoned.len()), (false, 15));
+    }
+
+    #[test]
+    fn the_list_of_changes_is_bounded() {
+        assert_eq!(list_if([(false, "a")]), "nothing has changed");
+        assert_eq!(list_if([(true, "a"), (false, "b"), (true, "c")]), "a, c");
+        assert_eq!(list(&["x".repeat(2_001)]), "x".repeat(2_000) + "…");
+    }
+}

@@ -406,3 +406,75 @@ fn reply(
         _ => format!("-CLUSTERDOWN {reason}"),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::process::system::TcpStream;
+
+    const OPTIONS: &str = "--advertise a:1 --members a:1,b:1";
+
+    /// Sends `input` to an empty server with the password "secret". Returns its output, and whether it stays open.
+    fn visit(input: &str, has_history: bool, joiners: &Joiners) -> (String, bool) {
+        let mut visitor = Visitor {
+            from: SocketAddr::from(([192, 0, 2, 1], 1)),
+            stream: Stream::Plain(TcpStream::connect(([192, 0, 2, 1], 1).into()).expect("it is simulated")),
+            is_http: input.contains("HTTP"),
+            is_authenticated: false,
+            is_closing: false,
+            parser: Parser::new(),
+            input: input.replace(';', "\r\n").into(),
+            answered: 0,
+            output: Output::with_idle_capacity(0),
+        };
+        let settings = Settings::with(OPTIONS, Some("secret"));
+        let stays = visitor.answer(&settings, "it\nwaits", has_history, joiners, &mut Audit::default());
+        (String::from_utf8_lossy(visitor.output.buffer_mut()).replace("\r\n", ";"), stays)
+    }
+
+    #[test]
+    fn an_empty_server_tells_its_state_only_after_a_login() {
+        for (input, start, stays) in [
+            ("PING;", "-NOAUTH", true),
+            ("LEASEKV.MEMBER STATE;", "-NOAUTH", true),
+            ("SENTINEL masters;", "-NOAUTH", true),
+            ("AUTH wrong;PING;", "-WRONGPASS invalid username-password pair or user is disabled.;-NOAUTH", true),
+            ("AUTH app secret;PING;", "-CLUSTERDOWN this server is no member yet;-NOAUTH", true),
+            ("auth default secret;ping;", "+OK;+PONG;", true),
+            ("AUTH secret;GET a;", "+OK;-CLUSTERDOWN it waits;", true),
+            ("AUTH secret;LEASEKV.MEMBER STATE;", "+OK;$17;empty a:1 a:1,b:1;", true),
+            ("AUTH secret;LEASEKV.MEMBER LIST;", "+OK;-TRYAGAIN the server at a:1 is empty", true),
+            ("AUTH secret;sentinel masters;", "+OK;", false),
+            ("*x;", "", false),
+            ("\0leasekv", "", false),
+            ("GET /live HTTP/1.1;", "", true),
+            ("GET /live HTTP/1.1;;", "HTTP/1.1 200", false),
+            ("GET /ready HTTP/1.1;;", "HTTP/1.1 503", false),
+            ("GET /metrics HTTP/1.1;;", "HTTP/1.1 503", false),
+            ("GET / HTTP/1.1;;", "HTTP/1.1 404", false),
+        ] {
+            let (output, has_stayed) = visit(input, false, &Joiners::default());
+            assert!(output.starts_with(start) && has_stayed == stays, "{input}: {output}, {has_stayed}");
+        }
+    }
+
+    #[test]
+    fn a_server_whose_history_has_data_does_not_say_that_it_is_empty() {
+        let (output, _) = visit("AUTH secret;LEASEKV.MEMBER STATE;", true, &Joiners::default());
+        assert!(output.starts_with("+OK;-TRYAGAIN its files were removed"), "{output}");
+    }
+
+    #[test]
+    fn only_a_request_to_join_after_a_login_shows_a_joiner() {
+        for (input, is_joiner) in [
+            ("AUTH secret;LEASEKV.MEMBER JOIN b:1 7;", true),
+            ("LEASEKV.MEMBER JOIN b:1 7;", false),
+            ("AUTH secret;LEASEKV.MEMBER MOVE b:1 7;", false),
+            ("AUTH secret;SET JOIN b:1;", false),
+        ] {
+            let (joiners, before) = (Joiners::default(), Instant::now());
+            visit(input, false, &joiners);
+            assert_eq!(joiners.contains("b:1", before), is_joiner, "{input}");
+        }
+    }
+}

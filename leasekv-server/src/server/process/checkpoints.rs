@@ -101,3 +101,19 @@ fn answer(keys: &Frozen, questions: &Receiver<Question>, answers: &Weak<Answers>
         *answers.lock().unwrap_or_else(PoisonError::into_inner) = copy;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::Keyspace;
+
+    #[test]
+    fn the_latest_four_checkpoints_are_kept_until_they_are_removed() {
+        let mut checkpoints = Checkpoints::default();
+        (1..=5)
+            .for_each(|id| checkpoints.add(Checkpoint { id, index: Index(10 * id), keys: Keyspace::new(7).freeze() }));
+        checkpoints.remove(4);
+        let indices = [1, 2, 3, 4, 5].map(|id| checkpoints.ask(id, Question::Summary).map(|(index, _)| index.0));
+        assert_eq!(indices, [None, Some(20), Some(30), None, Some(50)]);
+    }
+}

@@ -31,3 +31,15 @@ impl Clock {
         (0..MAX_READINGS).map(|_| self.now()).find(is_later).unwrap_or(first)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_wait_ends_in_the_next_microsecond() {
+        // The simulated clock takes five readings for a microsecond.
+        let clock = Clock::start();
+        assert_eq!([(); 4].map(|()| clock.next_microsecond().since_epoch().as_micros()), [1, 2, 3, 4]);
+    }
+}

@@ -220,4 +220,35 @@ mod tests {
         assert_eq!(duty(None, at(500)), Duty::Wait(LONG_TURN));
         assert_eq!(hang_timeout(Duration::from_millis(1)), MIN_HANG_TIMEOUT);
     }
+
+    #[test]
+    fn a_turn_hangs_after_three_times_the_time_for_a_request_but_at_least_a_minute() {
+        assert_eq!([1, 20, 21].map(|seconds| hang_timeout(Duration::from_secs(seconds)).as_secs()), [60, 60, 63]);
+    }
+
+    fn keep_alive(hang_seconds: u64) -> KeepAlive {
+        KeepAlive { state: Arc::default(), thread: Repeater, hang_timeout: Duration::from_secs(hang_seconds) }
+    }
+
+    #[test]
+    fn a_wait_for_the_disk_gets_five_seconds_but_does_not_prolong_the_turn() {
+        for (turn_seconds, timeout_ms) in [(0, 5_000), (10, 15_000), (58, 60_000)] {
+            let keep_alive = keep_alive(60);
+            let timeout = || lock(&keep_alive.state).turn.map(|it| it.timeout.as_millis());
+            keep_alive.begin_turn();
+            lock(&keep_alive.state).turn.iter_mut().for_each(|it| it.began -= Duration::from_secs(turn_seconds));
+            keep_alive.while_storing(|| assert_eq!(timeout(), Some(timeout_ms)));
+            assert_eq!(timeout(), Some(60_000));
+            keep_alive.end_turn();
+            assert_eq!(timeout(), None);
+        }
+    }
+
+    #[test]
+    fn a_freeze_is_reported_once_although_a_thread_has_run_since() {
+        let keep_alive = keep_alive(60);
+        *lock(&keep_alive.state) = State { has_peers: true, has_thawed: true, ..State::default() };
+        lock(&keep_alive.state).note_running();
+        assert_eq!([keep_alive.take_thawed(), keep_alive.take_thawed()], [true, false]);
+    }
 }

@@ -58,3 +58,29 @@ fn read_size(path: &str, name: &str) -> Option<u64> {
     let kibibytes: u64 = size.trim().strip_suffix(" kB")?.parse().ok()?;
     Some(kibibytes << 10)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_connection_is_probed_each_minute_and_fails_after_three_probes() -> io::Result<()> {
+        let socket = rustix::net::socket(rustix::net::AddressFamily::INET, rustix::net::SocketType::STREAM, None)?;
+        keep_alive(&socket)?;
+        assert!(sockopt::socket_keepalive(&socket)?);
+        assert_eq!([sockopt::tcp_keepidle(&socket)?, sockopt::tcp_keepintvl(&socket)?], [Duration::from_secs(60); 2]);
+        assert_eq!(sockopt::tcp_keepcnt(&socket)?, 3);
+        limit_retransmission(&socket, Duration::from_millis(2_500));
+        assert_eq!(sockopt::tcp_user_timeout(&socket)?, 2_500);
+        Ok(())
+    }
+
+    #[test]
+    fn sizes_are_read_as_kibibytes() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, format!("{}\nVmRSS:\t      12 kB\nThreads:\t3\n", "x".repeat(5_000))).expect("a file");
+        let size = |name| read_size(file.path().to_str().expect("UTF-8"), name);
+        assert_eq!(["VmRSS:", "Threads:", "MemTotal:"].map(size), [Some(12_288), None, None]);
+    }
+}

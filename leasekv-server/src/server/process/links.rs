@@ -786,4 +786,120 @@ mod tests {
         assert_eq!(tried, [all[1], all[0], all[2]]);
         assert_eq!(peers.link(Id(2)), Contact::Unreachable);
     }
+
+    fn at(ms: u64) -> Time {
+        Time::from_epoch(Duration::from_millis(ms))
+    }
+
+    /// The links of member 1 to member 2, whose `addresses` are on the simulated network and never answer.
+    fn links_to(addresses: &[&str]) -> (Links, Peers) {
+        let peers = Peers::start(&Members::new(Id(1), &[Id(2)]), "a:1".into(), 1, &BTreeMap::new(), Time::ZERO);
+        let identity = Identity { id: Id(1), cluster: 1, seed: 1, initial_members: BTreeMap::new() };
+        let waker = Arc::new(Waker::new(&Registry, Token(0)).expect("it is simulated"));
+        let mut links = Links::new(&Settings::with("", None), &identity, None, Registry, 1, waker);
+        links.links.push(Link::new(Id(2), addresses.iter().map(|it| (*it).to_owned()).collect(), Token(1)));
+        (links, peers.expect("nothing is stored"))
+    }
+
+    /// Lets the next attempt time out. Returns how long it has taken, in milliseconds.
+    fn time_out(links: &mut Links, peers: &mut Peers, now: &mut Time) -> u128 {
+        links.advance_as_of(*now, *now, peers);
+        let began = std::mem::replace(now, links.deadline().expect("there is a link"));
+        links.advance_as_of(*now, *now, peers);
+        now.since(began).as_millis()
+    }
+
+    /// Makes a link fail at `now`. Returns the pause until its next attempt, in milliseconds.
+    fn fail(link: &mut Link, problem: &Problem, peers: &mut Peers, now: Time) -> u128 {
+        link.close_and_retry(now, problem, peers);
+        link.deadline().since(now).as_millis()
+    }
+
+    fn open(link: &mut Link, peers: &mut Peers, now: Time) {
+        let attempt =
+            Attempt { since: now, is_connected: true, is_patient: false, is_long: false, response: Vec::new() };
+        link.state = State::Opening(
+            Stream::Plain(TcpStream::connect(([192, 0, 2, 1], 1).into()).expect("it is simulated")),
+            attempt,
+        );
+        link.note_open(Outgoing::new(true, now), now, peers);
+    }
+
+    #[test]
+    fn the_backoff_doubles_up_to_half_a_second_until_either_side_connects() {
+        let ((mut links, mut peers), reset) = (links_to(&["192.0.2.2:1"]), Problem::Unreachable(String::new()));
+        let pauses =
+            |links: &mut Links, peers: &mut Peers| [(); 7].map(|()| fail(&mut links.links[0], &reset, peers, at(0)));
+        let expected = [20, 40, 80, 160, 320, 500, 500];
+        assert_eq!(pauses(&mut links, &mut peers), expected);
+        links.reset_backoff(Id(2), at(1));
+        assert_eq!(links.deadline(), Some(at(1)));
+        assert_eq!(pauses(&mut links, &mut peers), expected);
+        open(&mut links.links[0], &mut peers, at(0));
+        assert_eq!(pauses(&mut links, &mut peers), expected);
+    }
+
+    #[test]
+    fn a_stable_link_is_opened_again_at_once_and_a_refused_one_after_ten_seconds_or_a_new_password() {
+        let (mut links, mut peers) = links_to(&["192.0.2.2:1"]);
+        for (open_ms, problem, pause_ms) in [
+            (99, Problem::Unreachable(String::new()), 20),
+            (100, Problem::Unreachable(String::new()), 0),
+            (100, Problem::Silent, 20),
+            (0, Problem::Refused(String::new()), 10_000),
+        ] {
+            open(&mut links.links[0], &mut peers, at(0));
+            assert_eq!(fail(&mut links.links[0], &problem, &mut peers, at(open_ms)), pause_ms, "{problem:?}");
+        }
+        links.set_password("new", at(1));
+        assert_eq!(links.deadline(), Some(at(1)));
+    }
+
+    #[test]
+    fn each_fourth_round_over_the_addresses_waits_longer() {
+        for (addresses, expected) in [
+            (&["192.0.2.2:1"][..], [700, 700, 700, 1_700, 700, 700, 700, 1_700, 700]),
+            (&["192.0.2.2:1", "192.0.2.3:1"], [700, 700, 700, 700, 700, 700, 1_700, 1_700, 700]),
+        ] {
+            let ((mut links, mut peers), mut now) = (links_to(addresses), at(0));
+            for _ in 0..2 {
+                assert_eq!([(); 9].map(|()| time_out(&mut links, &mut peers, &mut now)), expected);
+                // A connection that has worked begins the count again, and its end is no failed round.
+                links.links[0].address = addresses[0].to_owned();
+                open(&mut links.links[0], &mut peers, now);
+                now = now + Duration::from_secs(1);
+                fail(&mut links.links[0], &Problem::Unreachable(String::new()), &mut peers, now);
+            }
+        }
+    }
+
+    #[test]
+    fn an_attempt_gets_more_time_once_it_is_connected() {
+        for (is_connected, is_long, is_patient, ms) in [
+            (false, false, false, 700),
+            (true, false, false, 1_200),
+            (false, true, false, 1_700),
+            (true, true, false, 3_000),
+            (false, true, true, 3_000),
+            (true, false, true, 3_000),
+        ] {
+            let attempt = Attempt { since: at(0), is_connected, is_patient, is_long, response: Vec::new() };
+            assert_eq!(attempt.fails_at(), at(ms), "{attempt:?}");
+        }
+    }
+
+    #[test]
+    fn a_call_of_the_peer_restarts_a_stale_attempt_and_makes_those_of_three_seconds_patient() {
+        for (called_ms, deadline_ms) in [(299, 700), (300, 300)] {
+            let (mut links, mut peers) = links_to(&["192.0.2.2:1"]);
+            links.advance_as_of(at(0), at(0), &mut peers);
+            links.reset_backoff(Id(2), at(called_ms));
+            assert_eq!(links.deadline(), Some(at(deadline_ms)));
+        }
+        for (began_ms, length_ms) in [(2_999, 3_000), (3_000, 700)] {
+            let (mut links, mut peers) = links_to(&["192.0.2.2:1"]);
+            links.reset_backoff(Id(2), at(0));
+            assert_eq!(time_out(&mut links, &mut peers, &mut at(began_ms)), length_ms);
+        }
+    }
 }

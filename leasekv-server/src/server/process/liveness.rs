@@ -188,4 +188,37 @@ mod tests {
         assert_eq!(are_dead, [false, true]);
         assert!(!Incoming::default().is_dead(at(0), at(60_000), false));
     }
+
+    #[test]
+    fn a_ping_is_due_twice_a_second() {
+        let mut link = Outgoing::new(true, at(0));
+        assert_eq!([0, 499, 500, 999].map(|ms| link.take_due_ping(at(ms))), [true, false, true, false]);
+        assert_eq!(link.deadline(), at(1_000));
+    }
+
+    #[test]
+    fn being_busy_excuses_three_turns_since_the_last_answer() {
+        let mut link = Outgoing::new(true, at(0));
+        for start in [0, 10_000] {
+            link.note_ping_sent(at(start));
+            let ends = [1_000, 2_000, 3_000, 4_000].map(|ms| {
+                link.note_busy(at(start + ms));
+                (0..2).for_each(|_| link.note_peer_ping());
+                link.dead_at().since(at(start)).as_millis()
+            });
+            assert_eq!(ends, [3_000, 4_000, 5_000, 5_000]);
+            link.note_answer(at(start + 4_500));
+            assert_eq!(link.dead_at(), Time::NEVER);
+        }
+    }
+
+    #[test]
+    fn an_incoming_connection_is_lively_until_it_misses_two_pings_and_dead_after_three_seconds() {
+        let mut connection = Incoming::default();
+        assert!(!connection.is_lively(at(0)));
+        assert_eq!([2_999, 3_000].map(|ms| connection.is_dead(at(0), at(ms), true)), [false, true]);
+        connection.note_bytes(at(0), true);
+        assert_eq!([1_249, 1_250].map(|ms| connection.is_lively(at(ms))), [true, false]);
+        assert_eq!([249, 250].map(|ms| connection.note_bytes(at(ms), false)), [false, true]);
+    }
 }

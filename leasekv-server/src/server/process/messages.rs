@@ -78,3 +78,27 @@ fn has_log(message: &Message<Batch>) -> Option<bool> {
     };
     Some(last != LogId::default())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use leasekv::consensus::message::{VoteRequest, VoteResponse};
+    use leasekv::consensus::{Incarnation, Index, Term};
+
+    #[test]
+    fn a_vote_shows_by_its_last_entry_whether_the_sender_has_a_log() {
+        let shown = |body| has_log(&Message { term: Term(1), leader: Id(1), incarnation: Incarnation(1), body });
+        for (last, expected) in [(LogId::default(), false), (LogId { term: Term(1), index: Index(1) }, true)] {
+            let request = || VoteRequest { last, leader_suspected: false };
+            let response = || VoteResponse { last, granted: false };
+            let bodies = [
+                Body::PreVote(request()),
+                Body::Vote(request()),
+                Body::PreVoteResponse(response()),
+                Body::VoteResponse(response()),
+            ];
+            assert_eq!(bodies.map(shown), [Some(expected); 4]);
+        }
+        assert_eq!(shown(Body::TimeoutNow), None);
+    }
+}

@@ -131,3 +131,25 @@ impl fmt::Display for RefusedPeer {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_waits_of_a_healthy_member_are_usual_at_its_start() {
+        use Problem::*;
+        let (id, unknown, empty) = (Id(2), peers::Problem::Unknown(Id(2)), peers::Problem::Empty(Id(2)));
+        for problem in
+            [NotAdmitted(unknown), NotAdmitted(empty), NoLeader(None), NoMajority(None), Behind, Unlinked(id)]
+        {
+            assert!(Unready::Problem(problem).is_usual_at_start(), "{problem:?}");
+        }
+        assert!(Unready::Starting.is_usual_at_start());
+        let problems = [NotAdmitted(peers::Problem::Stranger(id)), NoLeader(Some(id)), NoMajority(Some(id))];
+        let others = [Unready::LostFiles, Unready::SecondCluster(id), Unready::Sick(id)];
+        for reason in problems.map(Unready::Problem).iter().chain(&others) {
+            assert!(!reason.is_usual_at_start(), "{reason:?}");
+        }
+    }
+}

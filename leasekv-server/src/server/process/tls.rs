@@ -587,6 +587,9 @@ fn problem(path: &Path, error: impl std::fmt::Display) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rcgen::{
+        BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair, date_time_ymd,
+    };
 
     #[test]
     fn certificates_are_read_as_editors_save_them() {
@@ -597,5 +600,93 @@ mod tests {
         std::fs::write(&path, format!("\u{feff}{text}")).expect("a file");
         let found = certificates(&path).expect("a certificate");
         assert_eq!(found, [made.cert.der().clone()]);
+    }
+
+    type Authority = CertifiedIssuer<'static, KeyPair>;
+
+    /// The default curve, P-384, is slow.
+    fn new_key() -> KeyPair {
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
+    }
+
+    fn authority(name: &str) -> Authority {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Authority::self_signed(params, new_key()).expect("a certificate")
+    }
+
+    /// Reads a certificate for the host "a", after `change`.
+    fn issued(issuer: &Authority, trusted: &[&Authority], change: fn(&mut CertificateParams)) -> Tls {
+        let (directory, key) = (tempfile::tempdir().expect("a directory"), new_key());
+        let mut params = CertificateParams::new(["a".to_owned()]).expect("a host");
+        change(&mut params);
+        let write = |name, text: String| {
+            let path = directory.path().join(name);
+            std::fs::write(&path, text).expect("a file");
+            path
+        };
+        let files = TlsFiles {
+            certificates: write("cert", params.signed_by(&key, issuer).expect("a certificate").pem()),
+            key: write("key", key.serialize_pem()),
+            authorities: Some(write("ca", trusted.iter().map(|it| it.pem()).collect())),
+        };
+        Tls::read(&files).expect("the files are valid")
+    }
+
+    const ALONE: Usage<'_> = Usage { address: "a:1", has_peers: false, needs_peers: false };
+    const WITH_STANDBY: Usage<'_> = Usage { has_peers: true, ..ALONE };
+    const IN_CLUSTER: Usage<'_> = Usage { needs_peers: true, ..WITH_STANDBY };
+    const SOUND: fn(&mut CertificateParams) = |_| {};
+    const EARLY: fn(&mut CertificateParams) = |it| it.not_before = date_time_ymd(4000, 1, 1);
+
+    #[test]
+    fn a_flaw_is_fatal_only_where_other_members_would_certainly_refuse_the_certificate() {
+        let own = authority("own");
+        let rows = [
+            (SOUND, "a:1", false, false),
+            (EARLY, "a:1", false, false),
+            (SOUND, "b:1", true, false),
+            (|it| it.not_after = date_time_ymd(2000, 1, 1), "a:1", true, true),
+            (|it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth], "a:1", true, true),
+            (|it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth], "a:1", true, true),
+            (|it| it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained), "a:1", true, true),
+        ];
+        for (row, (change, address, stops_joiner, is_certain)) in rows.into_iter().enumerate() {
+            let (tls, present) = (issued(&own, &[&own], change), issued(&own, &[&own], SOUND));
+            assert_eq!(tls.check_joiner(address).is_err(), stops_joiner, "row {row}");
+            let stops = [WITH_STANDBY, IN_CLUSTER].map(|usage| tls.check_member(&Usage { address, ..usage }).is_err());
+            assert_eq!(stops, [false, is_certain], "row {row}");
+            assert_eq!(present.adopt(tls.clone(), Some(&Usage { address, ..WITH_STANDBY })).is_err(), is_certain);
+            assert_eq!(present.adopt(tls, Some(&Usage { address, ..ALONE })), Ok(()), "row {row}");
+        }
+    }
+
+    #[test]
+    fn an_issuer_is_unknown_also_before_the_certificate_is_valid_or_with_a_known_name() {
+        let (own, other, namesake) = (authority("own"), authority("other"), authority("own"));
+        for (issuer, is_unknown) in [(&own, false), (&other, true), (&namesake, true)] {
+            for change in [SOUND, EARLY] {
+                let tls = issued(issuer, &[&own], change);
+                assert_eq!(tls.has_unknown_issuer(), is_unknown);
+                assert_eq!((tls.check_joiner("a:1"), tls.check_member(&IN_CLUSTER)), (Ok(()), Ok(())));
+            }
+        }
+    }
+
+    #[test]
+    fn a_reload_refuses_an_unknown_issuer_only_if_peers_seem_to_share_the_authorities() {
+        let (old, new) = (authority("old"), authority("new"));
+        for (present_issuer, trusted, usage, is_adopted) in [
+            (&old, &[&old][..], WITH_STANDBY, false),
+            (&old, &[&old], ALONE, true),
+            (&old, &[&old, &new], IN_CLUSTER, true),
+            (&new, &[&old], IN_CLUSTER, true),
+        ] {
+            let (present, next) = (issued(present_issuer, &[&old], SOUND), issued(&new, trusted, SOUND));
+            assert_eq!(present.changes_in(&next).map(|it| it.0), [true, trusted.len() == 2]);
+            assert_eq!(present.adopt(next, Some(&usage)).is_ok(), is_adopted, "{usage:?}");
+            assert_eq!(present.has_unknown_issuer(), is_adopted && trusted.len() == 1, "{usage:?}");
+        }
     }
 }
