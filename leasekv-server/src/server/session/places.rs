@@ -90,3 +90,64 @@ pub(crate) fn is_overdue(connection: &Connection, now: Time) -> bool {
     };
     now.since(idle_since) > IDLE_TIMEOUT
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::process::stream::Stream;
+    use crate::server::process::system::TcpStream;
+    use crate::server::session::client::PendingRequest;
+    use crate::server::session::connections::Connections;
+
+    fn at(ms: u64) -> Time {
+        Time::from_epoch(Duration::from_millis(ms))
+    }
+
+    /// A client in an operator's place, whose last `command` has come after 100 ms.
+    fn operator(command: &'static str, change: fn(&mut Client)) -> Remote {
+        let mut client = Client::new(true, at(0));
+        (client.is_counted, client.last_command) = (false, (command, at(100)));
+        change(&mut client);
+        Remote::Client(Box::new(client))
+    }
+
+    #[test]
+    fn an_idle_connection_yields_its_place_soon_and_is_closed_after_five_seconds() {
+        const READ: PendingRequest =
+            PendingRequest { at: Time::ZERO, is_write: false, blocking_bytes: None, reply_bytes: 0 };
+        for (remote, input, yields, idle_since_ms) in [
+            (Remote::Unknown { is_over_limit: true }, "", at(20), Some(0)),
+            (Remote::Unknown { is_over_limit: true }, "\0", at(200), Some(0)),
+            (Remote::Unknown { is_over_limit: false }, "", at(20), None),
+            (Remote::Http, "", at(20), None),
+            (Remote::Http, "GET", at(200), None),
+            (operator("ping", |_| {}), "", at(200), Some(100)),
+            (operator("ping", |it| it.is_counted = true), "", at(200), None),
+            (operator("dbsize", |_| {}), "", at(1_100), Some(100)),
+            (operator("leasekv.member", |_| {}), "", at(1_100), Some(100)),
+            (operator("leasekv.member", |it| it.is_authenticated = false), "", at(200), Some(100)),
+            (operator("dbsize", |it| it.add_pending(READ, 0)), "", Time::NEVER, None),
+        ] {
+            let (mut connections, address) = (Connections::default(), ([192, 0, 2, 1], 1).into());
+            let stream = Stream::Plain(TcpStream::connect(address).expect("it is simulated"));
+            connections.add(address, stream, remote, at(0));
+            let connection = connections.get_mut(0).expect("it was added");
+            connection.input = input.into();
+            assert_eq!(yields_at(connection), yields, "{connection:?}");
+            let are_overdue = [5_000, 5_001].map(|ms| is_overdue(connection, at(idle_since_ms.unwrap_or(60_000) + ms)));
+            assert_eq!(are_overdue, [false, idle_since_ms.is_some()], "{connection:?}");
+        }
+    }
+
+    #[test]
+    fn operators_have_48_places_for_the_commands_that_the_manual_lists() {
+        let places = [Place::Client, Place::Operator, Place::Surplus, Place::Http];
+        assert_eq!(places.map(|place| place.limit(7)), [7, 48, 16, 16]);
+        let is_allowed = |line: &str| is_for_operators(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
+        let listed = "auth a,ping,quit,info,dbsize,client list,client kill a,slowlog get,slowlog len,slowlog reset,\
+                      latency latest,latency reset,sentinel failover a,shutdown,leasekv.member LIST";
+        listed.split(',').for_each(|line| assert!(is_allowed(line), "{line}"));
+        let others = "get a,hello,client id,config get a,monitor,sentinel masters,nonsense";
+        others.split(',').for_each(|line| assert!(!is_allowed(line), "{line}"));
+    }
+}

@@ -228,3 +228,28 @@ fn ignores_redirects(client: &Client, now: Time) -> bool {
         && !client.follows_redirects
         && client.redirected_since.is_some_and(|since| now.since(since) >= patience)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_redirects_end_a_connection_after_a_second_or_ten_amid_a_pipeline() {
+        let at = |ms| Time::from_epoch(Duration::from_millis(ms));
+        for (is_redirected_again, follows_redirects, pipelined_ms, now_ms, is_closed) in [
+            (true, false, None, 999, false),
+            (true, false, None, 1_000, true),
+            (false, false, None, 60_000, false),
+            (true, true, None, 60_000, false),
+            (true, false, Some(4_001), 5_000, false),
+            (true, false, Some(4_000), 5_000, true),
+            (true, false, Some(9_999), 9_999, false),
+            (true, false, Some(10_000), 10_000, true),
+        ] {
+            let mut client = Client::new(true, at(0));
+            (client.redirected_since, client.pipelined_at) = (Some(at(0)), pipelined_ms.map(at));
+            (client.is_redirected_again, client.follows_redirects) = (is_redirected_again, follows_redirects);
+            assert_eq!(ignores_redirects(&client, at(now_ms)), is_closed, "{pipelined_ms:?}, {now_ms}");
+        }
+    }
+}

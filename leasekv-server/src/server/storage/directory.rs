@@ -187,8 +187,7 @@ impl Directory {
             self.submissions.add(RaftWrite { ticket, number: write.number, at: now, bytes });
         }
         let (budget, since) = (self.space.log_budget(keys), self.snapshot_at.map(|at| now.since(at)));
-        let is_staggered = since.is_none() && !self.is_low_on_space;
-        let early = if is_staggered { head_start(keys, member.consensus().members()) } else { 0 };
+        let early = head_start(keys, member.consensus().members(), self.is_low_on_space, since);
         if self.space.is_snapshot_due(keys, self.stored_bytes + early, self.logged_bytes, since)
             && !self.writer.progress().is_compacting
             && !member.keyspace().has_parts()

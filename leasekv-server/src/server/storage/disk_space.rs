@@ -292,7 +292,15 @@ impl DiskSpace {
 ///
 /// All members have the same log, so they would otherwise write their snapshots together, and leave no majority with idle
 /// disks. The later snapshots follow at the usual distance, which keeps the members apart.
-pub(super) fn head_start(key_bytes: usize, members: &Members) -> usize {
+pub(super) fn head_start(
+    key_bytes: usize,
+    members: &Members,
+    is_low_on_space: bool,
+    since_snapshot: Option<Duration>,
+) -> usize {
+    if is_low_on_space || since_snapshot.is_some() {
+        return 0;
+    }
     let rank = members.peers().iter().filter(|peer| **peer < members.own_id()).count();
     allowed_excess(key_bytes, false, None) / 3 / (members.peers().len() + 1) * rank
 }
@@ -434,17 +442,99 @@ mod tests {
 
     #[test]
     fn members_take_their_first_snapshots_apart_and_a_single_server_as_usual() {
-        let mib = |own, peers: &[Id]| head_start(1_200 << 20, &Members::new(Id(own), peers)) >> 20;
+        let mib = |own, peers: &[Id]| head_start(1_200 << 20, &Members::new(Id(own), peers), false, None) >> 20;
         assert_eq!([mib(1, &[Id(4), Id(7)]), mib(4, &[Id(1), Id(7)]), mib(7, &[Id(1), Id(4)])], [0, 100, 200]);
         assert_eq!(mib(7, &[]), 0);
+        for (is_low, since) in [(true, None), (false, Some(Duration::from_secs(3_600)))] {
+            assert_eq!(head_start(1_200 << 20, &Members::new(Id(7), &[Id(1), Id(4)]), is_low, since), 0);
+        }
     }
 
     #[test]
     fn a_recent_snapshot_delays_the_next_one_only_for_few_keys_and_with_room_on_the_disk() {
-        let (recent, old) = (Some(BUSY_INTERVAL / 2), Some(BUSY_INTERVAL));
+        let (recent, old) = (Some(Duration::from_millis(59_999)), Some(Duration::from_secs(60)));
         let mib = |key_mib: usize, is_low, since| allowed_excess(key_mib << 20, is_low, since) >> 20;
         assert_eq!([None, recent, old].map(|since| mib(30, false, since)), [64, 256, 64]);
         assert_eq!([None, recent, old].map(|since| mib(30, true, since)), [4; 3]);
         assert_eq!([None, recent, old].map(|since| mib(1_000, false, since)), [750; 3]);
+    }
+
+    const MIB: u64 = 1 << 20;
+    const KEY_BYTES: usize = 800 << 20;
+
+    /// A large disk with a snapshot of [`KEY_BYTES`], room for the next one, and `headroom` bytes more.
+    fn with_headroom(headroom: u64) -> DiskSpace {
+        let mut space = DiskSpace::unwatched(1 << 40, None);
+        space.record(800 * MIB + headroom, 0, 800 * MIB);
+        space.is_low(KEY_BYTES);
+        space
+    }
+
+    #[test]
+    fn the_reserve_is_128_mib_and_at_least_16_but_less_on_a_small_disk() {
+        for (disk_mib, wanted_mib, reserve_mib, segment_mib) in [
+            (100_000, None, 128, 16),
+            (512, None, 64, 8),
+            (100_000, Some(0), 16, 2),
+            (256, Some(0), 8, 1),
+            (256, Some(1_000), 1_000, 16),
+        ] {
+            let reserve = Reserve::for_disk(disk_mib * MIB, wanted_mib.map(|it| it * MIB));
+            assert_eq!((reserve.0, reserve.segment_bytes()), (reserve_mib * MIB, segment_mib * MIB), "{disk_mib}");
+        }
+    }
+
+    #[test]
+    fn a_disk_is_short_below_its_reserve_until_it_has_an_eighth_more() {
+        let mut space = with_headroom(200 * MIB);
+        let are_low = [128 * MIB, 128 * MIB - 1, 144 * MIB - 1, 144 * MIB, 128 * MIB].map(|headroom| {
+            space.record(800 * MIB + headroom, 0, 800 * MIB);
+            space.is_low(KEY_BYTES)
+        });
+        assert_eq!(are_low, [false, true, true, false, false]);
+        space.note_queued(1);
+        assert!(space.is_low(KEY_BYTES));
+    }
+
+    #[test]
+    fn keys_that_take_no_disk_space_yet_need_room_for_two_snapshots() {
+        let mut space = with_headroom(10_000 * MIB);
+        let needed_mib = [(0, 800), (100, 800), (0, 900)].map(|(log_mib, snapshot_mib)| {
+            space.record(10_000 * MIB, log_mib * MIB, snapshot_mib * MIB);
+            space.is_low(900 << 20);
+            space.needed_bytes() / MIB
+        });
+        assert_eq!(needed_mib, [128 + 1_000, 128 + 1_000, 128 + 900]);
+    }
+
+    #[test]
+    fn a_request_leaves_a_quarter_of_the_majoritys_reserve_or_three_if_it_adds_data() {
+        for (headroom_mib, is_cluster_short, expected_mib) in [
+            (200, false, [104, 168, 1_000]),
+            (200, true, [0, 32, 1_000]),
+            (100, true, [4, 68, 900]),
+            (100, false, [32, 96, 128]),
+        ] {
+            let room = with_headroom(headroom_mib * MIB).room(is_cluster_short);
+            assert_eq!([room.for_growth, room.for_others, room.free_bytes], expected_mib.map(|it| it << 20));
+        }
+        let space = with_headroom(0);
+        let small_bytes = [16 * MIB + 1, 16 * MIB].map(|free| {
+            space.record(free, 0, 0);
+            space.room(true).small_bytes
+        });
+        assert_eq!(small_bytes, [4_096, 0]);
+    }
+
+    #[test]
+    fn a_snapshot_is_due_for_waste_or_a_long_log_if_it_fits() {
+        for (headroom_mib, most_stored_mib, most_logged_mib) in [(1_000, 1_400, 872), (160, 1_400, 40), (4, 900, 2)] {
+            let space = with_headroom(headroom_mib * MIB);
+            let (stored, logged) = (most_stored_mib << 20, most_logged_mib << 20);
+            let are_due = [(stored, logged), (stored + 1, logged), (stored, logged + 1)]
+                .map(|(stored, logged)| space.is_snapshot_due(KEY_BYTES, stored, logged, None));
+            assert_eq!(are_due, [false, true, true], "{headroom_mib} MiB");
+        }
+        assert!(!with_headroom(4 * MIB - 1).is_snapshot_due(KEY_BYTES, usize::MAX, usize::MAX, None));
     }
 }

@@ -23,6 +23,7 @@ struct Server {
     is_catching_up: bool,
     is_crowded: bool,
     awaits_databases: bool,
+    needs_rights: bool,
     reply_bytes: usize,
     /// `None` lets each request run.
     verdict: Option<fn() -> Verdict>,
@@ -78,7 +79,7 @@ impl Facts for Server {
     }
 
     fn needs_rights(&self, _: &Client, _: &Spec, _: &[&[u8]]) -> bool {
-        false
+        self.needs_rights
     }
 
     fn verdict(&self, _: &Client, spec: &'static Spec, _: &[&[u8]], _: bool, _: Time) -> Verdict {
@@ -262,11 +263,16 @@ fn too_many_unanswered_requests_pause_a_client() {
 #[test]
 fn some_commands_follow_the_earlier_requests_of_their_pipeline() {
     let (mut busy, server) = (client(|it| add_reads(it, 1)), Server::default());
-    for line in ["info", "slowlog get", "slowlog reset", "client tracking on", "monitor", "unsubscribe"] {
+    let lines = "auth a,client kill a,client tracking on,config resetstat,config set a b,hello,info,latency latest,\
+                 monitor,reset,shutdown,slowlog get,slowlog len,slowlog reset,subscribe a,psubscribe a,ssubscribe a,\
+                 unsubscribe,punsubscribe,sunsubscribe";
+    for line in lines.split(',') {
         assert_eq!(outcome(&busy, line, &server), "EarlierReplies", "{line}");
         assert_eq!(outcome(&client(|_| {}), line, &server), "Run", "{line}");
     }
     assert_eq!(outcome(&busy, "ping", &server), "Run");
+    busy.subscriptions.channels.insert(Arc::from(&b"news"[..]));
+    assert_eq!(outcome(&busy, "ping", &server), "EarlierReplies");
     busy.transaction = Some(Box::new(Transaction::new(0)));
     assert_eq!(outcome(&busy, "info", &server), "Run", "it is only queued");
 }
@@ -277,7 +283,9 @@ fn only_a_costly_read_follows_a_costly_read() {
     busy.note_costly_read();
     assert_eq!(outcome(&busy, "keys *", &server), "Run");
     assert_eq!(outcome(&busy, "get a", &server), "EarlierReplies");
-    add_reads(&mut busy, 31);
+    add_reads(&mut busy, 30);
+    assert_eq!(outcome(&busy, "keys *", &server), "Run");
+    add_reads(&mut busy, 1);
     assert_eq!(outcome(&busy, "keys *", &server), "EarlierReplies");
 }
 
@@ -287,7 +295,84 @@ fn monitors_and_resp2_subscribers_get_no_keys() {
     assert_eq!(outcome(&client(|it| it.is_monitor = true), "get a", &server), "Invalid ERR");
     let mut subscriber = client(|it| _ = it.subscriptions.channels.insert(Arc::from(&b"news"[..])));
     assert_eq!(outcome(&subscriber, "get a", &server), "NotNow ERR");
-    assert_eq!(outcome(&subscriber, "ping", &server), "Run");
+    for line in ["ping", "quit", "reset", "psubscribe a", "sunsubscribe"] {
+        assert_eq!(outcome(&subscriber, line, &server), "Run", "{line}");
+    }
     subscriber.protocol = Protocol::Resp3;
     assert_eq!(outcome(&subscriber, "get a", &server), "Run");
+}
+
+#[test]
+fn a_restricted_script_waits_once_for_the_switch_of_a_new_cluster() {
+    let (users, _) = Users::parse("user default off\nuser app on >secret ~app:* +eval").expect("valid rules");
+    for (needs_rights, awaits_databases, has_waited, expected) in [
+        (true, true, false, "Databases"),
+        (true, true, true, "Run"),
+        (true, false, false, "Run"),
+        (false, true, false, "Run"),
+    ] {
+        let mut client = client(|it| it.set_user(users.get(b"app").cloned()));
+        client.awaits_databases_until = has_waited.then_some(NOW);
+        let server = Server { needs_rights, awaits_databases, ..Server::default() };
+        assert_eq!(outcome(&client, "eval return 0", &server), expected);
+    }
+}
+
+#[test]
+fn only_a_reply_of_over_16_kib_waits_for_memory() {
+    let waits = |client: &Client, line, reply_bytes| {
+        outcome_under(FULL, client, line, &Server { reply_bytes, ..Server::default() }).starts_with("Memory")
+    };
+    let (plain, queuing) = (client(|_| {}), client(|it| it.transaction = Some(Box::new(Transaction::new(0)))));
+    for (client, line) in [(&plain, "get a"), (&plain, "getdel a"), (&queuing, "exec")] {
+        assert_eq!([16_384, 16_385].map(|bytes| waits(client, line, bytes)), [false, true], "{line}");
+    }
+    assert!(!waits(&queuing, "get a", 16_385));
+    assert!(!waits(&Client::new(false, NOW), "get a", 16_385));
+}
+
+#[test]
+fn a_client_waits_behind_its_own_unfinished_requests() {
+    let pending = |blocking_bytes, reply_bytes| {
+        client(|it| it.add_pending(PendingRequest { at: NOW, is_write: false, blocking_bytes, reply_bytes }, 0))
+    };
+    for (client, expected) in [
+        (pending(Some(0), 0), Some(Awaited::Data)),
+        (pending(None, (16 << 20) - 1), None),
+        (pending(None, 16 << 20), Some(Awaited::Room)),
+        (client(|it| it.must_drain = true), Some(Awaited::EarlierReplies)),
+        (client(|it| it.next_database = Some(1)), Some(Awaited::EarlierReplies)),
+        (client(|it| it.killed = [7].into()), Some(Awaited::Kills)),
+    ] {
+        assert_eq!(awaited(&client, IDLE, &Server::default(), NOW), expected);
+    }
+}
+
+#[test]
+fn a_stalled_client_is_refused_only_for_lack_of_memory() {
+    let (stalled, crowded) =
+        (Load { stuck_since: Some(NOW), ..IDLE }, Server { is_crowded: true, ..Server::default() });
+    assert_eq!(admit(&client(|_| {}), stalled, &crowded, NOW + Duration::from_secs(60)), Admission::Wait);
+}
+
+#[test]
+fn the_standalone_port_catches_up_for_what_depends_on_other_members() {
+    let standalone = |reads, is_subscribed| {
+        client(|it| {
+            (it.is_standalone, it.protocol) = (true, Protocol::Resp3);
+            add_reads(it, reads);
+            it.subscriptions.channels.extend(Some(Arc::from(&b"news"[..])).filter(|_| is_subscribed));
+        })
+    };
+    for (reads, is_subscribed, lines, expected) in [
+        (0, false, "psubscribe a,ssubscribe a,pubsub numpat,config get notify-keyspace-events", "CatchUp"),
+        (0, false, "ping,unsubscribe,config get maxmemory", "Run"),
+        (0, true, "ping,unsubscribe,punsubscribe,sunsubscribe", "CatchUp"),
+        (31, false, "set a 1", "Run"),
+        (32, false, "multi", "Run"),
+    ] {
+        for line in lines.split(',') {
+            assert_eq!(outcome(&standalone(reads, is_subscribed), line, &Server::default()), expected, "{line}");
+        }
+    }
 }

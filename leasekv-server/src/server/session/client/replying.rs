@@ -51,3 +51,42 @@ pub(super) fn is_refusal(reply: &[u8]) -> bool {
     let codes = ["MOVED ", "CLUSTERDOWN ", "TRYAGAIN ", "MISCONF "];
     error.is_some_and(|error| codes.iter().any(|code| error.starts_with(code.as_bytes())))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn off_lasts_until_on_or_reset_and_skip_for_one_request() {
+        for (requests, answered) in [
+            ("OFF ping skip ping ping on ping", "-----++"),
+            ("skip ping ping", "--+"),
+            ("skip skip ping ping", "---+"),
+            ("skip on", "-+"),
+            ("off reset ping", "-++"),
+            ("skip reset ping", "--+"),
+        ] {
+            let mut mode = ReplyMode::default();
+            let marks = requests.split(' ').map(|request| {
+                mode.begin_request();
+                match request {
+                    "ping" => {}
+                    "reset" => mode.reset(),
+                    word => mode.set(word.as_bytes()).expect(word),
+                }
+                if mode.is_silent() { '-' } else { '+' }
+            });
+            assert_eq!(String::from_iter(marks), answered, "{requests}");
+        }
+    }
+
+    #[test]
+    fn only_an_error_about_the_servers_state_is_a_refusal() {
+        let aborted = "-EXECABORT Transaction discarded because of: ";
+        for error in ["MOVED 0 a:1", "CLUSTERDOWN a", "TRYAGAIN a", "MISCONF a"] {
+            let are_refusals = ["-", aborted, "+"].map(|start| is_refusal(format!("{start}{error}").as_bytes()));
+            assert_eq!(are_refusals, [true, true, false], "{error}");
+        }
+        assert!(!is_refusal(b"-WRONGTYPE a"));
+    }
+}

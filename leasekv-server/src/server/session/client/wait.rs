@@ -68,3 +68,42 @@ impl Wait {
         reply.count(copies.elsewhere);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::look_up;
+
+    fn parse(line: &str) -> Result<Wait, Error> {
+        let args = Vec::from_iter(line.split(' ').map(str::as_bytes));
+        Wait::parse(look_up(&args).expect(line), &args, Time::ZERO)
+    }
+
+    #[test]
+    fn the_timeout_is_in_milliseconds_and_zero_is_none() {
+        for (line, ms) in [
+            ("wait 2 1", Some(1)),
+            ("waitaof 1 2 7", Some(7)),
+            ("wait -1 0", None),
+            ("wait 1 9223372036854775807", None),
+        ] {
+            assert_eq!(parse(line).expect(line).deadline.map(|at| at.since_epoch().as_millis()), ms, "{line}");
+        }
+        for line in ["wait 1 -1", "wait a 1", "wait 1 0.5", "waitaof 2 0 1", "waitaof -1 0 1", "waitaof 0 -1 1"] {
+            assert!(parse(line).is_err(), "{line}");
+        }
+    }
+
+    #[test]
+    fn only_waitaof_can_ask_for_the_local_disk() {
+        for (line, is_local, elsewhere, is_met) in [
+            ("wait 2 0", true, 1, false),
+            ("wait 2 0", false, 2, true),
+            ("waitaof 0 1 0", false, 1, true),
+            ("waitaof 1 1 0", false, 2, false),
+            ("waitaof 1 0 0", true, 0, true),
+        ] {
+            assert_eq!(parse(line).expect(line).is_met(Copies { is_local, elsewhere }), is_met, "{line}");
+        }
+    }
+}

@@ -17,15 +17,21 @@ pub(super) fn note_request(caller: &Caller<'_>, spec: &Spec, args: &[&[u8]], sha
         Op::Once => (look_up(&args[2..]).unwrap_or(spec), &args[2..]),
         _ => (spec, args),
     };
-    let topic = match spec.op {
+    if let Some(topic) = topic(spec, args) {
+        log(topic, caller, spec, args, shared);
+    }
+}
+
+#[inline]
+fn topic(spec: &Spec, args: &[&[u8]]) -> Option<Topic> {
+    Some(match spec.op {
         Op::Flushall | Op::Flushdb => Topic::Flushes,
         Op::ConfigSet | Op::ConfigResetstat => Topic::Settings,
         Op::FunctionFlush | Op::ScriptFlush | Op::FunctionLoad | Op::FunctionDelete => Topic::Functions,
         Op::Shutdown | Op::SentinelFailover => Topic::Members,
         Op::LeasekvMember if changes_members(args[1]) => Topic::Members,
-        _ => return,
-    };
-    log(topic, caller, spec, args, shared);
+        _ => return None,
+    })
 }
 
 fn changes_members(request: &[u8]) -> bool {
@@ -61,5 +67,45 @@ fn shown_words(spec: &Spec, args: &[&[u8]]) -> Vec<String> {
         Op::FunctionDelete => vec![quoted(args[2])],
         Op::FunctionLoad => Library::name_in(args[args.len() - 1]).iter().map(|name| quoted(name)).collect(),
         _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::mem::discriminant;
+
+    fn with_request<T>(line: &str, ask: fn(&Spec, &[&[u8]]) -> T) -> T {
+        let args = Vec::from_iter(line.split(' ').map(str::as_bytes));
+        ask(look_up(&args).expect(line), &args)
+    }
+
+    #[test]
+    fn the_commands_that_the_manual_lists_are_logged() {
+        let changes =
+            ["ADD", "CLAIM", "JOIN", "MOVE", "REMOVE", "REPLACE", "TRANSFER"].map(|it| format!("leasekv.member {it}"));
+        for (lines, expected) in [
+            ("flushall,flushdb", Some(Topic::Flushes)),
+            ("config set a b,config resetstat", Some(Topic::Settings)),
+            ("function load a,function delete a,function flush,script flush", Some(Topic::Functions)),
+            ("shutdown,sentinel failover a", Some(Topic::Members)),
+            (&changes.join(","), Some(Topic::Members)),
+            ("del a,config get a,script load a,function list,leasekv.member LIST,leasekv.member STATE", None),
+        ] {
+            for line in lines.split(',') {
+                assert_eq!(
+                    with_request(line, topic).as_ref().map(discriminant),
+                    expected.as_ref().map(discriminant),
+                    "{line}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn at_most_eight_words_are_shown() {
+        for line in ["leasekv.member ADD 2 3 4 5 6 7 8 9", &format!("config set{}", " slowlog-max-len 1".repeat(5))] {
+            assert_eq!(with_request(line, shown_words).len(), 8, "{line}");
+        }
     }
 }

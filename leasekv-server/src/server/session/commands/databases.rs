@@ -119,3 +119,31 @@ pub(super) fn selected(args: &[&[u8]], shared: &Shared) -> Result<usize, Error> 
     }
     Ok(database)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::look_up;
+    use leasekv::consensus::Time;
+
+    #[test]
+    fn after_a_refused_select_all_that_may_flush_is_refused() {
+        let mut client = Client::new(true, Time::ZERO);
+        for (line, may_flush) in [
+            ("flushdb", true),
+            ("flushall", true),
+            ("once token flushdb", true),
+            ("eval redis.call('FlushDB') 0", true),
+            ("eval redis.call(ARGV[1]) 0 flushall", true),
+            ("eval redis.call('get','flushdbs') 0", false),
+            ("set flushdb 1", false),
+        ] {
+            let args = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            let refusals = [false, true].map(|is_wrong| {
+                client.is_in_wrong_database = is_wrong;
+                flush_refusal(&client, look_up(&args).expect(line), &args).is_some()
+            });
+            assert_eq!(refusals, [false, may_flush], "{line}");
+        }
+    }
+}

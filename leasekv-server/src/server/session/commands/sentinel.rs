@@ -243,3 +243,42 @@ pub(super) fn role(shared: &Shared, reply: &mut Reply<'_>) {
         reply.integer(offset);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::look_up;
+    use leasekv::consensus::Time;
+
+    #[test]
+    fn a_clients_commands_show_whether_it_wants_a_sentinel_or_follows_redirects() {
+        for (lines, is_for_sentinel, follows_redirects) in [
+            ("ping", None, false),
+            ("sentinel masters,ping", Some(true), false),
+            ("select 0,sentinel masters", Some(false), false),
+            ("sentinel masters,config get a", Some(false), false),
+            ("sentinel masters,cluster slots", Some(false), true),
+            ("readonly,select 0,sentinel masters", Some(false), true),
+        ] {
+            let mut client = Client::new(true, Time::ZERO);
+            for line in lines.split(',') {
+                note_command(&mut client, look_up(&Vec::from_iter(line.split(' ').map(str::as_bytes))).expect(line));
+            }
+            assert_eq!(
+                (client.is_for_sentinel, client.follows_redirects),
+                (is_for_sentinel, follows_redirects),
+                "{lines}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_event_has_a_sign_and_a_whole_name() {
+        for channel in ["+switch-master", "+slave", "-sdown", "+sentinel", "+replica-reconf-done"] {
+            assert!(is_event(channel.as_bytes()), "{channel}");
+        }
+        for channel in ["switch-master", "+switch", "+slaves", "+", ""] {
+            assert!(!is_event(channel.as_bytes()), "{channel}");
+        }
+    }
+}

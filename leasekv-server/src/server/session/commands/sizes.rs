@@ -39,3 +39,35 @@ fn highest_bit_offset(spec: &Spec, args: &[&[u8]]) -> usize {
 fn unsigned(word: &[u8]) -> usize {
     integer(word).and_then(|it| it.try_into().ok()).unwrap_or(0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::look_up;
+
+    #[test]
+    fn values_and_bit_offsets_end_at_16_mib() {
+        let long = vec![0; (16 << 20) + 1];
+        for (line, is_allowed) in [
+            ("set a LONGEST", true),
+            ("set a LONGER", false),
+            ("once token set a LONGER", false),
+            ("eval return 0 LONGER", true),
+            ("get LONGER", true),
+            ("setbit a 134217727 1", true),
+            ("setbit a 134217728 1", false),
+            ("getbit a 134217728", false),
+            ("bitfield a get u8 0 get i1 134217727", true),
+            ("bitfield a get u8 0 get i1 134217728", false),
+            ("bitfield_ro a get u8 #16777215", true),
+            ("bitfield_ro a get u8 #16777216", false),
+        ] {
+            let args = Vec::from_iter(line.split(' ').map(|word| match word {
+                "LONGEST" => &long[1..],
+                "LONGER" => &long,
+                _ => word.as_bytes(),
+            }));
+            assert_eq!(check(look_up(&args).expect(line), &args).is_ok(), is_allowed, "{line}");
+        }
+    }
+}
