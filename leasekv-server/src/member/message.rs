@@ -208,4 +208,25 @@ mod tests {
         assert_eq!(Meaning::of(parcel.clone()), Meaning::Accesses(Vec::new()));
         assert_eq!(Meaning::Accesses(Vec::new()).encode(Term(5)), Message::Parcel(parcel));
     }
+
+    #[test]
+    fn a_former_time_comes_back_with_its_term() {
+        let Message::Parcel(parcel) = Meaning::FormerTime { ms: 77 }.encode(Term(5)) else { panic!("no parcel") };
+        assert_eq!((parcel.term, Meaning::of(parcel)), (Term(5), Meaning::FormerTime { ms: 77 }));
+    }
+
+    #[test]
+    fn each_restricted_request_keeps_its_label_and_rights() {
+        let (mut restrictions, rights) = (Restrictions::default(), Arc::new(Rights::default()));
+        assert_eq!(Appendix::for_leader(vec![], restrictions.clone()), None);
+        assert_eq!(Appendix::for_leader(vec![4], restrictions.clone()), Some(Appendix::Tracked(vec![4])));
+        for (number, label, rights) in [(1, "a", Some(&rights)), (2, "b", None), (3, "c", Some(&rights))] {
+            restrictions.add(number, &Requester { label: label.to_owned(), rights: rights.cloned() });
+        }
+        let appendix = Appendix::for_leader(vec![4], restrictions.clone());
+        assert_eq!(appendix, Some(Appendix::Restricted(vec![4], restrictions.clone())));
+        let all = restrictions.by_number();
+        let all = all.iter().map(|(number, it)| (*number, &*it.label, it.rights.as_ref()));
+        assert_eq!(Vec::from_iter(all), [(1, "a", Some(&rights)), (3, "c", Some(&rights))]);
+    }
 }

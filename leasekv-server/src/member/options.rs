@@ -108,4 +108,11 @@ mod tests {
     fn the_constants_fit_together() {
         assert_eq!(super::consensus_options().check(), Ok(()));
     }
+
+    #[test]
+    fn the_defaults_are_those_of_the_manual() {
+        let options = super::Options::default();
+        assert_eq!((options.max_gathered_bytes, options.entry_bytes, options.log_bytes), (16 << 20, 1 << 20, 16 << 20));
+        assert_eq!((options.max_held_requests, options.max_held_bytes), (65_536, 64 << 20));
+    }
 }

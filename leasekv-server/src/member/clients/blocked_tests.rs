@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::blocked::{Admission, SkipCheck};
+use super::blocked::{Admission, SkipCheck, may_wait};
 use super::claims::Claim;
 use super::connections::Clients;
 use super::replies::Outgoing;
-use super::request::{ConnectionId, Interest, Packed, Request, Submitted, packed};
+use super::request::{ConnectionId, Packed, Submitted, packed};
 use super::served::Pop;
+use crate::redis::database::split_prefix;
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::redis::{Error, Keyspace, Protocol, Reply, look_up, unpack};
 use leasekv::consensus::{Index, LogId, Term, Time};
@@ -27,6 +28,7 @@ struct Scene {
     keyspace: Keyspace,
     now: Time,
     defers_pops: bool,
+    skip_check: SkipCheck,
     /// The requests that were admitted or woken, and have yet to run.
     dispatched: Vec<Packed>,
 }
@@ -35,7 +37,14 @@ impl Scene {
     /// Begins with the clients 1, 2, … blocked in these requests.
     fn with_blocked(lines: &[&str]) -> Scene {
         let (clients, keyspace) = (Clients::new(usize::MAX), Keyspace::new(0));
-        let mut scene = Scene { clients, keyspace, now: Time::ZERO, defers_pops: false, dispatched: Vec::new() };
+        let mut scene = Scene {
+            clients,
+            keyspace,
+            now: Time::ZERO,
+            defers_pops: false,
+            skip_check: SkipCheck::Never,
+            dispatched: Vec::new(),
+        };
         scene.pass_ms(0);
         (1..).zip(lines).for_each(|(client, line)| scene.block(client, line));
         scene
@@ -61,7 +70,7 @@ impl Scene {
         let args = words(line);
         self.keyspace.forget_changed_keys();
         self.keyspace.write(
-            look_up(&args).expect("a command"),
+            look_up(split_prefix(&args).1).expect("a command"),
             &args,
             &mut Reply::new(Protocol::Resp2, &mut Vec::new()),
         );
@@ -70,14 +79,12 @@ impl Scene {
 
     /// Submits a blocking request. Returns whether it may pop at once.
     fn submit(&mut self, client: u64, line: &str) -> bool {
-        let (args, connection, blocked) = (words(line), ConnectionId(client), &mut self.clients.blocked);
-        let spec = look_up(&args).expect("a command");
-        let request = Request { connection, protocol: Protocol::Resp2, is_readonly: false, spec, arrived_at: self.now };
-        let mut request = Submitted::new(request, Interest::default(), None);
+        let (args, blocked) = (words(line), &mut self.clients.blocked);
+        let mut request = Submitted { arrived_at: self.now, ..Submitted::of(client, &args) };
         blocked.arrive(&request, Index::ZERO);
-        if let Some(wait) = self.keyspace.blocking_pop(spec, &args) {
+        if let Some(wait) = self.keyspace.blocking_pop(request.spec, &args) {
             request.only_checks =
-                blocked.admit(&request, &args, wait, SkipCheck::Never, &self.keyspace) == Admission::Check;
+                blocked.admit(&request, &args, wait, self.skip_check, &self.keyspace) == Admission::Check;
         }
         self.dispatched.push(packed(request.clone(), &args));
         self.check();
@@ -229,8 +236,95 @@ mod order {
     }
 }
 
+mod queues {
+    use super::*;
+
+    #[test]
+    fn only_a_request_with_a_timeout_may_wait() {
+        for (line, expected) in [
+            ("blpop jobs 0", true),
+            ("lpop jobs", false),
+            ("xread streams news $", false),
+            ("#3 xread block 0 streams news $", true),
+            ("xreadgroup group g c streams news >", false),
+            ("xreadgroup group g c block 5 streams news >", true),
+        ] {
+            assert_eq!(may_wait(Submitted::of(1, &words(line)).spec, &words(line)), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn each_database_and_each_type_has_its_own_queue_at_a_key() {
+        let lines = ["blpop jobs 0", "#3 blpop jobs 0", "bzpopmin jobs 0", "xread block 0 streams jobs $"];
+        for (write, woken) in
+            [("rpush jobs a b", 1), ("#3 rpush jobs a b", 2), ("zadd jobs 1 a 2 b", 3), ("xadd jobs 1 f v", 4)]
+        {
+            let mut scene = Scene::with_blocked(&lines);
+            scene.write(write);
+            assert_eq!((scene.wake(), scene.clients.blocked.len()), (vec![woken], 3), "{write}");
+        }
+    }
+
+    #[test]
+    fn an_entry_wakes_one_consumer_of_each_group_and_the_end_of_a_group_fails_its_consumers() {
+        let mut scene = Scene::with_blocked(&[]);
+        ["xgroup create news g 0 mkstream", "xgroup create news h 0"].into_iter().for_each(|line| scene.write(line));
+        for (client, group) in (1..).zip(["g", "g", "h", "h"]) {
+            scene.block(client, &format!("xreadgroup group {group} c{client} block 0 streams news >"));
+        }
+        scene.write("xadd news 1-1 field a");
+        assert_eq!(scene.turn(), ["1: a", "3: a"]);
+        scene.write("xgroup destroy news h");
+        assert!(matches!(&scene.turn()[..], [reply] if reply.starts_with("4: -NOGROUP")));
+        assert_eq!(scene.clients.blocked.len(), 1);
+    }
+
+    #[test]
+    fn a_woken_move_fails_if_its_destination_has_another_type_and_leaves_the_element() {
+        let mut scene = Scene::with_blocked(&["blmove jobs text left left 0", "blpop jobs 0"]);
+        ["set text v", "rpush jobs a"].into_iter().for_each(|line| scene.write(line));
+        assert!(matches!(&scene.turn()[..], [reply] if reply.starts_with("1: -WRONGTYPE")));
+        assert_eq!(scene.turn(), ["2: a"]);
+    }
+
+    #[test]
+    fn a_connections_next_request_forgets_its_last_one_and_that_ones_refusal() {
+        let mut scene = Scene::with_blocked(&["blpop old 0"]);
+        scene.clients.blocked.refusals.insert(ConnectionId(1), Error::LOADING);
+        scene.block(1, "blpop new 1");
+        scene.write("rpush old a");
+        scene.pass_ms(1_000);
+        assert_eq!(scene.turn(), ["1: null"]);
+    }
+
+    #[test]
+    fn a_snapshot_may_have_filled_any_key() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"]);
+        let mut source = Scene::with_blocked(&[]);
+        source.write("rpush jobs a");
+        scene.keyspace = source.keyspace;
+        assert_eq!(scene.turn(), NONE);
+        scene.clients.note_snapshot(&mut scene.keyspace);
+        assert_eq!(scene.turn(), ["1: a"]);
+    }
+}
+
 mod making_way {
     use super::*;
+
+    #[test]
+    fn a_pop_on_empty_keys_runs_only_if_it_may_skip_the_check() {
+        for (skip_check, runs) in [
+            (SkipCheck::Never, [false, false]),
+            (SkipCheck::IfOldest, [true, false]),
+            (SkipCheck::Always, [true, true]),
+        ] {
+            for (key, runs) in ["other", "jobs"].into_iter().zip(runs) {
+                let mut scene = Scene { skip_check, ..Scene::with_blocked(&["blpop jobs 0"]) };
+                assert_eq!(scene.submit(2, &format!("blpop {key} 0")), runs, "{skip_check:?} at {key}");
+            }
+        }
+    }
 
     #[test]
     fn a_new_pop_runs_only_if_each_older_one_has_an_element_too() {
@@ -279,6 +373,40 @@ mod claims {
     use super::*;
 
     #[test]
+    fn a_reader_is_not_claimed_and_a_claim_holds_only_for_its_database() {
+        assert_eq!(Scene::with_blocked(&["xread block 0 streams news $"]).take_news(), []);
+        let mut scene = Scene::with_blocked(&[]);
+        scene.hear_claim("#3 blpop jobs 0");
+        scene.write("rpush jobs a");
+        assert!(scene.submit(1, "blpop jobs 0"));
+    }
+
+    #[test]
+    fn an_element_is_free_as_soon_as_its_claim_ends() {
+        let mut scene = Scene::with_blocked(&[]);
+        scene.hear_claim("blpop jobs 0");
+        scene.block(1, "blpop jobs 5");
+        scene.write("rpush jobs a");
+        assert_eq!(scene.turn(), NONE);
+        assert_eq!(scene.clients.blocked.next_timeout(), Some(scene.now + Duration::from_millis(200)));
+        scene.clients.blocked.claims.remove_all(|member| member == Id(3));
+        assert_eq!(scene.turn(), NONE);
+        scene.clients.blocked.claims.remove((Id(2), 1));
+        assert_eq!(scene.turn(), ["1: a"]);
+    }
+
+    #[test]
+    fn a_claim_is_repeated_when_its_key_changes_but_at_most_every_200_ms() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"]);
+        scene.take_news();
+        for (ms, claims) in [(199, 0), (1, 1), (199, 0)] {
+            scene.pass_ms(ms);
+            ["rpush jobs a", "lpop jobs"].into_iter().for_each(|line| scene.write(line));
+            assert_eq!((scene.wake().len(), scene.take_news().len()), (0, claims));
+        }
+    }
+
+    #[test]
     fn a_pop_is_claimed_while_it_waits() {
         let mut scene = Scene::with_blocked(&["blpop jobs 0"]);
         assert!(matches!(scene.take_news()[..], [Some(_)]));
@@ -312,6 +440,35 @@ mod claims {
 
 mod timeouts {
     use super::*;
+
+    #[test]
+    fn the_earliest_timeout_comes_first() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0", "blpop jobs 2", "xread block 500 streams news $"]);
+        for (ms, reply) in [(500, "3: null"), (1_500, "2: null")] {
+            assert_eq!(scene.clients.blocked.next_timeout(), Some(scene.now + Duration::from_millis(ms)));
+            scene.pass_ms(ms);
+            assert_eq!(scene.turn(), [reply]);
+        }
+    }
+
+    #[test]
+    fn each_element_that_expires_ends_one_wait_for_its_type_in_its_database() {
+        let lines =
+            ["blpop jobs 0", "#3 blpop jobs 0", "#3 bzpopmin jobs 0", "#3 bzpopmax jobs 0", "#3 bzpopmin jobs 0"];
+        let mut scene = Scene::with_blocked(&lines);
+        ["#3 zadd jobs 1 a 2 b", "#3 pexpire jobs 1"].into_iter().for_each(|line| scene.write(line));
+        scene.pass_ms(2);
+        assert_eq!(scene.turn(), ["3: null", "4: null"]);
+    }
+
+    #[test]
+    fn a_woken_pop_counts_among_those_whose_element_expires() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"; 2]);
+        ["rpush jobs a", "pexpire jobs 1"].into_iter().for_each(|line| scene.write(line));
+        assert_eq!(scene.wake(), [1]);
+        scene.pass_ms(2);
+        assert_eq!(scene.turn(), ["1: null"]);
+    }
 
     #[test]
     fn a_timeout_counts_from_the_arrival_also_after_a_vain_wakeup() {

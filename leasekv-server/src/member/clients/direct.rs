@@ -525,4 +525,34 @@ mod tests {
         assert_eq!(requests.proposed().len(), 1, "the entry stays in the log");
         assert!(requests.take_proposed(ENTRY, clients).is_none());
     }
+
+    #[test]
+    fn the_oldest_held_request_is_refused_only_beyond_the_limit_of_bytes() {
+        // Each takes nine bytes.
+        for (max_held_bytes, held) in [(18, 2), (17, 1)] {
+            let options = Options { max_held_bytes, ..Options::default() };
+            let (mut requests, clients) = (Requests::default(), &mut Clients::new(usize::MAX));
+            (1..=2).for_each(|connection| {
+                requests.hold(request(connection, "set a 1"), &args("set a 1"), &options, clients)
+            });
+            assert_eq!((requests.held(), requests.bytes()), (held, 9 * held));
+        }
+    }
+
+    #[test]
+    fn a_request_waits_four_seconds_for_a_leader_and_ten_for_a_commit_or_a_round() {
+        let (options, progress, line) = (Options::default(), Progress::default(), "get a");
+        let (mut requests, clients) = (Requests::default(), &mut Clients::new(usize::MAX));
+        requests.hold(request(1, line), &args(line), &options, clients);
+        gather(&mut requests, clients, 2, "set a 1");
+        propose(&mut requests);
+        requests.await_round(request(3, line), &args(line), clients);
+        for (ms, ended) in [(3_999, &[][..]), (4_000, &[1]), (9_999, &[]), (10_000, &[2, 3])] {
+            let now = Time::from_epoch(Duration::from_millis(ms));
+            assert_eq!(requests.next_timeout(&options, &progress) == Some(now), !ended.is_empty());
+            requests.handle_timeouts(now, &options, &progress, clients);
+            assert_eq!(Vec::from_iter(replies(clients).into_iter().map(|(connection, _)| connection)), ended);
+        }
+        assert_eq!((requests.waiting_for_log(), requests.bytes(), requests.latest_unconfirmed()), (0, 0, None));
+    }
 }

@@ -77,3 +77,26 @@ impl Paused {
         self.produced.clear();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_is_paused_once_its_connection_or_the_turn_has_enough_replies() {
+        let is_due = |paused: &Paused, connection, line: &str, turn_bytes| {
+            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            paused.is_due(&Submitted::of(connection, &args), &args, turn_bytes)
+        };
+        let mut paused = Paused { max_turn_bytes: Some(64 << 20), ..Paused::default() };
+        assert_eq!([(64 << 20) - 1, 64 << 20].map(|bytes| is_due(&paused, 1, "get k", bytes)), [false, true]);
+        assert!(!is_due(&paused, 1, "xread block 0 streams s $", 64 << 20));
+        paused.note_reply(ConnectionId(1), 0, (16 << 20) - 1);
+        paused.note_reply(ConnectionId(2), 16 << 20, 32 << 20);
+        paused.set_full(ConnectionId(3), true);
+        assert_eq!([1, 2, 3].map(|connection| is_due(&paused, connection, "get k", 0)), [false, true, true]);
+        paused.end_turn();
+        paused.take(ConnectionId(3));
+        assert_eq!([2, 3].map(|connection| is_due(&paused, connection, "get k", 0)), [false, false]);
+    }
+}

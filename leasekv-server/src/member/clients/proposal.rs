@@ -140,3 +140,46 @@ fn next<'g>(rest: &mut &'g [u8]) -> Args<'g> {
     *rest = after;
     args
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(line: &str) -> Vec<&[u8]> {
+        line.split(' ').map(str::as_bytes).collect()
+    }
+
+    fn proposal(lines: &[&str]) -> Proposal {
+        let mut proposal = Proposal::default();
+        lines.iter().for_each(|line| proposal.add(Submitted::of(1, &words(line)), &words(line)));
+        proposal
+    }
+
+    #[test]
+    fn a_write_has_the_same_load_on_both_paths_and_a_read_adds_no_growth() {
+        let parts = |load: Load| (load.bytes, load.growth, load.is_costly);
+        let (mut lines, mut sum) = (Vec::new(), Load::default());
+        for (line, bytes, expected) in [
+            ("set k v", 9, (9, 9 + 3 * 128, false)),
+            ("copy a b", 10, (10, 10 + 3 * 128, true)),
+            ("setrange k 1000 v", 19, (1_019, 1_019 + 4 * 128, false)),
+        ] {
+            let load = Load::of_write(Submitted::of(1, &words(line)).spec, &words(line), bytes);
+            lines.push(line);
+            sum = sum + load;
+            assert_eq!((parts(load), parts(proposal(&lines).load())), (expected, parts(sum)), "{line}");
+        }
+        assert_eq!(parts(proposal(&["get k"]).load()), (7, 0, false));
+    }
+
+    #[test]
+    fn a_split_keeps_each_request_with_its_words() {
+        let lines = ["set a 1", "get b", "set c 1", "get d"];
+        let keys = |it: &Proposal| Vec::from_iter(it.each(&it.writes).map(|(_, args)| args[1][0]));
+        for count in 0..=lines.len() {
+            let mut first = proposal(&lines);
+            let second = first.split_off(count);
+            assert_eq!((&keys(&first)[..], &keys(&second)[..]), b"abcd".split_at(count));
+        }
+    }
+}

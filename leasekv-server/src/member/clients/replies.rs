@@ -272,4 +272,15 @@ mod tests {
         assert_eq!(replies.bytes(), (2 << 20) + 10);
         assert_eq!(lengths(&mut replies), [(1, Some(2 << 20)), (2, None), (3, Some(5)), (4, Some(5)), (4, None)]);
     }
+
+    #[test]
+    fn a_short_reply_has_up_to_16_kib() {
+        for (max_bytes, length, is_added) in [(100, 16_385, true), (99, 16_384, true), (99, 16_385, false)] {
+            let mut replies = Replies::default();
+            add(&mut replies, max_bytes, 1, 100);
+            add(&mut replies, max_bytes, 2, length);
+            assert_eq!(lengths(&mut replies)[1], (2, is_added.then_some(length)));
+            assert!(!replies.is_flooded(ConnectionId(2)) && !replies.is_closed(ConnectionId(2)));
+        }
+    }
 }

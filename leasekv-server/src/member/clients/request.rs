@@ -131,3 +131,14 @@ pub(super) fn packed(request: Submitted, args: &[&[u8]]) -> Packed {
     pack(args, &mut bytes);
     (request, bytes)
 }
+
+#[cfg(test)]
+impl Submitted {
+    /// A request in RESP2 that has arrived at time 0.
+    pub(crate) fn of(connection: u64, args: &[&[u8]]) -> Submitted {
+        let spec = crate::redis::look_up(crate::redis::database::split_prefix(args).1).expect("a command");
+        let (connection, protocol) = (ConnectionId(connection), Protocol::Resp2);
+        let request = Request { connection, protocol, is_readonly: false, spec, arrived_at: Time::ZERO };
+        Submitted::new(request, Interest::default(), None)
+    }
+}

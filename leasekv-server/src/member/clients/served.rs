@@ -100,3 +100,65 @@ impl Served {
         lost
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::clients::request::packed;
+
+    fn id(term: u64, index: u64) -> LogId {
+        LogId { term: Term(term), index: Index(index) }
+    }
+
+    /// Adds a pop of term 2, whose reply has ten bytes. It was tried at the second `client`.
+    fn add(served: &mut Served, client: u64, line: &str) {
+        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        let arrived_at = Time::from_epoch(Duration::from_secs(client));
+        let (request, args) = packed(Submitted { arrived_at, ..Submitted::of(client, &args) }, &args);
+        served.add(Pop { request, args, reply: vec![0; 10] }, Term(2));
+    }
+
+    #[test]
+    fn a_pop_has_committed_only_if_its_own_entry_is_applied() {
+        for (logged, applied, has_committed) in [
+            (Some(id(2, 5)), id(2, 4), None),
+            (Some(id(2, 5)), id(1, 4), None),
+            (Some(id(2, 5)), id(2, 5), Some(true)),
+            (Some(id(2, 5)), id(1, 5), Some(false)),
+            (Some(id(2, 5)), id(3, 5), Some(false)),
+            (Some(id(2, 5)), id(3, 4), Some(false)),
+            (Some(id(1, 5)), id(2, 5), None),
+            (None, id(2, 5), None),
+            (None, id(3, 5), Some(false)),
+        ] {
+            let mut served = Served::default();
+            add(&mut served, 1, "blpop jobs 0");
+            logged.into_iter().for_each(|last| served.note_logged(last));
+            assert_eq!(served.take_settled(applied).map(|(_, it)| it), has_committed, "{logged:?}, {applied}");
+            assert_eq!(served.bytes(), 10 * served.len());
+        }
+    }
+
+    #[test]
+    fn each_pop_keeps_the_entry_of_its_own_trial() {
+        let mut served = Served::default();
+        for (clients, index) in [([1, 2], 5), ([3, 4], 6)] {
+            clients.into_iter().for_each(|client| add(&mut served, client, "blpop jobs 0"));
+            served.note_logged(id(2, index));
+        }
+        assert_eq!(served.first_tried(), Some(Time::from_epoch(Duration::from_secs(1))));
+        assert_eq!(served.give_up(|it| it.connection == ConnectionId(4)), [ConnectionId(4)]);
+        let settled = std::iter::from_fn(|| served.take_settled(id(2, 5)));
+        assert_eq!(Vec::from_iter(settled.map(|(pop, it)| (pop.request.connection.0, it))), [(1, true), (2, true)]);
+        assert_eq!((served.connections(), served.bytes()), ([ConnectionId(3)].into(), 10));
+    }
+
+    #[test]
+    fn only_a_move_has_a_destination() {
+        let mut served = Served::default();
+        for (client, line) in (1..).zip(["blpop a b 0", "brpoplpush a b 0", "#3 blmove a c left left 0"]) {
+            add(&mut served, client, line);
+        }
+        assert_eq!(served.destinations(), [(ConnectionId(2), &b"b"[..]), (ConnectionId(3), &b"c"[..])].into());
+    }
+}

@@ -94,6 +94,7 @@ thread_local! {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::member::tests::machines::upgraded_cluster;
 
     pub(super) fn next_entry_on_idle_disk(commit_time: Duration, consensus: &Consensus<Batch>) -> Option<Time> {
         let interval = (commit_time / 8).max(2 * consensus.sync_time()).max(Duration::from_millis(1));
@@ -112,5 +113,24 @@ mod tests {
             lease.as_millis()
         });
         assert_eq!(leases, [80, 80, 160, 160, 350, 350, 160, 80]);
+    }
+
+    #[test]
+    fn a_commit_is_slow_from_one_second_on_and_raises_the_average_only_a_little() {
+        let mut machines = upgraded_cluster(3);
+        machines.run(Duration::from_secs(1));
+        let leader = machines.leader();
+        let consensus = machines.member_mut(leader).consensus();
+        for (ms, slow_commits, average_ms) in [(32, 0, 2), (999, 0, 5), (1_000, 1, 5)] {
+            let timed = Some((consensus.log().commit_index(), consensus.now() - Duration::from_millis(ms)));
+            let mut latency = CommitLatency { timed, ..CommitLatency::default() };
+            latency.measure(consensus);
+            assert_eq!((latency.slow_commits, latency.commit_time), (slow_commits, Duration::from_millis(average_ms)));
+        }
+        let last = consensus.log().held_since(consensus.log().last_index()).expect("an entry");
+        for (commit_us, interval_us) in [(2_000, None), (2_001, Some(500)), (160_000, Some(10_000))] {
+            let latency = CommitLatency { commit_time: Duration::from_micros(commit_us), ..CommitLatency::default() };
+            assert_eq!(latency.next_entry_at(consensus), interval_us.map(|us| last + Duration::from_micros(us)));
+        }
     }
 }

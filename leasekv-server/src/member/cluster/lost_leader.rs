@@ -45,3 +45,21 @@ impl LostLeader {
         None
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_has_failed_once_it_refuses_a_connection_or_leaves_one_unanswered_for_50_ms() {
+        let at = |ms| Time::from_epoch(Duration::from_millis(ms));
+        for (link, failed_ms) in [
+            (LinkState::Unreachable, Some(1_000)),
+            (LinkState::Connecting, Some(1_050)),
+            (LinkState::Unaccepted, Some(1_050)),
+            (LinkState::Open, None),
+        ] {
+            assert_eq!(LostLeader { id: Id(1), since: at(1_000), link }.failed_at(), failed_ms.map(at), "{link:?}");
+        }
+    }
+}

@@ -152,4 +152,16 @@ mod tests {
         let stuck = (1..=15).map(|second| (second, Situation { is_stuck: second == 10, ..WORKING }));
         assert_eq!(play(stuck), (vec![(10, Closing::Unanswered)], Availability::Open));
     }
+
+    #[test]
+    fn a_member_waits_five_seconds_in_a_row_for_a_leader_and_two_for_the_switch() {
+        for (seen, limit_ms) in [(LEADERLESS, 5_000), (HELD_BACK, 2_000)] {
+            let mut patience = Patience::new(Availability::Starting, Time::ZERO);
+            let closed_ms =
+                (1..9_000).find(|ms| patience.update(Time::from_epoch(Duration::from_millis(*ms)), seen).is_some());
+            assert_eq!(closed_ms, Some(limit_ms));
+        }
+        let outages = (1..=20).map(|second| (second, if second % 5 == 0 { WORKING } else { LEADERLESS }));
+        assert_eq!(play(outages), (vec![], Availability::Open));
+    }
 }

@@ -452,4 +452,22 @@ mod tests {
             assert_eq!(batch.check(Index(1), &Members::new(Id(1), &[])), Ok(()));
         }
     }
+
+    #[test]
+    fn the_planned_writes_are_those_of_the_next_entry() {
+        let mut inbox = Inbox::new(Some(Term(3)));
+        inbox.accept(Id(2), parcel(3, 0, "incr a"));
+        inbox.accept(Id(2), parcel(3, 2, "incr b"));
+        inbox.accept(Id(3), Parcel { run: 7, ..parcel(3, 0, "incr c") });
+        let keys = |inbox: &Inbox, count| Vec::from_iter(inbox.planned_writes(count).map(|it| it[it.len() - 1]));
+        assert_eq!([0, 1, 3].map(|count| keys(&inbox, count)), [&b""[..], b"a", b"abc"]);
+        // An origin is slow from 50 ms of work on, and then lets the others go first.
+        for (work_ms, expected) in [(49, &b"cab"[..]), (50, b"ab")] {
+            let queue = inbox.take_queue(false);
+            inbox.put_back(queue, Duration::from_millis(work_ms));
+            assert_eq!(keys(&inbox, 3), expected);
+        }
+        inbox.pack(1, &mut Vec::new());
+        assert_eq!(keys(&inbox, 3), b"c");
+    }
 }

@@ -612,3 +612,64 @@ fn run_write(keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]], reply: &mut R
 fn needs_leader(request: &Submitted) -> bool {
     request.is_write() || request.spec.op == Op::Script
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Requests of standalone clients, which are numbered from 1.
+    fn origin_with(requests: &[(Protocol, &str)]) -> Origin {
+        let (mut origin, mut clients, keyspace) =
+            (Origin::new(Id(1), 0), Clients::new(usize::MAX), Keyspace::latest(1));
+        for (client, &(protocol, line)) in (1..).zip(requests) {
+            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            clients.open_standalone(ConnectionId(client));
+            origin.add(Submitted { protocol, ..Submitted::of(client, &args) }, &args, &keyspace, &mut clients);
+        }
+        origin.follow_term(Term(1), Term(1));
+        origin
+    }
+
+    #[test]
+    fn a_parcel_has_each_writes_protocol_and_ends_at_its_size_with_the_padding() {
+        // They take 9, 116 and 9 bytes.
+        let writes = [(Protocol::Resp3, "set a 1"), (Protocol::Resp2, "setrange a 99 1"), (Protocol::Resp3, "set a 1")];
+        for (max_bytes, count) in [(9, 1), (10, 2), (125, 2), (126, 3)] {
+            let mut origin = origin_with(&writes);
+            let parcel = origin.next_parcel(Term(1), max_bytes, |_| true).expect("a parcel");
+            let protocols = parcel.items.iter().map(|item| item.protocol());
+            assert!(
+                protocols.eq(writes[..count].iter().map(|(protocol, _)| Some(*protocol))),
+                "{max_bytes}: {parcel:?}"
+            );
+            let next = origin.next_parcel(Term(1), usize::MAX, |_| true);
+            assert_eq!(next.map(|it| it.first), (count < 3).then_some(count as u64));
+        }
+    }
+
+    #[test]
+    fn a_late_xread_is_dated_with_a_margin_of_50_ms() {
+        for (client, delay_ms, limit_ms) in
+            [(1, 49, None), (1, 50, Some(10_000)), (1, 850, Some(9_200)), (2, 850, None)]
+        {
+            let mut origin = origin_with(&[(Protocol::Resp2, "xread block 0 streams s $")]);
+            origin.note_read_late(ConnectionId(client), Duration::from_millis(delay_ms), 10_000);
+            assert_eq!(origin.stream_reads[0].1, limit_ms, "client {client}, {delay_ms} ms");
+        }
+    }
+
+    #[test]
+    fn an_extra_question_has_a_new_number_and_serves_the_reads_that_wait() {
+        let mut idle = origin_with(&[]);
+        let [(first, has_reads), (second, _)] = [(); 2].map(|()| idle.extra_question());
+        assert!(first < second && !has_reads);
+        assert_eq!([0, first, second, second + 1].map(|serial| idle.has_issued(serial)), [false, true, true, false]);
+        let mut origin = origin_with(&[(Protocol::Resp2, "get a")]);
+        let (serial, has_reads) = origin.extra_question();
+        assert!(has_reads);
+        for (serial, point) in [(serial + 1, None), (serial, Some((Index(5), 77)))] {
+            origin.note_answer(serial, Index(5), 77);
+            assert_eq!(origin.reads[0].point, point);
+        }
+    }
+}

@@ -241,3 +241,137 @@ fn a_link_is_slow_once_a_round_trip_takes_the_given_time_or_one_and_a_half_secon
         assert!(!health.is_slow(limit, Term(2), now));
     }
 }
+
+fn at(ms: u64) -> Time {
+    Time::from_epoch(Duration::from_millis(ms))
+}
+
+/// A link whose only probe was sent at time 0.
+fn probed(bytes_ahead: u64) -> Link {
+    let mut link = Link::new(LEADER, Term(1), 0);
+    link.probe(false, bytes_ahead, Time::ZERO, &mut Vec::new());
+    link
+}
+
+fn turn(members: &Members, ms: u64) -> Turn<'_> {
+    Turn { now: at(ms), members, is_fresh: true, is_serving: true, request_bytes: 0, request_age: Duration::ZERO }
+}
+
+#[test]
+fn an_echo_is_overdue_after_five_seconds_and_one_more_for_each_83_kb_ahead() {
+    for (bytes_ahead, step_ms, now_ms, is_suspect) in [
+        (0, 100, 4_999, false),
+        (0, 100, 5_000, true),
+        (83_000, 100, 5_990, false),
+        (83_000, 100, 6_000, true),
+        (0, 1_000, 5_000, true),
+        (0, 1_001, 5_000, false),
+    ] {
+        let state = State::Healthy.next(
+            &probed(bytes_ahead),
+            Witnesses::Enough,
+            true,
+            Duration::from_millis(step_ms),
+            at(now_ms),
+        );
+        assert_eq!(matches!(state, State::Suspect { .. }), is_suspect, "{bytes_ahead} bytes, {step_ms} ms to {now_ms}");
+    }
+}
+
+#[test]
+fn a_member_is_sick_after_five_more_seconds_below_83_kb_a_second_or_with_five_reconnects() {
+    for (overdue_ms, bytes, reconnects, is_sick) in
+        [(4_999, 0, 0, false), (5_000, 415_000, 0, true), (5_000, 420_000, 4, false), (5_000, 420_000, 5, true)]
+    {
+        let (mut link, step) = (probed(0), Duration::from_millis(100));
+        (link.received_bytes, link.reconnects) = (1_000_000 + bytes, reconnects);
+        let suspect = State::Suspect { overdue_for: Duration::from_millis(overdue_ms) - step, bytes_before: 1_000_000 };
+        let state = suspect.next(&link, Witnesses::Enough, true, step, at(10_000));
+        assert_eq!(matches!(state, State::Sick { .. }), is_sick, "{overdue_ms} ms, {bytes} bytes, {reconnects}");
+    }
+}
+
+#[test]
+fn a_member_recovers_after_five_good_seconds_or_twenty_without_witnesses() {
+    for (echoed_ms, witnesses, now_ms, has_recovered) in [
+        (4_000, Witnesses::Enough, 4_999, false),
+        (2_001, Witnesses::Enough, 5_000, true),
+        (2_000, Witnesses::Enough, 5_000, false),
+        (0, Witnesses::TooFew, 19_999, false),
+        (0, Witnesses::TooFew, 20_000, true),
+        (0, Witnesses::Loaded, 20_000, false),
+    ] {
+        let (mut link, sick) = (probed(0), State::Sick { failed_at: at(0), witnessed_at: at(0) });
+        link.note_echo(echoed_ms, at(now_ms));
+        let state = sick.next(&link, witnesses, true, Duration::ZERO, at(now_ms));
+        assert_eq!(matches!(state, State::Healthy), has_recovered, "{echoed_ms}, {witnesses:?}, {now_ms}");
+    }
+}
+
+#[test]
+fn pops_are_delayed_from_one_and_a_half_seconds_without_an_echo_until_fifteen() {
+    let health = Health { link: Some(probed(0)), witnesses: Witnesses::Enough, ..Health::new(0) };
+    assert_eq!([1_499, 1_500, 14_999, 15_000].map(|ms| health.is_late(Term(1), at(ms))), [false, true, true, false]);
+}
+
+#[test]
+fn probes_leave_every_200_ms_and_padded_ones_every_second_up_to_a_limit() {
+    for (is_padded, expected) in [(false, &[0, 200, 400, 600, 800, 1_000][..]), (true, &[0, 1_000])] {
+        let (mut link, mut outbox) = (Link::new(LEADER, Term(1), 0), Vec::new());
+        (0..1_200).for_each(|ms| link.probe(is_padded, 0, at(ms), &mut outbox));
+        let sent_ms =
+            outbox.into_iter().filter_map(|(_, it)| if let Message::Probe { run, .. } = it { Some(run) } else { None });
+        assert_eq!(Vec::from_iter(sent_ms), expected);
+    }
+    let mut link = probed(0);
+    (1..2_000).for_each(|second| link.probe(false, 0, at(1_000 * second), &mut Vec::new()));
+    for (second, oldest) in [(1_022, Some(at(1_023_000))), (1_023, None)] {
+        link.note_echo(1_000 * second, at(2_000_000));
+        assert_eq!(link.oldest_unanswered().map(|it| it.sent_at), oldest);
+    }
+}
+
+#[test]
+fn a_link_ignores_an_echo_for_another_process_and_counts_each_byte_once() {
+    let mut link = probed(0);
+    link.reconnects = 3;
+    link.note_echo(9_001, at(9_000));
+    assert_eq!((link.echoed, link.reconnects), (None, 3));
+    link.note_echo(0, at(9_000));
+    assert_eq!((link.echoed, link.reconnects, link.round_trip), (Some(at(0)), 0, Duration::from_millis(1_500)));
+    [(100, 30), (50, 50), (80, 0)].into_iter().for_each(|(bytes, partial)| link.note_bytes(bytes, partial));
+    assert_eq!(link.received_bytes, 150);
+}
+
+#[test]
+fn a_witness_serves_its_clients_and_reports_a_queue_of_over_50_ms() {
+    let members = Members::new(Id(1), &[LEADER, WITNESS]);
+    let aged = |ms| Turn { request_age: Duration::from_millis(ms), ..turn(&members, 1_499) };
+    for (turn, queue_ms, has_queue) in [
+        (aged(4_999), 50, Some(false)),
+        (aged(0), 51, Some(true)),
+        (aged(5_000), 0, None),
+        (turn(&members, 1_500), 0, None),
+        (Turn { is_fresh: false, ..aged(0) }, 0, None),
+        (Turn { is_serving: false, ..aged(0) }, 0, None),
+    ] {
+        let (mut link, mut outbox) = (probed(0), Vec::new());
+        (link.echoed, link.queue_time) = (Some(at(0)), Duration::from_millis(queue_ms));
+        Health { link: Some(link), ..Health::new(0) }.update(turn, &mut outbox);
+        let expected = has_queue.map(|has_queue| (WITNESS, Meaning::Testimony { has_queue }.encode(Term(1))));
+        assert_eq!(outbox.into_iter().find(|(to, _)| *to != LEADER), expected, "{turn:?}");
+    }
+}
+
+#[test]
+fn a_testimony_counts_for_three_seconds_in_its_term() {
+    let members = Members::new(Id(1), &[LEADER, WITNESS]);
+    for (term, ms, expected) in
+        [(1, 2_999, Witnesses::Enough), (1, 3_000, Witnesses::TooFew), (2, 0, Witnesses::TooFew)]
+    {
+        let mut health = Health { link: Some(probed(0)), ..Health::new(0) };
+        health.note_testimony(WITNESS, Term(term), false, at(0));
+        health.update(turn(&members, ms), &mut Vec::new());
+        assert_eq!(health.witnesses, expected, "term {term} after {ms} ms");
+    }
+}

@@ -51,3 +51,28 @@ impl Backlog {
         Some(now.min(*began + later))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> Time {
+        Time::from_epoch(Duration::from_millis(ms))
+    }
+
+    #[test]
+    fn after_an_absence_of_over_250_ms_messages_are_dated_by_the_leaders_clock_for_as_long() {
+        let sent = |ms| Some((Term(1), at(ms)));
+        assert_eq!(Backlog::default().date(at(250), sent(7_000)), None);
+        let mut backlog = Backlog::default();
+        for (now_ms, sent_ms, arrived_ms) in [
+            (251, 7_000, Some(0)),
+            (252, 7_100, Some(100)),
+            (253, 9_000, Some(253)),
+            (501, 7_400, Some(400)),
+            (502, 9_100, None),
+        ] {
+            assert_eq!(backlog.date(at(now_ms), sent(sent_ms)), arrived_ms.map(at), "at {now_ms} ms");
+        }
+    }
+}

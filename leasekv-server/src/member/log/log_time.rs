@@ -325,3 +325,156 @@ impl LogTime {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::member::peers::Metadata;
+    use leasekv::consensus::{Members, Options};
+
+    fn at(ms: u64) -> Time {
+        Time::from_epoch(Duration::from_millis(ms))
+    }
+
+    fn reading(ms: u64, at_ms: u64) -> Reading {
+        Reading { ms, at: at(at_ms) }
+    }
+
+    /// The log's time and the wall clock both show 10 s at time 0.
+    fn follower() -> LogTime {
+        let mut clock = Clock::default();
+        clock.upgrade_to(LogVersion::LATEST.number());
+        clock.advance_to(10_000);
+        let anchor = Anchor { term: Term(2), reading: reading(10_000, 0), is_restored: false };
+        LogTime { clock, anchor, wall_clock: reading(10_000, 0), ..LogTime::default() }
+    }
+
+    fn leader() -> LogTime {
+        LogTime { leading: Some((Term(2), reading(10_000, 0))), ..follower() }
+    }
+
+    #[test]
+    fn the_wall_clock_steps_back_only_by_over_a_second_or_by_two_readings_in_a_row() {
+        for (readings, expected) in [
+            (&[10_001][..], 10_001),
+            (&[9_999, 9_999], 10_000),
+            (&[9_998], 10_000),
+            (&[9_998, 9_998], 9_998),
+            (&[9_998, 9_999, 9_998], 10_000),
+            (&[9_998, 9_998, 9_996], 9_998),
+            (&[9_000], 10_000),
+            (&[8_999], 8_999),
+        ] {
+            let mut time = follower();
+            readings.iter().for_each(|ms| time.note_wall_clock(reading(*ms, 0)));
+            assert_eq!(time.wall_clock.ms, expected, "{readings:?}");
+        }
+    }
+
+    #[test]
+    fn a_step_of_over_50_ms_needs_an_entry_and_one_of_2_ms_joins_the_next() {
+        for (step_ms, has_jumped, is_logged) in
+            [(1, false, false), (2, false, true), (50, false, true), (51, true, true)]
+        {
+            for wall_ms in [10_000 - step_ms, 10_000 + step_ms] {
+                let mut time = LogTime { wall_clock: reading(wall_ms, 0), ..leader() };
+                assert_eq!(time.has_wall_clock_jumped(at(500)), has_jumped, "{wall_ms}");
+                assert_eq!(time.stamp(at(500), LogVersion::FIRST, None, &[]).at_ms, 10_500);
+                let unix_ms = if is_logged { wall_ms } else { 10_000 };
+                assert_eq!(time.to_unix_us(10_000_007), 1_000 * unix_ms + 7, "{wall_ms}");
+                assert!(!time.has_wall_clock_jumped(at(500)));
+            }
+        }
+    }
+
+    #[test]
+    fn time_has_microseconds_in_each_role() {
+        let (wall_clock, closest) = (reading(70_000, 0), Some((Term(2), reading(20_000, 0))));
+        for (role, time, expected) in [
+            ("leader", LogTime { closest, ..leader() }, 10_001_234),
+            (
+                "leader behind its entry",
+                LogTime { leading: Some((Term(2), reading(9_000, 0))), ..leader() },
+                10_000_000,
+            ),
+            ("follower", LogTime { closest, ..follower() }, 20_001_234),
+            ("follower without a reading", follower(), 10_001_234),
+            ("member of version 1", LogTime { closest, clock: Clock::default(), ..leader() }, 70_001_234),
+        ] {
+            assert_eq!(
+                LogTime { wall_clock, ..time }.us_at(Time::from_epoch(Duration::from_micros(1_234))),
+                expected,
+                "{role}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_follower_keeps_its_reading_unless_the_next_is_later_or_lags_by_no_more_than_drift() {
+        // After 10 s, the first reading shows 20 s, and the clocks may have drifted by 10 ms.
+        for (term, ms, at_ms, expected_ms) in [
+            (2, 20_005, 11_000, 20_005),
+            (2, 19_990, 11_000, 19_990),
+            (2, 19_989, 11_000, 20_000),
+            (2, 15_000, 999, 20_000),
+            (3, 15_000, 11_000, 15_000),
+            (1, 25_000, 11_000, 20_000),
+        ] {
+            let members = Members::new(Id(1), &[Id(2)]);
+            let mut peers =
+                Peers::start(&members, String::new(), 8, &Metadata::new(), at(0)).expect("nothing is stored");
+            let mut time = LogTime { closest: Some((Term(2), reading(10_000, 1_000))), ..follower() };
+            peers.note_time(at(at_ms), Id(2), TimeReport::Counted { term, ms });
+            time.note_reports(&peers);
+            assert_eq!(time.us_at(at(11_000)), 1_000 * expected_ms, "term {term}, {ms} at {at_ms}");
+            assert_eq!(time.ms_at(at(11_000)), 21_000, "keys expire by the entry");
+        }
+    }
+
+    #[test]
+    fn a_snapshot_tells_the_time_as_an_entry_does() {
+        let consensus = Consensus::new(Id(1), &[Id(2)], Options::default(), 1, at(1_000));
+        let mut time = LogTime { closest: Some((Term(0), reading(10_000, 0))), ..follower() };
+        let mut clock = time.clock;
+        clock.advance_to(50_000);
+        time.note_snapshot(&consensus, clock);
+        assert_eq!((time.ms_at(at(1_500)), time.us_at(at(1_500))), (50_500, 50_500_000));
+    }
+
+    #[test]
+    fn a_new_leader_uses_an_answer_only_if_it_is_of_the_last_entrys_term_and_came_after_it() {
+        let anchor = Anchor { term: Term(2), reading: reading(10_000, 1_000), is_restored: false };
+        for (term, ms, at_ms, expected) in [
+            (2, 15_000, 2_000, 16_000),
+            (2, 15_000, 1_000, 17_000),
+            (2, 15_000, 999, 12_000),
+            (2, 10_500, 2_000, 12_000),
+            (1, 15_000, 2_000, 12_000),
+            (3, 15_000, 2_000, 12_000),
+        ] {
+            let mut time = follower();
+            time.note_answer(Term(term), ms, at(at_ms));
+            assert_eq!(time.take_over_from(anchor, at(3_000)), expected, "term {term}, {ms} at {at_ms}");
+        }
+    }
+
+    #[test]
+    fn a_restarted_member_takes_the_earliest_time_but_none_before_its_last_entry() {
+        let (count, day) = (|term, ms| TimeReport::Counted { term, ms }, |unix_ms| TimeReport::TimeOfDay { unix_ms });
+        for (reports, expected) in [
+            (vec![], 50_100),
+            (vec![day(60_000)], 50_100),
+            (vec![day(40_000), count(2, 30_000)], 30_100),
+            (vec![day(20_000), count(2, 30_000)], 20_100),
+            (vec![count(3, 30_000)], 10_100),
+            (vec![day(5_000)], 10_100),
+        ] {
+            let reports = reports.into_iter().map(|report| (report, at(0))).collect();
+            let mut time = LogTime { reports, wall_clock: reading(50_000, 0), ..follower() };
+            time.anchor.is_restored = true;
+            assert_eq!(time.ms_at(at(100)), expected, "{:?}", time.reports);
+        }
+    }
+}

@@ -87,3 +87,22 @@ impl Reads {
             && !core.has_quorum_reads
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+    use super::*;
+    use crate::redis::{RequestLimits, Stopwatch};
+
+    #[test]
+    fn costly_reads_may_take_50_ms_of_each_turn() {
+        let (mut keyspace, mut reads, ms) = (Keyspace::latest(1), Reads::default(), AtomicU64::new(0));
+        let stopwatch = Stopwatch::new(move || Duration::from_millis(ms.fetch_add(1, Relaxed)));
+        keyspace.set_limits(RequestLimits { stopwatch, ..RequestLimits::default() });
+        for (count, is_costly, has_time) in [(49, true, true), (50, true, false), (50, false, true)] {
+            (0..count).for_each(|_| reads.timed(is_costly, &keyspace, || ()));
+            assert_eq!((reads.has_time(), reads.begin_turn()), (has_time, !has_time), "{count} ms");
+        }
+    }
+}

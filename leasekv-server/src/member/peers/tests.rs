@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use super::handshake::{HandshakeResponse, LogEnd, Refusal, Status};
+use super::former::FormerClusters;
+use super::handshake::{DiskState, Handshake, HandshakeResponse, LogEnd, Refusal, Status, TimeReport};
+use super::split_brain::{Standing, Stop};
 use super::{LinkState, Metadata, Peers, Problem};
+use crate::redis::LogVersion;
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use leasekv::consensus::{Index, Members, Time};
 use leasekv::id::Id;
@@ -535,4 +538,152 @@ fn an_accepted_late_handshake_does_not_describe_the_member_for_good() {
     assert_eq!(answer.and_then(|it| it.refusal), None);
     two.send_status(after(1), &mut one);
     assert_eq!(one.peers.version(), 2);
+}
+
+fn after_ms(ms: u64) -> Time {
+    NOW + Duration::from_millis(ms)
+}
+
+#[test]
+fn a_member_waits_one_second_for_answers_and_only_a_sole_voter_holds_requests_meanwhile() {
+    let mut one = Member::start(1, &Metadata::new(), 1);
+    assert_eq!(one.peers.deadline(NOW), Some(after(1)));
+    let verdicts = |ms| (one.peers.takes_part(after_ms(ms)), one.peers.may_bootstrap(after_ms(ms)));
+    assert_eq!([999, 1_000].map(verdicts), [(false, false), (true, true)]);
+    assert_eq!((one.peers.deadline(after(1)), one.peers.standing(NOW, false)), (None, Standing::Serving));
+    (one.peers.members, one.peers.peers) = (Members::new(one.id, &[]), [].into());
+    assert_eq!(one.peers.standing(NOW, true), Standing::Serving);
+    one.peers.evidence.awaits_listed = true;
+    assert_eq!([999, 1_000].map(|ms| one.peers.standing(after_ms(ms), true)), [Standing::Starting, Standing::Serving]);
+}
+
+#[test]
+fn a_strangers_call_counts_for_fifteen_seconds_and_stops_only_a_single_server() {
+    let mut one = Member::start(1, &Metadata::new(), 1).with_log();
+    let [_, _, stranger] = acquainted(20, None);
+    let call = stranger.peers.handshake();
+    let verdicts = |one: &Member, ms| (one.peers.rival(after_ms(ms)), one.peers.standing(after_ms(ms), true));
+    one.peers.note_stranger_call(NOW, stranger.id, &Handshake { state: Status::default(), ..call.clone() });
+    assert_eq!(verdicts(&one, 0), (None, Standing::Serving), "it has no data");
+    one.peers.note_stranger_call(NOW, stranger.id, &call);
+    assert_eq!(verdicts(&one, 14_999), (Some(stranger.id), Standing::Stopped(Stop::ForgotPeer(stranger.id))));
+    assert_eq!(verdicts(&one, 15_000), (None, Standing::Serving));
+    one.peers.evidence.listed_member = Some("other:1".to_owned());
+    assert_eq!(one.peers.standing(NOW, false), Standing::Serving);
+    one.peers.set_cluster_id(Some(1), Some(1));
+    assert_eq!(one.peers.rival(NOW), None);
+    let [mut met, ..] = acquainted(10, None);
+    met.peers.note_stranger_call(NOW, stranger.id, &call);
+    assert_eq!(met.peers.rival(NOW), None);
+}
+
+#[test]
+fn a_peers_stamp_is_saved_within_a_second_and_at_once_after_its_restart() {
+    let [mut one, mut two, _] = acquainted(10, None);
+    let saves = |member: &mut Member, ms| {
+        let before = member.metadata.clone();
+        member.save(after_ms(ms));
+        member.metadata != before
+    };
+    for ms in [10_000, 10_500] {
+        two.peers.note_write();
+        two.save(after_ms(ms));
+        two.send_status(after_ms(ms), &mut one);
+    }
+    assert_eq!(one.peers.deadline(after(10)), Some(after(11)));
+    assert_eq!([10_999, 11_000].map(|ms| saves(&mut one, ms)), [false, true]);
+    let mut restarted = Member::start(2, &two.metadata, 7).with_log();
+    assert!(one.peers.would_displace(two.id, &restarted.peers.handshake()));
+    assert!(!one.peers.would_displace(two.id, &two.peers.handshake()));
+    assert!(restarted.link(&mut one));
+    restarted.send_status(after(20), &mut one);
+    assert!(saves(&mut one, 20_000));
+}
+
+#[test]
+fn unknown_callers_need_an_address_and_are_admitted_up_to_twice_the_largest_cluster() {
+    let [mut one, new] = [1, 4].map(|id| Member::start(id, &Metadata::new(), 1));
+    let call = Handshake { address: Some("new:1".to_owned()), ..new.peers.handshake() };
+    for (from, handshake, expected) in [
+        (2, None, true),
+        (4, None, false),
+        (4, Some(&new.peers.handshake()), false),
+        (4, Some(&call), true),
+        (1, Some(&call), false),
+    ] {
+        assert_eq!(one.peers.may_be_member(Id(from), handshake), expected, "{from}: {handshake:?}");
+    }
+    for from in (4..100).map(Id) {
+        if one.peers.may_be_member(from, Some(&call)) {
+            one.peers.receive_handshake(from, Some(&call));
+        }
+    }
+    assert_eq!(one.peers.ids().count(), 42);
+}
+
+#[test]
+fn the_last_four_former_clusters_are_remembered() {
+    let (mut former, [_, caller, _], [_, stranger, _]) =
+        (FormerClusters::default(), acquainted(10, Some(7)), acquainted(20, Some(8)));
+    (1..=5).for_each(|cluster| former.add(cluster, Some(7), &Metadata::new()).expect("nothing is stored"));
+    let is_former = |caller: &Member, cluster| former.include(Id(1), caller.id, cluster, &caller.peers.handshake());
+    assert_eq!([1, 2, 5, 6].map(|cluster| is_former(&caller, cluster)), [false, true, true, false]);
+    assert!(!is_former(&stranger, 5));
+}
+
+#[test]
+fn the_others_are_a_majority_only_with_links_logs_and_working_disks() {
+    let faults: [fn(&mut Peers); 4] = [
+        |peers| peers.note_disk(Id(2), DiskState::Hangs),
+        |peers| peers.note_disconnected(Id(2)),
+        |peers| peers.note_link(Id(2), LinkState::Connecting),
+        |peers| peers.peer(Id(2)).state = Some(Status::default()),
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        let [mut one, ..] = acquainted(10, None);
+        assert!(one.peers.are_others_a_majority());
+        fault(&mut one.peers);
+        assert!(!one.peers.are_others_a_majority(), "fault {number}");
+    }
+}
+
+#[test]
+fn a_change_of_the_disk_and_a_request_for_a_failover_are_each_reported_once() {
+    let [mut one, mut two, _] = acquainted(10, None);
+    for is_news in [true, false] {
+        one.peers.set_disk(DiskState::Hangs);
+        assert_eq!(one.peers.take_status_update(after(5)).is_some(), is_news);
+    }
+    one.peers.set_log(LogEnd { term: 3, index: 9 });
+    assert_eq!([(); 2].map(|()| one.peers.request_failover()), [true, false]);
+    // A later update without the request does not withdraw it.
+    (0..2).for_each(|_| one.send_status(after(5), &mut two));
+    assert_eq!([(); 2].map(|()| two.peers.take_failover_request()), [Some(3), None]);
+    assert!(one.peers.request_failover());
+}
+
+#[test]
+fn a_peers_count_of_the_time_outlasts_its_restart_and_only_an_empty_one_tells_its_wall_clock() {
+    let [mut one, ..] = acquainted(10, None);
+    let (count, day) = (TimeReport::Counted { term: 1, ms: 5 }, TimeReport::TimeOfDay { unix_ms: 7 });
+    for (second, from, report) in [(1, 2, day), (2, 2, count), (3, 2, day), (4, 3, day)] {
+        one.peers.note_time(after(second), Id(from), report);
+    }
+    assert_eq!(Vec::from_iter(one.peers.time_reports()), [(count, after(2)), (day, after(4))]);
+    assert_eq!(one.peers.wall_clocks_of_empty().next(), None);
+    one.peers.peer(Id(3)).state = Some(Status::default());
+    assert_eq!(Vec::from_iter(one.peers.wall_clocks_of_empty()), [(7, after(4))]);
+}
+
+#[test]
+fn a_member_is_below_a_version_only_if_that_is_known() {
+    let [mut one, mut two] = [1, 2].map(|id| Member::start(id, &Metadata::new(), 1));
+    let below = |one: &Member| [2, 3].map(|version| one.peers.below_version(LogVersion::new(version)));
+    assert_eq!(below(&one), [None, Some(one.id)]);
+    assert!(meet(&mut one, &mut two));
+    assert_eq!(below(&one), [None, Some(two.id)]);
+    assert_eq!(Vec::from_iter(one.peers.unheard_voters()), [Id(3)]);
+    // The first release sends no handshake.
+    one.peers.note_link(Id(3), LinkState::Open);
+    assert_eq!(below(&one)[0], Some(Id(3)));
 }

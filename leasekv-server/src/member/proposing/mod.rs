@@ -10,6 +10,8 @@
 mod proposer;
 mod serving;
 mod space;
+#[cfg(test)]
+mod tests;
 mod trying;
 
 pub(super) use proposer::{Agenda, Proposer, Step, has_queued};

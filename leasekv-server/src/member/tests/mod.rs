@@ -1,8 +1,10 @@
 //! Tests of members without a server around them. [`simulation`](crate::simulation) has those of whole servers.
 
+mod blocking;
 mod divergence;
 mod gate;
 mod lifetimes;
+pub(super) mod machines;
 mod memory;
 mod outcomes;
 

@@ -372,3 +372,112 @@ impl Tracking {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::clients::replies::Delivery;
+    use crate::member::clients::{Clients, Pop};
+    use crate::redis::look_up;
+    use leasekv::consensus::Term;
+
+    fn words(line: &str) -> Vec<&[u8]> {
+        line.split(' ').map(str::as_bytes).collect()
+    }
+
+    /// Runs a request. Client 1 tracks what it reads.
+    fn run(clients: &mut Clients, keyspace: &mut Keyspace, client: u64, line: &str) {
+        let (args, is_of_tracker) = (words(line), client == 1);
+        let interest = Interest { is_of_tracker, tracks_reads: is_of_tracker, shows_calls: None };
+        let request = Submitted { interest, ..Submitted::of(client, &args) };
+        clients.run(&request, &args, keyspace, |keyspace, reply| keyspace.write(request.spec, &args, reply));
+    }
+
+    /// Client 1 tracks in this mode, and has read the keys `a`, `b` and `c`.
+    fn tracking(mode: Mode) -> (Clients, Keyspace) {
+        let (mut clients, mut keyspace) = (Clients::new(usize::MAX), Keyspace::latest(1));
+        let reader = if mode.prefixes.is_empty() { 1 } else { 2 };
+        clients.tracking.set_mode(ConnectionId(1), Some(mode), &mut keyspace);
+        run(&mut clients, &mut keyspace, reader, "mget a b c");
+        (clients, keyspace)
+    }
+
+    /// The invalidated keys, with `*` for all.
+    fn invalidated(clients: &mut Clients) -> String {
+        let mut all = Vec::new();
+        clients.replies.drain_all(|_, delivery| match delivery {
+            Delivery::Invalidation(Invalidation::Keys(keys)) => {
+                all.extend(keys.iter().map(|it| it.escape_ascii().to_string()))
+            }
+            Delivery::Invalidation(Invalidation::All) => all.push("*".to_owned()),
+            Delivery::Outcome(_) | Delivery::Flooded => {}
+        });
+        all.join(" ")
+    }
+
+    #[test]
+    fn a_client_hears_of_the_changes_that_its_mode_selects() {
+        let no_loop = Mode { skips_own_writes: true, ..Mode::default() };
+        let prefix = Mode { prefixes: vec![Key::from(&b"ab"[..])], ..Mode::default() };
+        for (mode, writer, write, expected) in [
+            (Mode::default(), 2, "mset a 1 other 1", "a"),
+            (Mode::default(), 2, "#3 set b 1", "b"),
+            (Mode::default(), 2, "del a", ""),
+            (Mode::default(), 2, "flushall", "*"),
+            (Mode::default(), 1, "set a 1", "a"),
+            (no_loop.clone(), 1, "set a 1", ""),
+            (no_loop, 2, "set a 1", "a"),
+            (prefix, 2, "mset a 1 ab 1 abc 1 b 1", "ab abc"),
+        ] {
+            let (mut clients, mut keyspace) = tracking(mode);
+            run(&mut clients, &mut keyspace, writer, write);
+            clients.note_entry(&mut keyspace);
+            assert_eq!(invalidated(&mut clients), expected, "{write}");
+        }
+    }
+
+    #[test]
+    fn the_oldest_keys_are_invalidated_beyond_the_limits_of_the_table() {
+        assert_eq!(Tracking::default().max_keys.get(), 1_000_000);
+        // A key takes about 200 bytes.
+        for (max_keys, max_bytes, expected) in [(3, 700, ""), (2, 700, "a"), (0, 700, ""), (3, 300, "a b")] {
+            let (mut clients, mut keyspace) = tracking(Mode::default());
+            (clients.tracking.max_keys, clients.tracking.max_bytes) = (Cell::new(max_keys), max_bytes);
+            clients.end_turn();
+            assert_eq!(invalidated(&mut clients), expected, "{max_keys} keys, {max_bytes} bytes");
+            run(&mut clients, &mut keyspace, 2, "mset a 1 b 1 c 1");
+            clients.note_entry(&mut keyspace);
+            assert_eq!((clients.tracking.table.items(), clients.tracking.table.bytes()), (0, 0));
+        }
+    }
+
+    #[test]
+    fn only_the_invalidation_of_its_own_destination_waits_for_the_reply_to_a_served_move() {
+        let (mut clients, mut keyspace) = tracking(Mode::default());
+        let (request, mut args) = (Submitted::of(1, &words("brpoplpush a b 0")), Vec::new());
+        pack(&words("brpoplpush a b 0"), &mut args);
+        clients.served.add(Pop { request, args, reply: Vec::new() }, Term(1));
+        run(&mut clients, &mut keyspace, 2, "mset a 1 b 1 c 1");
+        clients.note_entry(&mut keyspace);
+        assert_eq!(invalidated(&mut clients), "a c");
+        clients.end_turn();
+        assert_eq!(invalidated(&mut clients), "b");
+    }
+
+    #[test]
+    fn a_missing_script_or_an_aborted_transaction_has_read_nothing() {
+        for (line, reply, expected) in [
+            ("exec", "*0\r\n", true),
+            ("exec", "*-1\r\n", false),
+            ("evalsha x 0", "-NOSCRIPT x\r\n", false),
+            ("evalsha_ro x 0", "-NOSCRIPT x\r\n", false),
+            ("evalsha x 0", "-ERR x\r\n", true),
+        ] {
+            assert_eq!(
+                has_run(look_up(&words(line)).expect("a command"), reply.as_bytes()),
+                expected,
+                "{line}: {reply}"
+            );
+        }
+    }
+}

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::member::{Batch, ConnectionId, Member, Options, Outgoing, Recovered, Request};
+use crate::redis::database::split_prefix;
+use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::redis::{Keyspace, Protocol, find, find_write};
-use leasekv::consensus::Time;
 use leasekv::consensus::image::StorageImage;
+use leasekv::consensus::{Envelope, Time};
 use leasekv::id::Id;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
@@ -26,16 +28,32 @@ impl Machine {
     }
 }
 
-pub(super) struct Machines {
+pub(in crate::member) struct Machines {
     pub(super) members: Vec<Machine>,
     now: Duration,
     allowed_version: u32,
     /// The number of requests so far. Each request uses a new connection, numbered by this counter.
     request_count: u64,
+    replies: BTreeMap<ConnectionId, String>,
+    /// While this is set, the messages wait in `in_transit`.
+    pub(super) is_stalled: bool,
+    /// Whether new connections are at the standalone port. Only a leader answers them, because nothing is forwarded.
+    pub(super) is_standalone: bool,
+    in_transit: Vec<(usize, Envelope<Batch>)>,
 }
 
 fn id(position: usize) -> Id {
     Id(position as u16)
+}
+
+/// Starts members, and waits until all of them have switched to the latest version of the log format.
+pub(in crate::member) fn upgraded_cluster(count: usize) -> Machines {
+    let mut machines = Machines::new(count);
+    machines.allow_version(LATEST_VERSION);
+    machines.leader();
+    machines.run(SECOND);
+    assert_eq!(machines.versions(), vec![LATEST_VERSION; count]);
+    machines
 }
 
 impl Machines {
@@ -47,6 +65,10 @@ impl Machines {
             now: Duration::ZERO,
             allowed_version: 0,
             request_count: 0,
+            replies: BTreeMap::new(),
+            is_stalled: false,
+            is_standalone: false,
+            in_transit: Vec::new(),
         };
         (0..count).for_each(|position| machines.start(position));
         machines
@@ -118,10 +140,10 @@ impl Machines {
     }
 
     /// Runs the members for the given time.
-    pub(super) fn run(&mut self, duration: Duration) {
+    pub(in crate::member) fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
         while self.now < end {
-            let is_busy = self.step(&mut Vec::new());
+            let is_busy = self.step();
             let due = (0..self.members.len()).filter_map(|position| {
                 let deadline = self.members[position].member.as_ref()?.deadline();
                 Some(deadline.since(self.clock(position)))
@@ -133,9 +155,8 @@ impl Machines {
 
     /// Runs each member once. The network and the disks have no delay. Returns whether any member sent a message or
     /// wrote to its disk.
-    fn step(&mut self, replies: &mut Vec<(ConnectionId, String)>) -> bool {
+    pub(super) fn step(&mut self) -> bool {
         let mut is_busy = false;
-        let mut messages = Vec::new();
         for position in 0..self.members.len() {
             let (now, wall_ms) = (self.clock(position), self.wall_ms());
             let machine = &mut self.members[position];
@@ -149,15 +170,16 @@ impl Machines {
                     Outgoing::Redirect(bytes) => String::from_utf8_lossy(bytes).replace("\r\n", " "),
                     Outgoing::Close => "closed".to_owned(),
                 };
-                replies.push((connection, reply.trim_end().to_owned()));
+                self.replies.insert(connection, reply.trim_end().to_owned());
             });
-            messages.extend(member.take_messages().map(|envelope| (position, envelope)));
+            self.in_transit.extend(member.take_messages().map(|envelope| (position, envelope)));
             if let Some(write) = member.take_write() {
                 is_busy = true;
                 machine.disk.store(&write);
                 member.note_durable(now, write.number);
             }
         }
+        let messages = if self.is_stalled { Vec::new() } else { std::mem::take(&mut self.in_transit) };
         is_busy |= !messages.is_empty();
         for (from, envelope) in messages {
             let to = usize::from(envelope.to.0);
@@ -169,27 +191,36 @@ impl Machines {
         is_busy
     }
 
-    /// Sends a request to a member, and returns the reply. The request is sent in Redis's `READONLY` mode, so a
-    /// follower may serve a read instead of redirecting it.
-    pub(super) fn submit_to(&mut self, position: usize, line: &str) -> String {
+    pub(in crate::member) fn member_mut(&mut self, position: usize) -> &mut Member {
+        self.members[position].member.as_mut().expect("it runs")
+    }
+
+    /// Sends a request to a member. The request is sent in Redis's `READONLY` mode, so a follower may serve a read
+    /// instead of redirecting it.
+    pub(in crate::member) fn send(&mut self, position: usize, protocol: Protocol, line: &str) -> ConnectionId {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         self.request_count += 1;
-        let connection = ConnectionId(self.request_count);
-        let now = self.clock(position);
-        let member = self.members[position].member.as_mut().expect("it runs");
-        let request = Request {
-            connection,
-            protocol: Protocol::Resp2,
-            is_readonly: true,
-            spec: find_write(args[0]).or(find(args[0])).expect("a command"),
-            arrived_at: now,
-        };
-        member.submit(request, &args);
-        let mut replies = Vec::new();
+        let (connection, name) = (ConnectionId(self.request_count), split_prefix(&args).1[0]);
+        let spec = find_write(name).or(find(name)).expect("a command");
+        let request = Request { connection, protocol, is_readonly: true, spec, arrived_at: self.clock(position) };
+        if self.is_standalone {
+            self.member_mut(position).open_standalone(connection);
+        }
+        self.member_mut(position).submit(request, &args);
+        connection
+    }
+
+    pub(super) fn reply(&self, connection: ConnectionId) -> Option<&str> {
+        self.replies.get(&connection).map(String::as_str)
+    }
+
+    /// [Sends](Self::send) a request to a member, and returns the reply.
+    pub(super) fn submit_to(&mut self, position: usize, line: &str) -> String {
+        let connection = self.send(position, Protocol::Resp2, line);
         for _ in 0..1_000_000 {
-            self.step(&mut replies);
-            if let Some((_, reply)) = replies.iter().find(|(to, _)| *to == connection) {
-                return reply.clone();
+            self.step();
+            if let Some(reply) = self.reply(connection) {
+                return reply.to_owned();
             }
             self.now += Duration::from_micros(100);
         }
@@ -203,7 +234,7 @@ impl Machines {
     }
 
     /// Runs the cluster until a leader has committed an entry in its term. Returns the leader's position in `members`.
-    pub(super) fn leader(&mut self) -> usize {
+    pub(in crate::member) fn leader(&mut self) -> usize {
         for _ in 0..100_000 {
             let leads = |machine: &Machine| {
                 let member = machine.member.as_ref();

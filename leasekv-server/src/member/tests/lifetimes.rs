@@ -1,22 +1,12 @@
 //! Tests of key expiry when wall clocks are wrong or jump. Also tests the upgrade to log format 2, which makes expiry
 //! independent of wall clocks.
 
-mod machines;
-
 use std::time::Duration;
 
+use super::machines::{HOUR, Machines, SECOND, upgraded_cluster};
+use crate::member::forwarding::Message;
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
-use machines::{HOUR, Machines, SECOND};
-
-/// Starts members, and waits until all of them have switched to the latest version of the log format.
-fn upgraded_cluster(count: usize) -> Machines {
-    let mut machines = Machines::new(count);
-    machines.allow_version(LATEST_VERSION);
-    machines.leader();
-    machines.run(SECOND);
-    assert_eq!(machines.versions(), vec![LATEST_VERSION; count]);
-    machines
-}
+use leasekv::id::Id;
 
 fn ttl(machines: &mut Machines, key: &str) -> i64 {
     let reply = machines.submit(&format!("ttl {key}"));
@@ -306,4 +296,37 @@ fn an_idle_cluster_removes_keys_within_a_tenth_of_a_second_and_logs_no_more_ofte
     let before = entries(&machines);
     machines.run(10 * SECOND);
     assert!(entries(&machines) - before <= 10, "while no key is due, a member that is down costs an entry a second");
+}
+
+#[test]
+fn a_new_leader_goes_on_from_the_last_answer_of_its_predecessor_and_of_nobody_else() {
+    for (is_from_leader, seconds_left) in [(true, 39..=40), (false, 99..=100)] {
+        let mut machines = upgraded_cluster(3);
+        machines.submit("set a 1 ex 100");
+        machines.run(SECOND / 10);
+        let leader = machines.leader();
+        for (follower, other) in [(1, 2), (2, 1)].map(|(it, other)| ((leader + it) % 3, (leader + other) % 3)) {
+            let (member, from) = (machines.member_mut(follower), if is_from_leader { leader } else { other });
+            let (commit, at_ms) = (member.core.last_committed(), member.core.log_ms() + 60_000);
+            member.receive_forwarded(member.core.now(), Id(from as u16), Message::Answer { serial: 0, commit, at_ms });
+        }
+        machines.kill(leader);
+        let ttl = ttl(&mut machines, "a");
+        assert!(seconds_left.contains(&ttl), "{ttl} s");
+    }
+}
+
+#[test]
+fn only_a_leader_answers_a_question_for_the_time_and_it_awaits_no_round() {
+    let mut machines = upgraded_cluster(3);
+    let (leader, only_time) = (machines.leader(), 1 << 63 | 7);
+    for (position, serial, is_answered) in
+        [(leader, only_time, true), (leader, 7, false), ((leader + 1) % 3, only_time, false)]
+    {
+        let (member, from) = (machines.member_mut(position), Id((leader as u16 + 2) % 3));
+        drop(member.take_forwarded());
+        member.receive_forwarded(member.core.now(), from, Message::Question { serial });
+        let answer = Message::Answer { serial, commit: member.core.last_committed(), at_ms: member.core.log_ms() };
+        assert_eq!(member.take_forwarded().next(), is_answered.then_some((from, answer)));
+    }
 }
