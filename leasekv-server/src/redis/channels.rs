@@ -273,4 +273,17 @@ mod tests {
         assert!(channels.missed.keys().eq(&[2]));
         assert_eq!(channels.by_pattern.len(), 1);
     }
+
+    #[test]
+    fn notifications_beyond_128_mib_at_once_lose_their_subscribers() {
+        let mut channels = Channels { notified_bytes: (128 << 20) - 1_500, ..Channels::default() };
+        channels.by_name.insert(b"events"[..].into(), BTreeSet::from([1]));
+        for missed in [0, 1] {
+            channels.notify(b"events", &[0; 1_000]);
+            assert_eq!((channels.messages.len(), channels.missed.len()), (1, missed));
+        }
+        assert_eq!(channels.take_messages().count(), 1);
+        channels.notify(b"events", &[0; 1_000]);
+        assert_eq!(channels.messages.len(), 1, "the count begins again");
+    }
 }

@@ -111,4 +111,15 @@ mod tests {
             });
         }
     }
+
+    #[test]
+    fn each_kind_of_place_is_told_from_the_others() {
+        let first = Ticket { run: 9, number: 0 };
+        for place in
+            [Place::Boundary, Place::Direct { count: 1 }, Place::Outcome(first), Place::Forwarded { first, count: 1 }]
+        {
+            assert_eq!(Place::of(place.mark()), Some(place));
+        }
+        assert_eq!(Place::of(Mark::Reply(first, b"")), None);
+    }
 }

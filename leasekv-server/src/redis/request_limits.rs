@@ -221,3 +221,58 @@ impl Guard {
         self.check(Limit::ReplyMemory, bytes > self.limits.reply_bytes())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn working_memory_is_three_times_that_for_keys_within_bounds_and_a_reply_may_take_half() {
+        // The upper bound stays just below 2 GiB.
+        for (max_mib, working_mib) in
+            [(Some(1), 96), (Some(32), 96), (Some(33), 99), (Some(682), 2_046), (Some(683), 2_047), (None, 2_047)]
+        {
+            let limits =
+                Arc::new(RequestLimits { max_memory: max_mib.map(|mib| mib * MIB), ..RequestLimits::default() });
+            assert_eq!(limits.working_bytes(), working_mib * MIB);
+            let half = working_mib * MIB / 2;
+            assert_eq!([half, half + 1].map(|bytes| Guard::new(&limits).check_reply(bytes).is_ok()), [true, false]);
+        }
+    }
+
+    #[test]
+    fn a_request_may_run_for_20_s_from_its_first_check_and_then_stays_stopped() {
+        let now_ms = Arc::new(AtomicU64::new(0));
+        let clock = Arc::clone(&now_ms);
+        let stopwatch = Stopwatch::new(move || Duration::from_millis(clock.load(Relaxed)));
+        let guard = Guard::new(&Arc::new(RequestLimits { stopwatch, ..RequestLimits::default() }));
+        for (ms, may_run) in [(7_000, true), (27_000, true), (27_001, false)] {
+            now_ms.store(ms, Relaxed);
+            assert_eq!(guard.check_time().is_ok(), may_run, "at {ms} ms");
+        }
+        assert!(guard.check(Limit::Outcome, false).is_err() && guard.check(Limit::Outcome, true).is_err());
+        assert_eq!(guard.reached(), Some(Limit::Time));
+    }
+
+    #[test]
+    fn a_request_fits_if_the_disk_has_room_for_its_log_and_its_share_of_two_snapshots() {
+        let room = DiskRoom { for_growth: 1_100, for_others: 1_300, small_bytes: 50, free_bytes: 3_000 };
+        for (used, most_logged, sizes, is_growth) in [
+            (1_000, 60, [500, 540], true),
+            (1_000, 50, [500, 550], true),
+            (1_000, 300, [500, 500], false),
+            (1_000, 400, [500, 400], false),
+            (2_000, 50, [500, 500], false),
+            (1_000, 1_000, [9_000, 0], false),
+        ] {
+            let fits = |logged| room.without(used).fits(logged, sizes, is_growth);
+            assert_eq!([most_logged, most_logged + 1].map(fits), [true, false], "{used}, {sizes:?}");
+        }
+        assert!(!room.without(1_000).fits(0, [500, 551], true));
+        assert_eq!([550, 551].map(|bytes| room.is_ample_for(bytes)), [true, false]);
+    }
+}

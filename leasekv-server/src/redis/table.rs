@@ -491,4 +491,39 @@ mod tests {
             assert_eq!(keys(none), "", "{none}");
         }
     }
+
+    #[test]
+    fn the_requests_that_the_manual_lists_get_a_dry_run() {
+        let is_costly = |line: &str| look_up(split_prefix(&args(line)).1).expect("a command").is_costly(&args(line));
+        let pfadd = |count| format!("pfadd k{}", " a".repeat(count));
+        for (cheap, costly) in [
+            ("setbit k 32767 1", "setbit k 32768 1"),
+            ("bitfield k set u8 #4095 1 get u8 #4096", "#3 bitfield k incrby u8 #4096 1"),
+            (&pfadd(1_022), &pfadd(1_023)),
+            ("pfcount a", "pfcount a b"),
+            ("hgetex k fields 2 a b", "hgetex k fields 2 a a"),
+            ("publish c text", "once t publish c text"),
+            ("once t incr n", "#3 once t evalsha x 0"),
+        ] {
+            assert_eq!([cheap, costly].map(is_costly), [false, true], "{cheap:.40}");
+        }
+        let names = "eval evalsha fcall sunionstore sinterstore sdiffstore zunionstore zinterstore zdiffstore zrangestore \
+                 linsert lrem xreadgroup xclaim xautoclaim copy sort bitop pfmerge function|load";
+        for name in args(names) {
+            assert!(find(name).expect("a command").is_costly(&[name]), "{}", name.escape_ascii());
+        }
+    }
+
+    #[test]
+    fn a_transaction_of_up_to_64_cheap_reads_is_cheap() {
+        for (line, count, is_costly) in [("get k", 64, false), ("get k", 65, true), ("keys *", 1, true)] {
+            let mut packed = Vec::new();
+            (0..count).for_each(|_| crate::redis::pack(&args(line), &mut packed));
+            assert_eq!(
+                crate::redis::transaction::EXEC_READS.is_costly(&[b"exec", &packed]),
+                is_costly,
+                "{count} of {line}"
+            );
+        }
+    }
 }

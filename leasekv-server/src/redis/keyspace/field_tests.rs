@@ -7,7 +7,6 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::observing::Change;
-use super::storage::watched::MAX_FIELDS_PER_WATCH;
 use super::tests::{check, exec, restore, run, snapshot_chunks};
 use super::{Keyspace, MAX_EXPIRED_IN_ALL};
 use crate::redis::{LogVersion, look_up};
@@ -130,7 +129,7 @@ fn from_version_7_a_field_that_expired_before_the_watch_aborts_nothing() {
 
 #[test]
 fn a_watch_removes_a_limited_number_of_fields() {
-    let [a, b] = ["a", "b"].map(|key| expiring_fields(key, MAX_FIELDS_PER_WATCH / 2 + 100, 10));
+    let [a, b] = ["a", "b"].map(|key| expiring_fields(key, 50_100, 10));
     let mut keyspace = keyspace_of(LogVersion::KEYS_BEFORE_FIELDS, &["hset a kept v", "hset b kept v", &a, &b]);
     skip_to(&mut keyspace, 1_010);
     for expected in ["_", "*1 :1"] {

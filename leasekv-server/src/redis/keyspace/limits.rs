@@ -64,3 +64,15 @@ impl Work {
         reply.check_time()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::Protocol;
+
+    #[test]
+    fn a_reply_has_up_to_256_mib() {
+        let fits = |bytes| check_length(bytes, &Reply::new(Protocol::Resp2, &mut Vec::new())).is_ok();
+        assert_eq!([256 << 20, (256 << 20) + 1].map(fits), [true, false]);
+    }
+}

@@ -71,6 +71,7 @@ impl Keyspace {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::redis::keyspace::tests::run;
 
     #[test]
     fn ticks_increase_unless_the_last_one_is_far_ahead() {
@@ -83,5 +84,64 @@ mod tests {
         ticks.take(60_000_000);
         ticks.follow(7_000);
         assert_eq!(ticks.take(7_000), 7_000);
+    }
+
+    #[test]
+    fn a_tick_may_lead_by_one_second() {
+        for (last_us, next_us) in [(1_007_000, 1_007_001), (1_007_001, 7_000)] {
+            let ticks = Ticks::default();
+            ticks.take(last_us);
+            ticks.follow(7_000);
+            assert_eq!(ticks.take(7_000), next_us);
+        }
+    }
+
+    /// A keyspace at the Unix time 1,700,000,000.005 s, with 100 keys and as many members of `s`.
+    fn seeded(seed: u64) -> Keyspace {
+        let mut keyspace = Keyspace::latest(1);
+        let mut clock = keyspace.clock();
+        clock.advance_to(9_000);
+        clock.set_unix_time(1_700_000_000_005);
+        keyspace.set_clock(clock);
+        for number in 0..100 {
+            run(&mut keyspace, &format!("sadd s {number}"));
+            run(&mut keyspace, &format!("set {number} v"));
+        }
+        keyspace.seed_chance(seed);
+        keyspace
+    }
+
+    #[test]
+    fn random_results_depend_on_the_members_seed_and_differ_between_requests() {
+        for line in
+            ["srandmember s", "srandmember s 2", "srandmember s -2", "randomkey", "eval_ro return(math.random(1e9)) 0"]
+        {
+            let draws = |seed| {
+                let mut keyspace = seeded(seed);
+                [(); 4].map(|()| run(&mut keyspace, line))
+            };
+            let first = draws(1);
+            assert!(
+                first == draws(1) && first != draws(2) && first.iter().any(|it| *it != first[0]),
+                "{line}: {first:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn any_member_can_be_drawn() {
+        let keyspace = seeded(1);
+        let drawn = (0..100).map(|_| keyspace.moment(0).random(keyspace.replicated.databases.get(0), 3));
+        assert_eq!(std::collections::BTreeSet::from_iter(drawn), [0, 1, 2].into());
+    }
+
+    #[test]
+    fn times_and_random_numbers_go_on_after_a_snapshot() {
+        let (mut before, mut after, mut alone) = (seeded(1), seeded(2), seeded(1));
+        let (time, random) = ("eval_ro return(redis.call('time')) 0", "eval_ro return(math.random(1e9)) 0");
+        assert_eq!(run(&mut before, time), "*2 $10 1700000000 $4 5000");
+        after.take_local_state(&mut before);
+        assert_eq!(run(&mut after, time), "*2 $10 1700000000 $4 5001");
+        assert_eq!(run(&mut after, random), [(); 3].map(|()| run(&mut alone, random))[2]);
     }
 }

@@ -141,3 +141,21 @@ impl Keyspace {
         calls.filter(|_| self.clock().log_version().has_trials())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_calls_of_a_request_are_recorded_up_to_16_mib_and_without_a_gap() {
+        let (keyspace, long) = (Keyspace::latest(1), vec![0; 16 << 20]);
+        for (bytes, count, is_incomplete) in [(16 << 20, 0, true), ((16 << 20) - 100, 2, false)] {
+            keyspace.record_calls();
+            keyspace.local.calls.note(0, &[b"get", &long[..bytes]]);
+            keyspace.local.calls.note(3, &[b"get", b"k"]);
+            let calls = keyspace.take_calls().expect("they were recorded");
+            assert_eq!((calls.iter().count(), calls.is_incomplete), (count, is_incomplete));
+        }
+        assert!(keyspace.take_calls().is_none());
+    }
+}

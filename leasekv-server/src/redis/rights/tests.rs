@@ -126,3 +126,25 @@ fn any_file_is_read_alike_however_it_is_saved_and_no_message_has_a_password() {
     }
     assert!(valid > 200, "{valid}");
 }
+
+#[test]
+fn a_command_needs_the_access_that_its_options_ask_for() {
+    let (users, _) = parse("on nopass +@all %R~r* %W~w* ~both* &news*").expect("valid rules");
+    for (allowed, denied) in [
+        ("set w v", "set w v get"),
+        ("set both v ifeq old", "set w v ifeq old"),
+        ("delifeq both v", "delifeq w v"),
+        ("bitfield r get u8 0", "bitfield r incrby u8 0 1"),
+        ("bitfield both set u8 0 1", "bitfield r set u8 0 1"),
+        ("sort r store w", "sort w store r"),
+        ("sort r", "sort r get other*"),
+        ("once t set w v", "once t set r v"),
+        ("publish news1 text", "publish other news"),
+        ("spublish news1 text", "spublish other news"),
+        ("subscribe news1 news2", "subscribe news1 other"),
+        ("sunsubscribe other", "ssubscribe other"),
+        ("psubscribe news*", "psubscribe news1*"),
+    ] {
+        assert_eq!([allowed, denied].map(|line| allows(&users, "app", line)), [true, false], "{allowed}");
+    }
+}

@@ -137,3 +137,42 @@ pub(crate) fn quoted(word: &[u8]) -> String {
     let (shown, rest) = word.split_at(word.len().min(100));
     format!("\"{}\"{}", shown.escape_ascii(), if rest.is_empty() { "" } else { "..." })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repetitions_are_reported_at_intervals_that_grow_to_32_s_until_there_are_none() {
+        let mut audit = Audit::default();
+        let reported = (1..=128).filter(|_| {
+            (0..2).for_each(|_| audit.note_failed_login("host:1", None));
+            audit.tick();
+            audit.series.values().all(|series| series.count == 0)
+        });
+        assert_eq!(Vec::from_iter(reported), [2, 4, 8, 16, 32, 64, 96, 128]);
+        (0..32).for_each(|_| audit.tick());
+        assert!(audit.series.is_empty());
+    }
+
+    #[test]
+    fn series_and_their_lines_have_limits() {
+        let mut audit = Audit::default();
+        (1..=8).for_each(|port| audit.note_failed_login(format!("host:{port}"), None));
+        assert_eq!(Vec::from_iter(audit.series.values().map(|it| (it.logged.len(), it.count))), [(5, 3)]);
+        for host in 0..300 {
+            audit.limits = Default::default();
+            audit.note_failed_login(format!("host{host}:1"), None);
+        }
+        assert_eq!(audit.series.len(), 256);
+    }
+
+    #[test]
+    fn a_request_counts_as_repeated_for_ten_seconds() {
+        let mut audit = Audit::default();
+        for (seconds, request, is_repeated) in [(0, "a", false), (9, "a", true), (10, "a", false), (0, "b", false)] {
+            (0..seconds).for_each(|_| audit.tick());
+            assert_eq!(audit.is_repeated(request.to_owned()), is_repeated, "{request} after {seconds} s");
+        }
+    }
+}

@@ -339,7 +339,7 @@ mod tests {
             Duration::from_micros(2 * clock.get())
         }));
         for name in ["get", "hgetall"] {
-            assert_eq!(run(&statistics, &reads, name, TIMED_CALLS), 2 * TIMED_CALLS);
+            assert_eq!(run(&statistics, &reads, name, 10_000), 20_000);
         }
         assert_eq!(run(&statistics, &reads, "get", 1_000), 2 * (1_000 / SAMPLING_INTERVAL));
         assert_eq!(run(&statistics, &reads, "hgetall", 1_000), 2_000);
@@ -348,7 +348,7 @@ mod tests {
             assert_eq!(run(&statistics, &reads, name, 5), 10);
         }
         for (spec, usage) in statistics.commands() {
-            let (calls, durations) = (TIMED_CALLS + 1_005, usage.durations());
+            let (calls, durations) = (11_005, usage.durations());
             assert_eq!((usage.calls.get(), durations.count()), (calls, calls), "{}", spec.name);
             assert_eq!(durations.total(), Duration::from_micros(2 * calls));
         }
@@ -363,5 +363,16 @@ mod tests {
         assert_eq!(*statistics.errors_by_code(), [("A_b___".to_owned(), 1), ("ERR".to_owned(), 3)].into());
         (0..1_000).for_each(|number| statistics.note_error(format!("E{number} x").as_bytes()));
         assert_eq!((statistics.errors.get(), statistics.errors_by_code().len()), (1_004, MAX_ERROR_CODES));
+    }
+
+    #[test]
+    fn only_refusals_for_the_memory_of_keys_are_counted_as_such() {
+        let statistics = Statistics::default();
+        let full = Error::MEMORY_FULL;
+        let with_reason = [full.text(), b" The request would exceed"].concat();
+        for (text, count) in [(full.text(), 1), (&with_reason, 1), (b"OOM the request has reached", 0), (b"ERR x", 0)] {
+            statistics.note_error(text);
+            assert_eq!(statistics.refused_for_memory.take(), count, "{}", text.escape_ascii());
+        }
     }
 }

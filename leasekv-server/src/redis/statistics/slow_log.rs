@@ -176,3 +176,44 @@ fn shortened<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Vec<Vec<u8>> {
     }
     kept
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::look_up;
+
+    fn shown(line: &str) -> String {
+        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        String::from_utf8_lossy(&words(look_up(&args).expect("a command"), &args).join(&b' ')).into_owned()
+    }
+
+    #[test]
+    fn an_entry_has_32_words_of_128_bytes_and_no_password() {
+        let (many, long) = (format!("del{}", " k".repeat(30)), format!("get {}", "k".repeat(128)));
+        for (line, expected) in [
+            (format!("{many} k"), format!("{many} k")),
+            (format!("{many} k k"), format!("{many} ... (2 more arguments)")),
+            (long.clone(), long.clone()),
+            (format!("{long}k"), format!("{long}... (1 more bytes)")),
+        ] {
+            assert_eq!(shown(&line), expected);
+        }
+        for line in [
+            "auth ? ?",
+            "hello 3 auth ? ? setname n",
+            "config set a b requirepass ?",
+            "once t auth ?",
+            "once t set k v",
+        ] {
+            assert_eq!(shown(line), line.replace('?', "(redacted)"));
+        }
+    }
+
+    #[test]
+    fn the_log_keeps_the_newest_10_000_entries_at_most() {
+        let (mut log, spec) = (SlowLog::default(), find(b"dbsize").expect("a command"));
+        log.set_max_len(20_000);
+        (0..10_001).for_each(|_| log.add(Duration::ZERO, spec, &[b"dbsize"], 1));
+        assert_eq!((log.entries.len(), log.entries[0].id), (10_000, 10_000));
+    }
+}

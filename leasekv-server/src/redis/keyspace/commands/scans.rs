@@ -165,3 +165,39 @@ pub(crate) fn flush(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Com
     reply.ok();
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_has_up_to_10_000_values_and_does_not_part_equal_hashes() {
+        for (count, with_same_hash, len, next) in [
+            (None, 1, 10, 10),
+            (Some("10000"), 1, 10_000, 10_000),
+            (Some("10001"), 1, 10_000, 10_000),
+            (Some("4"), 3, 6, 2),
+            (Some("9"), 20_000, 10_005, 0),
+        ] {
+            let options = count.map_or(vec![], |count| vec![&b"count"[..], count.as_bytes()]);
+            let scan = Scan::parse(&options, None).expect("valid options");
+            let (page, cursor) = scan.next_page(0..10_005, |value| value / with_same_hash);
+            assert_eq!((page.len(), cursor), (len, next), "{count:?}");
+        }
+    }
+
+    #[test]
+    fn a_rounded_cursor_becomes_the_lowest_that_has_its_text() {
+        for (text, cursor) in [
+            ("2.8147497671066e+14", Some(281_474_976_710_655)),
+            ("2.8147497671066E+14", Some(281_474_976_710_655)),
+            ("1e+14", Some(99_999_999_999_995)),
+            ("1e+13", None),
+            ("1e+15", None),
+            ("-1e+14", None),
+            ("1.5", None),
+        ] {
+            assert_eq!(restored_cursor(text), cursor, "{text}");
+        }
+    }
+}

@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::trial_tests::{commit, eval, limited, run, spec_of, submit};
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::clock::OUTCOME_VERSION;
-use crate::redis::script::Library;
 use crate::redis::{Protocol, Reply, RequestLimits, Stopwatch, pack};
 
 /// A library with one function of the same name.
@@ -67,9 +66,9 @@ fn at_the_limit_loading_fails_and_nothing_is_forgotten() {
         )
     };
     let is_refused = |keyspace: &mut Keyspace, text: &str| load(keyspace, text).contains("FUNCTION DELETE");
-    assert!(is_refused(&mut keyspace, &many("a", Library::MAX_FUNCTIONS + 1, 0)));
-    assert!(is_refused(&mut keyspace, &many("a", Library::MAX_FUNCTIONS, 1 << 20)));
-    for (count, bytes) in [(Library::MAX_FUNCTIONS - 1, 0), (15, 1 << 20)] {
+    assert!(is_refused(&mut keyspace, &many("a", 10_001, 0)));
+    assert!(is_refused(&mut keyspace, &many("a", 10_000, 1 << 20)));
+    for (count, bytes) in [(9_999, 0), (15, 1 << 20)] {
         assert_eq!(load(&mut keyspace, &many("a", count, bytes)), "$1 a");
         assert!(is_refused(&mut keyspace, &many("b", 2, bytes)));
         assert_eq!(load(&mut keyspace, &many("b", 1, 0)), "$1 b");

@@ -4,11 +4,13 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::outcome::PART_BYTES;
+use super::savepoint::can_redo;
 use super::trial::Trial;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::{Keyspace, MAX_VALUE_BYTES};
 use crate::redis::marks::Ticket;
 use crate::redis::script::sha1;
+use crate::redis::specs::{FORGET_SCRIPTS, KEEP_SCRIPT};
 use crate::redis::transaction::{EXEC_READS, EXEC_WRITES, SCRIPT_READ};
 use crate::redis::{Protocol, Reply, RequestLimits, Spec, find_write, look_up, pack, unpack};
 
@@ -326,4 +328,155 @@ fn prefetching_takes_keys_of_all_types_and_invalid_requests() {
     assert_eq!(snapshot(&keyspace), before);
     let reply = run(&mut keyspace, &format!("mget {}a2", "g1 ".repeat(32)));
     assert_eq!(reply, format!("*33 {}$25 {}", "$-1 ".repeat(32), "x".repeat(25)));
+}
+
+/// Tries requests on top of entries in flight, which are 10 ms apart. Returns the replies.
+fn try_after(keyspace: &mut Keyspace, in_flight: &[&[&str]], lines: &[&str]) -> String {
+    let (mut clock, mut bytes, before) = (keyspace.clock(), Vec::new(), snapshot(keyspace));
+    let mut next_clock = || {
+        clock.advance_to(clock.ms() + 10);
+        clock
+    };
+    let writes = Vec::from_iter(in_flight.iter().map(|lines| packed(lines)));
+    let earlier = Vec::from_iter(writes.iter().map(|writes| (next_clock(), &writes[..])));
+    keyspace.trial_after(&earlier, next_clock(), PART_BYTES, |trial| {
+        for args in lines.iter().map(|line| words(line)) {
+            trial.request(spec_of(&args), &args, &mut Reply::new(Protocol::Resp2, &mut bytes));
+        }
+    });
+    assert!(snapshot(keyspace) == before, "{in_flight:?} is not undone");
+    String::from_utf8_lossy(&bytes).replace("\r\n", " ").trim_end().to_owned()
+}
+
+#[test]
+fn a_trial_sees_the_entries_in_flight_each_at_its_own_time_and_undoes_them() {
+    let mut keyspace = Keyspace::latest(1);
+    run(&mut keyspace, "set old v");
+    run(&mut keyspace, "once known incr n");
+    let cases: [(&[&[&str]], &str, &str); 8] = [
+        (&[&["incr n", "incr n"], &["incr n"]], "get n", "$1 4"),
+        (&[&["#3 set k v px 100"], &[]], "#3 pttl k", ":80"),
+        (&[&["pexpire old 5"], &["setnx old w"]], "get old", "$1 w"),
+        (&[&["move old 3"]], "#3 get old", "$1 v"),
+        (&[&["flushall"]], "dbsize", ":0"),
+        (&[&["!token new :7\r\n"]], "once new incr n", ":7"),
+        (&[&["!token known :7\r\n"]], "once known incr n", ":1"),
+        (&[&["watch old 12345678", "set old w"]], "get old", "$1 w"),
+    ];
+    for (in_flight, line, reply) in cases {
+        assert_eq!(try_after(&mut keyspace, in_flight, &[line]), reply, "{in_flight:?}");
+    }
+    assert!(can_redo(&packed(&["set once v", "!token t :1\r\n"])));
+    assert!(!can_redo(&packed(&["set k v", "#3 once t incr n"])));
+}
+
+#[test]
+fn a_message_in_flight_is_not_delivered_by_a_trial_and_counts_for_later_random_choices() {
+    let mut keyspace = Keyspace::latest(1);
+    keyspace.channels().by_name.insert(b"news"[..].into(), [1].into());
+    run(&mut keyspace, &format!("sadd s{}", String::from_iter((0..100).map(|number| format!(" {number}")))));
+    let [published, deleted] = ["publish news text", "del none"]
+        .map(|first| try_after(&mut keyspace, &[&[first, "spop s 95"]], &["smembers s"]));
+    assert_eq!(published, deleted);
+    assert!(keyspace.channels().messages.is_empty());
+}
+
+#[test]
+fn a_request_at_a_limit_undoes_neither_the_entries_in_flight_nor_the_requests_before_it() {
+    let mut keyspace = limited(RequestLimits { outcome_bytes: 500, ..RequestLimits::default() });
+    let stopped = "eval while(true)do(redis.call)('incr','n')end 0";
+    let lines = ["incr n", "#3 set k v px 100", stopped, "incr n", stopped, "get n", "#3 pttl k", "pttl early"];
+    let replies = try_after(&mut keyspace, &[&["incr n", "set early v px 100"]], &lines);
+    assert!(replies.starts_with(":2 +OK -ERR") && replies.ends_with("changed nothing $1 3 :100 :90"), "{replies}");
+}
+
+#[test]
+fn with_full_memory_a_request_that_removes_something_may_add_1_kib() {
+    let mut verdicts = Vec::new();
+    for bytes in 1_020..1_030 {
+        let [mut free, mut full] = [(); 2].map(|()| Keyspace::latest(1));
+        [&mut free, &mut full].into_iter().for_each(|it| _ = run(it, "set a v"));
+        let (before, script) =
+            (free.used_memory(), format!("redis.call('del', 'a') redis.call('set', 'b', ('v'):rep({bytes}))"));
+        full.set_limits(RequestLimits { max_memory: Some(1), ..RequestLimits::default() });
+        eval(&mut free, &script);
+        verdicts.push((free.used_memory() - before, eval(&mut full, &script).starts_with("-OOM")));
+    }
+    assert!(verdicts.iter().all(|(added, is_refused)| *is_refused == (*added > 1_024)), "{verdicts:?}");
+    assert!(verdicts.contains(&(1_024, false)) && verdicts.contains(&(1_025, true)), "{verdicts:?}");
+}
+
+#[test]
+fn a_request_may_log_as_much_as_the_limit_for_outcomes() {
+    // The log gets the request itself, which takes 15 bytes.
+    for (outcome_bytes, start) in [(15, ":1"), (14, "-ERR the request has reached the size limit")] {
+        let mut keyspace = limited(RequestLimits { outcome_bytes, ..RequestLimits::default() });
+        run(&mut keyspace, "set from v");
+        let reply = run(&mut keyspace, "copy from new");
+        assert!(reply.starts_with(start), "{reply}");
+    }
+}
+
+#[test]
+fn arguments_have_the_limits_of_the_manual() {
+    let mut keyspace = Keyspace::latest(1);
+    run(&mut keyspace, "sadd s a");
+    let (token, number) =
+        (|bytes| format!("once {} incr n", "t".repeat(bytes)), |bytes| format!("incrbyfloat n {:0>bytes$}", 1));
+    for (within, beyond) in [
+        (token(128), token(129)),
+        (number(400), number(401)),
+        ("copy n n db 15".to_owned(), "copy n n db 16".to_owned()),
+        ("setrange long 16777215 x".to_owned(), "setrange long 16777216 x".to_owned()),
+        ("setbit long 134217727 1".to_owned(), "setbit long 134217728 1".to_owned()),
+    ] {
+        assert_eq!(
+            [&within, &beyond].map(|line| run(&mut keyspace, line).starts_with('-')),
+            [false, true],
+            "{within:.30}"
+        );
+    }
+    assert!(run(&mut keyspace, "srandmember s -1048577").ends_with("down to -1048576"));
+}
+
+#[test]
+fn a_trial_sees_the_scripts_in_flight_and_leaves_this_members_cache() {
+    let mut keyspace = Keyspace::latest(1);
+    let cached = keyspace.script_cache().add(b"return(2)");
+    let (keep, exists) =
+        (format!("{} load return(1)", KEEP_SCRIPT.name), format!("script exists {}", sha1(b"return(1)")));
+    assert_eq!(try_after(&mut keyspace, &[&[&keep]], &[&exists]), "*1 :1");
+    assert_eq!(try_after(&mut keyspace, &[&[&keep], &[FORGET_SCRIPTS.name]], &[&exists]), "*1 :0");
+    assert!(keyspace.script_cache().has(&cached));
+}
+
+#[test]
+fn a_list_that_expires_in_a_trial_ends_no_wait() {
+    let mut keyspace = Keyspace::latest(1);
+    ["rpush jobs a b", "pexpire jobs 5"].into_iter().for_each(|line| _ = run(&mut keyspace, line));
+    assert_eq!(try_after(&mut keyspace, &[], &["llen jobs"]), ":0");
+    assert_eq!(keyspace.take_expired_queues().count(), 0);
+    keyspace.set_time(10);
+    assert_eq!(Vec::from_iter(keyspace.take_expired_queues().map(|(.., elements)| elements)), [2]);
+}
+
+#[test]
+fn a_read_counts_lifetimes_and_idle_times_up_to_its_own_moment() {
+    let mut keyspace = Keyspace::latest(1);
+    for line in ["set k v px 2000", "xadd s 1 f v", "xgroup create s g 0", "xreadgroup group g c streams s >"] {
+        run(&mut keyspace, line);
+    }
+    for (line, now_ms, end) in [
+        ("pttl k", 501, ":1499"),
+        ("ttl k", 500, ":2"),
+        ("ttl k", 501, ":1"),
+        ("xpending s g idle 70 - + 1", 70, "c :70 :1"),
+        ("xpending s g idle 70 - + 1", 69, "*0"),
+        ("xinfo consumers s g", 70, "idle :70"),
+    ] {
+        let mut bytes = Vec::new();
+        keyspace.read(spec_of(&words(line)), &words(line), now_ms, &mut Reply::new(Protocol::Resp2, &mut bytes));
+        let reply = String::from_utf8_lossy(&bytes).replace("\r\n", " ");
+        assert!(reply.trim_end().ends_with(end), "{line} at {now_ms} ms: {reply}");
+    }
 }

@@ -245,3 +245,133 @@ impl Keyspace {
             .flat_map(|(database, items)| items.activity.changed.iter().map(move |hash| Some((database, (*hash)?))))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::trial_tests::run;
+    use super::*;
+    use crate::redis::{Protocol, find_write, look_up, unpack};
+
+    fn parsed(line: &str) -> (&'static Spec, Vec<&[u8]>) {
+        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        (look_up(split_prefix(&args).1).expect("a command"), args)
+    }
+
+    fn joined(words: &[&[u8]]) -> String {
+        String::from_utf8_lossy(&words.join(&b' ')).into_owned()
+    }
+
+    /// Database 3 has two lists, a sorted set, a stream and a string, which were filled in this order.
+    fn filled() -> Keyspace {
+        let mut keyspace = Keyspace::latest(1);
+        for line in
+            ["rpush old a b", "rpush new c", "zadd scores 1 a", "xgroup create stream g 0 mkstream", "set text v"]
+        {
+            run(&mut keyspace, &format!("#3 {line}"));
+        }
+        keyspace
+    }
+
+    #[test]
+    fn the_writes_that_matter_to_clients_blocked_at_a_key_are_recognized() {
+        let keyspace = filled();
+        let (pop, args) = parsed("#3 blpop k 0");
+        let key = keyspace.key_ids(pop, &args).next().expect("a key");
+        for (line, fills, adds_entries, ends_waits) in [
+            ("#3 rpush k a", true, false, true),
+            ("#3 rpush other a", false, false, true),
+            ("rpush k a", false, false, true),
+            ("#3 rpoplpush other k", true, false, true),
+            ("#3 zadd k 1 a", true, false, true),
+            ("#3 del k", true, false, true),
+            ("#3 lpop k", false, false, true),
+            ("#3 sadd k a", false, false, true),
+            ("#3 once t lpush k a", true, true, true),
+            ("#3 xadd k * f v", true, true, true),
+            ("#3 rename other k", true, true, true),
+            ("#3 renamenx other k", true, true, true),
+            ("#3 copy other k", true, true, true),
+            ("move k 3", true, true, true),
+            ("#3 xack k g 1", false, false, false),
+            ("#3 xgroup destroy other g", false, false, true),
+        ] {
+            let (spec, args) = parsed(line);
+            let found = (keyspace.may_fill(spec, &args, |it| it == key), may_add_entries(spec), may_end_waits(spec));
+            assert_eq!(found, (fills, adds_entries, ends_waits), "{line}");
+        }
+        assert!(may_end_waits(find_write(b"xgroup").expect("a write")));
+    }
+
+    #[test]
+    fn a_pop_has_its_timeout_its_sources_and_their_elements() {
+        let keyspace = filled();
+        for (line, expected) in [
+            ("#3 blpop old text new 1.5", Some((1_500, 3, 3))),
+            ("blpop old 0", Some((0, 1, 0))),
+            ("#3 blmove old new left left 2", Some((2_000, 1, 2))),
+            ("#3 bzmpop 0.25 2 old scores min count 9", Some((250, 2, 1))),
+            ("#3 xreadgroup group g c block 70 streams stream >", Some((70, 1, 0))),
+            ("#3 xreadgroup group g c block 70 streams stream stream > 0", None),
+            ("#3 xreadgroup group g c streams stream >", None),
+            ("#3 xread block 70 streams stream $", None),
+            ("#3 blpop old -1", None),
+        ] {
+            let (spec, args) = parsed(line);
+            let supply = || keyspace.servable_clients(spec, &args).expect("no error");
+            let found = keyspace.blocking_pop(spec, &args).map(|it| (it.timeout.as_millis(), it.keys.len(), supply()));
+            assert_eq!(found, expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_check_finds_the_error_that_the_pop_would_get() {
+        let keyspace = filled();
+        for (line, expected) in [
+            ("#3 blpop old text 0", "*-1"),
+            ("#3 blpop none text 0", "-WRONGTYPE"),
+            ("blpop text 0", "*-1"),
+            ("#3 blmove none text left left 0", "*-1"),
+            ("#3 blmove none new up left 0", "-ERR syntax"),
+            ("#3 bzpopmin scores 0", "*-1"),
+            ("#3 bzpopmin old 0", "-WRONGTYPE"),
+            ("#3 xreadgroup group g c block 0 streams stream >", "*-1"),
+            ("#3 xreadgroup group h c block 0 streams stream >", "-NOGROUP"),
+        ] {
+            let ((spec, args), mut bytes) = (parsed(line), Vec::new());
+            keyspace.check_pop(spec, &args, &mut Reply::new(Protocol::Resp2, &mut bytes));
+            let reply = String::from_utf8_lossy(&bytes).replace("$-1", "*-1");
+            assert!(reply.starts_with(expected), "{line}: {reply}");
+        }
+    }
+
+    #[test]
+    fn a_retry_leaves_out_keys_of_other_types_and_keeps_its_database_and_options() {
+        let keyspace = filled();
+        for (line, were_empty, expected) in [
+            ("#3 blpop old new 5", true, None),
+            ("#3 blpop new old 5", true, Some("#3 blpop old new 5")),
+            ("#3 blpop new old 5", false, None),
+            ("#3 blpop new text old 5", false, Some("#3 blpop new old 5")),
+            ("#3 blpop text 5", true, None),
+            ("#3 bzmpop 5 2 old scores min count 2", true, Some("#3 bzmpop 5 1 scores min count 2")),
+            ("#3 xread block 5 streams text stream 1 2", true, Some("#3 xread block 5 streams stream 2")),
+            ("#3 xreadgroup group g c block 5 streams text stream > >", true, None),
+        ] {
+            let (spec, args) = parsed(line);
+            let narrowed =
+                keyspace.narrowed(spec, &args, were_empty).map(|it| joined(&unpack(&it).expect("a request").0));
+            assert_eq!(narrowed.as_deref(), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn an_empty_poll_names_the_same_consumer_and_streams_and_can_find_nothing() {
+        let poll = |line| {
+            let (spec, args) = parsed(line);
+            empty_poll(spec, &args).map(|words| joined(&words).replace(&format!("{0}-{0}", u64::MAX), "last"))
+        };
+        let expected = "#3 xreadgroup GROUP g c STREAMS a b last last";
+        assert_eq!(poll("#3 xreadgroup group g c count 5 block 0 streams a b > >").as_deref(), Some(expected));
+        assert_eq!([poll("xread block 0 streams a $"), poll("blpop a 0")], [None, None]);
+    }
+}

@@ -116,3 +116,20 @@ impl KnownScripts {
         self.by_age[origin as usize].remove(position);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_script_is_forgotten_beyond_the_limit_of_its_origin() {
+        assert_eq!([Origin::Eval, Origin::Load].map(Origin::limits), [(2_000, 16 << 20), (10_000, 32 << 20)]);
+        let mut scripts = KnownScripts::default();
+        for origin in [Origin::Eval, Origin::Load, Origin::Eval] {
+            scripts.add(b"loaded", origin);
+        }
+        (0..=2_000).for_each(|number| scripts.add(number.to_string().as_bytes(), Origin::Eval));
+        assert_eq!(["loaded", "0", "1"].map(|text| scripts.get(&sha1(text.as_bytes())).is_some()), [true, false, true]);
+        assert_eq!(scripts.len(), 2_001);
+    }
+}

@@ -107,13 +107,23 @@ mod tests {
     #[test]
     fn the_oldest_tokens_are_forgotten() {
         let mut tokens = Tokens::default();
-        for number in 0..=MAX_TOKENS {
+        for number in 0..=65_536 {
             tokens.add(number.to_string().as_bytes(), b"+OK\r\n");
         }
         assert_eq!(tokens.reply(b"0"), None);
         assert_eq!(tokens.reply(b"1"), Some(&b"+OK\r\n"[..]));
-        tokens.add(b"large", &vec![b'x'; MAX_BYTES]);
+        tokens.add(b"large", &vec![b'x'; 16 << 20]);
         assert_eq!(tokens.all().len(), 1);
         assert!(tokens.reply(b"large").is_some());
+    }
+
+    #[test]
+    fn tokens_keep_16_mib_of_replies_and_none_of_over_32_mib() {
+        let (mut tokens, long) = (Tokens::default(), vec![0; (32 << 20) + 1]);
+        for (token, bytes, count) in [(b"a", 8 << 20, 1), (b"b", (8 << 20) - 1_000, 2), (b"c", 1_000, 2)] {
+            tokens.add(token, &long[..bytes]);
+            assert_eq!(tokens.all().len(), count);
+        }
+        assert_eq!([&long[1..], &long].map(|reply| storable(reply).starts_with(b"-ERR")), [false, true]);
     }
 }

@@ -130,3 +130,18 @@ fn keys<'a, 'b>(args: &'a [&'b [u8]]) -> Option<(&'a [&'b [u8]], u64)> {
     };
     Some((keys, u64::from_le_bytes((*watch_id).try_into().ok()?)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_database_keeps_65_536_watches() {
+        let mut watched = Watched::default();
+        (0..65_535).for_each(|hash| watched.0.push((hash, 1)));
+        for (watch_id, count) in [(2, 65_536), (3, 1)] {
+            watched.add(7, watch_id);
+            assert_eq!(watched.0.len(), count);
+        }
+    }
+}

@@ -12,17 +12,18 @@ struct Echo {
     polls_left: usize,
     bytes: usize,
     calls: usize,
+    protocol: Protocol,
 }
 
 impl Echo {
     fn new(polls_left: usize, bytes: usize) -> Echo {
-        Echo { polls_left, bytes, calls: 0 }
+        Echo { polls_left, bytes, calls: 0, protocol: Protocol::Resp2 }
     }
 
     /// Runs a script, and returns its reply, or the name of the limit that it has reached.
     fn eval(&mut self, text: &str) -> String {
         let mut bytes = Vec::new();
-        let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
+        let mut reply = Reply::new(self.protocol, &mut bytes);
         let (sha1, text) = (&sha1(text.as_bytes()), text.as_bytes());
         let args: [&[u8]; 5] = [b"evalsha", b"", b"1", b"key", b"arg"];
         match script::run(Script { sha1, text }, &args, false, 0, self, &mut reply) {
@@ -46,6 +47,8 @@ impl Runner for Echo {
                 reply.array(4);
                 (0..4).for_each(|byte| reply.bulk(&vec![byte; 64 << 10]));
             }
+            // Its key is the encoded reply.
+            "type" => reply.encoded(args[1]),
             "smembers" => {
                 reply.set(1);
                 reply.null();
@@ -466,4 +469,100 @@ fn failed_calls_leak_nothing() {
 #[ignore = "slow"]
 fn failed_calls_leak_nothing_in_100_000_repetitions() {
     check_that_failed_calls_leak_nothing(100_000);
+}
+
+#[test]
+fn each_kind_of_reply_becomes_the_value_that_it_is_in_redis() {
+    for (reply, expression, expected) in [
+        ("+fine", "it.ok", "fine"),
+        ("-WRONG", "it.err", "WRONG"),
+        (":-7", "it + 1", "-6"),
+        ("$4 a b", "#it", "4"),
+        ("$0 ", "it == ''", "true"),
+        ("$-1", "it", "false"),
+        ("*-1", "it", "false"),
+        ("_", "it", "nil"),
+        (",1.5", "it.double", "1.5"),
+        (",-inf", "it.double", "-inf"),
+        ("=7 txt:abc", "it.verbatim_string.format .. '/' .. it.verbatim_string.string", "txt/abc"),
+        ("*0", "cjson.encode(it)", "{}"),
+        ("*4 *2 :1 $1 a $-1 +b :2", "cjson.encode(it)", r#"[[1,"a"],false,{"ok":"b"},2]"#),
+        ("%2 $1 a *1 :1 $1 b :2", "it.map.a[1] .. it.map.b", "12"),
+        ("*2 ~2 $1 a $1 b :3", "it[1].set.a and it[1].set.b and it[2]", "3"),
+    ] {
+        let encoded = format!("{reply} ").replace(' ', "\r\n");
+        let call = format!("(function(it) return {expression} end)(redis.pcall('type', {encoded:?}))");
+        assert_eq!(shown(&call), expected, "{reply}");
+    }
+}
+
+#[test]
+fn each_kind_of_result_becomes_the_reply_that_it_is_in_redis() {
+    for (result, replies) in [
+        ("{3.9, -3.9, '4'}", ["*3 :3 :-3 $1 4"; 2]),
+        ("{1, nil, 2}", ["*1 :1"; 2]),
+        ("{true, false, type}", ["*3 :1 $-1 $-1", "*3 :1 _ _"]),
+        ("redis.setresp(3) or {true, false}", ["*2 :1 :0", "*2 #t #f"]),
+        (r"{ok = 'a\rb\nc\0d'}", ["+a b c"; 2]),
+        ("{{err = 'E x', ok = 'a'}, 1}", ["*2 -E x :1"; 2]),
+        ("{5, ok = 1, double = 'x', map = 1, verbatim_string = {}}", ["*1 :5"; 2]),
+        ("{double = 0.1}", ["$19 0.10000000000000001", ",0.10000000000000001"]),
+        ("{map = {a = {1}}}", ["*2 $1 a *1 :1", "%1 $1 a *1 :1"]),
+        ("{set = {a = 5}}", ["*1 $1 a", "~1 $1 a"]),
+        ("{big_number = '12'}", ["$2 12", "(12"]),
+        ("{verbatim_string = {format = 'mkd', string = 'ab'}}", ["$2 ab", "=6 mkd:ab"]),
+    ] {
+        let reply = |protocol| Echo { protocol, ..Echo::new(usize::MAX, MIB) }.eval(&format!("return {result}"));
+        assert_eq!([Protocol::Resp2, Protocol::Resp3].map(|it| reply(it).replace("\r\n", " ")), replies, "{result}");
+    }
+}
+
+#[test]
+fn a_result_has_up_to_500_levels_and_json_and_messagepack_1000() {
+    let nest =
+        "local function nest(n, key) local t = {} for i = 2, n do t = key and {[key] = {t}} or {t} end return t end";
+    for (expression, levels, error) in [
+        ("nest(LEVELS)", 500, "more than 500 levels"),
+        ("nest(LEVELS, 'map')", 500, "more than 500 levels"),
+        ("#cjson.encode(nest(LEVELS))", 1_000, "excessive nesting"),
+        ("#cjson.decode(('['):rep(LEVELS) .. (']'):rep(LEVELS))", 1_000, "too many nested"),
+        (r"#cmsgpack.unpack(('\145'):rep(LEVELS) .. '\1')", 1_000, "Too many nested"),
+        (r"#cmsgpack.unpack(('\129\1'):rep(LEVELS) .. '\1')", 1_000, "Too many nested"),
+    ] {
+        let texts =
+            [levels, levels + 1].map(|it| format!("{nest} return {}", expression.replace("LEVELS", &it.to_string())));
+        let replies = std::thread::Builder::new().stack_size(8 * MIB).spawn(move || texts.map(|text| eval(&text)));
+        let [within, beyond] = replies.expect("a thread").join().expect("no panic");
+        assert!(!within.starts_with('-') && beyond.contains(error), "{expression}: {within:.99}, {beyond:.99}");
+    }
+    // As in Redis, `pack` writes nil in place of the seventeenth level.
+    assert_eq!(eval(&format!(r"{nest} return cmsgpack.pack(nest(20)) == ('\145'):rep(16) .. '\192'")), ":1");
+}
+
+#[test]
+fn tables_beside_each_other_do_not_count_as_levels() {
+    for (element, reply) in
+        [("{7}", "*1 :7"), ("{map = {7}}", "*2 :1 :7"), ("{set = {7}}", "*1 :1"), ("{ok = 'a'}", "+a")]
+    {
+        for result in ["t", "cjson.decode(cjson.encode(t))", "cmsgpack.unpack(cmsgpack.pack(t))"] {
+            let found = eval(&format!("local t = {{}} for i = 1, 1100 do t[i] = {element} end return {result}"));
+            assert!(
+                found.replace("\r\n", " ") == format!("*1100{}", format!(" {reply}").repeat(1_100)),
+                "{result} of {element}: {found:.99}"
+            );
+        }
+    }
+    let wide = r"'*1100\r\n' .. ('%1\r\n:1\r\n*1\r\n:7\r\n'):rep(1100)";
+    assert_eq!(shown(&format!("redis.call('type', {wide})[1100].map[1][1]")), "7");
+}
+
+#[test]
+fn compiled_scripts_are_forgotten_beyond_8_mib_of_text() {
+    let comment = vec![b'-'; 4 * MIB];
+    for (name, body, count) in [("a", &comment[..], 1), ("b", &comment, 2), ("c", b" ", 1), ("d", b" ", 2)] {
+        check(name, body).expect("a valid script");
+        let engine = ENGINE.take().expect("an engine");
+        assert_eq!(engine.scripts.borrow().functions.len(), count, "{name}");
+        ENGINE.set(Some(engine));
+    }
 }

@@ -192,7 +192,30 @@ fn tables_can_be_deep() {
     assert_eq!(eval(&format!("{} {encode}", deep(1000))), ":1");
     assert!(eval(&format!("{} {encode}", deep(1001))).contains("excessive depth"));
     assert!(eval(&format!("{} return t", deep(100))).starts_with("*1\r\n*1"));
+    assert!(eval(&format!("{} return t", deep(101))).contains("more than 100 levels"));
     assert!(eval("local t = {} t[1] = t return t").contains("more than 100 levels"));
+}
+
+#[test]
+fn tables_beside_each_other_do_not_count_as_levels() {
+    for result in ["t", "cjson.decode(cjson.encode(t))", "cmsgpack.unpack(cmsgpack.pack(t))"] {
+        let found = eval(&format!("local t = {{}} for i = 1, 1100 do t[i] = {{7}} end return {result}"));
+        assert!(found == format!("*1100{}", "\r\n*1\r\n:7".repeat(1_100)), "{result}: {found:.99}");
+    }
+}
+
+#[test]
+fn each_kind_of_result_keeps_its_reply() {
+    for (result, reply) in [
+        ("{3.9, true, false, nil, 2}", "*3 :3 :1 $-1"),
+        ("redis.setresp(3) or {true, false}", "*2 :1 :0"),
+        (r"{{ok = 'a\nb\0c'}, {err = 'E x', ok = 'a'}}", "*2 +a b -E x"),
+        ("{{double = 2}, {double = 1.5}, {big_number = '12'}}", "*3 $1 2 $3 1.5 $2 12"),
+        ("{{map = {a = 5}}, {set = {a = 5}}}", "*2 *2 $1 a :5 *1 $1 a"),
+        ("{verbatim_string = {format = 'txt', string = 'ab'}}", "$2 ab"),
+    ] {
+        assert_eq!(eval(&format!("return {result}")).replace("\r\n", " "), reply, "{result}");
+    }
 }
 
 #[test]
