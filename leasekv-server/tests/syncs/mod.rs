@@ -70,6 +70,8 @@ fn members_sync_their_segments_and_their_own_and_received_snapshots() {
         (0..2).all(|position| disk.count(Change::Removed, &cluster.data_dir(position), "log-") > 1).then_some(())
     });
     write(&cluster, &trace, "after a snapshot", 0);
+    let writebacks = |prefix| trace.check().count(Change::WrittenBack, &cluster.data_dir(0), prefix);
+    assert!(writebacks("snapshot-") > 0 && writebacks("log-") == 0);
 
     cluster.restart(2);
     cluster.kill(1);

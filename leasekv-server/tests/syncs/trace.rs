@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
 /// A pattern, because the names differ between architectures.
-const CALLS: &str = "/^(open|mkdir|link|unlink|rename|p?write|ftruncate|copy_file_range|fsync|fdatasync)";
+const CALLS: &str =
+    "/^(open|mkdir|link|unlink|rename|p?write|ftruncate|copy_file_range|fsync|fdatasync|sync_file_range)";
 
 pub(super) struct Trace {
     file: NamedTempFile,
@@ -56,6 +57,8 @@ pub(super) enum Change {
     Created,
     Renamed,
     Removed,
+    /// Its writeback was started, which makes nothing durable.
+    WrittenBack,
 }
 
 /// What a power loss would keep, and what it may undo.
@@ -121,6 +124,10 @@ impl Disk {
             "unlink" => self.change(Change::Removed, path),
             "rename" => self.rename(Path::new(string(0)), path),
             "fsync" | "fdatasync" => self.sync(path),
+            "sync_file_range" => {
+                assert!(!arguments.contains("WAIT"), "waiting could take an error from the next sync: {line}");
+                self.changes.push((Change::WrittenBack, path.to_owned()));
+            }
             "ftruncate" => self.write(path, ""),
             _ => self.write(path, line),
         }

@@ -18,6 +18,7 @@ use log::{error, warn};
 use super::history::{self, Extent, FileId, HISTORY, History, file_id};
 use super::pruning::Space;
 use super::read_only::LOCK;
+use super::writeback;
 use crate::server::config::safeguards::Retention;
 use leasekv::disk::real::RealFiles;
 use leasekv::disk::{Files, OpenError};
@@ -406,7 +407,11 @@ impl Files for GuardedFiles {
         open.unsynced_bytes += bytes.len() as u64;
         self.make_room(open.unsynced_bytes);
         self.with_room(|files| files.write(&mut open.file, offset, bytes))?;
-        open.expected.bytes.store(before.max(offset + bytes.len() as u64), Ordering::Release);
+        let end = offset + bytes.len() as u64;
+        open.expected.bytes.store(before.max(end), Ordering::Release);
+        if is_temporary(&open.name) && writeback::is_due(offset..end) {
+            writeback::start(&open.file);
+        }
         Ok(())
     }
 

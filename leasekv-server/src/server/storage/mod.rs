@@ -5,6 +5,7 @@
 //! | [`identity`] | the IDs of the member and its cluster |
 //! | `pruning` | decides what the history removes |
 //! | `history` | keeps the files that snapshots have replaced |
+//! | `writeback` | hands a growing snapshot to the disk in small steps |
 //! | `guarded` | links the files into the history, and puts back those that are removed |
 //! | `submissions` | tells which writes a finished sync covers |
 //! | [`directory`] | stores and recovers the member's state |
@@ -23,3 +24,4 @@ pub(super) mod read_only;
 mod released;
 pub mod replay;
 pub(crate) mod submissions;
+mod writeback;
