@@ -13,6 +13,7 @@ use super::system::with_network;
 use super::world::{Plan, World};
 use super::{SECOND, pick};
 use crate::member::forwarding::Availability;
+use crate::server::event_loop::Phase;
 
 const ROUNDS: usize = 3;
 /// The manual's time after which a frozen member must close its standalone connections.
@@ -298,6 +299,67 @@ fn a_member_that_runs_a_long_script_keeps_its_clients() {
         assert!(world.await_replies(1) > LONG_FREEZE);
         world.run_for(RECONNECT_TIME);
         assert!(clients.iter().all(|it| !world.cluster.connections[*it].has_ended), "{command}");
+    }
+}
+
+#[test]
+fn a_sole_voter_keeps_its_clients_through_a_long_freeze_and_its_learner_does_not() {
+    let mut world = quiet_world(1, Plan { members: 1, ..Plan::default() });
+    join(&mut world);
+    world.settle_down();
+    for (index, expected) in [(1, "closed"), (0, ":1\r\n")] {
+        let client = world.connect_standalone(index);
+        world.run_for(SECOND / 100);
+        world.cluster.freeze(index, LONG_FREEZE + SECOND);
+        world.send(client, "INCR count");
+        world.run_for(LONG_FREEZE + SECOND + RECONNECT_TIME);
+        assert_eq!(world.replies(client), [expected], "member {index}");
+    }
+}
+
+#[test]
+fn a_member_that_gets_a_twentieth_of_the_time_keeps_its_clients() {
+    let mut world = quiet_world(1, Plan::default());
+    let follower = (world.cluster.leader() + 1) % 3;
+    let client = world.connect_standalone(follower);
+    for _ in 0..7 {
+        world.cluster.freeze(follower, SECOND * 19 / 20);
+        world.send(client, "SET key value");
+        world.run_for(SECOND);
+    }
+    assert_eq!(world.replies(client), ["+OK\r\n"; 7]);
+}
+
+#[test]
+fn a_thawed_follower_sends_no_waiting_write_to_a_leader_that_is_busy() {
+    // The short write waits in the outbox. The long one does not fit into the socket, and waits in the link's buffer.
+    for (bytes, is_in_outbox) in [(1, true), (15_000, false)] {
+        let plan = Plan { has_faults: false, has_changes: true, has_scripts: true, keeps_log: true, ..Plan::default() };
+        let mut world = World::new(1, &Plan { ticks_us: &[80_000], ..plan });
+        with_network(|network| network.buffer_bytes = 4 << 10);
+        world.settle_down();
+        let leader = world.cluster.leader();
+        let follower = (leader + 1) % 3;
+        let [busy, writer] = [leader, follower].map(|index| world.connect_standalone(index));
+        world.run_for(SECOND);
+        world.send_all(busy, &[request(&["EVAL_RO", "while true do end", "0"])]);
+        world.run_for(SECOND / 100);
+        world.send_all(writer, &[request(&["SET", "abandoned", &"v".repeat(bytes)])]);
+        let is_about_to_send = |world: &World| {
+            let (server, phase) = world.cluster.machines[follower].process.as_ref()?.server()?;
+            Some(phase == Phase::Output && server.shared.member().stats().waiting > 0)
+        };
+        let end = world.cluster.now + SECOND / 10;
+        while world.cluster.now < end && !(is_in_outbox && is_about_to_send(&world) == Some(true)) {
+            world.run_for(if is_in_outbox { MOMENT / 10 } else { SECOND / 10 });
+        }
+        assert_eq!(world.cluster.now < end, is_in_outbox);
+        world.cluster.freeze(follower, LONG_FREEZE + SECOND / 10);
+        world.run_for(LONG_FREEZE + SECOND / 2);
+        assert_eq!([busy, writer].map(|it| world.replies(it).concat()), ["", "closed"]);
+        world.await_replies(1);
+        world.run_for(RECONNECT_TIME);
+        assert_eq!(ask(&mut world, leader, "EXISTS abandoned").as_deref(), Ok(":0\r\n"), "{bytes} bytes");
     }
 }
 

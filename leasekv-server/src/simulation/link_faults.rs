@@ -200,6 +200,15 @@ fn a_reset_on_an_idle_leaders_link_causes_no_election() {
 }
 
 #[test]
+fn a_quiet_cluster_repairs_a_reset_link_in_either_direction_without_an_election() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    for (from, to) in [(leader, (leader + 1) % 3), ((leader + 1) % 3, leader)].repeat(2) {
+        assert_eq!(check_reset(&mut world, from, to), Ok(()));
+    }
+}
+
+#[test]
 fn slow_links_carry_each_entry_once() {
     for seed in 0..5 {
         let (mut world, ..) = whole_world(seed);

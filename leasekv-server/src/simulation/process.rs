@@ -74,11 +74,16 @@ impl Process {
         matches!(self.stage, Stage::Serving(_, Phase::Input { .. }))
     }
 
-    pub(crate) fn shared(&self) -> Option<&Shared> {
+    /// The server, and the next phase of its turn.
+    pub(crate) fn server(&self) -> Option<(&Server, Phase)> {
         match &self.stage {
-            Stage::Serving(server, _) => Some(&server.shared),
+            Stage::Serving(server, phase) => Some((server, *phase)),
             _ => None,
         }
+    }
+
+    pub(crate) fn shared(&self) -> Option<&Shared> {
+        self.server().map(|(server, _)| &server.shared)
     }
 
     /// Whether the server is between two turns, and the next one at `alarm` does not follow at once.

@@ -152,3 +152,20 @@ impl Claims {
         self.honoured.values().map(|(_, at)| *at).min()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_claims_are_dropped_once_they_have_over_100_000_keys() {
+        let mut claims = Claims::default();
+        let counts = [0..100_000, 100_000..100_001, 100_001..100_002].map(|keys| {
+            let position = keys.start;
+            let keys = keys.map(|hash| (0, hash)).collect();
+            claims.add((Id(1), position), Claim { since: Index(1), keys, group: Vec::new() });
+            (claims.others.len(), claims.freed.len())
+        });
+        assert_eq!(counts, [(1, 0), (2, 0), (1, 100_001)]);
+    }
+}

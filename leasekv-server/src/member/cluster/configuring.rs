@@ -241,3 +241,30 @@ fn propose(change: &Change, core: &mut Core) {
         core.consensus.propose_configuration(next);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::Member;
+    use crate::member::tests::machines::upgraded_cluster;
+
+    #[test]
+    fn an_idle_leader_probes_for_ten_seconds_at_a_quarter_of_the_health_timeout() {
+        let mut machines = upgraded_cluster(3);
+        let position = machines.leader();
+        let Member { configurator, core, proposer, .. } = machines.member_mut(position);
+        configurator.commit_latency.commit_time = Duration::from_millis(25);
+        assert_eq!(configurator.handover_timeout(core), Duration::from_millis(1_200));
+        configurator.commit_latency.commit_time = Duration::from_millis(1_875);
+        let (began, logged_at) = (core.now(), core.consensus.log().held_since(core.last_index()).expect("an entry"));
+        configurator.begin_probing(core, proposer);
+        assert!(proposer.needs_entry);
+        let probes = [(logged_at, 1_999), (logged_at, 2_000), (began, 9_999), (began, 10_000)].map(|(since, ms)| {
+            proposer.needs_entry = false;
+            core.set_clock(since + Duration::from_millis(ms));
+            configurator.continue_probing(core, proposer);
+            proposer.needs_entry
+        });
+        assert_eq!(probes, [false, true, true, false]);
+    }
+}

@@ -260,3 +260,92 @@ impl Succession {
         self.has_finished_work(core, requests).then_some(retry_at).into_iter().chain(self.handover?.ends_at()).min()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::Member;
+    use crate::member::tests::machines::upgraded_cluster;
+
+    fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    /// Lets `act` use a leader that hears nothing more. It also gets the time, and another voter.
+    fn with_leader(act: impl FnOnce(&mut Member, Time, Id)) {
+        let mut machines = upgraded_cluster(3);
+        let position = machines.leader();
+        let leader = machines.member_mut(position);
+        let (now, other) = (leader.core.now(), leader.core.consensus.members().other_voters()[0]);
+        act(leader, now, other);
+    }
+
+    fn advance(Member { succession, core, requests, .. }: &mut Member, now: Time) {
+        core.set_clock(now);
+        succession.advance(core, requests);
+    }
+
+    #[test]
+    fn a_leader_with_a_backlog_withdraws_five_seconds_into_the_transfer_and_for_five_seconds() {
+        with_leader(|leader, began, other| {
+            let states = [0, 3_000, 4_999, 5_000].map(|after| {
+                advance(leader, began + ms(after));
+                leader.succession.leave_backlog(other, &mut leader.core);
+                (leader.consensus().is_leader(), leader.is_withdrawn())
+            });
+            assert_eq!(states, [(true, false), (true, false), (true, false), (false, true)]);
+            for (after, is_withdrawn) in [(9_999, true), (10_000, false)] {
+                advance(leader, began + ms(after));
+                assert_eq!(leader.is_withdrawn(), is_withdrawn, "{after} ms");
+            }
+        });
+    }
+
+    #[test]
+    fn a_leader_with_a_backlog_goes_on_four_seconds_after_the_operators_last_request() {
+        with_leader(|leader, began, other| {
+            for after in [1, 2_000] {
+                advance(leader, began + ms(after));
+                leader.succession.leave_backlog(other, &mut leader.core);
+            }
+            for (after, is_resigning) in [(5_999, true), (6_000, false)] {
+                advance(leader, began + ms(after));
+                assert_eq!((leader.succession.is_resigning(), leader.consensus().is_leader()), (is_resigning, true));
+            }
+        });
+    }
+
+    #[test]
+    fn at_its_timeout_a_leader_that_has_asked_nobody_steps_down_only_for_its_removal() {
+        for is_removal in [false, true] {
+            with_leader(|leader, now, other| {
+                advance(leader, now + ms(1));
+                match is_removal {
+                    true => leader.succession.begin_removal(ms(1_000), now + ms(1)),
+                    false => leader.succession.begin_transfer(Some(other), ms(1_000), &leader.core),
+                }
+                assert_eq!(leader.succession.deadline(&leader.core, &leader.requests), Some(now + ms(1_001)));
+                let leads = [1_000, 1_001].map(|after| {
+                    advance(leader, now + ms(after));
+                    leader.consensus().is_leader()
+                });
+                assert_eq!((leads, leader.succession.is_resigning()), ([true, !is_removal], false));
+            });
+        }
+    }
+
+    #[test]
+    fn a_failover_is_repeated_in_a_later_term_for_five_seconds() {
+        for (after, is_later_term, is_repeated) in [(4_999, true, true), (5_000, true, false), (4_999, false, false)] {
+            with_leader(|leader, began, _| {
+                let Member { succession, core, .. } = leader;
+                succession.begin_transfer(None, ms(1), core);
+                succession.handover = None;
+                succession.failover.as_mut().expect("any voter will do").term.0 -= u64::from(is_later_term);
+                core.set_clock(began + ms(after));
+                succession.continue_failover(ms(1), core);
+                assert_eq!(succession.is_resigning(), is_repeated, "{after} ms, later term: {is_later_term}");
+            });
+        }
+    }
+}

@@ -252,6 +252,18 @@ mod tests {
     }
 
     #[test]
+    fn each_election_replaces_the_former_terms_time() {
+        let mut it = Freezes::default();
+        it.answered(0, 0, 100);
+        let elections = [(2, 90_000), (5, 80_000), (4, 70_000), (6, 60_000)];
+        let former = elections.map(|(term, log_ms)| {
+            it.note_round_trip(Term(term), log_ms, at(0), at(0));
+            it.former_time(at(0)).map(|(term, log_ms)| (term.0, log_ms))
+        });
+        assert_eq!(former, [(1, 100_000), (2, 90_000), (2, 90_000), (5, 80_000)].map(Some));
+    }
+
+    #[test]
     fn a_new_clusters_member_expects_the_highest_wall_clock() {
         for (log, is_freeze) in [(164, false), (165, true)] {
             let mut it = Freezes::default();

@@ -410,7 +410,7 @@ fn reply(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::process::system::TcpStream;
+    use crate::server::process::system::{TcpStream, deliver_all};
 
     const OPTIONS: &str = "--advertise a:1 --members a:1,b:1";
 
@@ -476,5 +476,48 @@ mod tests {
             visit(input, false, &joiners);
             assert_eq!(joiners.contains("b:1", before), is_joiner, "{input}");
         }
+    }
+
+    /// Lets `act` use a waiting room. It gets a function that opens a connection to it.
+    fn with_room(act: impl FnOnce(&mut WaitingRoom<'_>, &dyn Fn() -> TcpStream)) {
+        let (settings, address) = (Settings::with(OPTIONS, Some("secret")), SocketAddr::from(([192, 0, 2, 1], 1)));
+        let mut room = WaitingRoom::new(&settings, None, String::new()).expect("it is simulated");
+        let listener = bind(address).and_then(|it| listen(it, &room.poll, LISTENER)).expect("it is unused");
+        room.listeners.push((LISTENER, listener));
+        act(&mut room, &|| {
+            let stream = TcpStream::connect(address).expect("it is simulated");
+            deliver_all();
+            stream
+        });
+    }
+
+    #[test]
+    fn the_257th_connection_closes_the_oldest() {
+        with_room(|room, connect| {
+            let mut streams = Vec::from_iter((0..256).map(|_| connect()));
+            for expected in [vec![], vec![0]] {
+                room.turn();
+                deliver_all();
+                let is_closed =
+                    |at: &usize| !streams[*at].peek(&mut [0]).is_err_and(|it| it.kind() == ErrorKind::WouldBlock);
+                assert_eq!(Vec::from_iter((0..streams.len()).filter(is_closed)), expected);
+                streams.push(connect());
+            }
+        });
+    }
+
+    #[test]
+    fn a_connection_may_send_16_kib() {
+        with_room(|room, connect| {
+            let mut stream = connect();
+            room.turn();
+            let visitor = room.visitors.values_mut().next().expect("it is accepted");
+            let stays = [format!("AUTH secret\r\nECHO {:16364}\r\n", "a"), "P".to_owned()].map(|input| {
+                io::Write::write_all(&mut stream, input.as_bytes()).expect("there is room");
+                deliver_all();
+                visitor.serve(room.settings, "", false, &room.joiners, &mut room.audit).expect("it works")
+            });
+            assert_eq!(stays, [true, false]);
+        });
     }
 }

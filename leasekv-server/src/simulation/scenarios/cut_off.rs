@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::changes::join;
 use crate::simulation::SECOND;
-use crate::simulation::clients::connection::{Owner, Port, words};
+use crate::simulation::clients::connection::{ConnectionId, Owner, Port, words};
 use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::cluster::id;
 use crate::simulation::system::network::Speed;
@@ -51,6 +51,44 @@ fn a_member_that_is_cut_off_with_the_leader_closes_caches_in_time_and_stays_unre
         world.run_for(4 * SECOND);
         assert!(has_working_leader(&world, member) && world.cluster.is_fresh(member));
     }
+}
+
+/// Returns a connection that has read a key into its cache.
+fn open_cache(world: &mut World, member: usize) -> ConnectionId {
+    let cache = world.cluster.connect(Owner::Tracker, member, Port::Listen);
+    world.send_all(cache, &["HELLO 3", "READONLY", "CLIENT TRACKING ON", "GET key"].map(words));
+    world.run_for(SECOND / 20);
+    assert_eq!(world.replies(cache)[3..], ["_\r\n"]);
+    cache
+}
+
+#[test]
+fn a_follower_that_is_connected_but_far_behind_tells_caches_to_drop_all_keys() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let follower = (leader + 1) % 3;
+    let (cache, writer) = (open_cache(&mut world, follower), world.connect(leader));
+    let speed = Speed { bytes_a_second: 5_000, latency: Duration::ZERO };
+    with_network(|network| network.speeds.insert((leader, follower), speed));
+    world.send(writer, &format!("SET key {}", "v".repeat(60_000)));
+    world.run_for(4 * SECOND);
+    assert_eq!(world.replies(writer), ["+OK\r\n"]);
+    assert_eq!(world.replies(cache)[4..], [""; 0]);
+    world.run_for(MAX_CACHE_AGE - 4 * SECOND);
+    let mut news = world.replies(cache).split_off(4);
+    news.dedup();
+    assert_eq!(news, [">2\r\n$10\r\ninvalidate\r\n_\r\n"]);
+}
+
+#[test]
+fn a_learner_that_is_cut_off_with_the_leader_closes_its_caches() {
+    let mut world = quiet_world(1, Plan::default());
+    let (leader, learner) = (world.cluster.leader(), usize::from(join(&mut world).0));
+    world.settle_down();
+    let cache = open_cache(&mut world, learner);
+    [leader, learner].into_iter().for_each(|index| world.cluster.cut_off(index));
+    world.run_for(MAX_CACHE_AGE);
+    assert!(world.cluster.connections[cache].has_ended && !has_working_leader(&world, learner));
 }
 
 #[test]

@@ -1,8 +1,10 @@
 //! The replies to commands about the connection and the cluster, by protocol, by port, and with or without a leader.
 
+use super::changes::join;
 use crate::simulation::SECOND;
 use crate::simulation::clients::connection::{Owner, Port, words};
 use crate::simulation::clients::direct::quiet_world;
+use crate::simulation::cluster::id;
 use crate::simulation::world::{Plan, World};
 
 /// Sends `lines`, which are separated by commas, on a new connection. Returns the last reply, with ";" for the end of
@@ -177,4 +179,155 @@ fn only_the_cluster_port_tells_of_listed_servers_that_cannot_be_checked() {
     let expected = "$…;split_brain_warning:the server at 192.0.2.1:7001 a; it b;…";
     check(&mut world, 0, Port::Listen, &[("INFO replication", expected)]);
     assert!(!last_reply(&mut world, 0, Port::Standalone, "INFO replication").contains("split_brain_warning"));
+}
+
+#[test]
+fn only_a_voter_that_responds_can_take_over_and_a_leader_hands_over_for_its_removal() {
+    let mut world = quiet_world(1, Plan::default());
+    let (learner, leader) = (join(&mut world), world.cluster.leader());
+    let [own, lost, sound] = [0, 1, 2].map(|step| id((leader + step) % 3));
+    world.settle_down();
+    world.cluster.crash((leader + 1) % 3);
+    world.run_for(SECOND / 10);
+    let transfer = |to| format!("LEASEKV.MEMBER TRANSFER {to}");
+    let rows = [
+        (&*transfer(id(9)), "-ERR there is no member …"),
+        (&transfer(learner), "-ERR member … is a learner…"),
+        (&transfer(lost), "-ERR member … does not respond;"),
+        (&transfer(own), "$…leads\n;"),
+        ("LEASEKV.MEMBER SUCCESSOR", &format!("$…;{sound};")),
+        (&transfer(sound), "-TRYAGAIN the leader hands over…"),
+        (&transfer(sound), "-MOVED 0 …"),
+        ("LEASEKV.MEMBER STATE", "$6;member;"),
+    ];
+    check(&mut world, leader, Port::Listen, &rows);
+    world.cluster.start((leader + 1) % 3);
+    world.settle_down();
+    let leader = usize::from(sound.0);
+    check(&mut world, leader, Port::Listen, &[(&format!("LEASEKV.MEMBER REMOVE {sound}"), "-TRYAGAIN …")]);
+    world.run_for(SECOND / 5);
+    assert_eq!((world.cluster.leader_term(leader), world.cluster.leader_count()), (None, 1));
+}
+
+#[test]
+fn a_failover_needs_another_voter_and_can_be_asked_of_any_member() {
+    let mut world = quiet_world(1, Plan { members: 1, ..Plan::default() });
+    let failover = "SENTINEL FAILOVER mymaster";
+    let rows = [(failover, "-NOGOODSLAVE …"), ("LEASEKV.MEMBER SUCCESSOR", "-ERR member … the only one with a vote…")];
+    check(&mut world, 0, Port::Listen, &rows);
+    drop(world);
+    let mut world = quiet_world(1, Plan::default());
+    for step in 0..2 {
+        let leader = world.cluster.leader();
+        check(&mut world, (leader + step) % 3, Port::Listen, &[(failover, "+OK;")]);
+        world.run_for(SECOND);
+        assert_eq!((world.cluster.leader_term(leader), world.cluster.leader_count()), (None, 1));
+    }
+}
+
+#[test]
+fn each_view_of_the_cluster_shows_a_lost_voter_a_learner_and_the_loss_of_the_majority() {
+    let mut world = quiet_world(1, Plan::default());
+    let (learner, leader) = (usize::from(join(&mut world).0), world.cluster.leader());
+    let [lost, sound] = [1, 2].map(|step| (leader + step) % 3);
+    let [leader_host, lost_host, sound_host] = [leader, lost, sound].map(|index| format!("192.0.2.{}", index + 1));
+    world.settle_down();
+    world.cluster.crash(lost);
+    world.run_for(SECOND / 10);
+    let list = "LEASEKV.MEMBER LIST";
+    let rows = [
+        (list, &*format!("$…{leader_host}:7001  leader    up to date\n…learner   up to date\n;")),
+        (list, &format!("$…{lost_host}:7001  follower  unreachable\n…")),
+        ("CLUSTER SLOTS", &format!("*1;*4;:0;:16383;*4;$9;{leader_host};:7001;…*4;$9;{sound_host};:7001;…")),
+        (
+            "CLUSTER NODES",
+            &format!("$…myself,master - … connected 0-16383\n…{lost_host}:7001@7001 slave,fail … disconnected\n…"),
+        ),
+        (
+            "CLUSTER SHARDS",
+            &format!("*1;…nodes;*3;…master;$6;health;$6;online;…{lost_host};$4;role;$7;replica;$6;health;$4;fail;…"),
+        ),
+        ("CLUSTER INFO", "$…cluster_state:ok;…cluster_slots_ok:16384;…cluster_slots_fail:0;cluster_known_nodes:3;…"),
+        ("INFO replication", "$…role:master;connected_slaves:2;…raft_role:leader;…ready:1;…voters:3;learners:1;…"),
+        ("INFO replication", &format!("$…unlinked_members:{};…follower_lag_entries:…", id(lost))),
+    ];
+    check(&mut world, leader, Port::Listen, &rows);
+    let expected =
+        format!("$…role:slave;master_host:{leader_host};…link_status:up;…slave_priority:100;…raft_role:follower;…");
+    check(&mut world, sound, Port::Listen, &[("INFO replication", &expected)]);
+    check(
+        &mut world,
+        sound,
+        Port::Standalone,
+        &[("INFO replication", "$…role:master;connected_slaves:0;…learners:1;;")],
+    );
+    let rows = [
+        (
+            "INFO replication",
+            "$…slave_priority:0;…raft_role:learner;…ready:0;not_ready_reason:this member is a learner…",
+        ),
+        ("CLUSTER INFO", "$…cluster_known_nodes:4;…"),
+    ];
+    check(&mut world, learner, Port::Listen, &rows);
+    world.cluster.crash(sound);
+    world.run_for(3 * SECOND);
+    let rows = [
+        (list, &*format!("$…{leader_host}:7001  …  cut off\n…may be outdated…")),
+        ("CLUSTER NODES", "$…myself,master,fail - …"),
+        ("CLUSTER INFO", "$…cluster_state:fail;…cluster_slots_ok:0;…cluster_slots_fail:16384;…"),
+        (
+            "INFO replication",
+            "$…role:slave;…master_link_status:down;…master_link_down_since_seconds:…leader:-;…ready:0;…",
+        ),
+    ];
+    check(&mut world, leader, Port::Listen, &rows);
+}
+
+#[test]
+fn client_kill_closes_a_client_only_if_it_meets_each_condition() {
+    let mut world = quiet_world(1, Plan { members: 1, ..Plan::default() });
+    let victim = world.connect_standalone(0);
+    world.cluster.connections[victim].is_to_be_closed = true;
+    assert!(world.cluster.reload_worker(0, "on &news"));
+    world.send_all(victim, &["AUTH worker secret", "SUBSCRIBE news"].map(words));
+    world.run_for(SECOND * 3 / 2);
+    let address = world.cluster.connections[victim].address;
+    let all = format!("CLIENT KILL ADDR {address} LADDR 192.0.2.1:6379 USER worker TYPE pubsub MAXAGE 1");
+    for other in ["ADDR 192.0.2.9:1", "LADDR 192.0.2.1:7001", "USER default", "TYPE normal", "MAXAGE 2", "ID 1000000"] {
+        check(&mut world, 0, Port::Standalone, &[(&format!("{all} {other}"), ":0;")]);
+    }
+    let rows = [
+        ("CLIENT KILL USER nobody", "-ERR No such user 'nobody';"),
+        ("CLIENT KILL MAXAGE 0", "-ERR maxage should be greater than 0;"),
+        ("CLIENT KILL 192.0.2.9:1", "-ERR No such client;"),
+        ("CLIENT KILL TYPE normal", ":0;"),
+        ("CLIENT KILL TYPE normal SKIPME no", "closed"),
+        (&format!("{all},{all}"), ":0;"),
+    ];
+    assert!(!world.cluster.connections[victim].has_ended);
+    check(&mut world, 0, Port::Standalone, &rows);
+    assert!(world.cluster.connections[victim].has_ended);
+}
+
+#[test]
+fn info_counts_each_kind_of_client_and_only_recent_commands_for_its_rate() {
+    let mut world = quiet_world(1, Plan { members: 1, ..Plan::default() });
+    let kinds = ["BLPOP list 0", "SUBSCRIBE a", "WATCH a", "CLIENT TRACKING ON"];
+    for (count, line) in (1..).zip(kinds) {
+        for _ in 0..count {
+            let client = world.connect_standalone(0);
+            world.send(client, line);
+        }
+    }
+    world.run_for(SECOND * 21 / 10);
+    let rows = [
+        ("INFO stats", "$…instantaneous_ops_per_sec:0;…pubsub_channels:1;pubsub_patterns:0;…"),
+        (
+            "INFO clients",
+            "$…connected_clients:11;…blocked_clients:1;pubsub_clients:2;watching_clients:3;tracking_clients:4;…",
+        ),
+        ("SET a 1,GET a,GET b,GET c,INFO stats", "$…keyspace_hits:1;keyspace_misses:2;…"),
+        ("CONFIG RESETSTAT,INFO stats", "$…total_connections_received:0;…keyspace_hits:0;keyspace_misses:0;…"),
+    ];
+    check(&mut world, 0, Port::Standalone, &rows);
 }

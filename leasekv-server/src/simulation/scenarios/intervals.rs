@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::server::session::Shared;
 use crate::simulation::SECOND;
-use crate::simulation::clients::connection::words;
+use crate::simulation::clients::connection::{request, words};
 use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::cluster::{Cluster, LISTEN_PORT};
 use crate::simulation::system::network::address;
@@ -179,5 +179,70 @@ fn a_member_closes_its_standalone_clients_after_a_freeze_of_over_six_seconds() {
         world.cluster.freeze(member, ms(frozen_ms));
         world.run_for(ms(frozen_ms + 50));
         assert_eq!(world.cluster.connections[client].has_ended, is_closed, "leader: {is_leader}, {frozen_ms} ms");
+    }
+}
+
+#[test]
+fn a_long_script_does_not_count_for_the_minute_of_a_client_that_reads_nothing() {
+    let plan = Plan { members: 1, has_faults: false, has_changes: true, has_scripts: true, ..Plan::default() };
+    let mut world = World::new(1, &Plan { ticks_us: &[100_000], ..plan });
+    world.settle_down();
+    let _stream = stall(&mut world);
+    world.run_for(SECOND);
+    let busy = world.connect(0);
+    world.send_all(busy, &[request(&["EVAL_RO", "while true do end", "0"])]);
+    assert!(world.await_replies(2) > 9 * SECOND);
+    world.cluster.close(busy);
+    world.run_for(57 * SECOND);
+    assert_eq!(connections(&world), 1);
+    world.run_for(5 * SECOND);
+    assert_eq!(connections(&world), 0);
+}
+
+#[test]
+fn a_current_follower_gets_as_long_as_its_turn_took_to_catch_up_but_at_most_five_seconds() {
+    for (cut_off_ms, turn_ms, allowed_ms) in [(3_000, 3_000, 3_000), (3_000, 20_000, 5_000), (6_000, 3_000, 0)] {
+        let mut world = quiet_world(1, Plan { members: 2, ..Plan::default() });
+        let follower = 1 - world.cluster.leader();
+        world.cluster.cut_off(follower);
+        world.run_for(ms(cut_off_ms));
+        let verdicts = world.cluster.with_node(follower, |node| {
+            let end = node.now();
+            node.note_long_turn(ms(turn_ms));
+            [allowed_ms.max(2) - 1, allowed_ms + 1].map(|after| {
+                node.begin_turn(end + ms(after));
+                node.is_catching_up(end + ms(after))
+            })
+        });
+        assert_eq!(verdicts, Some([allowed_ms > 0, false]), "a turn of {turn_ms} ms after {cut_off_ms} ms");
+    }
+}
+
+#[test]
+fn writes_that_were_refused_for_memory_are_taken_up_for_the_log_within_a_second() {
+    let mut world = single_server(|_| {});
+    let refused = |world: &World| shared(world).expect("it serves").statistics().refused_for_memory.get();
+    shared(&world).expect("it serves").statistics().refused_for_memory.add(3);
+    assert_eq!(refused(&world), 3);
+    world.run_for(ms(1_050));
+    assert_eq!(refused(&world), 0);
+}
+
+#[test]
+fn a_leader_hands_over_once_its_disk_has_hung_for_five_seconds_if_the_others_are_a_majority() {
+    for is_needed in [false, true] {
+        let mut world = quiet_world(1, Plan::default());
+        let leader = world.cluster.leader();
+        let (term, client) = (world.cluster.leader_term(leader), world.connect(leader));
+        if is_needed {
+            world.cluster.crash((leader + 1) % 3);
+        }
+        world.cluster.set_sync(leader, 60 * SECOND);
+        world.send(client, "SET a 1");
+        world.run_for(ms(4_700));
+        assert_eq!(world.cluster.leader_term(leader), term);
+        world.run_for(ms(1_500));
+        assert_eq!(world.cluster.leader_count(), 1);
+        assert_eq!(world.cluster.leader() == leader, is_needed);
     }
 }

@@ -10,6 +10,7 @@ mod failover;
 mod held;
 mod intervals;
 mod latency;
+mod metrics;
 mod readiness;
 mod reads;
 mod restarts;

@@ -93,6 +93,16 @@ impl Drop for TcpStream {
     }
 }
 
+/// Delivers all that is on its way, for a test without a simulation.
+pub(crate) fn deliver_all() {
+    with_network(|network| {
+        while network.next_arrival() < Duration::MAX {
+            network.now = network.now.max(network.next_arrival());
+            network.deliver();
+        }
+    });
+}
+
 pub(crate) fn keep_alive(_: &TcpStream) -> io::Result<()> {
     Ok(())
 }
