@@ -58,3 +58,21 @@ impl Error {
         self.with_line(&format!("The import is not finished. {step}. To use the target as it is, {marker}"))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::tools::import::scripted::{assert_has, options};
+
+    #[test]
+    fn the_advice_names_the_databases_of_the_target() {
+        for (given, expected) in [
+            ("", "empty the target, and import once more & in its database 0"),
+            ("database=3", "empty the target's database 3, delete the key leasekv:import in its database 0"),
+            ("database=3 into=5", "empty the target's database 5, delete the key leasekv:import in its database 5"),
+        ] {
+            let selection = Selection::read(&options(given)).expect(given);
+            assert_has(&NextStep::StartOver.after("lost").with_line("more").unfinished(&selection).problem, expected);
+        }
+    }
+}

@@ -202,4 +202,22 @@ mod tests {
             assert_eq!(later.doubt, expected, "{note:?}, {info}");
         }
     }
+
+    #[test]
+    fn the_room_is_without_the_reserves_and_must_hold_an_element() {
+        let eviction = of(
+            "maxmemory:9000000 used_memory:1000000 maxmemory_reservation:2000000 maxfragmentationmemory_reservation:3000000",
+        );
+        assert_eq!([3_000_000, 3_000_001].map(|bytes| eviction.check_room(bytes).is_ok()), [true, false]);
+    }
+
+    #[test]
+    fn any_eviction_is_noted_also_after_a_reset_of_the_count() {
+        for (count, has_evicted) in [(7, false), (8, true), (0, false), (1, true)] {
+            let mut eviction = of(FULL);
+            let has_failed = eviction.check(&Value::Text(format!("evicted_keys:{count}").into())).is_err();
+            let is_noted = eviction.note().as_deref() == Some("evicted");
+            assert_eq!([has_failed, eviction.has_happened, is_noted], [has_evicted; 3], "{count}");
+        }
+    }
 }

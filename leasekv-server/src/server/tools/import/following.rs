@@ -371,3 +371,138 @@ impl Follower<'_, '_> {
         }))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::tools::import::eviction::Doubt;
+    use crate::server::tools::import::report::Report;
+    use crate::server::tools::import::scripted::{Scripted, assert_has, printed};
+    use crate::server::tools::import::writer::Writer;
+
+    const STRING: &str = "TYPE k => string; STRLEN => :1; GETRANGE => v; EXISTS k => :1";
+
+    /// Lets `work` use a follower of two servers that tell the same `value`. Returns the target's writes, the output, and the result.
+    fn follow<T: std::fmt::Debug>(
+        value: &str,
+        given: &str,
+        work: impl FnOnce(&mut Follower, &[Scripted; 2]) -> Result<T, Error>,
+    ) -> String {
+        let sides = [value; 2].map(Scripted::new);
+        let (origin, destination) = (sides[0].origin(&format!("follow {given}")), sides[1].destination());
+        let (report, tracking) = (Report::new(), Tracking::default());
+        let mut source = Source::open(&origin, destination.timeout, &report).expect("it is fit");
+        let dialer = source.link.dialer.clone();
+        let result = std::thread::scope(|threads| {
+            threads.spawn(|| tracking.collect(dialer, destination.timeout));
+            let _stop = tracking.stopper();
+            let activity = prepare(&mut source, &tracking)?;
+            let mut writer = Writer::begin(&destination, origin.name(), &origin.selection, None, &report)?;
+            let mirror = Mirror::new((&mut source, activity), &mut writer, &tracking, &report);
+            work(&mut Follower { mirror, pace: Pace::default(), libraries: &mut Libraries::default() }, &sides)
+        });
+        format!("<{}>\n{}{result:?}", sides[1].state().writes.join(", "), printed())
+    }
+
+    #[test]
+    fn only_a_master_that_allows_tracking_is_followed() {
+        for (rules, expected) in [
+            ("INFO => role:slave", "cannot be followed: it is a replica"),
+            ("INFO all => -NOPERM no", "cannot be followed: INFO & add +client|tracking"),
+            ("CLIENT TRACKING => -ERR unknown command", "cannot be followed & !ACL"),
+        ] {
+            assert_has(&follow(rules, "", |_, _| Ok(())), expected);
+        }
+    }
+
+    #[test]
+    fn a_survey_notices_what_sends_no_names() {
+        let text = follow("INFO => cmdstat_info:calls=5 cmdstat_flushdb:calls=1", "", |it, [source, _]| {
+            for (lines, expected) in [
+                ("cmdstat_info:calls=5 cmdstat_flushdb:calls=1", "Ok(None)"),
+                ("cmdstat_info:calls=1", "statistics were reset"),
+                ("cmdstat_info:calls=2 cmdstat_swapdb:calls=1", "were swapped"),
+                ("cmdstat_flushall:calls=1", "was emptied & StartOver"),
+                ("cmdstat_flushall:calls=1 maxmemory:1048575", "would evict"),
+                ("evicted_keys:1", "has evicted 1 key"),
+                ("role:slave", "has become a replica"),
+            ] {
+                source.set(&format!("INFO => {lines}"));
+                assert_has(&format!("{:?}", it.mirror.survey().map(|_| it.mirror.tracking.take_gap())), expected);
+            }
+            Ok(())
+        });
+        assert_has(&text, "Ok(())");
+    }
+
+    #[test]
+    fn a_round_makes_the_named_keys_equal_and_keeps_the_names_of_those_that_differ() {
+        let text = follow(STRING, "database=1 into=2", |it, [source, target]| {
+            let mut round = |source_rules, target_rules| {
+                source.set(source_rules);
+                target.set(target_rules);
+                it.mirror.tracking.add([b"k".to_vec()]);
+                it.round().map(|()| it.mirror.tracking.len())
+            };
+            Ok([round("", "")?, round("", "GETRANGE => w")?, round("TYPE => none", "")?, round("", "EXISTS => :0")?])
+        });
+        assert_has(&text, "<2: MSET k v, 2: MSET k v, 2: DEL k> & Ok([0, 1, 0, 0])");
+    }
+
+    #[test]
+    fn a_stream_without_groups_is_checked_only_after_a_command_that_can_change_it() {
+        let stream = "TYPE k => stream; XLEN => :0; XRANGE => []; XINFO GROUPS => []; \
+                      XINFO STREAM => [last-generated-id 1-0 length :0]; 0: SCAN => [0 [k]]";
+        let text = follow(stream, "", |it, [source, _]| {
+            it.pass(true)?;
+            source.set("XINFO STREAM => [last-generated-id 2-0 length :0]");
+            let unnoticed = it.find_change()?;
+            source.set("INFO => cmdstat_xsetid:calls=1");
+            Ok((unnoticed, it.find_change()?, it.mirror.tracking.len()))
+        });
+        assert_has(&text, "Ok((None, Some((0, [107])), 1))");
+    }
+
+    #[test]
+    fn the_finish_sees_changed_keys_and_different_counts() {
+        let text = follow(STRING, "database=1 into=2", |it, [source, target]| {
+            it.mirror.tracking.add([b"k".to_vec()]);
+            let (before, place) = (it.mirror.survey()?, Some((1, b"k".to_vec())));
+            assert_eq!((it.find_change()?, it.find_rewritten(&[], before)?), (None, place.clone()));
+            assert_eq!(it.find_rewritten(&[3], before)?, None);
+            source.set("TYPE => hash; INFO => expired_subkeys:1");
+            assert_eq!(it.find_rewritten(&[], before)?, None);
+            for rules in ["TYPE => string; GETRANGE => w", "TYPE => none"] {
+                source.set(rules);
+                assert_eq!(it.find_change()?, place);
+            }
+            source.set("INFO => db1:keys=9,expires=4 db2:keys=1");
+            // The target also has the marker.
+            let counts = [5, 6, 7].map(|keys| {
+                target.set(&format!("INFO => db2:keys={keys}"));
+                it.has_same_counts()
+            });
+            Ok(counts)
+        });
+        assert_has(&text, "[Ok(false), Ok(true), Ok(false)]");
+    }
+
+    #[test]
+    fn a_later_pass_removes_only_copies_that_the_source_cannot_have_evicted() {
+        for (name, doubt, expected) in [
+            ("k", None, "<0: MSET k v, 0: DEL k> & Ok(())"),
+            ("k", Some(Doubt::Interrupted), "<0: MSET k v> & the target keeps 1 key"),
+            ("x", None, "<0: MSET k v> & the two sides differ in 1 key"),
+        ] {
+            let text = follow(STRING, "", |it, [source, target]| {
+                target.set("EXISTS => :0");
+                it.refresh(vec![b"k".to_vec()])?;
+                source.set("TYPE => none");
+                target.set(&format!("0: SCAN => [0 [{name}]]"));
+                it.mirror.source.eviction.doubt = doubt;
+                it.find_surplus()
+            });
+            assert_has(&text, expected);
+        }
+    }
+}

@@ -228,3 +228,39 @@ impl Scan {
         Scan { database, cursor: Some(b"0".to_vec()), count: FIRST_KEYS_PER_SCAN, listed: 0, max_hidden: 0 }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::tools::import::scripted::{Scripted, assert_has, value};
+    use crate::server::tools::import::target::Target;
+
+    #[test]
+    fn a_scan_follows_its_cursor_and_asks_for_more_keys_up_to_a_limit() {
+        let server = Scripted::new("SCAN => [1 [b a b]] then [2 []] then [3 []] then [4 []] then [0 [c]]");
+        let (destination, report, mut scan) = (server.destination(), Report::new(), Scan::new(2));
+        let mut link = Target::to(&destination, 0, &report);
+        let keys = Vec::from_iter(std::iter::from_fn(|| link.next_keys(&mut scan).expect("it is listed")));
+        assert_eq!(keys.concat(), [b"a", b"b", b"c"]);
+        let expected = ["0 COUNT 16", "1 COUNT 64", "2 COUNT 256", "3 COUNT 1000", "4 COUNT 1000"];
+        assert_eq!(server.take("SCAN"), expected.map(|it| format!("2: SCAN {it}")));
+    }
+
+    #[test]
+    fn a_pipeline_goes_on_at_the_new_leader_where_it_has_stopped() {
+        let leader = Scripted::new("GET => new");
+        let former = Scripted::new(&format!("GET a => old; GET b => -MOVED 0 {}", leader.address));
+        let (destination, report, mut requests) = (former.destination(), Report::new(), Requests::default());
+        [b"a", b"b"].iter().for_each(|key| requests.push(&[b"GET", *key]));
+        let (mut link, mut replies) = (Target::to(&destination, 0, &report), Vec::new());
+        let asked = link.ask(3, &requests, |index, reply, _| {
+            replies.push((index, reply));
+            Ok(())
+        });
+        assert_eq!((asked, replies), (Ok(()), vec![(0, value("old")), (1, value("new"))]));
+        assert_eq!((leader.take("GET b"), link.failing_since), (vec!["3: GET b".to_owned()], None));
+        leader.set("GET => cut");
+        link.patience = Duration::ZERO;
+        assert_has(&format!("{:?}", link.ask_one(0, &[b"GET", b"a"])), "was unavailable for 0 s (--timeout)");
+    }
+}

@@ -196,3 +196,16 @@ pub(super) fn pages(names: Names) -> impl Iterator<Item = Vec<Vec<u8>>> {
         (!page.is_empty()).then_some(page)
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_has_a_limit_for_names_and_for_bytes() {
+        let lengths = |count, width| {
+            Vec::from_iter(pages((0..count).map(|it: u32| it.to_be_bytes().repeat(width)).collect()).map(|it| it.len()))
+        };
+        assert_eq!([lengths(0, 1), lengths(1_001, 1), lengths(5, 16 << 10)], [vec![], vec![1_000, 1], vec![4, 1]]);
+    }
+}

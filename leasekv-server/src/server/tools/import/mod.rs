@@ -58,11 +58,15 @@ mod reading;
 mod released;
 mod report;
 mod restoring;
+#[cfg(test)]
+pub(super) mod scripted;
 mod selection;
 mod source;
 mod staging;
 mod surplus_fields;
 mod target;
+#[cfg(test)]
+mod tests;
 mod tracking;
 mod url;
 mod verdict;

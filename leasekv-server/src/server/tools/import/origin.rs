@@ -89,3 +89,38 @@ impl Origin {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::tools::import::scripted::{assert_has, options};
+
+    #[test]
+    fn an_option_needs_its_kind_of_source() {
+        for (source, given, expected) in [
+            ("-", "database=1 match=a existing=keep", "Ok(false)"),
+            ("-", "follow", "--follow works only with a URL"),
+            ("-", "exclude=a", "--exclude works only with a URL"),
+            ("-", "source-ca=a", "--source-ca works only with a URL"),
+            ("u:secret@h", "", "no such file & !secret"),
+            ("redis://h", "follow exclude=a", "Ok(true)"),
+            ("redis://h", "existing=keep", "works only with a backup"),
+            ("redis://h", "source-ca=a", "need a URL with rediss://"),
+            ("rediss://h", "source-cert=a", "must be given together"),
+            ("rediss://h", "source-key=a", "must be given together"),
+        ] {
+            assert_has(&format!("{:?}", Origin::read(source, &options(given)).map(|it| it.is_some())), expected);
+        }
+    }
+
+    #[test]
+    fn the_name_has_the_database_and_no_password() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, "secret\r\n").expect("it is written");
+        let mut given = options("database=3 match=a");
+        given.insert("source-password-file", file.path().display().to_string());
+        let origin = Origin::read("redis://u@h/5", &given).expect("it is valid").expect("it is a URL");
+        assert_eq!(origin.name(), "database 3 at h:6379, with --match \"a\"");
+        assert_eq!(origin.url.password, Some(b"secret".to_vec()));
+    }
+}

@@ -571,3 +571,83 @@ impl Reading {
         Ok(Some(part))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::tools::import::scripted::value;
+
+    fn key(kind: Kind, bytes: Option<usize>) -> Key {
+        Key { name: b"k".into(), kind, end_ms: None, bytes, is_measured_whole: false }
+    }
+
+    /// The requests that read `key` in parts of 1,000 bytes, given each reply and its size, and then any failure.
+    fn requests(key: &Key, replies: Vec<(Value, usize)>) -> Vec<String> {
+        let mut reading = Reading::new(key, Extras { field_lifetimes: None, depth: Depth::Copy });
+        let (mut replies, mut lines) = (replies.into_iter(), Vec::new());
+        while let Some(query) = reading.next_query(1_000) {
+            let mut encoded = Requests::default();
+            query.encode(key, &mut encoded);
+            lines.push(Vec::from_iter(String::from_utf8_lossy(encoded.get(0)).lines().step_by(2).skip(1)).join(" "));
+            let Some((reply, bytes)) = replies.next() else { break };
+            let arrival = Arrival { at_ms: 0, read_at_ms: 0, clock_offset_ms: 0, bytes };
+            if let Err(failure) = reading.accept(&query, reply, arrival) {
+                return [lines, vec![format!("{failure:?}")]].concat();
+            }
+        }
+        lines
+    }
+
+    fn list(item: &str, count: usize) -> Value {
+        Value::List(vec![value(item); count])
+    }
+
+    #[test]
+    fn each_part_begins_after_the_last_and_its_size_follows_the_replies() {
+        let read = |kind, bytes, replies| requests(&key(kind, bytes), replies).join(", ");
+        assert_eq!(
+            read(
+                Kind::List,
+                None,
+                vec![(list("a", 8), 8), (list("a", 32), 3_200), (Value::LongReply, 9_999), (list("a", 0), 1)]
+            ),
+            "LRANGE k 0 7, LRANGE k 8 39, LRANGE k 40 49, LRANGE k 40 40"
+        );
+        assert_eq!(
+            read(Kind::SortedSet, None, vec![(list("1", 16), 1_000), (list("1", 14), 1)]),
+            "ZRANGE k 0 7 WITHSCORES, ZRANGE k 8 15 WITHSCORES"
+        );
+        for (kind, command) in [(Kind::Set, "SSCAN"), (Kind::Hash, "HSCAN")] {
+            let replies = vec![(value("[7 []]"), 12_800), (value("[0 [a b]]"), 1)];
+            assert_eq!(read(kind, Some(100), replies), format!("{command} k 0 COUNT 128, {command} k 7 COUNT 10"));
+        }
+        assert_eq!(read(Kind::List, Some(256 << 10), Vec::new()), "LRANGE k 0 127");
+        assert_eq!(read(Kind::List, Some((256 << 10) + 1), vec![(value(":9"), 1)]), "LLEN k, LRANGE k 0 0");
+        let group = value("[[name g last-delivered-id 0-0 consumers :0 pending :8]]");
+        let replies =
+            [group, list("[1-18446744073709551615 c :0 :1]", 8), list("a", 0), list("[3-4 [f v]]", 8), list("a", 0)];
+        assert_eq!(
+            read(Kind::Stream, None, replies.map(|it| (it, 1_000)).into()),
+            "XINFO GROUPS k, XPENDING k g 0-0 + 8, XPENDING k g 2-0 + 8, XRANGE k 0-0 + COUNT 8, XRANGE k 3-5 + COUNT 8, XINFO STREAM k"
+        );
+    }
+
+    #[test]
+    fn a_string_may_have_16_mib() {
+        let read = |length: i64| {
+            let replies = [Value::Text(vec![0; 1_000]), Value::Integer(length), Value::Text(vec![0; 999])];
+            requests(&key(Kind::String, None), replies.map(|it| (it, 1)).into())
+        };
+        assert_eq!(read(16 << 20), ["GETRANGE k 0 999", "STRLEN k", "GETRANGE k 1000 1999"]);
+        assert_eq!(read((16 << 20) + 1)[2], "Unfit(\"its value has more than 16 MiB\")");
+    }
+
+    #[test]
+    fn only_a_key_that_was_deleted_or_replaced_is_gone() {
+        let replies = ["-WRONGTYPE no", "-NOGROUP no", "-ERR no such key", "-NOPERM no", "nil"].map(value);
+        assert_eq!(replies.map(|it| Failure::of(&it) == Failure::Gone), [true, true, true, false, false]);
+        let delivered = |row| pending(value(row), 500).ok().map(|it| it.delivered_ms);
+        let rows = ["[1-1 c :200 :1]", "[1-1 c :-1 :1]", "[1-1 '' :200 :1]", "[1-1 '' :-1 :1]"];
+        assert_eq!(rows.map(delivered), [Some(300), Some(500), Some(300), None]);
+    }
+}

@@ -3,10 +3,14 @@
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
 use std::hash::{BuildHasher, RandomState};
+#[cfg(not(test))]
+use std::io::stderr;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use super::error::{Error, NextStep};
+#[cfg(test)]
+use super::scripted::stderr;
 use leasekv::text::printable;
 
 /// The time between two lines of progress on a terminal, where each replaces the last.
@@ -296,7 +300,7 @@ impl Drop for Report {
 
 /// Write errors are ignored, because the reader may have closed the pipe.
 fn print(text: &str) {
-    let _ = io::stderr().write_all(text.as_bytes());
+    let _ = stderr().write_all(text.as_bytes());
 }
 
 /// Quotes a key, with escapes for all that is not printable text.
@@ -325,4 +329,52 @@ fn grouped(number: u64) -> String {
 /// Such as "1 key" or "1,000 keys".
 pub(super) fn counted(number: u64, noun: &str) -> String {
     format!("{} {noun}{}", grouped(number), if number == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::tools::import::scripted::printed;
+
+    #[test]
+    fn a_lost_key_is_named_once_and_counts_until_it_gets_another_try() {
+        let report = Report::new();
+        assert_eq!([0, 0, 1].map(|database| report.lose(database, b"k", "why")), [Ok(true), Ok(false), Ok(true)]);
+        report.forgive(0, b"k");
+        assert_eq!(([0, 1].map(|database| report.is_lost(database, b"k")), report.losses()), ([false, true], 1));
+        assert_eq!((report.lose(0, b"k", "why"), printed().lines().count()), (Ok(true), 2));
+        assert_eq!((report.check_target().is_ok(), report.verdict().is_ok()), (true, false));
+        report.forgive_all();
+        assert_eq!(report.verdict(), Ok(()));
+    }
+
+    #[test]
+    fn any_flaw_of_the_target_is_a_failure() {
+        let flaws: [fn(&Report); 3] =
+            [|it| it.differs(0, b"k", ""), |it| it.kept(0, b"k", ""), |it| it.unlisted(0, 1, 2)];
+        for flaw in flaws {
+            let report = Report::new();
+            flaw(&report);
+            assert!(report.check_target().is_err());
+        }
+    }
+
+    #[test]
+    fn the_output_is_limited_and_printable() {
+        let report = Report::new();
+        (0..1_005).for_each(|_| report.differs(0, b"k", "how"));
+        (0..2).for_each(|_| report.say_once("topic", String::new));
+        let text = printed();
+        assert_eq!((text.matches("differs: ").count(), text.lines().count()), (1_000, 1_002));
+        assert_eq!(named(2, b"a'\"\n\xff\xc3\xa9"), r#""a'\"\n\xffé" in database 2"#);
+        assert_eq!([1_000, 1_001].map(|length| named(0, &vec![b'k'; length]).len()), [1_016, 1_019]);
+        assert_eq!(
+            [0, 1, 999, 1_002_003].map(|it| counted(it, "key")),
+            ["0 keys", "1 key", "999 keys", "1,002,003 keys"]
+        );
+        let start = Instant::now();
+        let phase = Phase { verb: "copied", total: Some(8), keys: 2, bytes: 3 << 20, start, shown_at: start };
+        assert!(phase.line(false).starts_with("copied 2 of 8 keys (25 %), 3 MiB, in"));
+        assert!(phase.line(true).starts_with("copied 2 keys, 3 MiB, in"));
+    }
 }

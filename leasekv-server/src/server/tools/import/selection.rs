@@ -96,3 +96,46 @@ impl Selection {
         if options.is_empty() { source } else { format!("{source}, with {}", options.join(" ")) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::tools::import::scripted::options;
+
+    fn read(text: &str) -> Selection {
+        Selection::read(&options(text)).expect(text)
+    }
+
+    #[test]
+    fn the_marker_records_each_option_except_exclude() {
+        for (given, name) in [
+            ("exclude=a", "s"),
+            ("database=1 into=1", "s"),
+            ("database=1 into=0", "s, with --into 0"),
+            ("match=a*", "s, with --match \"a*\""),
+            ("existing=KEEP", "s, with --existing keep"),
+            ("database=1 into=2 match=b existing=replace", "s, with --into 2 --match \"b\" --existing replace"),
+        ] {
+            assert_eq!(read(given).name("s".to_owned()), name);
+        }
+    }
+
+    #[test]
+    fn the_options_choose_databases_and_keys() {
+        let places = ["", "database=15", "database=1 into=15"].map(read).map(|it| (it.scope(), it.marker_database()));
+        assert_eq!(places, [(0..16, 0), (15..16, 0), (15..16, 15)]);
+        for given in ["database=16", "database=-1", "database=0 into=16", "into=1", "existing=merge"] {
+            assert!(Selection::read(&options(given)).is_err(), "{given}");
+        }
+        let selection = read("match=a* exclude=ab*\0ac");
+        assert_eq!(
+            ["a", "abc", "ac", "acd", "b"].map(|it| selection.matches(it.as_bytes())),
+            [true, false, false, true, false]
+        );
+        let kinds = ["exclude=a", "match=a", "database=0", "existing=keep"].map(read);
+        assert_eq!(
+            kinds.map(|it| (it.is_default(), it.takes_all_keys(), it.has_patterns())),
+            [(true, true, true), (false, false, true), (false, false, false), (false, true, false)]
+        );
+    }
+}

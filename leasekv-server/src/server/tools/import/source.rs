@@ -784,3 +784,95 @@ impl<'a> Source<'a> {
         Ok(keys)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::tools::import::scripted::{Scripted, assert_has, info, printed};
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn a_pipeline_gets_4_mib_or_a_quarter_of_the_room() {
+        let budget = |lines| max_budget_bytes(&Eviction::new(&info(lines), &info("")));
+        let lines = ["maxmemory:0", "maxmemory:99000000 used_memory:0", "maxmemory:9437184 used_memory:1048576"];
+        assert_eq!(lines.map(budget), [4 * MIB, 4 * MIB, 2 * MIB]);
+    }
+
+    #[test]
+    fn a_collection_above_half_of_the_room_is_read_with_two_elements_for_each_mib() {
+        for (policy, given, bytes, expected) in [
+            ("allkeys-lru", "", 4 * MIB, "0: LRANGE k 0 0, 0: LRANGE k 1 4, 0: LRANGE k 5 20, 0: LRANGE k 21 84"),
+            ("allkeys-lru", "", 4 * MIB + 1, "0: LRANGE k 0 0, 0: LRANGE k 1 4, 0: LRANGE k 5 20, 0: LRANGE k 21 36"),
+            ("noeviction", "", 4 * MIB + 1, "21 84"),
+            ("noeviction", "follow", 4 * MIB + 1, "21 36"),
+        ] {
+            let [one, four, sixteen] = [1, 4, 16].map(|count| "a ".repeat(count));
+            let server = Scripted::new(&format!(
+                "INFO => maxmemory:{} used_memory:{} maxmemory_policy:{policy}; TYPE => list; MEMORY => :{bytes}; \
+                 LLEN => :100000; LRANGE => [{one}] then [{four}] then [{sixteen}] then []",
+                108 * MIB,
+                100 * MIB
+            ));
+            let (origin, report) = (server.origin(given), Report::new());
+            let mut source = Source::open(&origin, Duration::MAX, &report).expect("it is fit");
+            source.read(Database::empty(0, 0), vec![b"k".into()], Depth::Copy, |_| Ok(())).expect("it is read");
+            assert_has(&server.take("LRANGE").join(", "), expected);
+            assert_eq!(printed().contains("may be too large for the 8 MiB"), expected.ends_with("36"));
+        }
+    }
+
+    #[test]
+    fn following_needs_40_mib_or_more_with_a_higher_limit_for_subscribers() {
+        for (room, limits, expected) in [
+            (40 * MIB, "nil", "!warning"),
+            (40 * MIB - 1, "nil", "can take 40 MiB"),
+            (40 * MIB, "normal+0+0+0+pubsub+67108864+1+60", "can take 72 MiB"),
+            (40 * MIB, "pubsub+0+1+60", "no limit for subscribers"),
+        ] {
+            let server =
+                Scripted::new(&format!("INFO => maxmemory:{room}; CONFIG => [client-output-buffer-limit {limits}]"));
+            assert!(Source::open(&server.origin("follow"), Duration::MAX, &Report::new()).is_ok());
+            assert_has(&printed(), expected);
+        }
+    }
+
+    #[test]
+    fn fields_are_asked_for_lifetimes_unless_none_can_have_one() {
+        for (rules, given, expected) in [
+            ("INFO => db0:keys=1,subexpiry=0", "", false),
+            ("INFO => db0:keys=1,subexpiry=0", "follow", true),
+            ("INFO => db0:keys=1,subexpiry=1; HPTTL => -NOPERM no", "", true),
+            ("INFO => db0:keys=1,keys_with_volatile_items=0", "", false),
+            ("INFO => db0:keys=1; HPTTL => -ERR unknown command", "follow", false),
+            ("INFO => -NOPERM no; HPTTL => -NOPERM no", "database=0", true),
+        ] {
+            let (origin, report) = (Scripted::new(rules).origin(given), Report::new());
+            let databases = Source::open(&origin, Duration::MAX, &report).and_then(|mut it| it.databases());
+            assert_eq!(databases.expect("it is fit")[0].has_field_lifetimes, expected, "{rules}, {given}");
+        }
+    }
+
+    #[test]
+    fn the_login_has_the_user_of_the_url() {
+        for (login, expected) in [(":p", "0: AUTH p"), ("default:p", "0: AUTH p"), ("u:p", "0: AUTH u p")] {
+            let server = Scripted::new("AUTH => -WRONGPASS secret");
+            let origin = Origin::read(&format!("redis://{login}@{}", server.address), &BTreeMap::new());
+            let error =
+                Source::open(&origin.expect("it is valid").expect("a URL"), Duration::MAX, &Report::new()).err();
+            assert_has(&format!("{error:?}"), "does not accept the user name & !secret");
+            assert_eq!(server.take(""), [expected]);
+        }
+    }
+
+    #[test]
+    fn a_cut_halves_the_budget_and_a_restart_ends_the_import() {
+        let server = Scripted::new("TYPE => string; STRLEN => :1; GETRANGE => cut then v then cut");
+        let (origin, report) = (server.origin(""), Report::new());
+        let mut source = Source::open(&origin, Duration::MAX, &report).expect("it is fit");
+        let read = |source: &mut Source| source.read(Database::empty(0, 0), vec![b"k".into()], Depth::Copy, |_| Ok(()));
+        assert_eq!((read(&mut source), source.budget_bytes / MIB), (Ok(()), 2));
+        server.set("INFO => run_id:b");
+        assert_has(&format!("{:?}", read(&mut source)), "was restarted & StartOver");
+    }
+}

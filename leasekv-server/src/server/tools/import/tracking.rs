@@ -321,6 +321,7 @@ impl Dialer for TrackingDialer<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::tools::import::scripted::value;
 
     #[test]
     fn too_many_names_leave_a_gap_and_repeated_ones_take_no_room() {
@@ -329,5 +330,25 @@ mod tests {
         assert_eq!((tracking.len(), tracking.is_filling(), tracking.has_gap()), (1, false, false));
         tracking.add((0..64).map(|byte| vec![byte; 1 << 20]));
         assert_eq!((tracking.len(), tracking.has_gap()), (0, true));
+    }
+
+    #[test]
+    fn a_message_leaves_the_selected_names_and_null_is_a_flush() {
+        let tracking = Tracking::default();
+        let send = |contents| tracking.state().invalidate(Some(contents), |name| name != b"other");
+        send(value("[a other a b]"));
+        assert_eq!(
+            (tracking.sent(), tracking.churn(), tracking.is_flushed(), tracking.has_gap()),
+            (3, 3, false, false)
+        );
+        assert_eq!(
+            (tracking.peek().len(), tracking.take().len(), tracking.len(), tracking.state().bytes),
+            (2, 2, 0, 0)
+        );
+        tracking.reset_churn();
+        send(Value::List(vec![Value::LongText(Vec::new())]));
+        send(Value::Null);
+        assert_eq!((tracking.churn(), tracking.is_flushed(), tracking.take_gap().is_some()), (1, true, true));
+        assert!(!tracking.has_gap());
     }
 }

@@ -187,4 +187,20 @@ mod tests {
             assert!(facts.has_gap || retries.len() < MAX_DOUBTS, "{facts:?}");
         }
     }
+
+    #[test]
+    fn a_save_or_a_replica_leaves_the_count_of_writes_without_meaning() {
+        let saved = Activity { writes: 9, saves: [Some(1), None], ..Activity::default() };
+        let replica = Activity { writes: 9, is_replica: true, ..Activity::default() };
+        let fields = Activity { writes: 9, expired_fields: Some(9), ..Activity::default() };
+        for (after, is_followed, expected) in [
+            (saved, true, Verdict::Again(Retry::NoEvidence)),
+            (saved, false, Verdict::Done),
+            (replica, false, Verdict::Done),
+            (fields, true, Verdict::Done),
+        ] {
+            let facts = Facts { is_followed, counters: Some([Activity::default(), after]), ..Facts::default() };
+            assert_eq!(decide(facts, &[]), expected, "{after:?}");
+        }
+    }
 }

@@ -668,3 +668,96 @@ impl<'a> Writer<'a> {
         self.settle()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::tools::import::scripted::{Scripted, assert_has, value};
+
+    /// Lets `work` write to a target with this `--max-request`.
+    fn with_writer(max_request: usize, work: impl FnOnce(&mut Writer, &Scripted)) {
+        let server = Scripted::new(&format!("CONFIG GET => [client-query-buffer-limit {max_request}]"));
+        let (destination, report) = (server.destination(), Report::new());
+        let writer = Writer::begin(&destination, "s".to_owned(), &Selection::default(), None, &report);
+        work(&mut writer.expect("the target is empty"), &server);
+    }
+
+    #[test]
+    fn a_value_is_split_so_that_each_request_fits() {
+        with_writer(300, |writer, server| {
+            let words = Vec::from_iter((0..100).map(|it| it.to_string()));
+            writer.add(0, [b"HSET", b"h"], &words, 2).expect("it is added");
+            writer.add_text(0, [b"SET", b"s"], &[b'x'; 400]).expect("it is added");
+            writer.drain().expect("it is applied");
+            let writes = server.state().writes.clone();
+            let parts = |start| Vec::from_iter(writes.iter().filter_map(|it| it.strip_prefix(start)));
+            assert_eq!(parts("0: HSET h ").join(" "), words.join(" "));
+            assert!(parts("0: HSET h ").iter().all(|it| it.split(' ').count() % 2 == 0));
+            assert_eq!(parts("0: SET s ").len(), 1);
+            assert_eq!([parts("0: SET s "), parts("0: APPEND s ")].concat().concat(), "x".repeat(400));
+        });
+    }
+
+    #[test]
+    fn a_key_with_an_element_above_max_request_is_removed() {
+        // The rest of the request has 30 bytes.
+        for (length, last) in [(270, "0: RPUSH k c"), (271, "0: DEL k")] {
+            with_writer(300, |writer, server| {
+                for element in [&b"a"[..], &vec![b'b'; length], b"c"] {
+                    writer.write(0, b"k", &[b"RPUSH", b"k", element]).expect("it is added");
+                }
+                writer.drain().expect("it is applied");
+                assert_eq!(server.state().writes.last().expect("a write"), last);
+            });
+        }
+    }
+
+    #[test]
+    fn a_full_batch_is_sent_at_once() {
+        with_writer(16 << 20, |writer, _| {
+            let sent = [1_000 << 10, 24 << 10].map(|length| {
+                writer.write(0, b"k", &[b"APPEND", b"k", &vec![0; length]]).expect("it is added");
+                writer.sent.is_some()
+            });
+            assert_eq!(sent, [false, true]);
+        });
+    }
+
+    #[test]
+    fn a_changed_marker_ends_the_import() {
+        for (marker, expected) in [(None, "That key is gone"), (Some("0123456789abcdef+000000000000+s"), "taken over")]
+        {
+            with_writer(300, |writer, server| {
+                server.state().marker = Vec::from_iter(marker.map(value));
+                assert_has(&format!("{:?}", writer.finish()), expected);
+            });
+        }
+    }
+
+    #[test]
+    fn while_following_only_new_keys_lengthen_the_marker_and_a_refused_key_is_kept() {
+        with_writer(300, |writer, server| {
+            writer.follow();
+            server.set("SADD => -ERR no");
+            let lengths = [false, true, false].map(|is_rewriting| {
+                writer.is_rewriting = is_rewriting;
+                writer.write(1, b"k", &[b"SADD", b"k", b"a"]).and_then(|()| writer.drain()).expect("it is applied");
+                server.state().marker.len()
+            });
+            assert_eq!(lengths, [2, 2, 3]);
+            assert_eq!(Vec::from_iter(writer.take_refused().into_keys()), [(1, b"k".to_vec())]);
+            assert_eq!((writer.take_refused().len(), writer.report.losses()), (0, 0));
+        });
+    }
+
+    #[test]
+    fn a_batch_without_a_reply_is_sent_again_only_if_the_marker_lacks_it() {
+        for rules in ["MULTI => cut then OK", "EXEC => cut then OK"] {
+            with_writer(300, |writer, server| {
+                server.set(rules);
+                writer.write(2, b"k", &[b"RPUSH", b"k", b"a"]).and_then(|()| writer.finish()).expect("it is applied");
+                assert_eq!(server.state().writes, ["2: RPUSH k a"], "{rules}");
+            });
+        }
+    }
+}

@@ -1,0 +1,334 @@
+//! Whole imports between scripted servers.
+
+use std::io::Write;
+
+use super::scripted::{Scripted, assert_has, options, printed};
+use crate::server::backup::requests::request;
+use crate::server::backup::seal::Sealer;
+
+const STRING: &str = "TYPE k => string; STRLEN => :1; GETRANGE => v";
+const LIST: &str = "TYPE k => list; LLEN => :2; LRANGE k => [a b]";
+const SET: &str = "TYPE k => set; SCARD => :2; SSCAN => [0 [a b]]; SMISMEMBER => [:1 :1]";
+const SORTED_SET: &str = "TYPE k => zset; ZCARD => :1; ZRANGE => [1 1.5]";
+const HASH: &str =
+    "TYPE k => hash; HLEN => :2; HSCAN => [0 [f v g w]]; HMGET => [v w]; HPEXPIRETIME k => [:-1 :4000000000000]";
+const STREAM: &str = "TYPE k => stream; XLEN => :1; XRANGE => [[1-2 [f v]]]; XINFO CONSUMERS => [[name c]]; \
+    XINFO GROUPS => [[name g last-delivered-id 1-2 entries-read :6 consumers :1 pending :1]]; \
+    XPENDING => [[1-2 c :9000000000000 :3]]; XINFO STREAM => [last-generated-id 5-0 max-deleted-entry-id 4-0 entries-added :7]";
+const EQUAL: &str = "both sides are equal\n";
+
+/// A source that lists the key `k`, and a target that lists none. Both tell the same `value`.
+fn sides(value: &str, source: &str, target: &str) -> [Scripted; 2] {
+    [format!("{source}; 0: SCAN => [0 [k]]; 0: DBSIZE => :1"), target.to_owned()]
+        .map(|rules| Scripted::new(&format!("{rules}; {value}")))
+}
+
+/// Returns the target's writes, and all that the import prints.
+fn run(source: &str, target: &Scripted, given: &str) -> String {
+    let result = super::run(source, &options(given), &target.destination()).and_then(|result| result);
+    let mut state = target.state();
+    assert!(result.is_err() || state.marker.is_empty(), "the marker stays");
+    let writes = std::mem::take(&mut state.writes).join(", ");
+    format!("<{writes}>\n{}{}", printed(), result.unwrap_or_else(|problem| format!("failed: {problem}")))
+}
+
+fn import([source, target]: &[Scripted; 2], given: &str) -> String {
+    run(&format!("redis://{}", source.address), target, given)
+}
+
+#[test]
+fn each_type_is_copied() {
+    let empty =
+        format!("XINFO GROUPS => []; XRANGE => []; XINFO STREAM => [last-generated-id 5-0 length :0]; {STREAM}");
+    for (value, writes) in [
+        (STRING, "MSET k v"),
+        (&format!("{STRING}; PEXPIRETIME k => :4000000000000"), "SET k v, PEXPIREAT k 4000000000000"),
+        (LIST, "RPUSH k a b"),
+        (SET, "SADD k a b"),
+        (SORTED_SET, "ZADD k 1.5 1"),
+        (HASH, "HSET k f v g w, HPEXPIREAT k 4000000000000 FIELDS 1 g"),
+        (
+            STREAM,
+            "XGROUP CREATE k g 1-2 MKSTREAM ENTRIESREAD 6, XGROUP CREATECONSUMER k g c, XADD k 1-2  , \
+             XCLAIM k g c 0 1-2 FORCE JUSTID RETRYCOUNT 3 TIME 0, XTRIM k MAXLEN 0, XSETID k 0-0, XADD k 1-2 f v, \
+             XSETID k 5-0 ENTRIESADDED 7 MAXDELETEDID 4-0",
+        ),
+        (&empty, "XADD k 0-1  , XTRIM k MAXLEN 0, XSETID k 0-0, XSETID k 5-0 ENTRIESADDED 0 MAXDELETEDID 0-0"),
+    ] {
+        assert_has(&import(&sides(value, "", ""), "").replace("0: ", ""), &format!("<{writes}> & {EQUAL} & !warning"));
+    }
+}
+
+#[test]
+fn each_difference_is_found() {
+    let expiring: &str = &format!("{STRING}; PEXPIRETIME k => :4000000000000");
+    for (value, target, expected) in [
+        (STRING, "TYPE k => none", "only the source has it"),
+        (STRING, "TYPE k => list", "its type is another"),
+        (STRING, "GETRANGE => w", "its value is another & differ in 1 key & Run the same command again"),
+        (STRING, "PEXPIRETIME => :4000000000000", "its lifetime is another"),
+        (STRING, "15: SCAN => [0 [x]]", "\"x\" in database 15: only the target has it"),
+        (STRING, "0: SCAN => [0 [k x]]; PTTL => :2001", "\"x\" in database 0: only the target has it & !\"k\""),
+        (STRING, "0: SCAN => [0 [x]]; PTTL => :1999", EQUAL),
+        (STRING, "0: SCAN => [0 [x leasekv:import]]; PTTL x => :-2", EQUAL),
+        (&format!("{STRING}; PEXPIRETIME k => :1"), "TYPE k => none", EQUAL),
+        (expiring, "PEXPIRETIME => :4000000001999", EQUAL),
+        (expiring, "PEXPIRETIME => :3999999997999", "its lifetime is another"),
+        (expiring, "PEXPIRETIME => :-1", "its lifetime is another"),
+        (LIST, "LRANGE k => [b a]", "its value is another"),
+        (SET, "SMISMEMBER => [:1 :0]", "its value is another"),
+        (SET, "SCARD => :3", "its value is another"),
+        (SORTED_SET, "ZRANGE => [1 1.50]", EQUAL),
+        (SORTED_SET, "ZRANGE => [1.0 1.5]", "its value is another"),
+        (SORTED_SET, "ZRANGE => [1 1.6]", "its value is another"),
+        (SORTED_SET, "ZRANGE => [1 1.5 2 2]", "its value is another"),
+        (HASH, "HMGET => [v x]", "its value is another"),
+        (HASH, "HPEXPIRETIME => [:-1 :-1]", "the lifetime of a field is another"),
+        (HASH, "TYPE k => none; HMGET => [nil nil]", "only the source has it"),
+        (
+            &format!("{HASH}; HPTTL k => [:-2]"),
+            "HLEN => :3; HSCAN => [0 [h]]; HPTTL => [:2001]",
+            "its value is another",
+        ),
+        (&format!("{HASH}; HPTTL k => [:-2]"), "HLEN => :3; HSCAN => [0 [h]]; HPTTL => [:1999]", EQUAL),
+        (HASH, "INFO => log_version:5", "not carried over & log version 6 & 0: DEL k>"),
+        (STREAM, "XINFO CONSUMERS => [[name d]]", "its consumer groups are others"),
+        (STREAM, "XPENDING => [[1-2 c :9000000000000 :4]]", "its consumer groups are others"),
+        (STREAM, "XPENDING => [[1-2 d :9000000000000 :3]]", "its consumer groups are others"),
+        (STREAM, "XPENDING => [[1-2 c :0 :3]]", "its consumer groups are others"),
+        (STREAM, "XPENDING => []", "its consumer groups are others"),
+        (STREAM, "XINFO STREAM => [last-generated-id 5-0 entries-added :7]", "its value is another"),
+    ] {
+        assert_has(&import(&sides(value, "", target), ""), expected);
+    }
+}
+
+#[test]
+fn the_clocks_of_the_two_sides_need_not_agree() {
+    const HOUR_MS: i64 = 3_600_000;
+    let told = |hours: i64| format!("PEXPIRETIME k => :{}", 4_000_000_000_000 + hours * HOUR_MS);
+    let sides = sides(STRING, &format!("TIME => {HOUR_MS}; {}", told(0)), &format!("TIME => {}", 3 * HOUR_MS));
+    import(&sides, "");
+    let write = sides[1].take("PEXPIREAT").remove(0);
+    let end_ms: i64 = write.rsplit(' ').next().and_then(|it| it.parse().ok()).expect("a time");
+    assert!(end_ms.abs_diff(4_000_000_000_000 + 2 * HOUR_MS) < 600_000, "{write}");
+}
+
+#[test]
+fn a_source_that_may_lack_keys_is_refused() {
+    for (source, expected) in [
+        ("INFO => redis_mode:sentinel", "<> & is a Sentinel"),
+        ("INFO => redis_mode:cluster; CLUSTER SLOTS => [[:0 :16383 [h]]]", EQUAL),
+        ("INFO => server_mode:cluster; CLUSTER SLOTS => [[:0 :16382 [h]]]", "<> & does not have all slots"),
+        ("HELLO => [mode cluster]; CLUSTER SLOTS => -NOPERM no", "<> & +cluster|slots"),
+        ("INFO => role:slave", "the source is a replica & both sides are equal"),
+        ("INFO => role:slave master_link_status:down", "<> & without a link to its master"),
+        ("INFO => loading:1 then loading:0", "it is loading its keys & both sides are equal"),
+        ("INFO all => role:slave", "has become a replica & name the present master"),
+        ("TYPE k => -MOVED 1 h:1", "keys are at h:1 & name the present master"),
+        ("PING => -NOAUTH no", "<> & needs a password"),
+        ("SCAN => -NOPERM no", "<> & does not list its keys"),
+        ("INFO => -NOPERM no; SELECT => -NOPERM no", "<> & does not show which databases"),
+        ("INFO => -NOPERM no; SELECT => -ERR unknown command", "0: MSET k v & left out: any databases other than 0"),
+        ("INFO => maxmemory:1048575", "<> & would evict"),
+        ("INFO => maxmemory:1048576", EQUAL),
+        ("INFO => maxmemory:1048575 maxmemory_policy:noeviction", "may then refuse writes & both sides are equal"),
+        ("INFO stats => evicted_keys:1 then evicted_keys:3", "<> & has evicted 2 keys & To start again"),
+        ("DBSIZE => :2", "SCAN has left out 1 key & name the present master"),
+        ("DBSIZE => :2; INFO => db0:keys=2,expires=1", "seem to have expired; both sides are equal"),
+        ("DBSIZE => :3; INFO => db0:keys=3,expires=1", "SCAN has left out 2 keys"),
+        ("DBSIZE => :99; INFO => db0:keys=99,expires=99", "SCAN has left out 98 keys"),
+        ("INFO all => a then a then rdb_changes_since_last_save:1", "still being written"),
+        ("INFO all => connected_slaves:2 then connected_slaves:2 then connected_slaves:1", "a replica has left"),
+        ("INFO all => connected_slaves:1 then connected_slaves:1 then connected_slaves:2", EQUAL),
+    ] {
+        assert_has(&import(&sides(STRING, source, ""), ""), expected);
+    }
+}
+
+#[test]
+fn keys_go_to_the_selected_databases_or_are_named() {
+    let written = "INFO all => a then a then rdb_changes_since_last_save:1";
+    for (source, target, given, expected) in [
+        ("", "0: DBSIZE => :0 then :0 then :1", "", "imported 1 key; both sides are equal\n"),
+        ("INFO => db15:keys=1; 15: SCAN => [0 [k]]", "", "", "<0: MSET k v, 15: MSET k v> & both sides are equal"),
+        ("INFO => db16:keys=1; 16: SCAN => [0 [k]]", "", "", "<0: MSET k v> & only the databases 0 to 15 & failed"),
+        ("3: SCAN => [0 [k]]", "0: DBSIZE => :9", "database=3", "<3: MSET k v> & both sides are equal"),
+        ("3: SCAN => [0 [k]]", "3: DBSIZE => :9", "database=3 into=5", "<5: MSET k v> & both sides are equal"),
+        ("", "5: DBSIZE => :2", "database=3 into=5", "<> & has 2 keys already in database 5"),
+        ("", "15: DBSIZE => :1", "", "<> & has 1 key already. Nothing & !--existing"),
+        ("", "", "match=x*", "<> & both sides are equal"),
+        (written, "", "exclude=k*", "<> & left out: the keys that match --exclude \"k*\"; both sides are equal"),
+        (&format!("{written}; INFO k => db1:keys=1"), "", "database=0", EQUAL),
+        (&format!("{written}; INFO k => db0:keys=1"), "", "database=0", "still being written"),
+        ("TYPE k => ReJSON-RL", "", "", "not carried over: \"k\" in database 0: its type ReJSON-RL & add --exclude"),
+        ("TYPE k => -NOPERM no", "", "", "not carried over & 1 key could not be carried over"),
+        ("PEXPIRETIME k => :-2", "", "", "<> & both sides are equal"),
+        ("SCAN => [0 [leasekv:import]]; TYPE => string", "", "", "<> & it marks an unfinished import"),
+        ("", "MSET => -ERR no", "", "<0: MSET k v, 0: DEL k> & the target refuses it: ERR no"),
+        ("", "MULTI => -OOM no", "", "raise --max-memory"),
+        ("", "DBSIZE => -NOPERM no", "", "<> & ~* +@all"),
+    ] {
+        assert_has(&import(&sides(STRING, source, target), given), expected);
+    }
+    let server = Scripted::new("");
+    assert_has(&run(&format!("redis://{}", server.address), &server, "database=1"), "are the same");
+    assert_eq!(server.state().marker, []);
+}
+
+#[test]
+fn the_marker_is_in_database_0_or_in_that_of_into() {
+    for (given, expected) in [("database=3", "0: "), ("database=3 into=5", "5: ")] {
+        let sides = sides(STRING, "3: SCAN => [0 [k]]", "");
+        assert_has(&import(&sides, given), EQUAL);
+        let requests = sides[1].take("leasekv:import");
+        assert!(!requests.is_empty() && requests.iter().all(|it| it.starts_with(expected)), "{requests:?}");
+    }
+}
+
+#[test]
+fn what_the_target_lacks_is_named() {
+    let events = |letters: &str| format!("CONFIG GET notify => [notify-keyspace-events {letters}]");
+    let commands = "INFO all => cmdstat_geoadd:calls=1, cmdstat_geopos:calls=0, cmdstat_get:calls=1, cmdstat_psync:calls=1, \
+                    cmdstat_memory|purge:calls=1, cmdstat_bf.add:calls=10,";
+    for (source, target, expected) in [
+        ("INFO => maxmemory_policy:allkeys-lru", "", "has maxmemory-policy allkeys-lru"),
+        ("CONFIG GET maxmemory-policy => [maxmemory-policy volatile-ttl]", "", "has maxmemory-policy volatile-ttl"),
+        ("INFO => maxmemory_policy:noeviction", "", "!warning"),
+        (&events("Ex"), &events("''"), "CONFIG SET notify-keyspace-events 'xE'"),
+        (&events("Ex"), &events("AE"), "!warning"),
+        (&events("KE"), &events("''"), "!warning"),
+        (&events("x"), &events("''"), "!warning"),
+        (commands, "", "the target lacks: BF.ADD, GEOADD. Check"),
+    ] {
+        assert_has(&import(&sides(STRING, source, target), ""), &format!("{expected} & {EQUAL}"));
+    }
+}
+
+#[test]
+fn libraries_are_copied_only_with_all_keys() {
+    const LIBRARY: &str = "FUNCTION LIST => [[library_name a library_code text]]";
+    const LEFT_OUT: &str = "!copied the library & left out: the source's libraries of functions; both";
+    for (source, target, given, expected) in [
+        (LIBRARY, LIBRARY, "", "copied the library a & !left out & both sides are equal"),
+        (LIBRARY, LIBRARY, "exclude=x", "copied the library a & both sides are equal"),
+        (LIBRARY, "", "", "differ in the library a"),
+        (LIBRARY, "FUNCTION LOAD => -ERR no", "", "the target refuses the library & --match '*'"),
+        (LIBRARY, "", "match=*", LEFT_OUT),
+        (LIBRARY, "", "database=0", LEFT_OUT),
+        ("FUNCTION => -NOPERM no", "", "", LEFT_OUT),
+        ("FUNCTION => -NOPERM no; INFO => number_of_libraries:0", "", "", "!left out & both sides are equal"),
+        ("FUNCTION => -ERR unknown command", "", "", "!left out & both sides are equal"),
+        ("FUNCTION => -ERR unknown command; INFO => number_of_libraries:1", "", "", LEFT_OUT),
+        ("", LIBRARY, "", "!library & both sides are equal"),
+    ] {
+        assert_has(&import(&sides(STRING, source, target), given), expected);
+    }
+    for (info, expected) in [("", "removed from the target: the library a"), ("run_id:b", "the target keeps libraries")]
+    {
+        let sides = sides(STRING, LIBRARY, &format!("{LIBRARY}; GETRANGE => w then v"));
+        assert_has(&import(&sides, ""), "failed");
+        sides[0].set(&format!("FUNCTION LIST => []; INFO => {info}"));
+        assert_has(&import(&sides, ""), expected);
+        assert_eq!(sides[1].take("FUNCTION DELETE a").len(), usize::from(info.is_empty()));
+    }
+}
+
+#[test]
+fn only_the_same_import_continues_and_it_removes_only_its_own_copies() {
+    const DELETED: &str = "0: SCAN => [0 [other]]; TYPE k => none";
+    for (source, target, given, expected) in [
+        ("", "", "", "<> & continuing the import & both sides are equal"),
+        ("", "LRANGE k => [a] then [a b]", "", "<0: DEL k, 0: RPUSH k a b> & both sides are equal"),
+        ("", "", "match=k*", "<> & it has an unfinished import from"),
+        ("", "", "database=0", "<> & it has an unfinished import from"),
+        ("", "", "exclude=k", "<0: DEL k> & it is excluded"),
+        ("INFO => run_id:b", "", "exclude=k", "<0: DEL k> & it is excluded"),
+        ("", "1: SCAN => [0 [k]]", "", "<> & not written by the import: \"k\" in database 1 & has 1 key that another"),
+        (DELETED, "", "", "<0: DEL k> & the source lacks it"),
+        (&format!("{DELETED}; INFO => evicted_keys:1"), "", "", "<> & the target keeps 1 key"),
+        ("INFO => run_id:b", "", "", "neither side has those keys & both sides are equal"),
+        ("DBSIZE => :0", "", "", "<> & the source has no keys any more"),
+    ] {
+        let sides = sides(LIST, "", "LRANGE k => [a] then [a b]");
+        assert_has(&import(&sides, ""), "failed");
+        sides[0].set(source);
+        sides[1].set(&format!("{target}; 0: SCAN => [0 [k leasekv:import]]; 0: DBSIZE => :2"));
+        assert_has(&import(&sides, given), expected);
+    }
+}
+
+/// Restores a backup of these requests. The name under which values are built is shown as `NEW`.
+fn restore(requests: &str, target: &Scripted, given: &str) -> String {
+    let mut file = tempfile::NamedTempFile::new().expect("a file");
+    let mut bytes = Vec::new();
+    let mut sealer = Sealer::new(None, &mut bytes);
+    for words in requests.split(", ") {
+        request(&Vec::from_iter(words.split(' ').map(str::as_bytes)), &mut sealer).expect("memory takes anything");
+    }
+    sealer.end().and_then(|()| file.write_all(&bytes)).expect("it is written");
+    let text = run(&file.path().to_string_lossy(), target, given);
+    text.find("leasekv:import:").map_or(text.clone(), |at| text.replace(&text[at..at + 31], "NEW"))
+}
+
+#[test]
+fn a_backup_is_restored_as_the_options_say() {
+    const TWO: &str = "SET a 1, SELECT 2, SET b 2";
+    const FIELDS: &str = "DEL h, HSET h f v g w, HPEXPIREAT h 1 FIELDS 1 f";
+    const EXTRAS: &str = "SCRIPT LOAD s, FUNCTION LOAD REPLACE text, SET a 1";
+    for (requests, target, given, expected) in [
+        (TWO, "", "", "<0: SET a 1, 2: SET b 2> & restored 2 keys\n & !left out"),
+        (TWO, "2: DBSIZE => :1", "", "<> & --existing keep"),
+        (TWO, "", "database=2", "<2: SET NEW 2, 2: RENAMENX NEW b, 2: DEL NEW> & left out: 1 key of database 0"),
+        (TWO, "", "database=0 into=3", "<3: SET NEW 1, 3: RENAMENX NEW a, 3: DEL NEW> & restored 1 key\n"),
+        (TWO, "", "match=x", "none of the backup's keys is selected & !SET"),
+        (
+            TWO,
+            "DBSIZE => :1",
+            "existing=replace",
+            "0: RENAME NEW a & 2: RENAME NEW b & 15: DEL NEW> & restored 2 keys\n",
+        ),
+        (TWO, "0: RENAMENX => :0", "existing=keep", "kept: \"a\" in database 0 & restored 1 key; kept 1 key that"),
+        (TWO, "0: RENAMENX => -ERR no such key", "existing=keep", "restored 1 key; 1 key had expired\n"),
+        (TWO, "0: RENAMENX => -ERR no", "existing=keep", "not carried over: \"a\" & failed & !DEL a"),
+        ("DEL s, XGROUP CREATE s g 0 MKSTREAM", "", "database=0", "0: XGROUP CREATE NEW g 0 MKSTREAM"),
+        ("SET leasekv:import 1, SET leasekv:import:0123456789abcdef 1", "", "database=0", "restored 0 keys\n"),
+        ("SET leasekv:import:a 1, SET leasekv:import:0123456789abcdeg 1", "", "database=0", "restored 2 keys\n"),
+        ("SET a 1, PEXPIREAT a 1, SET b 1, PEXPIREAT b 4000000000000", "", "", "restored 1 key; 1 key had expired\n"),
+        (FIELDS, "", "", "0: HPEXPIREAT h 1 FIELDS 1 f> & restored 1 key\n"),
+        (&format!("{FIELDS}, DEL i, HSET i f v, HPEXPIREAT i 1 FIELDS 1 f, PEXPIREAT i 1"), "", "", "1 key; 1 key had"),
+        (FIELDS, "INFO => log_version:5", "", "<> & Nothing was imported"),
+        (FIELDS, "INFO => log_version:5", "match=x", "restored 0 keys\n"),
+        ("SET a 1, FLUSHALL x", "", "", "<> & Nothing was imported"),
+        ("SET a 1, SET b 1, APPEND a 2", "", "database=0", "<> & do not follow each other"),
+        (EXTRAS, "SCRIPT => -ERR no", "", "the target refuses a script"),
+        (
+            EXTRAS,
+            "SCRIPT => -ERR no",
+            "existing=keep",
+            "restored the library & scripts and settings\n & restored 1 key\n",
+        ),
+        (EXTRAS, "", "match=*", "!restored the library & and any libraries"),
+    ] {
+        assert_has(&restore(requests, &Scripted::new(target), given), expected);
+    }
+}
+
+#[test]
+fn only_the_same_backup_continues_a_restore() {
+    const TWO: &str = "SET a 1, SET b 2";
+    for (first, requests, scan, given, expected) in [
+        ("", TWO, "a b", "", "continuing the import & restored 2 keys\n"),
+        ("", TWO, "a c", "", "<> & not written by the import: \"c\" & !\"a\""),
+        ("", "SET a 1, SET b 3", "", "", "<> & an unfinished import from the backup"),
+        ("database=0", TWO, "", "database=1 into=0", "<> & an unfinished import from database 0 of the backup"),
+        ("existing=keep", TWO, "", "existing=replace", "<> & an unfinished import from"),
+        ("existing=keep", TWO, "c", "existing=keep", "!SET & restored 0 keys; had finished 2 keys more"),
+    ] {
+        // The first run ends when it looks at the marker after its last write.
+        let target = Scripted::new("WATCH => OK then OK then -ERR no");
+        assert_has(&restore(TWO, &target, first), "Run the same command again");
+        target.set(&format!("WATCH => OK; 0: SCAN => [0 [{scan}]]"));
+        assert_has(&restore(requests, &target, given), expected);
+    }
+}
