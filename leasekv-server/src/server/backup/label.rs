@@ -102,3 +102,27 @@ fn date(seconds: u64) -> String {
     let time = i64::try_from(seconds).ok().and_then(|it| jiff::Timestamp::from_second(it).ok());
     time.map_or_else(|| format!("Unix time {seconds}"), |time| time.to_string())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use leasekv::id::Id;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn a_label_has_the_time_the_cluster_the_index_and_the_origin() {
+        let member = Identity { id: Id(2), cluster: 0xab, seed: 0, initial_members: BTreeMap::new() };
+        let (path, skipped) = (Path::new("/a; b"), &BTreeSet::from([Index(5)]));
+        let origin = Origin::History { path, skipped, read_at: Duration::from_secs(86_400) };
+        let label = text(Duration::from_secs(61), &member, Index(7), Clock::default(), origin);
+        let expected = [
+            "time: 1970-01-01T00:01:01Z",
+            "cluster: 000000000000000000000000000000ab",
+            "log index: 7",
+            "origin: the history of member 0002 in /a; b, before entry 8, without entry 5, read at 1970-01-02T00:00:00Z",
+        ];
+        assert_eq!(fields(label.as_bytes()), expected);
+        let is_known = |format| find(format!("leasekv backup, format {format}; label").as_bytes()) == Some(b"label");
+        assert_eq!([1, 2, 3, 4].map(is_known), [false, true, true, false]);
+    }
+}

@@ -592,4 +592,30 @@ mod tests {
         program(Scope::Accepted).debug_assert();
         program(Scope::Documented).debug_assert();
     }
+
+    #[test]
+    fn a_line_names_its_command_and_only_some_options_add_up() {
+        for (line, expected) in [
+            ("--config c import s --exclude a,b --exclude c", r#"import ["s"] {"config": "c", "exclude": "a,b\0c"}"#),
+            ("--config=c status --json", r#"member ["status"] {"config": "c", "json": "yes"}"#),
+            ("member --skip-entry 1 recover --skip-entry 2", r#"member ["recover"] {"skip-entry": "1,2"}"#),
+            ("member replace 1 a:1 --at b:1 --at c:1", r#"member ["replace", "1", "a:1"] {"at": "c:1"}"#),
+            ("--dump --data d", r#"server [] {"dump": "yes"}"#),
+            ("--data d --data e", "--data is given twice"),
+            ("--data", "--data needs a directory"),
+            ("import a b", "import needs one source"),
+            ("member add --typo", "unknown option --typo"),
+            ("--typo -h", "Print("),
+        ] {
+            let shown = |command, it: Arguments| format!("{command} {:?} {:?}", it.operands, it.own);
+            let result = match parse(&Vec::from_iter(line.split(' ').map(str::to_owned))) {
+                Ok(Invocation::Server(it)) => shown("server", it),
+                Ok(Invocation::Member(it)) => shown("member", it),
+                Ok(Invocation::Import(it)) => shown("import", it),
+                Ok(other) => format!("{other:?}"),
+                Err(problem) => problem,
+            };
+            assert!(result.starts_with(expected), "{line}: {result}");
+        }
+    }
 }

@@ -89,3 +89,14 @@ impl From<RecoveryError> for Fatal {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retry_may_find_a_missing_file_but_must_not_wait_for_a_port() {
+        let causes = [ErrorKind::NotFound, ErrorKind::AddrInUse].map(|kind| Fatal::of_option("", &kind.into()).cause);
+        assert_eq!(causes, [Cause::Passing, Cause::Lasting]);
+    }
+}

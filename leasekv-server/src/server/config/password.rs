@@ -213,4 +213,25 @@ mod tests {
             assert_eq!(password.warnings, expected.as_slice(), "{text:?}");
         }
     }
+
+    #[test]
+    fn a_second_password_is_accepted_until_its_file_is_empty() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let write = |text| std::fs::write(&file, text).expect("it is written");
+        let accepts = |it: &Password| ["first", "second", ""].map(|guess| it.matches(guess.as_bytes()));
+        write("second\n");
+        assert!(Password::with_second(None, Some(file.path()), |_| None).is_err());
+        let first = Password::read(None, Some("first".into())).expect("it is valid");
+        let both = Password::with_second(first, Some(file.path()), |_| Some("ignored".into()));
+        let both = both.expect("it is valid").expect("it is set");
+        assert_eq!((both.text(), accepts(&both)), ("first", [true, true, false]));
+        write("\n");
+        assert_eq!(accepts(&both.read_again().expect("it is valid").expect("it has a file")), [true, false, false]);
+    }
+
+    #[test]
+    fn the_standalone_port_has_one_or_two_passwords() {
+        let count = |text: &str| standalone_passwords(None, Some(text.into())).ok().map(|all| all.len());
+        assert_eq!(["\n", "a\n", "a\r\n \nb", "a\nb\rc"].map(count), [None, Some(1), Some(2), None]);
+    }
 }

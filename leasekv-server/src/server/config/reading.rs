@@ -269,4 +269,59 @@ mod tests {
             assert_eq!(settings.max_unread_bytes(), (2 * buffer_mib + 32) << 20, "{options}");
         }
     }
+
+    #[test]
+    fn the_limits_have_their_defaults_and_each_option_sets_its_own() {
+        let limits = |it: Settings| {
+            let sizes = [it.max_clients, it.max_request_bytes, it.max_buffer_bytes, it.max_outcome_bytes];
+            (sizes, it.max_memory, it.disk_reserve, [it.holds_version, it.ends_with_parent, it.is_learner])
+        };
+        assert_eq!(
+            limits(Settings::with("", None)),
+            ([10_000, 16 << 20, 256 << 20, 512 << 20], None, None, [false; 3])
+        );
+        let line = "--max-clients 1 --max-request 2k --max-buffers 3m --max-outcome 4 --max-memory 5 --disk-reserve 0 --hold-version";
+        assert_eq!(
+            limits(Settings::with(line, None)),
+            ([1, 2_000, 3_000_000, 4], Some(5), Some(0), [true, false, false])
+        );
+    }
+
+    #[test]
+    fn addresses_are_refused_only_if_they_clash_are_exposed_or_cannot_be_reached() {
+        for (options, expected) in [
+            ("--http 127.0.0.1:6379", "--listen uses this port"),
+            ("--insecure --listen-standalone 0.0.0.0:6379", "--listen uses this port"),
+            ("--insecure --listen 0.0.0.0:1 --http 127.0.0.1:1", "--listen uses this port"),
+            ("--http 127.0.0.2:6379 --listen-standalone 127.0.0.1:6380", "valid"),
+            ("--http [::]:6379", "valid"),
+            ("--listen 127.0.0.1:0 --http 127.0.0.1:0", "valid"),
+            ("--listen-standalone 0.0.0.0:1", "--listen-standalone 0.0.0.0:1: this address is not local"),
+            ("--listen 127.0.0.1:0 --join localhost:1", "give this member's address with --advertise"),
+            ("--listen 127.0.0.1:0 --join localhost:1 --advertise localhost:2", "valid"),
+            ("--advertise 0.0.0.0:1", "expected HOST:PORT"),
+            ("--standalone-password-file f", "has no effect"),
+            ("--tls-cert c --tls-key k --peers 1=localhost:1", "valid"),
+            ("--tls-cert c --tls-key k --peers 2=localhost:1", "--tls-ca FILE is needed"),
+            ("--tls-cert c --tls-key k --join localhost:1", "--tls-ca FILE is needed"),
+            ("--tls-ca a", "must be given together"),
+        ] {
+            let result = read(&format!("--data d {options}"), None).err().unwrap_or("valid".to_owned());
+            assert!(result.contains(expected), "{options}: {result}");
+        }
+    }
+
+    #[test]
+    fn a_member_moves_only_to_an_address_that_its_options_name() {
+        for (options, stored, expected) in [
+            ("--advertise new:1 --peers 1=b:6379", "10.0.0.1:1", "new:1"),
+            ("--peers 1=new:6379", "10.0.0.1:1", "new:6379"),
+            ("--peers 1=new:16379", "10.0.0.1:1", "10.0.0.1:1"),
+            ("", "10.0.0.1:1", "127.0.0.1:6379"),
+            ("", "old:1", "old:1"),
+            ("--listen 0.0.0.0:2", "10.0.0.1:1", "10.0.0.1:1"),
+        ] {
+            assert_eq!(Settings::with(options, Some("secret")).own_address(Id(1), Some(stored)), expected, "{options}");
+        }
+    }
 }

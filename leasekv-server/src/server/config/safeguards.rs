@@ -50,3 +50,27 @@ impl Safeguards {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_is_a_day_of_history_and_reads_under_a_lease() {
+        for (line, expected) in [
+            ("", Some((86_400, None, false, false))),
+            ("--keep-history 90m --refuse-flush --reads lease", Some((5_400, None, true, false))),
+            ("--keep-history 0 --max-history 0 --reads quorum", Some((0, Some(0), false, true))),
+            ("--keep-history 24", None),
+            ("--reads local", None),
+        ] {
+            let mut given = GivenOptions::default();
+            #[expect(deprecated, reason = "it is the shortest way")]
+            given.parse_arguments(line.split_whitespace().map(str::to_owned), &[]).expect(line);
+            let parts = |it: Safeguards| {
+                (it.retention.time.as_secs(), it.retention.max_bytes, it.refuses_flush, it.has_quorum_reads)
+            };
+            assert_eq!(Safeguards::take(&mut given).ok().map(parts), expected, "{line}");
+        }
+    }
+}

@@ -343,3 +343,56 @@ pub(super) fn prepare(data: &Path, retention: Retention, now: Duration) -> io::R
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_sets_aside_a_history_that_the_log_does_not_continue() {
+        for (own, hours, expected) in [
+            (Some("same"), 1, vec!["history/log-1", "history/notes"]),
+            (Some("same"), 0, vec!["history/notes"]),
+            (Some("other"), 0, vec!["history-9/log-1"]),
+            (None, 1, vec!["history-9/log-1"]),
+        ] {
+            let data = tempfile::tempdir().expect("a directory");
+            let (data, mut names) = (data.path(), vec!["history/log-1", "history/log-2.tmp", "history/notes"]);
+            fs::create_dir(data.join("history")).expect("a directory");
+            let files = names.iter().map(|name| (*name, "same")).chain(own.map(|text| ("log-1", text)));
+            files.for_each(|(name, text)| fs::write(data.join(name), text).expect("it is written"));
+            let retention = Retention { time: Duration::from_secs(hours * 3_600), max_bytes: None };
+            prepare(data, retention, Duration::from_secs(9)).expect("it is prepared");
+            names.push("history-9/log-1");
+            names.retain(|name| data.join(name).exists());
+            assert_eq!(names, expected, "{own:?}, {hours}");
+        }
+    }
+
+    #[test]
+    fn only_retired_files_without_other_links_can_free_space() {
+        let data = tempfile::tempdir().expect("a directory");
+        let (data, names) = (data.path(), ["log-1", "log-2", "log-3"]);
+        for name in names {
+            fs::write(data.join(name), [1; 8_192]).and_then(|()| link(data, name)).expect("it is linked");
+        }
+        fs::remove_file(data.join("log-1"))
+            .and_then(|()| fs::rename(data.join("log-2"), data.join("saved")))
+            .expect("they are retired");
+        let mut history = History::new(data, Retention::default());
+        history.list(&data_files(data));
+        let bytes = |number| history.segments[&number].metadata.blocks() * 512;
+        assert_eq!((history.extent().bytes, history.extent().reclaimable_bytes), (bytes(1) + bytes(2), bytes(1)));
+        let extent = Extent { since: Some(SystemTime::UNIX_EPOCH + Duration::from_secs(5)), ..Extent::default() };
+        assert_eq!([extent, Extent::default()].map(|it| it.reach(Duration::from_secs(7)).as_secs()), [2, 0]);
+    }
+
+    #[test]
+    fn up_to_16_foreign_files_are_kept() {
+        let history = tempfile::tempdir().expect("a directory");
+        let keep = |inode| {
+            fs::write(history.path().join("log-1"), "").and_then(|()| set_aside(history.path(), "log-1", inode))
+        };
+        assert_eq!((0..20).filter(|inode| keep(*inode).is_ok()).count(), 16);
+    }
+}

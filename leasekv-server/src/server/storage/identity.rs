@@ -228,3 +228,26 @@ impl Identity {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn identity(options: &str) -> Identity {
+        Identity::of(&Settings::with(options, Some("secret"))).expect(options)
+    }
+
+    #[test]
+    fn founders_agree_on_their_cluster_whatever_the_order_of_their_lists() {
+        let founders = [("a:1,b:1", "b:1"), ("b:1,a:1", "a:1")].map(|(members, own)| {
+            of_founder(&Settings::with(&format!("--members {members} --advertise {own}"), Some("secret")))
+        });
+        let (peer, alone, named) = (identity("--id 2 --peers 1=a:1"), identity(""), identity("--cluster ab"));
+        assert_eq!(
+            founders.map(|it| (it.replica, it.cluster, it.seed)),
+            [2, 1].map(|id| (Id(id), peer.cluster, Some(peer.seed)))
+        );
+        assert_eq!((alone.id, named.cluster, named.seed), (Id(1), 0xab, alone.seed));
+        assert_eq!([&alone, &named, &peer].map(|it| it.is_only_initial_member(it.id)), [true, true, false]);
+    }
+}

@@ -67,3 +67,22 @@ impl Submissions {
         self.in_flight.len()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sync_covers_only_the_writes_that_were_submitted_before_it() {
+        let mut submissions = Submissions::default();
+        for number in [10, 20, 30, 40] {
+            let ticket = submissions.next_ticket();
+            submissions.add(RaftWrite { ticket, number, at: Time::from_epoch(std::time::Duration::ZERO), bytes: 0 });
+        }
+        let mut noted = Vec::new();
+        let newest = [0, 2, 2, 3].map(|reported| submissions.take_durable(reported, |write| noted.push(write.number)));
+        assert_eq!((newest, noted, submissions.unsynced()), ([None, Some(20), None, Some(30)], vec![10, 20, 30], 1));
+        submissions.abandon();
+        assert_eq!((submissions.take_durable(4, |_| ()), submissions.next_ticket()), (None, Ticket(5)));
+    }
+}

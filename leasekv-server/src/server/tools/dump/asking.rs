@@ -245,3 +245,39 @@ impl Download {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::tools::import::scripted::Scripted;
+
+    /// Asks all `members`, and returns the heading of the download.
+    fn heading(members: &[&Scripted]) -> Result<Option<String>, String> {
+        let at = members.iter().map(|it| it.address.clone()).collect();
+        through_members(at, &Settings::with("", None), Duration::from_secs(60)).map(|it| it.heading)
+    }
+
+    #[test]
+    fn the_keys_come_from_the_leader_in_the_newest_form_that_it_knows() {
+        for (rules, expected) in [
+            (format!("{COMMAND} FULL 16777216 => full"), Some("full")),
+            (
+                format!("{COMMAND} FULL => -ERR syntax error; {COMMAND} BACKUP => label"),
+                Some("leasekv backup, format 2; label"),
+            ),
+            (format!("{COMMAND} => -ERR syntax error"), None),
+        ] {
+            let leader = Scripted::new(&rules);
+            let follower = Scripted::new(&format!("DBSIZE => -MOVED 0 {}", leader.address));
+            assert_eq!(heading(&[&follower]), Ok(expected.map(str::to_owned)));
+        }
+    }
+
+    #[test]
+    fn of_the_members_without_files_the_one_that_has_applied_most_is_taken() {
+        let [a, b, c] =
+            [5, 7, 6].map(|it| Scripted::new(&format!("{COMMAND} LAST => {it}; {COMMAND} FULL => at+{it}")));
+        assert_eq!(heading(&[&a, &b, &c]), Ok(Some("at 7".to_owned())));
+        assert_eq!(heading(&[&a, &Scripted::new(&format!("{COMMAND} FULL => leader"))]), Ok(Some("leader".to_owned())));
+    }
+}

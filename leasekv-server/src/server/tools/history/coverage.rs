@@ -94,3 +94,36 @@ impl fmt::Display for Coverage {
         self.flaws.iter().try_for_each(|flaw| write!(f, "\n  {flaw}"))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::tools::history::timeline::Step;
+    use leasekv::consensus::Payload;
+
+    #[test]
+    fn the_ranges_are_named_by_the_values_of_until() {
+        let entry = |index, is_committed, is_reachable| {
+            let (index, payload) = (Index(index), &Payload::Noop);
+            Event::Entry(Step { index, stamp: Stamp::NONE, payload, is_committed, is_reachable, is_sole_voter: false })
+        };
+        let mut coverage = Coverage { ranges: Vec::new(), unconfirmed: None, unreachable: None, flaws: Vec::new() };
+        let events = [entry(1, true, true), entry(2, true, true), entry(5, true, false), entry(6, true, false)];
+        events.into_iter().for_each(|event| coverage.add(event));
+        assert_eq!(
+            coverage.to_string(),
+            "\n  --until 1 to 3\n  a gap: the entries 3 to 4 are missing, and no snapshot follows"
+        );
+        let events = [
+            Event::Snapshot(Index(7), Stamp::NONE),
+            entry(8, true, true),
+            entry(9, false, true),
+            entry(10, false, true),
+        ];
+        events.into_iter().for_each(|event| coverage.add(event));
+        assert_eq!(
+            coverage.to_string(),
+            "\n  --until 1 to 3\n  a gap: the entries 3 to 7 are missing\n  --until 8 to 9\n  from entry 9 on, the log is not known to be committed"
+        );
+    }
+}

@@ -290,3 +290,76 @@ fn apply(keys: &mut Keyspace, step: &Step<'_>, skipped: &BTreeSet<Index>) {
         Payload::Noop | Payload::Configuration(_) => {}
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::Batch;
+    use crate::member::batch::Record;
+    use crate::redis::pack;
+    use leasekv::disk::{self, Directory, DirectoryOwner};
+    use leasekv::id::Id;
+    use leasekv::stored::jobs::ATTACHMENT_KEY;
+    use leasekv::stored::{codec, opening};
+
+    /// A directory with these writes: the first index, the times of the entries, and the commit index. Each entry sets the key
+    /// that is named after its time.
+    fn stored(is_sole_voter: bool, writes: &[(u64, &[u64], u64)]) -> (tempfile::TempDir, Timeline) {
+        let data = tempfile::tempdir().expect("a directory");
+        let alone = opening::directory_owner(Id(1), &[]).cluster;
+        let owner =
+            DirectoryOwner { cluster: alone, replica: Id(1), seed: Some(if is_sole_voter { alone as u64 } else { 0 }) };
+        let files = disk::real::RealFiles::lock(data.path()).expect("it is not in use");
+        let settings = disk::Settings { first_format: disk::header::LATEST_FORMAT, ..disk::Settings::default() };
+        let (mut directory, _) = Directory::open_in(files, owner, settings, |_| Ok(())).expect("a disk");
+        for (first, times, commit) in writes {
+            let mut frame = disk::Batch::new();
+            frame.truncate_after(first - 1);
+            for (ms, index) in times.iter().zip(*first..) {
+                let (mut requests, mut bytes) = (Vec::new(), Vec::new());
+                Record::WallClock(*ms).pack(&mut requests);
+                pack(&[b"set", ms.to_string().as_bytes(), b"v"], &mut requests);
+                codec::write_payload(&Payload::Command(Batch { at_ms: index, requests: requests.into() }), &mut bytes);
+                frame.append_entry(index, 1, &bytes);
+            }
+            frame.set_metadata(ATTACHMENT_KEY, &codec::write_index(Index(*commit)));
+            directory.write([&frame]).expect("it is written");
+        }
+        let timeline = Timeline::open(data.path()).expect("a history");
+        (data, timeline)
+    }
+
+    /// The last entry before a moment, and the one that is awaited; 0 for none.
+    fn indexes(place: Place) -> [u64; 2] {
+        [place.last, place.awaited].map(|index| index.map_or(0, |it| it.0))
+    }
+
+    #[test]
+    fn a_moment_has_only_committed_entries_and_includes_those_of_its_very_time() {
+        let (_data, timeline) = stored(false, &[(1, &[100, 200, 999], 1), (3, &[300, 400], 3)]);
+        assert_eq!([2, 3, 4, 5].map(|it| indexes(find_index(&timeline, Index(it)))), [[2, 0], [3, 0], [0, 4], [0, 0]]);
+        let places = [99, 199, 200, 399, 400].map(|ms| indexes(find_time(&timeline, Stamp(ms), true)));
+        assert_eq!(places, [[0, 0], [1, 0], [2, 0], [3, 0], [0, 4]]);
+        assert_eq!((indexes(find_end(&timeline)), check_crossings(&timeline, Stamp(500))), ([3, 4], Ok(())));
+        let keys = |last, skipped: &[u64]| {
+            let rebuilt =
+                rebuild(&timeline, Index(last), &skipped.iter().copied().map(Index).collect(), &mut Vec::new());
+            rebuilt.ok().map(|found| found.map(|(keys, _)| keys.len()))
+        };
+        assert_eq!(
+            [keys(3, &[]), keys(3, &[3]), keys(4, &[]), keys(2, &[3])],
+            [Some(Some(3)), Some(Some(2)), Some(None), None]
+        );
+    }
+
+    #[test]
+    fn a_single_server_covers_the_time_after_its_log_but_no_time_that_it_passes_twice() {
+        let (_data, timeline) = stored(true, &[(1, &[100, 300, 200, 400], 0)]);
+        let places = [(500, true), (500, false), (u64::MAX, true)];
+        assert_eq!(places.map(|(ms, is_complete)| indexes(find_time(&timeline, Stamp(ms), is_complete))[0]), [4, 0, 0]);
+        assert_eq!(
+            [199, 200, 299, 300].map(|ms| check_crossings(&timeline, Stamp(ms)).is_ok()),
+            [true, false, false, true]
+        );
+    }
+}

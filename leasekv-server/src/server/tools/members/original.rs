@@ -59,3 +59,24 @@ pub(super) fn find(data: &Path, index: Index) -> Option<PathBuf> {
         skipped.lines().any(|line| line.parse() == Ok(index.0))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_copy_stays_and_is_found_by_its_skipped_entries() {
+        let data = tempfile::tempdir().expect("a directory");
+        let (data, names) = (data.path(), ["header", "log-1", "snapshot-2", "notes"]);
+        for text in ["first", "changed"] {
+            names.iter().for_each(|name| fs::write(data.join(name), text).expect("it is written"));
+            keep(data, Index(40), &BTreeSet::from([Index(12), Index(30)])).expect("it is copied");
+        }
+        let copy = data.join("original-40");
+        assert_eq!(
+            names.map(|name| fs::read_to_string(copy.join(name)).unwrap_or_default()),
+            ["first", "first", "first", ""]
+        );
+        assert_eq!([1, 30, 40].map(|index| find(data, Index(index))), [None, Some(copy), None]);
+    }
+}

@@ -237,3 +237,55 @@ fn age_in_seconds(keyspace: &Keyspace) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     now.as_secs().saturating_sub(keyspace.clock().unix_ms() / 1_000)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use leasekv::consensus::Incarnation;
+    use leasekv::id::Id;
+
+    fn log(peer_incarnations: Vec<(Id, Incarnation)>) -> Restored<Batch> {
+        let hard_state = HardState {
+            term: Term(4),
+            voted_for: Some(Id(2)),
+            incarnation: Incarnation(7),
+            is_newcomer: true,
+            peer_incarnations,
+        };
+        Restored { hard_state, snapshot: None, entries: vec![Entry { term: Term(3), payload: Payload::Noop }] }
+    }
+
+    #[test]
+    fn the_last_entry_removes_the_others_in_a_new_term() {
+        let settings = Settings::with("--peers 2=localhost:1,3=localhost:2", None);
+        let (identity, log) = (Identity::read(&settings).expect("it is new"), log(vec![(Id(2), Incarnation(1))]));
+        let write = last_write(&log, &identity, &settings);
+        let [Entry { term: Term(5), payload: Payload::Configuration(alone) }] = &write.entries[..] else {
+            panic!("{write:?}")
+        };
+        assert!(has_others(&log, &identity) && alone.voters().eq([Id(1)]) && alone.removed.iter().eq(&[Id(2), Id(3)]));
+        let state = HardState {
+            term: Term(5),
+            voted_for: None,
+            is_newcomer: false,
+            peer_incarnations: Vec::new(),
+            ..log.hard_state
+        };
+        assert_eq!((write.first, write.hard_state), (Index(2), Some(state)));
+    }
+
+    #[test]
+    fn a_former_member_that_answers_or_cannot_be_asked_prevents_a_recovery() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("it is bound");
+        for (options, peers, expected) in [
+            (format!("--peers 2={address}"), Vec::new(), "former members still answer: member 0002"),
+            (format!("--peers 1={address}"), Vec::new(), "Ok"),
+            (String::new(), vec![(Id(2), Incarnation(1))], "give --peers, or --force"),
+        ] {
+            let settings = Settings::with(&options, None);
+            let result = check_others_stopped(&log(peers), &Identity::read(&settings).expect("it is new"), &settings);
+            assert!(format!("{result:?}").contains(expected), "{options}: {result:?}");
+        }
+    }
+}

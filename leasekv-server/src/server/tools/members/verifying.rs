@@ -260,6 +260,7 @@ fn differing_keys<'t>(lists: &[&'t str]) -> BTreeSet<&'t str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::tools::import::scripted::{Scripted, assert_has};
 
     #[test]
     fn the_odd_ones_are_known_only_if_others_are_more() {
@@ -274,5 +275,36 @@ mod tests {
         assert_eq!(differing_buckets(&["2 a b c", "2 a b c", "1 a 0 d"]), [1, 2]);
         let lists = ["a 1 same\nb 2 changed\nc 3 missing\n", "a 1 same\nd 2 changed\n"];
         assert!(differing_keys(&lists).into_iter().eq(["changed", "missing"]));
+    }
+
+    #[test]
+    fn members_are_equal_only_if_all_have_answered_the_same() {
+        let server =
+            Scripted::new(&format!("{COMMAND} DIGEST 1 => ready+7+x+0+key; {COMMAND} DIGEST => ready+7+y+0+key"));
+        let (settings, same) = (Settings::with("", None), || Ok("1 a".to_owned()));
+        let members = ["1", "2", "3"].map(|id| (id, &*server.address)).into();
+        let round = Round { id: "9".to_owned(), members, settings: &settings, index: AtomicU64::new(7) };
+        for (first, expected) in [
+            (same(), "true & has 1 key\n & the same keys at entry 7"),
+            (Ok("2 b".to_owned()), "false & DIFFERS, with 2 keys & differ at entry 7.\n & for example key"),
+            (Err(Unanswered::Missed), "false & NOT COMPARED & Not all members & !DIFFERS"),
+        ] {
+            let verdict = round.judge(&[first, same(), same()], Instant::now(), |_| ());
+            assert_has(&format!("{} {}", verdict.are_equal, verdict.text), expected);
+        }
+    }
+
+    #[test]
+    fn a_member_has_missed_a_checkpoint_if_it_has_applied_its_entry() {
+        for (replies, expected) in [
+            ("applied+6 then ready+7+1+a", Ok("1 a".to_owned())),
+            ("applied+7 then ready+7+1+a", Err(Unanswered::Missed)),
+        ] {
+            let (server, settings) = (Scripted::new(&format!("{COMMAND} => {replies}")), Settings::with("", None));
+            let round =
+                Round { id: "9".to_owned(), members: Vec::new(), settings: &settings, index: AtomicU64::new(7) };
+            let until = Instant::now() + Duration::from_secs(600);
+            assert_eq!(round.ask(("1", &server.address), "SUMMARY", until, &mpsc::channel().0), expected);
+        }
     }
 }

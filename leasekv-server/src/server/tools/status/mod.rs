@@ -96,3 +96,30 @@ impl Report {
         format!("{{\"verdict\":\"{verdict}\",\"reason\":{reason},\"members\":[{members}]{notes}}}\n")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_has_its_exit_status_and_escapes_what_servers_say() {
+        let row = Row { address: "a:1".into(), lag_ms: Some(1_500), problem: Some("\"x\"".into()), ..Row::default() };
+        let mut report =
+            Report { rows: vec![row], notes: vec!["n".into()], verdict: Verdict::Problem, reason: "r".into() };
+        assert!(
+            report
+                .table()
+                .ends_with("-     a:1      -         -        1.5s     \"x\"\nnote: n\nserving with a problem: r\n")
+        );
+        let json = concat!(
+            r#"{"verdict":"serving with a problem","reason":"r","members":[{"id":null,"address":"a:1","role":null,"#,
+            r#""version":null,"lag_entries":null,"lag_ms":1500,"problem":"\"x\""}],"notes":["n"]}"#
+        );
+        assert_eq!(report.json().trim_end(), json);
+        let statuses = [Verdict::Healthy, Verdict::Problem, Verdict::NotServing].map(|verdict| {
+            report.verdict = verdict;
+            report.exit_status()
+        });
+        assert_eq!(statuses, [0, 1, 3]);
+    }
+}
