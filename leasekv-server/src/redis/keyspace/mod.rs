@@ -15,6 +15,8 @@
 //! | `execution` | runs requests: single commands, transactions, scripts and trials |
 
 pub(super) mod commands;
+#[cfg(test)]
+mod dialogue_tests;
 mod execution;
 #[cfg(test)]
 mod field_tests;

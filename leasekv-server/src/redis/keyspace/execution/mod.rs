@@ -28,7 +28,7 @@ pub(super) mod sizes;
 mod transactions;
 pub mod trial;
 #[cfg(test)]
-mod trial_tests;
+pub(super) mod trial_tests;
 pub mod waiting;
 
 pub use sizes::padding_bytes;

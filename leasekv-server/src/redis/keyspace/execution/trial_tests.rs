@@ -39,7 +39,7 @@ pub(super) fn limited(limits: RequestLimits) -> Keyspace {
 }
 
 /// Runs a trial, applies its outcome, and returns that.
-pub(super) fn commit(keyspace: &mut Keyspace, run: impl FnOnce(&mut Trial<'_>)) -> Vec<u8> {
+pub(in crate::redis::keyspace) fn commit(keyspace: &mut Keyspace, run: impl FnOnce(&mut Trial<'_>)) -> Vec<u8> {
     let outcome = keyspace.trial(keyspace.clock(), PART_BYTES, run).concat();
     keyspace.set_clock(keyspace.clock());
     let mut rest = &outcome[..];
