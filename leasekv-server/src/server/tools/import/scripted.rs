@@ -98,6 +98,7 @@ pub(super) struct State {
     pub writes: Vec<String>,
     /// The only value that is really stored.
     pub marker: Vec<Value>,
+    is_closed: bool,
 }
 
 impl Scripted {
@@ -108,7 +109,7 @@ impl Scripted {
         server.set(&format!("{rules}; {EMPTY}"));
         let state = Arc::clone(&server.state);
         std::thread::spawn(move || {
-            for socket in listener.incoming().flatten() {
+            for socket in listener.incoming().flatten().take_while(|_| state.lock().is_ok_and(|it| !it.is_closed)) {
                 let state = Arc::clone(&state);
                 std::thread::spawn(move || serve(socket, &state));
             }
@@ -144,6 +145,14 @@ impl Scripted {
             settings: Settings::with("", None),
             timeout: Duration::from_secs(60),
         }
+    }
+}
+
+impl Drop for Scripted {
+    fn drop(&mut self) {
+        let _ = self.state.lock().map(|mut state| state.is_closed = true);
+        // Wake the thread that listens.
+        let _ = TcpStream::connect(&self.address);
     }
 }
 

@@ -847,7 +847,8 @@ mod tests {
             ("INFO => db0:keys=1; HPTTL => -ERR unknown command", "follow", false),
             ("INFO => -NOPERM no; HPTTL => -NOPERM no", "database=0", true),
         ] {
-            let (origin, report) = (Scripted::new(rules).origin(given), Report::new());
+            let server = Scripted::new(rules);
+            let (origin, report) = (server.origin(given), Report::new());
             let databases = Source::open(&origin, Duration::MAX, &report).and_then(|mut it| it.databases());
             assert_eq!(databases.expect("it is fit")[0].has_field_lifetimes, expected, "{rules}, {given}");
         }
