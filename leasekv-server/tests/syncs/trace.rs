@@ -70,6 +70,8 @@ pub(super) struct Disk {
     synced_data: BTreeMap<PathBuf, String>,
     /// The names that have changed since the last sync of their directory.
     unsynced_names: BTreeMap<PathBuf, Change>,
+    /// For each file, the position up to which its writeback was started since it was created.
+    written_back: BTreeMap<PathBuf, u64>,
     changes: Vec<(Change, PathBuf)>,
 }
 
@@ -124,10 +126,7 @@ impl Disk {
             "unlink" => self.change(Change::Removed, path),
             "rename" => self.rename(Path::new(string(0)), path),
             "fsync" | "fdatasync" => self.sync(path),
-            "sync_file_range" => {
-                assert!(!arguments.contains("WAIT"), "waiting could take an error from the next sync: {line}");
-                self.changes.push((Change::WrittenBack, path.to_owned()));
-            }
+            "sync_file_range" => self.write_back(path, arguments),
             "ftruncate" => self.write(path, ""),
             _ => self.write(path, line),
         }
@@ -155,6 +154,15 @@ impl Disk {
         self.unsynced_names.retain(|name, _| parent(name) != path);
     }
 
+    /// Each step is written back once, without a wait, which could take an error from the next sync.
+    fn write_back(&mut self, file: &Path, arguments: &str) {
+        let [_, offset, length, flags] = Vec::from_iter(arguments.split(", "))[..] else { panic!("{arguments}") };
+        let [offset, length] = [offset, length].map(|it| it.parse::<u64>().expect(arguments));
+        assert!(flags.starts_with("SYNC_FILE_RANGE_WRITE)") && length > 0 && length % (512 << 10) == 0, "{arguments}");
+        assert_eq!(self.written_back.insert(file.to_owned(), offset + length).unwrap_or(0), offset, "{arguments}");
+        self.changes.push((Change::WrittenBack, file.to_owned()));
+    }
+
     fn rename(&mut self, from: &Path, to: &Path) {
         self.unsynced_names.remove(from);
         let unsynced = self.unsynced_data.keys().chain(self.unsynced_names.keys()).find(|path| path.starts_with(from));
@@ -168,6 +176,7 @@ impl Disk {
             assert_eq!(self.unsynced(parent(path)), None, "{path:?} is {change:?} before another file is durable");
         }
         self.unsynced_names.insert(path.to_owned(), change);
+        self.written_back.remove(path);
         self.changes.push((change, path.to_owned()));
     }
 

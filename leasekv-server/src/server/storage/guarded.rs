@@ -409,8 +409,8 @@ impl Files for GuardedFiles {
         self.with_room(|files| files.write(&mut open.file, offset, bytes))?;
         let end = offset + bytes.len() as u64;
         open.expected.bytes.store(before.max(end), Ordering::Release);
-        if is_temporary(&open.name) && writeback::is_due(offset..end) {
-            writeback::start(&open.file);
+        if let Some(steps) = writeback::completed_steps(offset..end).filter(|_| is_temporary(&open.name)) {
+            writeback::start(&open.file, steps);
         }
         Ok(())
     }

@@ -8,16 +8,18 @@ use std::ops::Range;
 
 const STEP_BYTES: u64 = 512 << 10;
 
-/// Whether a write of these positions has completed a step.
-pub(super) fn is_due(written: Range<u64>) -> bool {
-    written.end / STEP_BYTES > written.start / STEP_BYTES
+/// The steps that a write of these positions has completed. They leave out the file's last page, because on some file
+/// systems, the next write would have to wait for its writeback.
+pub(super) fn completed_steps(written: Range<u64>) -> Option<Range<u64>> {
+    let round_down = |position| position - position % STEP_BYTES;
+    Some(round_down(written.start)..round_down(written.end)).filter(|steps| !steps.is_empty())
 }
 
-/// Starts writing a file's dirty pages, without waiting for the disk. This makes nothing durable, and the next sync
-/// reports any failed write.
+/// Starts writing a part of a file, without waiting for the disk. This makes nothing durable, and the next sync reports
+/// any failed write.
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "rustix has no function for this call")]
-pub(super) fn start(file: &File) {
+pub(super) fn start(file: &File, part: Range<u64>) {
     use std::ffi::{c_int, c_uint};
     use std::os::fd::AsRawFd;
 
@@ -26,21 +28,22 @@ pub(super) fn start(file: &File) {
     unsafe extern "C" {
         safe fn sync_file_range(file: c_int, offset: i64, length: i64, flags: c_uint) -> c_int;
     }
-    // A length of zero means the rest of the file.
-    sync_file_range(file.as_raw_fd(), 0, 0, SYNC_FILE_RANGE_WRITE);
+    let (offset, length) = (part.start.cast_signed(), (part.end - part.start).cast_signed());
+    sync_file_range(file.as_raw_fd(), offset, length, SYNC_FILE_RANGE_WRITE);
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn start(_: &File) {}
+pub(super) fn start(_: &File, _: Range<u64>) {}
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn writeback_starts_once_for_every_512_kib() {
+    fn each_whole_512_kib_are_written_back_once() {
         const KIB: u64 = 1 << 10;
-        assert!(!is_due(0..512 * KIB - 1) && is_due(512 * KIB - 1..512 * KIB));
-        assert!(!is_due(512 * KIB..1_024 * KIB - 1) && is_due(600 * KIB..4_000 * KIB));
+        let ends = [0, 512 * KIB - 1, 512 * KIB, 1_024 * KIB - 1, 2_100 * KIB];
+        let steps = Vec::from_iter(ends.windows(2).map(|pair| completed_steps(pair[0]..pair[1])));
+        assert_eq!(steps, [None, Some(0..512 * KIB), None, Some(512 * KIB..2_048 * KIB)]);
     }
 }
