@@ -308,17 +308,19 @@ fn the_history_leaves_room_for_others_but_undoes_a_flush() {
     assert!(String::from_utf8_lossy(&backup).contains("flushed"));
 }
 
+/// The links are made while the server is stopped. Otherwise they could take the space of a snapshot that has begun.
 fn the_log_names_a_saved_history_that_holds_the_space() {
-    let (disks, cluster) = start(1);
+    let (disks, mut cluster) = start(1);
     let (text, saved) = ("x".repeat(50_000), disks[0].path.join("saved"));
     (0..100).for_each(|key| drop(cluster.submit_with_retries(&["SET", &key.to_string(), &text])));
     fs::create_dir(&saved).expect("a directory");
-    let mut client = cluster.leader_client();
     wait_until("the log names the links", || {
+        assert!(cluster.terminate(0).success());
         for file in fs::read_dir(disks[0].path.join("history")).expect("a directory").flatten() {
             let _ = fs::hard_link(file.path(), saved.join(file.file_name()));
         }
-        flood(&mut client, &["SET", "0", &text], 20);
+        cluster.restart(0);
+        flood(&mut cluster.leader_client(), &["SET", "0", &text], 100);
         cluster.log(0).contains("saved hold").then_some(())
     });
 }
