@@ -77,7 +77,7 @@ pub(super) enum Meaning {
     PaddedProbe { number: u64 },
     /// From the leader: the answer, which is as large.
     PaddedEcho { number: u64 },
-    /// On a new link: the log's time if the parcel's term had not ended. See [`freezes`](super::freezes).
+    /// On a new link: the log's time if the parcel's term had not ended. See `forwarding/freezes.rs`.
     FormerTime { ms: u64 },
 }
 
