@@ -249,7 +249,7 @@ impl Download {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::scripted::Scripted;
+    use crate::server::tools::import::test_servers::Scripted;
 
     /// Asks all `members`, and returns the heading of the download.
     fn heading(members: &[&Scripted]) -> Result<Option<String>, String> {

@@ -62,7 +62,7 @@ impl Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::scripted::{assert_has, options};
+    use crate::server::tools::import::test_servers::{assert_has, options};
 
     #[test]
     fn the_advice_names_the_databases_of_the_target() {

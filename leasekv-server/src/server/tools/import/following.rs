@@ -377,7 +377,7 @@ mod tests {
     use super::*;
     use crate::server::tools::import::eviction::Doubt;
     use crate::server::tools::import::report::Report;
-    use crate::server::tools::import::scripted::{Scripted, assert_has, printed};
+    use crate::server::tools::import::test_servers::{Scripted, assert_has, printed};
     use crate::server::tools::import::writer::Writer;
 
     const STRING: &str = "TYPE k => string; STRLEN => :1; GETRANGE => v; EXISTS k => :1";

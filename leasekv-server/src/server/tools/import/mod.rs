@@ -58,13 +58,13 @@ mod reading;
 mod released;
 mod report;
 mod restoring;
-#[cfg(test)]
-pub(super) mod scripted;
 mod selection;
 mod source;
 mod staging;
 mod surplus_fields;
 mod target;
+#[cfg(test)]
+pub(super) mod test_servers;
 #[cfg(test)]
 mod tests;
 mod tracking;

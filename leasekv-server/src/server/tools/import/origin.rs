@@ -93,7 +93,7 @@ impl Origin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::scripted::{assert_has, options};
+    use crate::server::tools::import::test_servers::{assert_has, options};
 
     #[test]
     fn an_option_needs_its_kind_of_source() {

@@ -575,7 +575,7 @@ impl Reading {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::scripted::value;
+    use crate::server::tools::import::test_servers::value;
 
     fn key(kind: Kind, bytes: Option<usize>) -> Key {
         Key { name: b"k".into(), kind, end_ms: None, bytes, is_measured_whole: false }

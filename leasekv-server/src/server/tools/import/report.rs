@@ -9,9 +9,9 @@ use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use super::error::{Error, NextStep};
-#[cfg(test)]
-use super::scripted::stderr;
 use leasekv::text::printable;
+#[cfg(test)]
+use tests::stderr;
 
 /// The time between two lines of progress on a terminal, where each replaces the last.
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(200);
@@ -334,7 +334,8 @@ pub(super) fn counted(number: u64, noun: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::scripted::printed;
+    use crate::server::tools::import::test_servers::printed;
+    pub(super) use crate::server::tools::import::test_servers::stderr;
 
     #[test]
     fn a_lost_key_is_named_once_and_counts_until_it_gets_another_try() {

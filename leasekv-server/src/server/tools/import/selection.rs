@@ -100,7 +100,7 @@ impl Selection {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::scripted::options;
+    use crate::server::tools::import::test_servers::options;
 
     fn read(text: &str) -> Selection {
         Selection::read(&options(text)).expect(text)

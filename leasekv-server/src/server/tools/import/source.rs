@@ -788,7 +788,7 @@ impl<'a> Source<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::scripted::{Scripted, assert_has, info, printed};
+    use crate::server::tools::import::test_servers::{Scripted, assert_has, info, printed};
 
     const MIB: usize = 1 << 20;
 

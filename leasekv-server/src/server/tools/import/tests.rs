@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use super::scripted::{Scripted, assert_has, options, printed};
+use super::test_servers::{Scripted, assert_has, options, printed};
 use crate::server::backup::requests::request;
 use crate::server::backup::seal::Sealer;
 

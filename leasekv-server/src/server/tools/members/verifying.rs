@@ -260,7 +260,7 @@ fn differing_keys<'t>(lists: &[&'t str]) -> BTreeSet<&'t str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::scripted::{Scripted, assert_has};
+    use crate::server::tools::import::test_servers::{Scripted, assert_has};
 
     #[test]
     fn the_odd_ones_are_known_only_if_others_are_more() {
