@@ -229,6 +229,17 @@ mod tests {
         }
     }
 
+    /// If a round trip takes longer than the interval, no answer is ever to the latest question.
+    #[test]
+    fn further_questions_do_not_prolong_the_wait_of_a_new_link() {
+        let mut it = Freezes::default();
+        it.note_link_opened(Id(2));
+        it.note_question(1, at(1));
+        it.note_question(2, at(2));
+        it.note_answer(1, Term(1), 0, at(3));
+        assert!(it.new_links.is_empty());
+    }
+
     #[test]
     fn a_gain_is_a_freeze_from_4200_ms_on() {
         for (gain_ms, is_freeze) in [(4_199, false), (4_200, true)] {

@@ -128,6 +128,28 @@ fn serving_stops_at_the_limits_for_replies_and_for_the_log() {
 }
 
 #[test]
+fn the_pops_that_are_served_afterwards_also_stop_at_the_limit_for_replies() {
+    let value = "v".repeat(1_000);
+    let entries = |max_bytes| {
+        let (mut machines, leader) = cluster();
+        let readers = [0, 1, 2, 3, 4, 5].map(|group| {
+            write_together(&mut machines, &[&format!("xgroup create s {group} 0 mkstream")]);
+            block(&mut machines, Resp2, &format!("xreadgroup group {group} c block 0 streams s >"))
+        });
+        let core = &mut machines.member_mut(leader).core;
+        core.options.max_gathered_bytes = max_bytes;
+        let before = core.consensus.log().last_index();
+        write_together(&mut machines, &[&format!("xadd s 1-1 f {value}")]);
+        for reader in readers {
+            assert_eq!(machines.reply(reader), Some(&*format!("*1 *2 $1 s *1 *2 $3 1-1 *2 $1 f $1000 {value}")));
+        }
+        machines.member_mut(leader).core.consensus.log().last_index().0 - before.0
+    };
+    // Each reader has a reply of 1,052 bytes, so an entry serves two or three.
+    assert_eq!([2_104, 2_105].map(entries), [3, 2]);
+}
+
+#[test]
 fn serving_stops_after_50_ms_of_work() {
     for (ms_for_each, served) in [(0, 5), (25, 2), (49, 2), (50, 1)] {
         let ms = AtomicU64::new(0);
