@@ -730,3 +730,19 @@ fn the_warning_about_a_listed_server_ends_when_that_server_is_gone() {
     wait_until("the warning ends", || (!info().contains("split_brain_warning")).then_some(()));
     assert!(single.grants_lock(0));
 }
+
+#[test]
+fn the_warning_about_a_listed_server_ends_when_the_single_server_gets_a_peer() {
+    let other = Cluster::with_data(1, &[]);
+    let proxy = Proxy::start(other.address(0));
+    proxy.change_replies(|reply| reply.contains("run_id:").then(|| "-ERR not today\r\n".to_owned()));
+    let mut cluster = Cluster::single_that_lists(proxy.address);
+    cluster.await_tool("status", 0, "cannot check");
+    // The running server keeps its list. The new one must start without `--members`.
+    cluster.set_members(&[cluster.address(0)]);
+    let new = cluster.join();
+    cluster.run_member(&format!("add {}", cluster.address(new)));
+    let info = || cluster.client(0).submit(&["INFO"]).text();
+    wait_until("the warning ends", || (!info().contains("split_brain_warning")).then_some(()));
+    assert_eq!(cluster.submit_with_retries(&["GET", "first"]), Value::bulk("kept"));
+}
