@@ -186,10 +186,14 @@ impl Directory {
             let ticket = self.submit(jobs);
             self.submissions.add(RaftWrite { ticket, number: write.number, at: now, bytes });
         }
+        // Check this before the free space is read, because a new measurement may arrive at any moment.
+        let progress = self.writer.progress();
+        if progress.is_compacting || progress.snapshot.is_some_and(|stored| self.space.is_outdated_by(stored)) {
+            return;
+        }
         let (budget, since) = (self.space.log_budget(keys), self.snapshot_at.map(|at| now.since(at)));
         let early = head_start(keys, member.consensus().members(), self.is_low_on_space, since);
         if self.space.is_snapshot_due(keys, self.stored_bytes + early, self.logged_bytes, since)
-            && !self.writer.progress().is_compacting
             && !member.keyspace().has_parts()
             && let Some(snapshot) = member.take_snapshot()
         {
@@ -233,25 +237,72 @@ fn warn_of_redis_files(directory: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc::channel;
+    use std::fs;
+    use std::sync::mpsc::{Receiver, channel};
 
     use super::*;
-    use crate::member::Options;
+    use crate::member::{ConnectionId, Options, Request};
+    use crate::redis::{Protocol, table};
     use leasekv::id::Id;
 
-    #[test]
-    fn a_write_counts_as_used_space_only_until_a_measurement_includes_it() {
-        const FREE: u64 = 1 << 30;
-        let (data, (wake, woken)) = (tempfile::tempdir().expect("a directory"), channel());
+    const FREE: u64 = 1 << 30;
+
+    /// A new single server without a history. The channel tells of its disk's progress.
+    fn start(data: &Path) -> (Member, Directory, Receiver<()>) {
+        let (wake, woken) = channel();
         let (id, initial_members) = (Id(1), BTreeMap::from([(Id(1), "a:1".to_owned())]));
         let member = Member::start(id, initial_members.clone(), 1, Options::default(), None, 1, Time::ZERO);
-        let (mut member, identity) =
-            (member.expect("it is new"), Identity { id, cluster: 1, seed: 1, initial_members });
+        let identity = Identity { id, cluster: 1, seed: 1, initial_members };
         let wake = move || _ = wake.send(());
-        let opened = Directory::open_with_limits(data.path(), None, Retention::default(), &identity, wake);
+        let retention = Retention { time: Duration::ZERO, max_bytes: None };
+        let opened = Directory::open_with_limits(data, None, retention, &identity, wake);
         let (mut directory, _) = opened.expect("it is empty");
         // Other programs change the real disk's free space.
         directory.space = DiskSpace::endless();
+        directory.space.directory = data.to_owned();
+        (member.expect("it is new"), directory, woken)
+    }
+
+    #[test]
+    fn with_a_linked_copy_a_snapshot_waits_for_a_measurement_after_the_last_one() {
+        for is_linked in [false, true] {
+            let data = tempfile::tempdir().expect("a directory");
+            let (mut member, mut directory, woken) = start(data.path());
+            let mut now = Time::ZERO;
+            // Applies a write, and makes a snapshot due. Returns the index of the last one that is stored.
+            let mut write = |directory: &mut Directory| {
+                let (connection, protocol) = (ConnectionId(1), Protocol::Resp2);
+                let spec = table::find(b"SET").expect("a command");
+                let request = Request { connection, protocol, is_readonly: false, spec, arrived_at: now };
+                member.submit(request, &[b"SET", b"key", b"value"]);
+                for turn in (0..5).rev() {
+                    now = now + Duration::from_millis(300);
+                    member.advance_timed(|| now, 0);
+                    directory.logged_bytes = if turn == 0 { FREE as usize } else { 0 };
+                    directory.store(&mut member, now);
+                    while directory.unsynced() > 0 || directory.is_compacting() {
+                        woken.recv().expect("the disk's thread runs");
+                        directory.durable(now).expect("a disk").inspect(|number| member.note_durable(now, *number));
+                    }
+                }
+                directory.writer.progress().snapshot
+            };
+            if is_linked {
+                fs::hard_link(data.path().join("log-000000000001"), data.path().join("saved")).expect("a link");
+            }
+            directory.space.measure_as(FREE);
+            let first = write(&mut directory).expect("a snapshot");
+            let second = write(&mut directory).expect("a snapshot");
+            assert_eq!(second == first, is_linked);
+            directory.space.measure_as(FREE);
+            assert!(write(&mut directory) > Some(second));
+        }
+    }
+
+    #[test]
+    fn a_write_counts_as_used_space_only_until_a_measurement_includes_it() {
+        let data = tempfile::tempdir().expect("a directory");
+        let (mut member, mut directory, woken) = start(data.path());
 
         // The member stores its election.
         let now = Time::ZERO + Duration::from_secs(1);

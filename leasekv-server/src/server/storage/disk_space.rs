@@ -8,10 +8,12 @@
 //! - A snapshot cannot free the log's last segment. That is an eighth of the reserve.
 //! - A single request must leave a quarter of the reserve, or three quarters if it adds data.
 //!
-//! The history gives way to every write, so the space that only it holds counts as free.
+//! The history gives way to every write, so the space that only it holds counts as free. A snapshot frees nothing of
+//! a file that has further hard links, as in a saved history.
 
 use std::fs;
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -113,6 +115,10 @@ struct Measurement {
     capacity_bytes: AtomicU64,
     /// The size of the newest whole snapshot.
     snapshot_bytes: AtomicU64,
+    /// Whether a snapshot or a segment has hard links besides the server's own.
+    has_shared_files: AtomicBool,
+    /// The index of the newest whole snapshot.
+    snapshot_index: AtomicU64,
     /// Set by the event loop when the disk becomes short, and reset once the log has named the copies that take space.
     has_become_low: AtomicBool,
     /// The index of the newest snapshot, and the number of the first segment that is needed with it.
@@ -275,6 +281,14 @@ impl DiskSpace {
         self.free_bytes() >= key_bytes as u64 + self.reserve.margin() / 32
     }
 
+    /// Whether the free space must be measured again before another snapshot begins. `stored` is the index of the last one.
+    ///
+    /// A snapshot usually frees as much as it takes, so an earlier measurement stays valid. With shared files it does not.
+    pub(super) fn is_outdated_by(&self, stored: u64) -> bool {
+        let is_shared = self.measured.has_shared_files.load(Ordering::Acquire);
+        is_shared && self.measured.snapshot_index.load(Ordering::Acquire) < stored
+    }
+
     /// Whether to begin a snapshot. `logged_bytes` is the part of `stored_bytes` that came after the last one began.
     pub(super) fn is_snapshot_due(
         &self,
@@ -319,6 +333,21 @@ fn to_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
+/// A snapshot or a segment in the data directory.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Listed {
+    name: String,
+    bytes: u64,
+    /// Whether it has hard links besides the server's own, so that removing it frees nothing.
+    is_shared: bool,
+}
+
+impl Listed {
+    fn number(&self) -> Option<u64> {
+        self.name.split_once('-')?.1.parse().ok()
+    }
+}
+
 impl Measurement {
     fn update(&self, directory: &Path) {
         let Some(guard) = &self.guard else {
@@ -340,40 +369,44 @@ impl Measurement {
     fn measure(&self, directory: &Path, reclaimable_bytes: u64, space_of: impl Fn(&Path) -> Option<Space>) {
         let written = self.written_bytes.load(Ordering::Relaxed);
         let free = space_of(directory).map_or(u64::MAX, |it| it.free);
+        let own_links = self.guard.as_ref().map_or(1, |guard| guard.own_links());
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
         let files = entries.filter_map(|entry| {
-            let name = entry.file_name().into_string().ok()?;
-            Some((name, entry.metadata().ok()?.len()))
+            let (name, metadata) = (entry.file_name().into_string().ok()?, entry.metadata().ok()?);
+            Some(Listed { name, bytes: metadata.len(), is_shared: metadata.nlink() > own_links })
         });
         let (snapshots, mut log): (Vec<_>, Vec<_>) = files
-            .filter(|(name, _)| name.starts_with("snapshot-") || name.starts_with("log-"))
-            .partition(|(name, _)| name.starts_with("snapshot-"));
+            .filter(|it| it.name.starts_with("snapshot-") || it.name.starts_with("log-"))
+            .partition(|it| it.name.starts_with("snapshot-"));
+        let has_shared_files = snapshots.iter().chain(&log).any(|it| it.is_shared);
         // Files grow and go while they are listed. Their space must not count both as free and as theirs.
         let free = space_of(directory).map_or(free, |after| after.free.min(free));
-        let (unfinished, mut whole): (Vec<_>, Vec<_>) =
-            snapshots.into_iter().partition(|(name, _)| name.ends_with(".tmp"));
+        let (unfinished, mut whole): (Vec<_>, Vec<_>) = snapshots.into_iter().partition(|it| it.name.ends_with(".tmp"));
         // Count replaced files as free space, because they will soon be removed. Count an unfinished snapshot as free
         // space too, or it would be counted twice: the server always demands room for a complete new snapshot.
         whole.sort_unstable();
         let newest = whole.pop();
         log.sort_unstable();
-        let replaced = newest.as_ref().and_then(|(name, _)| self.replaced_segments(directory, name, &log));
+        let index = newest.as_ref().and_then(Listed::number);
+        let replaced = index.and_then(|index| self.replaced_segments(directory, index, &log));
         let (replaced, log) = log.split_at(replaced.unwrap_or(0));
-        let passing = unfinished.iter().chain(&whole).chain(replaced).map(|(_, bytes)| bytes);
-        let free = free.saturating_add(passing.sum()).saturating_add(reclaimable_bytes);
-        self.record(free, written, log.iter().map(|(_, bytes)| bytes).sum(), newest.map_or(0, |(_, bytes)| bytes));
+        let passing = whole.iter().chain(replaced).filter(|it| !it.is_shared).chain(&unfinished);
+        let free = free.saturating_add(passing.map(|it| it.bytes).sum()).saturating_add(reclaimable_bytes);
+        self.record(free, written, log.iter().map(|it| it.bytes).sum(), newest.map_or(0, |it| it.bytes));
+        // Store these after the free space, because they permit the next snapshot.
+        self.snapshot_index.store(index.unwrap_or(0), Ordering::Release);
+        self.has_shared_files.store(has_shared_files, Ordering::Release);
     }
 
-    /// How many of the sorted segments `log` the snapshot has replaced. Reads a few frames once for each snapshot.
-    fn replaced_segments(&self, directory: &Path, snapshot: &str, log: &[(String, u64)]) -> Option<usize> {
-        let number = |name: &str| name.split_once('-')?.1.parse::<u64>().ok();
-        let (index, mut start) = (number(snapshot)?, lock(&self.log_start));
+    /// How many of the sorted segments `log` the snapshot through `index` has replaced. Reads a few frames once for each snapshot.
+    fn replaced_segments(&self, directory: &Path, index: u64, log: &[Listed]) -> Option<usize> {
+        let mut start = lock(&self.log_start);
         if start.0 != index {
-            let last_before = |name: &str| index_before(&ReadOnly(directory), number(name)?);
-            let count = log.get(1..)?.partition_point(|(name, _)| last_before(name).is_some_and(|last| last <= index));
-            *start = (index, number(&log[count].0)?);
+            let last_before = |segment: &Listed| index_before(&ReadOnly(directory), segment.number()?);
+            let count = log.get(1..)?.partition_point(|it| last_before(it).is_some_and(|last| last <= index));
+            *start = (index, log[count].number()?);
         }
-        log.iter().position(|(name, _)| number(name) == Some(start.1))
+        log.iter().position(|it| it.number() == Some(start.1))
     }
 
     fn record(&self, free: u64, written: u64, log_bytes: u64, snapshot_bytes: u64) {
@@ -395,6 +428,8 @@ fn watch(directory: &Path, shared: &Weak<Measurement>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::config::safeguards::Retention;
+    use crate::server::storage::guarded::GuardedFiles;
     use leasekv::disk::{Batch, Directory, DirectoryOwner, Settings, SnapshotMeta, ValidLog};
     use leasekv::id::Id;
 
@@ -438,6 +473,38 @@ mod tests {
         directory.commit_snapshot(ValidLog::EntriesAfter).expect("a disk");
         directory.begin_snapshot(&SnapshotMeta { index: 5, term: 1, extra: Vec::new() }).expect("a disk");
         assert!(!directory.remove_one_obsolete().expect("a disk"), "what counts as free is free for the next snapshot");
+    }
+
+    #[test]
+    fn replaced_files_do_not_count_as_free_while_a_copy_has_links_of_them() {
+        for time in [Duration::ZERO, Duration::from_secs(60)] {
+            let data = tempfile::tempdir().expect("a directory");
+            let files = GuardedFiles::lock(data.path(), Retention { time, max_bytes: None }).expect("a directory");
+            let measured = Arc::new(Measurement { guard: Some(files.guard()), ..Measurement::default() });
+            let space = DiskSpace { directory: data.path().to_owned(), measured, ..DiskSpace::endless() };
+            let owner = DirectoryOwner { cluster: 1, replica: Id(1), seed: None };
+            let opened = Directory::open_in(files, owner, Settings::with_segment_bytes(10_000), |_| Ok(()));
+            let (mut directory, _) = opened.expect("it is new");
+            for index in 1..=3 {
+                let mut batch = Batch::new();
+                batch.append_entry(index, 1, &[7; 20_000]);
+                directory.write([&batch]).expect("a disk");
+            }
+            for index in 1..=2 {
+                directory.begin_snapshot(&SnapshotMeta { index, term: 1, extra: Vec::new() }).expect("a disk");
+                directory.add_piece(&[7; 40_000]).expect("a disk");
+                directory.commit_snapshot(ValidLog::EntriesAfter).expect("a disk");
+            }
+            let free = || {
+                space.measure_as(0);
+                space.free_bytes() / 20_000
+            };
+            assert_eq!(free(), 3, "{time:?}");
+            for (name, left) in [("log-000000000002", 2), ("snapshot-000000000001", 0)] {
+                fs::hard_link(data.path().join(name), data.path().join(format!("saved-{name}"))).expect("a link");
+                assert_eq!(free(), left, "{time:?}");
+            }
+        }
     }
 
     #[test]

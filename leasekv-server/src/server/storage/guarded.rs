@@ -131,6 +131,11 @@ impl Guard {
         self.lost.get().is_some()
     }
 
+    /// How many hard links the server gives each file: in the directory, and in the history if that is switched on.
+    pub(super) fn own_links(&self) -> u64 {
+        1 + u64::from(self.history.is_some())
+    }
+
     fn lose(&self, name: &str, how: &str) {
         if self.lost.set(name.to_owned()).is_ok() {
             error!("{} was {how}, and cannot be put back", self.data.join(name).display());
