@@ -263,40 +263,77 @@ mod tests {
         (member.expect("it is new"), directory, woken)
     }
 
+    /// Commits and applies a `SET`, without a snapshot.
+    fn set(member: &mut Member, directory: &mut Directory, woken: &Receiver<()>, now: &mut Time) {
+        let (connection, protocol, spec) = (ConnectionId(1), Protocol::Resp2, table::find(b"SET").expect("a command"));
+        let request = Request { connection, protocol, is_readonly: false, spec, arrived_at: *now };
+        member.submit(request, &[b"SET", b"key", b"value"]);
+        directory.logged_bytes = 0;
+        for _ in 0..5 {
+            *now = *now + Duration::from_millis(300);
+            member.advance_timed(|| *now, 0);
+            directory.store(member, *now);
+            while directory.unsynced() > 0 {
+                woken.recv().expect("the disk's thread runs");
+                if let Some(number) = directory.durable(*now).expect("a disk") {
+                    member.note_durable(*now, number);
+                }
+            }
+        }
+    }
+
+    /// Makes a snapshot due, and returns whether it begins.
+    fn begins_snapshot(member: &mut Member, directory: &mut Directory, now: Time) -> bool {
+        (directory.logged_bytes, directory.snapshot_at) = (FREE as usize, None);
+        directory.store(member, now);
+        directory.snapshot_at.is_some()
+    }
+
+    fn await_snapshot(directory: &Directory, woken: &Receiver<()>) {
+        while directory.is_compacting() {
+            woken.recv().expect("the disk's thread runs");
+        }
+    }
+
     #[test]
     fn with_a_linked_copy_a_snapshot_waits_for_a_measurement_after_the_last_one() {
-        for is_linked in [false, true] {
-            let data = tempfile::tempdir().expect("a directory");
+        for linked in [None, Some("log-"), Some("snapshot-")] {
+            let (data, mut now) = (tempfile::tempdir().expect("a directory"), Time::ZERO);
             let (mut member, mut directory, woken) = start(data.path());
-            let mut now = Time::ZERO;
-            // Applies a write, and makes a snapshot due. Returns the index of the last one that is stored.
-            let mut write = |directory: &mut Directory| {
-                let (connection, protocol) = (ConnectionId(1), Protocol::Resp2);
-                let spec = table::find(b"SET").expect("a command");
-                let request = Request { connection, protocol, is_readonly: false, spec, arrived_at: now };
-                member.submit(request, &[b"SET", b"key", b"value"]);
-                for turn in (0..5).rev() {
-                    now = now + Duration::from_millis(300);
-                    member.advance_timed(|| now, 0);
-                    directory.logged_bytes = if turn == 0 { FREE as usize } else { 0 };
-                    directory.store(&mut member, now);
-                    while directory.unsynced() > 0 || directory.is_compacting() {
-                        woken.recv().expect("the disk's thread runs");
-                        directory.durable(now).expect("a disk").inspect(|number| member.note_durable(now, *number));
-                    }
-                }
-                directory.writer.progress().snapshot
+            let mut takes_snapshot = |directory: &mut Directory| {
+                set(&mut member, directory, &woken, &mut now);
+                let begins = begins_snapshot(&mut member, directory, now);
+                await_snapshot(directory, &woken);
+                begins
             };
-            if is_linked {
-                fs::hard_link(data.path().join("log-000000000001"), data.path().join("saved")).expect("a link");
+            directory.space.measure_as(FREE);
+            assert!(takes_snapshot(&mut directory));
+            for name in
+                history::data_files(data.path()).iter().filter(|it| linked.is_some_and(|kind| it.starts_with(kind)))
+            {
+                fs::hard_link(data.path().join(name), data.path().join("snapshot-saved")).expect("a link");
             }
             directory.space.measure_as(FREE);
-            let first = write(&mut directory).expect("a snapshot");
-            let second = write(&mut directory).expect("a snapshot");
-            assert_eq!(second == first, is_linked);
+            assert!(takes_snapshot(&mut directory), "{linked:?}");
+            assert_eq!(takes_snapshot(&mut directory), linked.is_none(), "{linked:?}");
             directory.space.measure_as(FREE);
-            assert!(write(&mut directory) > Some(second));
+            assert!(takes_snapshot(&mut directory), "{linked:?}");
         }
+    }
+
+    #[test]
+    fn a_snapshot_waits_for_the_one_that_is_being_written() {
+        let (data, mut now) = (tempfile::tempdir().expect("a directory"), Time::ZERO);
+        let (mut member, mut directory, woken) = start(data.path());
+        directory.space.measure_as(FREE);
+        set(&mut member, &mut directory, &woken, &mut now);
+        let (unfinished, pieces) = channel();
+        let meta = disk::SnapshotMeta { index: 1, term: 1, extra: Vec::new() };
+        directory.writer.compact(meta, Box::new(pieces.into_iter()));
+        assert!(!begins_snapshot(&mut member, &mut directory, now));
+        drop(unfinished);
+        await_snapshot(&directory, &woken);
+        assert!(begins_snapshot(&mut member, &mut directory, now));
     }
 
     #[test]

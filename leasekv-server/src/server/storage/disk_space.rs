@@ -333,7 +333,7 @@ fn to_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// A snapshot or a segment in the data directory.
+/// A file in the data directory.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Listed {
     name: String,
@@ -343,8 +343,10 @@ struct Listed {
 }
 
 impl Listed {
+    /// `None` if the name is not the server's own, such as `snapshot-saved` or `log-7`.
     fn number(&self) -> Option<u64> {
-        self.name.split_once('-')?.1.parse().ok()
+        let (kind, digits) = self.name.strip_suffix(".tmp").unwrap_or(&self.name).split_once('-')?;
+        digits.parse().ok().filter(|number| matches!(kind, "snapshot" | "log") && format!("{number:012}") == digits)
     }
 }
 
@@ -375,9 +377,8 @@ impl Measurement {
             let (name, metadata) = (entry.file_name().into_string().ok()?, entry.metadata().ok()?);
             Some(Listed { name, bytes: metadata.len(), is_shared: metadata.nlink() > own_links })
         });
-        let (snapshots, mut log): (Vec<_>, Vec<_>) = files
-            .filter(|it| it.name.starts_with("snapshot-") || it.name.starts_with("log-"))
-            .partition(|it| it.name.starts_with("snapshot-"));
+        let (snapshots, mut log): (Vec<_>, Vec<_>) =
+            files.filter(|it| it.number().is_some()).partition(|it| it.name.starts_with("snapshot-"));
         let has_shared_files = snapshots.iter().chain(&log).any(|it| it.is_shared);
         // Files grow and go while they are listed. Their space must not count both as free and as theirs.
         let free = space_of(directory).map_or(free, |after| after.free.min(free));
@@ -499,6 +500,9 @@ mod tests {
                 space.measure_as(0);
                 space.free_bytes() / 20_000
             };
+            for name in ["snapshot-saved", "snapshot-20270104", "snapshot-000000000002.bak", "copy-000000000001"] {
+                fs::write(data.path().join(name), [7; 100_000]).expect("a file");
+            }
             assert_eq!(free(), 3, "{time:?}");
             for (name, left) in [("log-000000000002", 2), ("snapshot-000000000001", 0)] {
                 fs::hard_link(data.path().join(name), data.path().join(format!("saved-{name}"))).expect("a link");
