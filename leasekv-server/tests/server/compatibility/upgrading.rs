@@ -28,6 +28,9 @@ const SEVENTH_RELEASE: &str = "0.6.0";
 const EIGHTH_RELEASE: &str = "0.7.0";
 const NINTH_RELEASE: &str = "0.8.0";
 const TENTH_RELEASE: &str = "0.9.0";
+const ELEVENTH_RELEASE: &str = "0.10.0";
+/// The releases that have today's log version and disk format.
+const SAME_FORMATS: [&str; 5] = [SEVENTH_RELEASE, EIGHTH_RELEASE, NINTH_RELEASE, TENTH_RELEASE, ELEVENTH_RELEASE];
 /// The message that a server prints when it upgrades the log format. From then on, earlier releases cannot read the
 /// data.
 const FORMAT_UPGRADED: &str = "the log's contents have version 8";
@@ -93,8 +96,7 @@ fn select_binary(cluster: &mut Cluster, release: Option<&str>) {
 fn old_cluster(release: &str) -> Cluster {
     let has_standalone_port = ![FIRST_RELEASE, SECOND_RELEASE].contains(&release);
     let mut cluster = Cluster::launch(3, if has_standalone_port { &[STANDALONE] } else { &[] }, None);
-    if ![FIFTH_RELEASE, SIXTH_RELEASE, SEVENTH_RELEASE, EIGHTH_RELEASE, NINTH_RELEASE, TENTH_RELEASE].contains(&release)
-    {
+    if ![FIFTH_RELEASE, SIXTH_RELEASE].contains(&release) && !SAME_FORMATS.contains(&release) {
         cluster = cluster.with_peers();
     }
     for position in 0..3 {
@@ -256,7 +258,7 @@ fn update_from(cluster: &mut Cluster, earlier: &str, assert_is_held: fn(&Cluster
     (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
     (0..3).for_each(|position| cluster.assert_has_switched(position));
 
-    if [SEVENTH_RELEASE, EIGHTH_RELEASE, NINTH_RELEASE, TENTH_RELEASE].contains(&earlier) {
+    if SAME_FORMATS.contains(&earlier) {
         // It has today's formats, so a member can still go back.
         return restart_on_binary(cluster, 0, Some(earlier));
     }
@@ -337,6 +339,12 @@ fn an_update_from_the_ninth_release_loses_nothing() {
 #[ignore = "builds the tenth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn an_update_from_the_tenth_release_loses_nothing() {
     update_with_the_same_formats(TENTH_RELEASE);
+}
+
+#[test]
+#[ignore = "builds the eleventh release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn an_update_from_the_eleventh_release_loses_nothing() {
+    update_with_the_same_formats(ELEVENTH_RELEASE);
 }
 
 fn update_with_the_same_formats(release: &str) {
@@ -448,6 +456,12 @@ fn members_of_the_ninth_release_stay_equal_under_random_commands() {
 #[ignore = "builds the tenth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn members_of_the_tenth_release_stay_equal_under_random_commands() {
     assert_equal_under_random_commands(TENTH_RELEASE, HAS_VERSION_8);
+}
+
+#[test]
+#[ignore = "builds the eleventh release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn members_of_the_eleventh_release_stay_equal_under_random_commands() {
+    assert_equal_under_random_commands(ELEVENTH_RELEASE, HAS_VERSION_8);
 }
 
 /// `has_switched` is the release's message about its log version.
