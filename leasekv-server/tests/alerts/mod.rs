@@ -1,4 +1,4 @@
-//! Tests of the alerts in `docs/server/monitoring.md`, on the metrics of real servers that have the faults.
+//! Tests of the alerts in `packaging/helm/leasekv/alerts.yml`, on the metrics of real servers that have the faults.
 
 mod prometheus;
 

@@ -1,4 +1,4 @@
-//! Lets `promtool` evaluate the manual's alerts on pages of `/metrics`, with Prometheus' default intervals of a minute.
+//! Lets `promtool` evaluate the alerts on pages of `/metrics`, with Prometheus' default intervals of a minute.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +10,6 @@ use serde_json::json;
 use crate::child;
 use crate::needs::Need;
 
-const PAGE: &str = include_str!("../../../docs/server/monitoring.md");
 /// Where `.ci/install` puts it.
 const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/prometheus/usr/bin/promtool");
 /// The minutes before and after a change. They exceed the longest range and the longest `for` of an alert.
@@ -21,8 +20,7 @@ pub(super) fn need() -> Need {
 }
 
 pub(super) fn rules() -> &'static str {
-    let block = PAGE.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next());
-    block.expect("the manual has rules")
+    include_str!("../../packaging/helm/leasekv/alerts.yml")
 }
 
 /// The samples of one member, by their name and labels.
