@@ -113,7 +113,7 @@ impl Node {
     /// If the directory cannot be used.
     pub(crate) fn start_with(
         settings: &Settings,
-        Safeguards { retention, refuses_flush, has_quorum_reads }: Safeguards,
+        Safeguards { retention, refuses_flush, has_quorum_reads, .. }: Safeguards,
         check: impl FnOnce(&Node) -> Result<(), Fatal>,
         wake: impl Fn() + Send + 'static,
     ) -> Result<Node, Fatal> {
