@@ -15,8 +15,8 @@ pub(super) fn completed_steps(written: Range<u64>) -> Option<Range<u64>> {
     Some(round_down(written.start)..round_down(written.end)).filter(|steps| !steps.is_empty())
 }
 
-/// Starts writing a part of a file, without waiting for the disk. This makes nothing durable, and the next sync reports
-/// any failed write.
+/// Starts writing a part of a file. The call does not wait for the writes to complete, but it can block while the device's
+/// queue is full. It makes nothing durable, and the next sync reports any failed write.
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "rustix has no function for this call")]
 pub(super) fn start(file: &File, part: Range<u64>) {
