@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ::log::{debug, error, info, warn};
+use ::log::{error, info, warn};
 
 use super::configuration::Configuration;
 use super::core::{Core, Envelope};
@@ -251,7 +251,6 @@ impl<C: Command> Consensus<C> {
             return Err(NotLeader);
         }
         if self.core.log.commit_index() == self.core.log.last_index() {
-            debug!("the lease has expired: renewing it");
             self.core.append(Payload::Noop);
         }
         Ok(())
@@ -294,6 +293,7 @@ impl<C: Command> Consensus<C> {
     /// Call this after a failed leadership transfer, which leaves the leader without a lease for the rest of its term.
     pub fn step_down(&mut self) {
         if self.is_leader() {
+            info!("stepping down in term {}", self.core.term);
             self.core.leader = None;
             self.change_role(Some(Transition::Follower));
         }
@@ -395,6 +395,9 @@ impl<C: Command> Consensus<C> {
         // A later term ends this replica's candidacy or leadership. A message of an earlier term is refused, so a
         // deposed leader gets no acknowledgement from anyone who has voted for its successor (§5.1).
         if message.term > core.term {
+            if core.is_leader() {
+                info!("stepping down as the leader of term {}: {from} is in term {}", core.term, message.term);
+            }
             self.enter_term(message.term);
         }
         if message.term < self.core.term {
@@ -534,7 +537,11 @@ impl<C: Command> Consensus<C> {
         }
         if let Role::PreCandidate(candidate) = &mut self.role {
             match candidate.yields_to(core, from, request) {
-                true => self.role = Role::Follower(Follower::yielding(core, candidate.suspects_leader())),
+                true => {
+                    let lead = if request.last > core.log.last() { "its log is ahead" } else { "its ID is higher" };
+                    info!("giving way to {from}: it campaigns too, and {lead}");
+                    self.role = Role::Follower(Follower::yielding(core, from, candidate.suspects_leader()));
+                }
                 false => candidate.on_rival(core, from, request),
             }
         }
@@ -542,6 +549,9 @@ impl<C: Command> Consensus<C> {
             Role::Follower(follower) => follower.on_pre_vote(core, from, request),
             Role::PreCandidate(_) | Role::Candidate(_) => {
                 let granted = voter::may_vote_for(core, request.last);
+                if !granted {
+                    voter::log_refused_pre_vote(core, from, request.last);
+                }
                 core.send(from, Body::PreVoteResponse(core.vote_response(granted)));
             }
             Role::Leader(leader) => leader.replicator.note_seeks_leader(from),
@@ -579,6 +589,7 @@ impl<C: Command> Consensus<C> {
         if core.leader != Some(from) || !matches!(self.role, Role::Follower(_)) {
             return;
         }
+        info!("leader {from} asks this replica to take over");
         core.transfer_term = Some(core.term);
         let voters = core.members.other_voters();
         self.change_role(Some(Transition::Candidate {
@@ -618,9 +629,6 @@ impl<C: Command> Consensus<C> {
                 None
             }
             Transition::Follower => {
-                if matches!(self.role, Role::Leader(_)) {
-                    info!("stepping down in term {}", core.term);
-                }
                 self.role = Role::Follower(Follower::begin(core));
                 None
             }

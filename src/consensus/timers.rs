@@ -34,10 +34,15 @@ impl Timers {
         self.0[timer as usize] = Some(end);
     }
 
-    /// Makes the timer fire no later than `end`. Starts the timer if it is not running.
-    pub(super) fn hasten(&mut self, timer: Timer, end: Time) {
+    /// Makes the timer fire no later than `end`. Starts the timer if it is not running. Returns whether `end` is its
+    /// new deadline.
+    pub(super) fn hasten(&mut self, timer: Timer, end: Time) -> bool {
         let slot = &mut self.0[timer as usize];
-        *slot = Some(slot.map_or(end, |before| before.min(end)));
+        let is_sooner = slot.is_none_or(|before| end < before);
+        if is_sooner {
+            *slot = Some(end);
+        }
+        is_sooner
     }
 
     /// Makes the timer fire no earlier than `end`. Starts the timer if it is not running.

@@ -44,9 +44,10 @@ impl LongWaits {
     /// either for an earlier put, or for the next commit.
     pub(super) fn log(&mut self, consensus: &Consensus<Command>, replies: &Replies, has_queued: bool, timing: &Timing) {
         let log = consensus.log();
-        let next_commit = has_queued.then(|| (log.commit_index().next(), consensus.members().own_id()));
+        let next = log.commit_index().next();
+        let next_commit = has_queued.then(|| (next, next, consensus.members().own_id()));
         let before = std::mem::take(&mut self.logged);
-        for (index, answerer) in replies.unanswered(log).chain(next_commit) {
+        for (put, index, answerer) in replies.unanswered(log).chain(next_commit) {
             let (Some(since), Some(cause)) = (log.held_since(index), cause(consensus, index, answerer)) else {
                 continue;
             };
@@ -54,7 +55,7 @@ impl LongWaits {
                 continue;
             }
             if !before.contains(&cause) {
-                log_cause(consensus, cause, index, timing);
+                log_cause(consensus, cause, put, index, timing);
             }
             self.logged.push(cause);
         }
@@ -74,7 +75,8 @@ fn cause(consensus: &Consensus<Command>, index: Index, answerer: Id) -> Option<C
     }
 }
 
-fn log_cause(consensus: &Consensus<Command>, cause: Cause, index: Index, timing: &Timing) {
+/// The put at `put` is answered when the entry at `index` is applied: its own, or a later `TakeOver`.
+fn log_cause(consensus: &Consensus<Command>, cause: Cause, put: Index, index: Index, timing: &Timing) {
     match cause {
         Cause::Majority => {
             info!("waiting for a majority to store index {index}, or for a new leader; there is no time limit");
@@ -88,7 +90,7 @@ fn log_cause(consensus: &Consensus<Command>, cause: Cause, index: Index, timing:
             let next_heartbeat = contact.sent_at + consensus.options().timing.heartbeat_interval;
             let end = contact.awaiting_since.unwrap_or(next_heartbeat) + timing.effective_answerer_return();
             info!(
-                "waiting for follower {id} to confirm that it has answered the put at index {index} \
+                "waiting for follower {id} to confirm that it has answered the put at index {put} \
                  (followers answer for the leader, to save messages); if it stays silent, answering in its place within {:.1} s",
                 (end.since(consensus.now()).as_secs_f64() * 10.0).ceil() / 10.0
             );

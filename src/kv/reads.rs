@@ -55,6 +55,33 @@ impl ReadPoint {
         let is_in_order = is_in_order || options.makes(Mistake::GetOverlooksLimbo);
         is_current && self.last_put <= applied && is_in_order
     }
+
+    /// All that a newly arrived get waits for, for the log.
+    pub(super) fn reasons_to_wait(
+        self,
+        get: &Request,
+        consensus: &Consensus<Command>,
+        applied: Index,
+        has_apply_backlog: bool,
+        replies: &Replies,
+    ) -> String {
+        let mut reasons = Vec::new();
+        if consensus.lease_left().is_none() {
+            reasons.push("there is no lease".to_owned());
+        }
+        if has_apply_backlog {
+            reasons.push(format!("the entries after index {applied} are not applied yet"));
+        }
+        if self.last_put > applied {
+            let step = if self.last_put > consensus.log().commit_index() { "committed" } else { "applied" };
+            reasons.push(format!("the put to its key at index {} is not {step} yet", self.last_put));
+        }
+        let unsettled = replies.first_unsettled_put(get.client, key(get));
+        if let Some((index, answerer)) = unsettled.filter(|(index, _)| *index != self.last_put) {
+            reasons.push(format!("{answerer} may not have answered the client's put to its key at index {index}"));
+        }
+        reasons.join("; ")
+    }
 }
 
 fn key(request: &Request) -> &str {

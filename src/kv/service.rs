@@ -140,6 +140,7 @@ impl Service {
         if self.inbox.len() < self.options.limits.max_held_requests {
             return self.inbox.push(request);
         }
+        debug!("failing the request of client {}: more than max_held_requests have arrived at once", request.client);
         self.answer(request.client, request.mid, Id::UNKNOWN, Outcome::Fail);
     }
 
@@ -340,7 +341,7 @@ impl Service {
         let Err(request) = self.waiting.add(consensus.now(), request, point, &self.options) else {
             return true;
         };
-        debug!("failing the request of client {}: too many requests wait", request.client);
+        debug!("failing the request of client {}: it would exceed max_held_requests or max_held_bytes", request.client);
         self.answer_request(consensus, *request, Outcome::Fail);
         false
     }
@@ -353,8 +354,11 @@ impl Service {
             log_served(consensus, &get, "get");
             return self.answer_get(consensus, get);
         }
-        let reason = if has_lease { "an earlier put is not applied or answered yet" } else { "there is no lease" };
-        debug!("holding the get of client {}: {reason}", get.client);
+        debug!(
+            "holding the get of client {}: {}",
+            get.client,
+            point.reasons_to_wait(&get, consensus, self.applied, self.has_apply_backlog, replies)
+        );
         if self.enqueue(consensus, get, Some(point)) {
             self.renew_lease_for_reads(consensus);
         }
@@ -382,7 +386,7 @@ impl Service {
     /// If reads are waiting and the leader has no lease, starts to renew the lease by replicating an entry.
     fn renew_lease_for_reads(&mut self, consensus: &mut Consensus<Command>) {
         if consensus.lease_left().is_none() && !self.waiting.reads.is_empty() {
-            consensus.renew_lease().expect("only a leader serves gets");
+            ensure_pending_entry(consensus, "the lease has expired: renewing it");
         }
     }
 
@@ -408,17 +412,21 @@ impl Service {
     /// A leader that may have lost its quorum keeps new puts out of the log, so that it can still redirect their
     /// clients. Redirecting is unsafe once a put is in the log, because the put might yet be committed.
     fn reason_to_hold_puts(&self, consensus: &Consensus<Command>, routes: &Routes) -> Option<&'static str> {
-        if routes.doubts_quorum(consensus) || routes.is_idle(consensus) {
-            return Some("no quorum has responded lately");
+        if routes.doubts_quorum(consensus) {
+            return Some("this leader doubts its quorum");
         }
-        (self.replies.count_unsettled() >= self.options.limits.max_unsettled).then_some("too many are unanswered")
+        if routes.is_idle(consensus) {
+            return Some("this leader has replicated nothing lately, so it first confirms its quorum");
+        }
+        (self.replies.count_unsettled() >= self.options.limits.max_unsettled)
+            .then_some("max_unsettled puts may be unanswered")
     }
 
     /// Adds waiting puts to the log, in the order of arrival. A leader that has replicated nothing for a while may
     /// have lost its quorum unnoticed, so it first replicates a no-op.
     fn admit_puts(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes) {
         if !self.waiting.held.is_empty() && routes.is_idle(consensus) {
-            consensus.renew_lease().expect("only a leader admits puts");
+            ensure_pending_entry(consensus, "confirming the quorum with an empty entry, for the puts that wait");
         }
         while !self.waiting.held.is_empty() && self.reason_to_hold_puts(consensus, routes).is_none() {
             if let Some(held) = self.waiting.held.pop_first() {
@@ -555,6 +563,15 @@ impl Service {
     /// The settings for serving clients, such as timeouts and size limits.
     pub fn options(&self) -> &Options {
         &self.options
+    }
+}
+
+/// Makes sure that the leader has an entry to commit. If that takes a no-op, logs `line`.
+fn ensure_pending_entry(consensus: &mut Consensus<Command>, line: &str) {
+    let last = consensus.log().last_index();
+    consensus.renew_lease().expect("only a leader serves requests");
+    if consensus.log().last_index() > last {
+        debug!("{line}");
     }
 }
 

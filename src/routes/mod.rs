@@ -37,7 +37,7 @@ pub mod options;
 mod silence;
 mod worth;
 
-use ::log::{debug, info};
+use ::log::{Level, debug, info, log_enabled};
 
 use attempt::{Attempt, RetryDecision};
 use delivery::DeliveryRate;
@@ -89,8 +89,8 @@ pub struct Routes {
 enum RetryMethod {
     /// Send one append, to be forwarded along a chain of the followers that are most likely to respond.
     Route,
-    /// Send the entries directly to each follower that lacks them.
-    Direct,
+    /// Send the entries directly to each follower that lacks them. `reason` is for the log.
+    Direct { reason: &'static str },
 }
 
 impl Routes {
@@ -243,10 +243,14 @@ impl Routes {
     fn log_doubt<C: Command>(&mut self, consensus: &Consensus<C>) {
         let in_doubt = self.doubts_quorum(consensus);
         match (std::mem::replace(&mut self.has_logged_doubt, in_doubt), in_doubt) {
-            (false, true) => {
-                let index = consensus.held_by_quorum().next();
-                info!("doubting the quorum: no majority has acknowledged index {index}; redirecting new puts")
+            // With `Plan::Star`, unanswered heartbeats are enough.
+            (false, true) if consensus.held_by_quorum() >= consensus.log().last_index() => {
+                info!("doubting the quorum: no majority responds; redirecting new puts")
             }
+            (false, true) => info!(
+                "doubting the quorum: no majority has acknowledged index {}; redirecting new puts",
+                first_unacknowledged(consensus)
+            ),
             (true, false) => info!("no longer doubting the quorum: a majority has responded"),
             _ => {}
         }
@@ -294,9 +298,12 @@ impl Routes {
         let longest = if consensus.members().quorum() > 3 { MAX_STALL_ON_LONG_ROUTES } else { MAX_STALL_ON_ROUTES };
         let is_long = |since| consensus.now() >= since + longest;
         let seems_cut_off = self.attempt.is_some_and(|attempt| self.delivery.is_probably_dead(attempt.failures));
-        match seems_cut_off || self.stalled_since(consensus).is_some_and(is_long) {
-            true => RetryMethod::Direct,
-            false => RetryMethod::Route,
+        if seems_cut_off {
+            RetryMethod::Direct { reason: "more appends are unanswered than message loss explains" }
+        } else if self.stalled_since(consensus).is_some_and(is_long) {
+            RetryMethod::Direct { reason: "routes have reached no quorum for too long" }
+        } else {
+            RetryMethod::Route
         }
     }
 
@@ -327,7 +334,7 @@ impl Routes {
     fn send_route<C: Command>(&self, consensus: &mut Consensus<C>, end: Option<Id>) {
         let route = self.choose_route(consensus, end);
         let ids = || route.iter().map(Id::to_string).collect::<Vec<_>>().join(", ");
-        match end {
+        match end.filter(|end| self.awaited_answerer.is_some_and(|(answerer, _)| answerer == *end)) {
             Some(end) => debug!("route {}: {end} answers the puts; the others are next in turn, or heard last", ids()),
             None => debug!("route {}: they are next in turn, or heard last", ids()),
         }
@@ -426,8 +433,8 @@ impl Routes {
         attempt.retry_at = now + timeout;
         let next_end = self.next_end.take();
         match method {
-            RetryMethod::Direct => {
-                debug!("sending to each follower directly: too many routes have failed");
+            RetryMethod::Direct { reason } => {
+                debug!("sending to the followers directly: {reason}");
                 self.send_to_lagging(consensus);
             }
             RetryMethod::Route => {
@@ -489,16 +496,7 @@ impl Routes {
             let retry = self.estimate(consensus, &model, method);
             let may_copy = method == RetryMethod::Route && attempt.copies < followers;
             let (next, after) = attempt.decide_retry(now, &model, retry, may_copy, price, timeout);
-            if next != RetryDecision::Wait {
-                let (ms, count) = (now.since(attempt.began).as_millis(), attempt.failures);
-                let what = match (next, method) {
-                    (RetryDecision::Copy, _) => "one more copy, in case this leader fails",
-                    (_, RetryMethod::Route) => "the append or its response seems lost",
-                    (_, RetryMethod::Direct) => "asking each follower directly, since this leader may be cut off",
-                };
-                let appends = if count == 1 { "append" } else { "appends" };
-                debug!("retry after {ms} ms and {count} {appends} without a response: {what}");
-            }
+            log_retry(consensus, &attempt, next, method);
             attempt = after;
             self.attempt = Some(attempt);
             match (next, method) {
@@ -506,7 +504,7 @@ impl Routes {
                 (RetryDecision::Retry, RetryMethod::Route) => {
                     break self.send_route(consensus, self.route_end(consensus));
                 }
-                (RetryDecision::Retry, RetryMethod::Direct) => break self.send_to_lagging(consensus),
+                (RetryDecision::Retry, RetryMethod::Direct { .. }) => break self.send_to_lagging(consensus),
                 (RetryDecision::Wait, _) => break,
             }
         }
@@ -534,7 +532,7 @@ impl Routes {
     fn estimate<C: Command>(&self, consensus: &Consensus<C>, model: &RetryModel, method: RetryMethod) -> RetryEstimate {
         match method {
             RetryMethod::Route => model.estimate_route(),
-            RetryMethod::Direct => model.estimate_direct(self.lagging_followers(consensus).len()),
+            RetryMethod::Direct { .. } => model.estimate_direct(self.lagging_followers(consensus).len()),
         }
     }
 
@@ -547,6 +545,30 @@ impl Routes {
             self.send(consensus, &[id], false);
         }
     }
+}
+
+/// The first entry that a quorum may lack, for the log. A new leader has no acknowledgements, even of committed entries.
+fn first_unacknowledged<C: Command>(consensus: &Consensus<C>) -> Index {
+    let log = consensus.log();
+    consensus.held_by_quorum().max(log.commit_index()).next().min(log.last_index())
+}
+
+fn log_retry<C: Command>(consensus: &Consensus<C>, attempt: &Attempt, decision: RetryDecision, method: RetryMethod) {
+    if !log_enabled!(Level::Debug) {
+        return;
+    }
+    let (action, reason) = match (decision, method) {
+        (RetryDecision::Wait, _) => return,
+        (RetryDecision::Copy, _) => ("one more copy", "in case this leader fails"),
+        (_, RetryMethod::Direct { reason }) => ("direct appends", reason),
+        // The response was a refusal, came from too few followers, or acknowledged only earlier entries.
+        (_, RetryMethod::Route) if attempt.failures == 0 => {
+            ("a new route", "the last response did not complete that quorum")
+        }
+        (_, RetryMethod::Route) => ("a new route", "an append or its response seems lost"),
+    };
+    let (ms, index) = (consensus.now().since(attempt.began).as_millis(), first_unacknowledged(consensus));
+    debug!("retry after {ms} ms without a quorum for index {index}: {action} ({reason})");
 }
 
 /// If `message` acknowledges or rejects an append, returns the time at which the leader sent that append.

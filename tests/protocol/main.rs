@@ -62,6 +62,7 @@ scripts! { consensus, crate::consensus_script::ConsensusScript:
     bad_messages,
     behind_on_its_route,
     burst,
+    campaign_reasons,
     catch_up,
     commit_deferred,
     commit_learned_from_followers,

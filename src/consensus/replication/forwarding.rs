@@ -45,7 +45,7 @@ pub(super) fn forward<C: Command>(core: &mut Core<C>, leader: Id, outcome: Appen
     }
     let next = append.route.remove(0);
     if next == leader || !core.members.is_peer(next) {
-        return error!("ignoring an append from {leader} via {next}, which is not a follower");
+        return error!("not forwarding an append from {leader} to {next}, which is not a follower");
     }
     core.send(next, Body::Append(append));
 }

@@ -92,7 +92,7 @@ fn store<C: Command>(core: &mut Core<C>, previous: LogId, entries: &[Entry<C>]) 
         let kept = Index(previous.index.0 + position as u64);
         if kept < core.log.last_index() {
             let (from, term) = (kept.next(), core.term);
-            info!("replacing entries from index {from} on with those of term {term}");
+            info!("replacing entries from index {from} on with those of the leader of term {term}");
             core.log.truncate_after(kept);
         }
         for entry in &entries[position..] {

@@ -61,7 +61,7 @@ impl Campaign {
         core: &mut Core<C>,
         recipients: &[Id],
         make_body: fn(VoteRequest) -> Body<C>,
-    ) {
+    ) -> bool {
         let shortest = core.options.timing.campaign_retry_min;
         let jitter = core.random_duration(Duration::ZERO, shortest);
         let retry_at = core.now + self.retry_delay + jitter;
@@ -74,6 +74,7 @@ impl Campaign {
         for &id in recipients.iter().filter(is_silent) {
             core.send(id, make_body(request));
         }
+        recipients.iter().any(|id| is_silent(&id))
     }
 
     fn back_off<C: Command>(&mut self, core: &Core<C>) {
@@ -122,9 +123,9 @@ impl PreCandidate {
         candidate
     }
 
-    fn send_requests<C: Command>(&mut self, core: &mut Core<C>) {
+    fn send_requests<C: Command>(&mut self, core: &mut Core<C>) -> bool {
         let peers = core.members.other_voters();
-        self.campaign.send_requests(core, &peers, Body::PreVote);
+        self.campaign.send_requests(core, &peers, Body::PreVote)
     }
 
     pub(crate) fn advance<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
@@ -137,10 +138,9 @@ impl PreCandidate {
             // not been heard since have probably failed.
             let mut voters = core.members.other_voters();
             voters.retain(|&id| !core.was_last_heard_as_leader(id) && !self.campaign.answered.contains(&id));
-            if !voters.is_empty() {
+            if self.campaign.send_requests(core, &voters, Body::PreVote) {
                 debug!("asking for pre-votes again: not all replicas have responded");
             }
-            self.campaign.send_requests(core, &voters, Body::PreVote);
         } else if is_request_due {
             // If too few have responded, this replica is probably cut off. Back off to save messages. A single response
             // is enough if the leader seems to have failed, or if the silent voters may be busy with their disks. Of
@@ -152,14 +152,15 @@ impl PreCandidate {
             }
             // Start a fresh pre-vote round. Stop waiting for a replica with a longer log to take the lead: it has had
             // enough time.
-            let granted = self.campaign.supporters.len();
-            match self.saw_longer_log {
-                true => debug!("asking for pre-votes again: the replica with the longer log has not taken over"),
-                false => debug!("asking for pre-votes again: {granted} of {} are granted", core.members.quorum()),
-            }
             self.campaign.answered.clear();
-            self.saw_longer_log = false;
-            self.send_requests(core);
+            let saw_longer_log = std::mem::take(&mut self.saw_longer_log);
+            if self.send_requests(core) {
+                let granted = self.campaign.supporters.len();
+                match saw_longer_log {
+                    true => debug!("asking for pre-votes again: the replica whose log is ahead has not taken over"),
+                    false => debug!("asking for pre-votes again: {granted} of {} are granted", core.members.quorum()),
+                }
+            }
         }
         self.start_election_if_ready(core)
     }
@@ -173,7 +174,10 @@ impl PreCandidate {
         self.campaign.record(from, response);
         // Unlike in standard Raft, give way to any replica with a longer log, so that its extra entries survive. That
         // replica will start its own campaign.
-        self.saw_longer_log |= response.last > core.log.last();
+        if response.last > core.log.last() {
+            debug!("starting no election for now: the log of {from} is ahead of this replica's");
+            self.saw_longer_log = true;
+        }
         self.start_election_if_ready(core)
     }
 
@@ -207,6 +211,7 @@ impl PreCandidate {
         if is_decided || self.votes.is_empty() || !response.granted || self.votes.contains(&from) {
             return None;
         }
+        info!("counting the late vote of {from} in term {}", core.term);
         self.votes.push(from);
         core.members
             .is_quorum(|id| self.votes.contains(&id))
@@ -293,19 +298,25 @@ impl Candidate {
 
     pub(crate) fn advance<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
         if core.timers.take_expired(Timer::Candidacy, core.now) {
-            info!("not elected in term {}: asking for pre-votes (a poll before an election)", core.term);
+            info!(
+                "not elected in term {}, with {} of {} votes: asking for pre-votes (a poll before an election)",
+                core.term,
+                self.campaign.supporters.len(),
+                core.members.quorum()
+            );
             return Some(Transition::PreCandidate {
                 leader_suspected: self.campaign.leader_suspected,
                 votes: std::mem::take(&mut self.campaign.supporters),
             });
         }
-        if core.timers.take_expired(Timer::Request, core.now) {
+        if core.timers.take_expired(Timer::Request, core.now)
+            && self.campaign.send_requests(core, &self.voters, Body::Vote)
+        {
             debug!(
                 "asking for votes again: {} of {} are granted",
                 self.campaign.supporters.len(),
                 core.members.quorum()
             );
-            self.campaign.send_requests(core, &self.voters, Body::Vote);
         }
         None
     }

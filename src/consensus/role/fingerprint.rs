@@ -50,6 +50,8 @@ impl Follower {
             reported_at: _,
             receiving_at: _,
             supports_until,
+            // Not hashed: this only affects the log.
+            trigger: _,
         } = self;
         let limits = [timing.suspected_stickiness, timing.leader_stickiness, timing.suspicion_patience];
         heard_at.map(|at| limits.map(|limit| scale.until(at + limit))).hash(hasher);

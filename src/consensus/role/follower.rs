@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use ::log::info;
+use ::log::{debug, info};
 
 use super::transition::Transition;
 use super::voter;
@@ -31,6 +31,22 @@ pub(crate) struct Follower {
     pub(super) receiving_at: Option<Time>,
     /// Until when a suspicion starts no campaign, because this follower has granted a pre-vote.
     pub(super) supports_until: Time,
+    pub(super) trigger: Trigger,
+}
+
+/// What has set the election timer, and so is logged as the reason for the campaign. Granting a pre-vote only delays
+/// that campaign, so it is no trigger.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Trigger {
+    /// A whole election timeout, or the shorter one of a replica's first start.
+    Timeout,
+    /// The caller suspects this leader to have failed; `None` if no leader was known.
+    Suspicion(Option<Id>),
+    WaitingClient,
+    /// This pre-candidate's log is less up to date than the follower's.
+    CandidateBehind(Id),
+    /// The follower has withdrawn its own campaign in favour of this pre-candidate.
+    GaveWayTo(Id),
 }
 
 impl Follower {
@@ -52,6 +68,7 @@ impl Follower {
             reported_at: Time::ZERO,
             receiving_at: None,
             supports_until: Time::ZERO,
+            trigger: Trigger::Timeout,
         }
     }
 
@@ -74,10 +91,10 @@ impl Follower {
 
     /// Creates the follower state for a pre-candidate that withdraws in favour of a rival. The election timeout leaves
     /// the rival time to win. `suspected` is whether the old leader seems to have failed.
-    pub(crate) fn yielding<C: Command>(core: &mut Core<C>, suspected: bool) -> Follower {
+    pub(crate) fn yielding<C: Command>(core: &mut Core<C>, rival: Id, suspected: bool) -> Follower {
         let timeout = 2 * core.options.timing.campaign_timeout;
         let election_at = core.now + core.random_duration(timeout, 2 * timeout);
-        Follower::waiting(core, suspected, election_at)
+        Follower { trigger: Trigger::GaveWayTo(rival), ..Follower::waiting(core, suspected, election_at) }
     }
 
     /// Starts a campaign if the election timeout has passed.
@@ -85,21 +102,48 @@ impl Follower {
         if !core.timers.take_expired(Timer::Election, core.listened_until()) {
             return None;
         }
-        match core.leader {
-            _ if !core.may_campaign() => {}
-            Some(leader) => {
-                info!("nothing heard from leader {leader}: asking for pre-votes (a poll before an election)")
-            }
-            None if core.skips_pre_votes() => info!("no leader yet"),
-            None => info!("no leader in term {}: asking for pre-votes (a poll before an election)", core.term),
+        if core.may_campaign() {
+            let action = if core.skips_pre_votes() { "" } else { ": asking for pre-votes (a poll before an election)" };
+            info!("{}{action}", self.reason_to_campaign(core));
         }
         Some(Transition::PreCandidate { leader_suspected: self.suspected, votes: Vec::new() })
     }
 
+    fn reason_to_campaign<C: Command>(&self, core: &Core<C>) -> String {
+        match self.trigger {
+            Trigger::Timeout => match (core.leader, self.heard_at.max(self.receiving_at)) {
+                (Some(leader), Some(at)) if self.is_leader_sure => {
+                    format!("nothing heard from leader {leader} for {} ms", core.now.since(at).as_millis())
+                }
+                (Some(leader), _) => format!("election timeout, while leader {leader} doubts its quorum"),
+                (None, _) if core.term == Term(0) => "no leader yet".to_owned(),
+                (None, _) => format!("election timeout, without a working leader in term {}", core.term),
+            },
+            Trigger::Suspicion(Some(leader)) => format!("leader {leader} is suspected to have failed"),
+            Trigger::Suspicion(None) => "the leader is suspected to have failed".to_owned(),
+            Trigger::WaitingClient => "a client has had to wait for a leader".to_owned(),
+            Trigger::CandidateBehind(id) => format!("{id} has begun a campaign, but its log is behind this replica's"),
+            Trigger::GaveWayTo(id) => format!("no working leader has appeared since this replica gave way to {id}"),
+        }
+    }
+
+    /// Starts the campaign at `at` for the reason `trigger`, unless it is due by then anyway.
+    fn hasten<C: Command>(&mut self, core: &mut Core<C>, at: Time, trigger: Trigger) {
+        if core.timers.hasten(Timer::Election, at) {
+            self.trigger = trigger;
+        }
+    }
+
+    fn restart_election_timeout<C: Command>(&mut self, core: &mut Core<C>) {
+        let election_at = random_election_deadline(core);
+        core.timers.start(Timer::Election, election_at);
+        self.trigger = Trigger::Timeout;
+    }
+
     /// Called once this replica's vote has been stored and sent. Restarts the election timeout, to give the candidate
     /// time to win.
-    pub(crate) fn on_vote_stored<C: Command>(&self, core: &mut Core<C>) {
-        restart_election_timeout(core);
+    pub(crate) fn on_vote_stored<C: Command>(&mut self, core: &mut Core<C>) {
+        self.restart_election_timeout(core);
     }
 
     /// The time since the leader's last message; `None` if the leader is unknown or seems to have failed.
@@ -120,7 +164,7 @@ impl Follower {
         self.heard_at = Some(core.now);
         self.suspected = false;
         self.is_leader_sure = true;
-        restart_election_timeout(core);
+        self.restart_election_timeout(core);
     }
 
     /// Records a message in which the leader doubts its quorum.
@@ -133,7 +177,7 @@ impl Follower {
     pub(crate) fn on_leader_bytes<C: Command>(&mut self, core: &mut Core<C>) -> bool {
         if self.is_leader_sure {
             self.receiving_at = Some(core.now);
-            restart_election_timeout(core);
+            self.restart_election_timeout(core);
         }
         let quiet_since = self.reported_at.max(self.heard_at.unwrap_or(Time::ZERO));
         let is_due = core.now.since(quiet_since) >= core.options.timing.heartbeat_interval * 3 / 2;
@@ -157,17 +201,19 @@ impl Follower {
     pub(crate) fn suspect_leader<C: Command>(&mut self, core: &mut Core<C>) {
         let timeout = core.options.timing.suspicion_patience;
         let heard_at = self.heard_at.take().unwrap_or(core.now);
-        core.leader = None;
+        let leader = core.leader.take();
         self.suspected = true;
         let soon = core.now.max(heard_at + timeout).max(self.supports_until) + jitter(core);
-        core.timers.hasten(Timer::Election, soon);
+        self.hasten(core, soon, Trigger::Suspicion(leader));
     }
 
     /// Shortens the election timeout, because a client is waiting and no leader is known.
-    pub(crate) fn hurry<C: Command>(&self, core: &mut Core<C>) {
+    pub(crate) fn hurry<C: Command>(&mut self, core: &mut Core<C>) {
         let timeout = core.plus_two_syncs(core.options.timing.leaderless_patience);
         let election_at = core.now + core.random_duration(timeout, 2 * timeout);
-        core.timers.hasten(Timer::Election, election_at);
+        // The server also calls this when it suspects the leader, even if no client waits.
+        let trigger = if matches!(self.trigger, Trigger::Suspicion(_)) { self.trigger } else { Trigger::WaitingClient };
+        self.hasten(core, election_at, trigger);
     }
 
     /// Handles a request for a pre-vote, which asks whether this replica would vote for the sender in the next term.
@@ -188,7 +234,7 @@ impl Follower {
             // better candidate, and starts its own campaign.
             self.suspected |= request.leader_suspected;
             let soon = core.now + jitter(core);
-            core.timers.hasten(Timer::Election, soon);
+            self.hasten(core, soon, Trigger::CandidateBehind(from));
         }
         let granted = !hears_leader && may_vote;
         if granted {
@@ -196,22 +242,23 @@ impl Follower {
             let later = core.now + core.plus_two_syncs(2 * core.options.timing.campaign_timeout);
             core.timers.postpone(Timer::Election, later);
             self.supports_until = core.now + core.options.timing.campaign_timeout;
+        } else {
+            match core.leader {
+                _ if !hears_leader => voter::log_refused_pre_vote(core, from, request.last),
+                Some(leader) => debug!("refusing {from} a pre-vote: leader {leader} was heard too recently"),
+                None => debug!("refusing {from} a pre-vote: this replica has just restarted, and may have a leader"),
+            }
         }
         core.send(from, Body::PreVoteResponse(core.vote_response(granted)));
     }
 
-    pub(crate) fn on_vote<C: Command>(&self, core: &mut Core<C>, from: Id, request: VoteRequest) {
+    pub(crate) fn on_vote<C: Command>(&mut self, core: &mut Core<C>, from: Id, request: VoteRequest) {
         let granted = voter::vote(core, from, request);
         if granted {
-            restart_election_timeout(core);
+            self.restart_election_timeout(core);
         }
         core.send(from, Body::VoteResponse(core.vote_response(granted)));
     }
-}
-
-fn restart_election_timeout<C: Command>(core: &mut Core<C>) {
-    let election_at = random_election_deadline(core);
-    core.timers.start(Timer::Election, election_at);
 }
 
 fn random_election_deadline<C: Command>(core: &mut Core<C>) -> Time {

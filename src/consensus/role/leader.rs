@@ -39,11 +39,11 @@ impl Leader {
             if core.options.makes(Mistake::NoDeferral) { core.now } else { earliest_commit_time };
         let replicator = Replicator::new(core, last_log_ids, earliest_commit_time);
         let (last, commit) = (core.log.last_index(), core.log.commit_index());
-        let wait = match earliest_commit_time.since(core.now).as_millis() {
+        let wait = || match earliest_commit_time.since(core.now).as_millis() {
             0 => String::new(),
             ms => format!("; commits wait {ms} ms, until the old leader's read lease has expired"),
         };
-        info!("leading term {}: last log index {last}, commit index {commit}{wait}", core.term);
+        info!("leading term {}: last log index {last}, commit index {commit}{}", core.term, wait());
         if earliest_commit_time > core.now {
             core.timers.start(Timer::Commit, earliest_commit_time);
         }

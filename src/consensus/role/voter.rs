@@ -1,6 +1,6 @@
 //! The basic rules for granting votes and pre-votes, shared by the roles. A pre-vote is not binding.
 
-use ::log::info;
+use ::log::{debug, info};
 
 use crate::consensus::core::Core;
 use crate::consensus::entry::Command;
@@ -27,6 +27,22 @@ pub(crate) fn may_vote_for<C: Command>(core: &Core<C>, last: LogId) -> bool {
     is_up_to_date && may_vote
 }
 
+/// Why [`may_vote_for`] is `false`.
+fn reason_to_refuse<C: Command>(core: &Core<C>, last: LogId) -> &'static str {
+    if last < core.log.last() {
+        "its log is behind this replica's"
+    } else if last == LogId::default() {
+        "its log is empty, and this replica may not start a new cluster"
+    } else {
+        "this replica has started without data, and has not caught up"
+    }
+}
+
+/// Logs why [`may_vote_for`] is `false` for a pre-candidate.
+pub(crate) fn log_refused_pre_vote<C: Command>(core: &Core<C>, candidate: Id, last: LogId) {
+    debug!("refusing {candidate} a pre-vote: {}", reason_to_refuse(core, last));
+}
+
 /// Decides on a candidate's request for a vote in the current term. If the result is `true`, the vote has been
 /// recorded.
 pub(crate) fn vote<C: Command>(core: &mut Core<C>, candidate: Id, request: VoteRequest) -> bool {
@@ -41,6 +57,10 @@ pub(crate) fn vote<C: Command>(core: &mut Core<C>, candidate: Id, request: VoteR
         }
         core.is_newcomer = false;
         core.vote_for(candidate);
+    } else if let Some(other) = core.voted_for.filter(|_| !is_free) {
+        debug!("refusing {candidate} a vote: this replica has voted for {other} in term {}", core.term);
+    } else {
+        debug!("refusing {candidate} a vote: {}", reason_to_refuse(core, request.last));
     }
     granted
 }

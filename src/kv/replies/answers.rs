@@ -311,7 +311,10 @@ impl Replies {
             item.is_answered = true;
             let put = Arc::clone(&item.put);
             if self.is_superseded(put_index, &put, commit) {
-                warn!("put {} was superseded before it could be answered", put.mid);
+                warn!(
+                    "not answering put {} of {} at {put_index}: the client's later put to its key has superseded it",
+                    put.mid, put.client
+                );
                 continue;
             }
             answers.push(put);
@@ -355,6 +358,12 @@ impl Replies {
         self.ledger.has_unsettled(client, key)
     }
 
+    /// The index and the answerer of the first put for which [`has_unsettled_put`](Self::has_unsettled_put) holds.
+    pub(in crate::kv) fn first_unsettled_put(&self, client: Id, key: &str) -> Option<(Index, Id)> {
+        let (index, item) = self.ledger.of_key(key).find(|(_, item)| item.put.client == client && !item.is_settled)?;
+        Some((index, item.assignment().answerer))
+    }
+
     /// The follower to which the leader has delegated answering puts, and the index of the first put that this follower
     /// may not have answered yet. `None` if the leader is not waiting for a follower's answers.
     pub(in crate::kv) fn awaited_answerer(
@@ -375,10 +384,10 @@ impl Replies {
         self.ledger.answerers().filter(|&id| self.owes_answers(consensus, id, self.applied_by(id), commit)).collect()
     }
 
-    /// For each put that may be unanswered: the index of the entry at which it is to be answered, and its answerer.
-    pub(in crate::kv) fn unanswered(&self, log: &Log<Command>) -> impl Iterator<Item = (Index, Id)> {
-        let open = self.ledger.unsettled_through(log.last_index()).map(|(_, item)| item.assignment());
-        open.filter(|&it| !self.has_answered(it)).map(|it| (it.since, it.answerer))
+    /// For each put that may be unanswered: its index, that of the entry at which it is to be answered, and its answerer.
+    pub(in crate::kv) fn unanswered(&self, log: &Log<Command>) -> impl Iterator<Item = (Index, Index, Id)> {
+        let open = self.ledger.unsettled_through(log.last_index()).map(|(put, item)| (put, item.assignment()));
+        open.filter(|&(_, it)| !self.has_answered(it)).map(|(put, it)| (put, it.since, it.answerer))
     }
 
     /// Checks for a follower that should answer some puts, but has restarted or seems dead. If there is one, returns a
@@ -412,9 +421,9 @@ impl Replies {
                 continue;
             };
             let is_gone = silence.is_surely_dead && time >= take_over_timeout(silence, timing);
-            let is_too_long =
-                time >= timing.effective_answerer_return() || self.ledger.len() > options.limits.max_unsettled;
-            let after = match (is_too_long, is_gone) {
+            let is_too_long = time >= timing.effective_answerer_return();
+            let is_full = self.ledger.len() > options.limits.max_unsettled;
+            let after = match (is_too_long || is_full, is_gone) {
                 (true, _) => answered,
                 // Replica `from` seems dead. Take over only the current term's puts. `from` has probably answered those
                 // of earlier terms already, so for these the leader waits longer (`answerer_return`).
@@ -422,7 +431,13 @@ impl Replies {
                 (false, false) => continue,
             };
             if self.owes_answers(consensus, from, after, consensus.log().last_index()) {
-                info!("follower {from} has been silent for {} ms: answering clients in its place", time.as_millis());
+                let ms = time.as_millis();
+                match is_full && !is_too_long {
+                    true => info!(
+                        "follower {from} owes a response, and max_unsettled is exceeded: answering clients in its place"
+                    ),
+                    false => info!("follower {from} has been silent for {ms} ms: answering clients in its place"),
+                }
                 return Some(self.take_over_from(from, after));
             }
         }
