@@ -121,6 +121,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "second-password-file",
             "standalone-password-file",
             "users-file",
+            "reload-on-change",
             "insecure",
             "tls-cert",
             "tls-key",

@@ -44,6 +44,7 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("second-password-file", "FILE", "The file with another password that is accepted while the first is being changed, or an empty one, read again on SIGHUP; or set the variable LEASEKV_SECOND_PASSWORD"),
     option("standalone-password-file", "FILE", "The file with one or two passwords for --listen-standalone, one per line, read again on SIGHUP; or set the variable LEASEKV_STANDALONE_PASSWORD [default: the password of --listen]"),
     option("users-file", "FILE", "The file with named users and their permissions, in the syntax of Redis' ACL file, read again on SIGHUP; give it to all members"),
+    option("reload-on-change", "", "Reload the files with passwords, users and certificates when they change, as SIGHUP does"),
     option("insecure", "", "Allow connections from other machines without a password"),
     option("tls-cert", "FILE", "This server's certificate chain (PEM). Clients and members must then use TLS"),
     option("tls-key", "FILE", "The private key of this server's certificate (PEM)"),

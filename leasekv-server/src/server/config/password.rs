@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use subtle::ConstantTimeEq;
 
 use super::fatal::Fatal;
+use super::files::Source;
 use leasekv::text;
 
 /// The environment variable that may contain the password.
@@ -32,6 +33,14 @@ pub struct Password {
     warnings: Vec<String>,
 }
 
+/// One of the two passwords that a member accepts during a rotation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Position {
+    /// The one that it also sends.
+    First,
+    Second,
+}
+
 impl Password {
     /// Checks a password that begins in `line` of `origin`, which names a file or a variable in messages.
     fn new(origin: &str, line: usize, text: &str) -> Result<Password, String> {
@@ -46,8 +55,12 @@ impl Password {
     }
 
     /// Reads the password of `--listen`. All lines of the text are one password.
-    pub(super) fn read(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Password>, Fatal> {
-        let secret = read_secret(("--password-file", file), (PASSWORD_VARIABLE, variable))?;
+    pub(super) fn read(
+        source: Source<'_>,
+        file: Option<&Path>,
+        variable: Option<OsString>,
+    ) -> Result<Option<Password>, Fatal> {
+        let secret = read_secret(source, ("--password-file", file), (PASSWORD_VARIABLE, variable))?;
         let password = secret.map(|(origin, text)| Password::new(&origin, 1, text.trim_end_matches(['\r', '\n'])));
         Ok(password.transpose()?.map(|it| Password { file: file.map(Path::to_owned), ..it }))
     }
@@ -55,10 +68,12 @@ impl Password {
     /// Adds the second password to `first`. An empty text means that there is none.
     pub(super) fn with_second(
         first: Option<Password>,
+        source: Source<'_>,
         file: Option<&Path>,
         variable: impl Fn(&str) -> Option<OsString>,
     ) -> Result<Option<Password>, Fatal> {
-        let secret = read_secret(("--second-password-file", file), (SECOND_VARIABLE, variable(SECOND_VARIABLE)))?;
+        let secret =
+            read_secret(source, ("--second-password-file", file), (SECOND_VARIABLE, variable(SECOND_VARIABLE)))?;
         let Some((origin, text)) = secret else {
             return Ok(first);
         };
@@ -79,13 +94,13 @@ impl Password {
     }
 
     /// Reads the files again. `None` if the passwords come from no file.
-    pub(crate) fn read_again(&self) -> Result<Option<Password>, String> {
+    pub(crate) fn read_again(&self, source: Source<'_>) -> Result<Option<Password>, String> {
         if self.file.is_none() && self.second_file.is_none() {
             return Ok(None);
         }
-        check_readable_again(self.files())?;
-        let first = Password::read(self.file.as_deref(), Some(self.text.clone().into()))?;
-        Ok(Password::with_second(first, self.second_file.as_deref(), |_| self.second.clone().map(OsString::from))?)
+        let first = Password::read(source, self.file.as_deref(), Some(self.text.clone().into()))?;
+        let second = |_: &str| self.second.clone().map(OsString::from);
+        Ok(Password::with_second(first, source, self.second_file.as_deref(), second)?)
     }
 
     pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
@@ -107,6 +122,12 @@ impl Password {
         is(&self.text) | self.second.as_ref().is_some_and(is)
     }
 
+    /// Which of two different passwords a client has logged in with. `None` if there is only one.
+    pub(crate) fn position_of(&self, accepted: &[u8]) -> Option<Position> {
+        self.second.as_ref().filter(|second| **second != self.text)?;
+        Some(if self.text.as_bytes().ct_eq(accepted).into() { Position::First } else { Position::Second })
+    }
+
     /// Returns the text of the password, so that it can be sent to another server.
     pub fn text(&self) -> &str {
         &self.text
@@ -115,11 +136,12 @@ impl Password {
 
 /// Reads the text of a file, or else of an environment variable. Returns it behind its origin, for error messages.
 fn read_secret(
+    source: Source<'_>,
     (option, file): (&str, Option<&Path>),
     (name, variable): (&str, Option<OsString>),
 ) -> Result<Option<(String, String)>, Fatal> {
     Ok(Some(match (file, variable) {
-        (Some(path), _) => read_text(option, path)?,
+        (Some(path), _) => read_text(source, option, path)?,
         (None, Some(value)) => {
             (name.to_owned(), value.into_string().map_err(|_| format!("{name} is not valid UTF-8"))?)
         }
@@ -128,19 +150,11 @@ fn read_secret(
 }
 
 /// Reads the file that `option` names. Returns its text behind its origin.
-pub(super) fn read_text(option: &str, path: &Path) -> Result<(String, String), Fatal> {
+pub(super) fn read_text(source: Source<'_>, option: &str, path: &Path) -> Result<(String, String), Fatal> {
     let origin = format!("{option} {}", text::printable(&path.to_string_lossy()));
-    let bytes = std::fs::read(path).map_err(|error| Fatal::of_option(&origin, &error))?;
+    let bytes = source.read(path).map_err(|error| Fatal::of_option(&origin, &error))?;
     let text = text::decode(&bytes).map_err(|problem| format!("{origin}: {problem}"))?;
     Ok((origin, text.to_owned()))
-}
-
-/// Refuses pipes and devices, which give their contents only once, and may block.
-pub(crate) fn check_readable_again<'a>(files: impl IntoIterator<Item = &'a PathBuf>) -> Result<(), String> {
-    match files.into_iter().find(|file| file.metadata().is_ok_and(|it| !it.is_file())) {
-        Some(file) => Err(format!("{file:?} is not a regular file")),
-        None => Ok(()),
-    }
 }
 
 /// Reads the passwords for the standalone port: one per line. Blank lines are ignored.
@@ -149,11 +163,15 @@ pub(crate) fn check_readable_again<'a>(files: impl IntoIterator<Item = &'a PathB
 ///
 /// If the file cannot be read, or does not have one or two valid passwords.
 pub fn read_standalone_passwords(file: Option<&Path>, variable: Option<OsString>) -> Result<Vec<Password>, String> {
-    Ok(standalone_passwords(file, variable)?)
+    Ok(standalone_passwords(Source::Disk, file, variable)?)
 }
 
-pub(super) fn standalone_passwords(file: Option<&Path>, variable: Option<OsString>) -> Result<Vec<Password>, Fatal> {
-    let secret = read_secret(("--standalone-password-file", file), (STANDALONE_PASSWORD_VARIABLE, variable))?;
+pub(crate) fn standalone_passwords(
+    source: Source<'_>,
+    file: Option<&Path>,
+    variable: Option<OsString>,
+) -> Result<Vec<Password>, Fatal> {
+    let secret = read_secret(source, ("--standalone-password-file", file), (STANDALONE_PASSWORD_VARIABLE, variable))?;
     let Some((origin, text)) = secret else {
         return Ok(Vec::new());
     };
@@ -207,7 +225,7 @@ mod tests {
             ("secret\r \n", Some("line 2 is blank")),
             ("\nsecret", Some("line 1 is blank")),
         ] {
-            let password = Password::read(None, Some(text.into())).expect(text).expect("it is set");
+            let password = Password::read(Source::Disk, None, Some(text.into())).expect(text).expect("it is set");
             assert_eq!(password.text(), text.trim_end_matches(['\r', '\n']));
             let expected = flaw.map(|it| format!("LEASEKV_PASSWORD: {it}, which counts as part of the password"));
             assert_eq!(password.warnings, expected.as_slice(), "{text:?}");
@@ -220,18 +238,21 @@ mod tests {
         let write = |text| std::fs::write(&file, text).expect("it is written");
         let accepts = |it: &Password| ["first", "second", ""].map(|guess| it.matches(guess.as_bytes()));
         write("second\n");
-        assert!(Password::with_second(None, Some(file.path()), |_| None).is_err());
-        let first = Password::read(None, Some("first".into())).expect("it is valid");
-        let both = Password::with_second(first, Some(file.path()), |_| Some("ignored".into()));
+        assert!(Password::with_second(None, Source::Disk, Some(file.path()), |_| None).is_err());
+        let first = Password::read(Source::Disk, None, Some("first".into())).expect("it is valid");
+        let both = Password::with_second(first, Source::Disk, Some(file.path()), |_| Some("ignored".into()));
         let both = both.expect("it is valid").expect("it is set");
         assert_eq!((both.text(), accepts(&both)), ("first", [true, true, false]));
         write("\n");
-        assert_eq!(accepts(&both.read_again().expect("it is valid").expect("it has a file")), [true, false, false]);
+        assert_eq!(
+            accepts(&both.read_again(Source::Disk).expect("it is valid").expect("it has a file")),
+            [true, false, false]
+        );
     }
 
     #[test]
     fn the_standalone_port_has_one_or_two_passwords() {
-        let count = |text: &str| standalone_passwords(None, Some(text.into())).ok().map(|all| all.len());
+        let count = |text: &str| standalone_passwords(Source::Disk, None, Some(text.into())).ok().map(|all| all.len());
         assert_eq!(["\n", "a\n", "a\r\n \nb", "a\nb\rc"].map(count), [None, Some(1), Some(2), None]);
     }
 }

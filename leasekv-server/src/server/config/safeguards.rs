@@ -1,4 +1,5 @@
-//! The settings that guard against mistakes and wrong clocks: the history, the refusal of flushes, and quorum reads.
+//! The settings that guard against mistakes and wrong clocks: the history, the refusal of flushes, quorum reads,
+//! and reloads without a signal.
 
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ pub struct Safeguards {
     pub(crate) refuses_flush: bool,
     /// Whether a round confirms every read, also under a lease.
     pub(crate) has_quorum_reads: bool,
+    /// Whether changed passwords, users and certificates are reloaded without SIGHUP.
+    pub(crate) reloads_on_change: bool,
 }
 
 /// How much history is kept.
@@ -47,6 +50,7 @@ impl Safeguards {
             retention: Retention { time, max_bytes: max_bytes.map(|bytes| bytes as u64) },
             refuses_flush,
             has_quorum_reads,
+            reloads_on_change: given.take("reload-on-change", "yes or no", read_flag)?.unwrap_or(false),
         })
     }
 }

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use super::addresses::other_peers;
 use super::fatal::Fatal;
+use super::files::Source;
 use super::options::GivenOptions;
 use super::password::{PASSWORD_VARIABLE, Password, STANDALONE_PASSWORD_VARIABLE, standalone_passwords};
 use super::settings::{NEEDS_AUTHORITIES, Purpose, Settings, TlsFiles};
@@ -22,7 +23,7 @@ pub(super) fn read(
     let second = given.take("second-password-file", FILE, read_path)?;
     settings.standalone_password_file = given.take("standalone-password-file", FILE, read_path)?;
     let is_insecure = given.take("insecure", "yes or no", read_flag)?.unwrap_or(false);
-    let password = Password::read(first.as_deref(), variable(PASSWORD_VARIABLE));
+    let password = Password::read(Source::Disk, first.as_deref(), variable(PASSWORD_VARIABLE));
     settings.tls = read_tls(given, purpose, settings)?;
     if purpose != Purpose::Serve {
         settings.password_error = password.as_ref().err().map(Fatal::to_string);
@@ -33,10 +34,11 @@ pub(super) fn read(
     if given.take("users-file", FILE, read_path)?.is_some() {
         return Err("--users-file is not supported by this program".to_owned().into());
     }
-    settings.password = Password::with_second(password?, second.as_deref(), &variable)?;
+    settings.password = Password::with_second(password?, Source::Disk, second.as_deref(), &variable)?;
     let file = settings.standalone_password_file.as_deref();
     if settings.listen_standalone.is_some() {
-        settings.standalone_passwords = standalone_passwords(file, variable(STANDALONE_PASSWORD_VARIABLE))?;
+        settings.standalone_passwords =
+            standalone_passwords(Source::Disk, file, variable(STANDALONE_PASSWORD_VARIABLE))?;
     }
     if settings.password.is_none() && !is_insecure {
         refuse_exposure(settings)?;

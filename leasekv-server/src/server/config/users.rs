@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::fatal::Fatal;
+use super::files::Source;
 use super::options::GivenOptions;
 use super::password::read_text;
 use super::values::read_path;
@@ -24,11 +25,12 @@ impl UsersFile {
     ///
     /// If the file cannot be read, or has a rule that is not understood.
     pub fn take(given: &mut GivenOptions) -> Result<Option<UsersFile>, Fatal> {
-        given.take("users-file", "the path of a file", read_path)?.as_deref().map(UsersFile::read).transpose()
+        let path = given.take("users-file", "the path of a file", read_path)?;
+        path.map(|path| UsersFile::read(Source::Disk, &path)).transpose()
     }
 
-    pub(crate) fn read(path: &Path) -> Result<UsersFile, Fatal> {
-        let (origin, text) = read_text("--users-file", path)?;
+    pub(crate) fn read(source: Source<'_>, path: &Path) -> Result<UsersFile, Fatal> {
+        let (origin, text) = read_text(source, "--users-file", path)?;
         let placed = |text| format!("{origin}: {text}");
         let (users, warnings) = Users::parse(&text).map_err(placed)?;
         Ok(UsersFile { path: path.to_owned(), users, warnings: warnings.into_iter().map(placed).collect() })

@@ -1,7 +1,12 @@
-//! Reads the TLS files, the password files and the users again after SIGHUP.
+//! Reads the TLS files, the password files and the users again: after SIGHUP, and with `--reload-on-change`
+//! when they have changed.
 //!
 //! Threads do the reading, because a file system may hang. Each group of files has its own, so that it delays no other.
+//!
+//! Changes are found by reading and comparing the contents. That works on any file system, and with the symbolic links that
+//! Kubernetes swaps. A half-written file can be valid, so two reads in a row must agree.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
@@ -13,7 +18,8 @@ use super::closing::unblock_if_closed;
 use super::output::Output;
 use crate::member::ConnectionId;
 use crate::redis::rights::Users;
-use crate::server::config::password::{Password, check_readable_again, read_standalone_passwords};
+use crate::server::config::files::Copies;
+use crate::server::config::password::{Password, standalone_passwords};
 use crate::server::config::settings::Settings;
 use crate::server::config::users::UsersFile;
 use crate::server::process::keep_alive::lock;
@@ -30,6 +36,12 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The most threads that may hang in one group of files. A further reload waits until one of them ends.
 const MAX_THREADS: usize = 16;
+/// The time from the end of one search for changes to the next.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// Searches for changes pause while this many threads hang, which leaves the other ones to SIGHUP.
+const MAX_WATCH_THREADS: usize = MAX_THREADS / 2;
+/// The largest file that is searched for changes. A larger one is refused.
+const MAX_WATCHED_BYTES: u64 = 16 << 20;
 /// How long a connection that a reload ends may wait for its last replies. That outlasts a failover.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most characters of a list of changes in the log.
@@ -56,6 +68,37 @@ pub(super) enum Contents {
 /// `None` if the settings name no such files.
 type Outcome = Result<Option<Contents>, String>;
 
+/// The cause of a reload. Its text begins the lines in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trigger {
+    Signal,
+    Change,
+}
+
+impl fmt::Display for Trigger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == Trigger::Signal { "SIGHUP" } else { "file change" })
+    }
+}
+
+/// Files that have been read again, and are to be used.
+#[derive(Debug)]
+pub(super) struct Reload {
+    pub contents: Contents,
+    pub trigger: Trigger,
+    /// Whether it is dropped without a word if the server uses such contents already. So it is at the first search for
+    /// changes, which does not know the bytes that the start has read.
+    is_optional: bool,
+}
+
+/// The result of a thread.
+#[derive(Debug)]
+struct Reading {
+    copies: Arc<Copies>,
+    /// `None` if a search for changes has found nothing to do.
+    outcome: Option<Outcome>,
+}
+
 impl Group {
     fn files<'a>(&'a self, settings: &'a Settings) -> Vec<&'a PathBuf> {
         match self {
@@ -81,17 +124,34 @@ impl Group {
         names.join(" or ")
     }
 
-    fn read(self, settings: &Settings) -> Outcome {
-        check_readable_again(self.files(settings))?;
+    fn parse(&self, copies: &Copies, settings: &Settings) -> Outcome {
+        let source = copies.source()?;
         match (self, &settings.tls, &settings.password, &settings.standalone_password_file) {
-            (Group::Tls, Some(files), ..) => Ok(Some(Contents::Tls(Tls::read(files)?))),
-            (Group::Passwords, _, Some(password), _) => Ok(password.read_again()?.map(Contents::Passwords)),
+            (Group::Tls, Some(files), ..) => Ok(Some(Contents::Tls(Tls::read_from(source, files)?))),
+            (Group::Passwords, _, Some(password), _) => Ok(password.read_again(source)?.map(Contents::Passwords)),
             (Group::StandalonePasswords, .., Some(file)) => {
-                Ok(Some(Contents::StandalonePasswords(read_standalone_passwords(Some(file), None)?)))
+                Ok(Some(Contents::StandalonePasswords(standalone_passwords(source, Some(file), None)?)))
             }
-            (Group::Users(file), ..) => Ok(Some(Contents::Users(UsersFile::read(&file)?))),
+            (Group::Users(file), ..) => Ok(Some(Contents::Users(UsersFile::read(source, file)?))),
             _ => Ok(None),
         }
+    }
+}
+
+/// What the earlier reads of a group have found.
+#[derive(Clone, Debug, Default)]
+struct Seen {
+    last: Option<Arc<Copies>>,
+    /// The copies that were last adopted or refused.
+    judged: Option<Arc<Copies>>,
+    /// Whether they were valid, but refused for a reason that may pass, such as the time or the set of peers.
+    may_be_accepted_later: bool,
+}
+
+impl Seen {
+    /// Whether a search for changes that has read `copies` must try to adopt them.
+    fn is_due(&self, copies: &Copies) -> bool {
+        self.last.as_deref() == Some(copies) && (self.judged.as_deref() != Some(copies) || self.may_be_accepted_later)
     }
 }
 
@@ -101,69 +161,196 @@ pub(super) struct Reloader {
     group: Group,
     /// Whether a signal has arrived since the last reload began.
     is_requested: bool,
-    /// The thread of the last reload, until it has ended.
-    reader: Option<JoinHandle<Outcome>>,
+    /// When the next search for changes is due. `None` without `--reload-on-change`.
+    watch_at: Option<Instant>,
+    /// The thread of the last read, until it has ended.
+    reader: Option<JoinHandle<Reading>>,
+    /// The cause of that read.
+    trigger: Trigger,
     /// When `reader` times out. `None` after that.
     deadline: Option<Instant>,
-    /// The threads of earlier reloads that still hang. Their outcomes are outdated.
-    abandoned: Vec<JoinHandle<Outcome>>,
-    /// The files at fault, if the last reload has failed or hangs.
-    failed: Option<String>,
+    /// The threads of earlier reads that still hang. Their outcomes are outdated.
+    abandoned: Vec<JoinHandle<Reading>>,
+    seen: Seen,
+    /// Why `seen.judged` was refused.
+    refusal: Option<String>,
+    /// Why no read has ended since, if one should have.
+    delay: Option<String>,
 }
 
 impl Reloader {
     pub(super) fn new(group: Group) -> Reloader {
-        Reloader { group, is_requested: false, reader: None, deadline: None, abandoned: Vec::new(), failed: None }
+        Reloader {
+            group,
+            is_requested: false,
+            watch_at: None,
+            reader: None,
+            trigger: Trigger::Signal,
+            deadline: None,
+            abandoned: Vec::new(),
+            seen: Seen::default(),
+            refusal: None,
+            delay: None,
+        }
     }
 
     pub(super) fn request(&mut self) {
         self.is_requested = true;
     }
 
-    /// Begins a requested reload, and passes the contents of a finished one to `apply`. Never blocks.
+    /// From now on, reloads the files when they change.
+    pub(super) fn watch(&mut self, settings: &Settings) {
+        self.watch_at = (!self.group.files(settings).is_empty()).then(system::now);
+    }
+
+    /// The files at fault, if the last reload has failed or a read hangs.
+    fn failed(&self, settings: &Settings) -> Option<String> {
+        self.delay.as_ref().or(self.refusal.as_ref()).map(|problem| self.group.files_with(problem, settings))
+    }
+
+    /// The time until the next call of [`advance`](Self::advance), if that is urgent.
+    fn pause(&self) -> Option<Duration> {
+        match self.deadline {
+            Some(_) => Some(POLL_INTERVAL),
+            None => self.watch_at.map(|at| at.saturating_duration_since(system::now())),
+        }
+    }
+
+    /// Begins a read that is due, and passes the contents of a finished one to `apply`. Never blocks.
     pub(super) fn advance(
         &mut self,
         settings: &mut Settings,
-        apply: impl FnOnce(Contents, &mut Settings) -> Result<(), String>,
+        apply: impl FnOnce(Reload, &mut Settings) -> Result<(), String>,
     ) {
         if let Some(reader) = self.reader.take_if(|it| it.is_finished()) {
-            (self.deadline, self.failed) = (None, None);
-            let outcome = reader.join().expect("reading does not panic");
-            if let Err(problem) = outcome.and_then(|contents| contents.map_or(Ok(()), |it| apply(it, settings))) {
-                self.fail(&problem, settings);
-            }
+            (self.deadline, self.delay) = (None, None);
+            self.watch_in(WATCH_INTERVAL);
+            self.conclude(reader.join().expect("reading does not panic"), |reload| apply(reload, settings));
         }
         if self.deadline.take_if(|at| *at <= system::now()).is_some() {
-            self.fail(&format!("reading the files has not ended in {TIMEOUT:?}"), settings);
+            // The read gets longer each time before another takes its place, so that a slow one ends at last.
+            self.watch_in(TIMEOUT * (1 << self.abandoned.len().min(MAX_WATCH_THREADS)));
+            self.note_delay(format!("reading the files has not ended in {TIMEOUT:?}"));
         }
-        if self.is_requested && self.deadline.is_none() {
-            self.abandoned.retain(|it| !it.is_finished());
-            if self.abandoned.len() + 1 < MAX_THREADS {
-                self.begin(settings);
-            }
+        // A signal does not wait for a search, which may have read the files before they were changed.
+        if self.is_requested && (self.deadline.is_none() || self.trigger == Trigger::Change) {
+            self.begin(Trigger::Signal, settings);
+        }
+        if self.deadline.is_none() && self.watch_at.is_some_and(|at| at <= system::now()) {
+            self.watch_in(WATCH_INTERVAL);
+            self.begin(Trigger::Change, settings);
         }
     }
 
-    fn begin(&mut self, settings: &Settings) {
-        self.is_requested = false;
+    fn watch_in(&mut self, time: Duration) {
+        self.watch_at = self.watch_at.map(|_| system::now() + time);
+    }
+
+    /// Does nothing while too many threads hang.
+    fn begin(&mut self, trigger: Trigger, settings: &Settings) {
+        let (max_threads, max_bytes) = match trigger {
+            Trigger::Signal => (MAX_THREADS, u64::MAX),
+            Trigger::Change => (MAX_WATCH_THREADS, MAX_WATCHED_BYTES),
+        };
+        self.abandoned.retain(|it| !it.is_finished());
+        if self.abandoned.len() + usize::from(self.reader.is_some()) >= max_threads {
+            return;
+        }
+        (self.is_requested, self.trigger, self.deadline) = (false, trigger, None);
         self.abandoned.extend(self.reader.take());
-        let (group, own) = (self.group.clone(), settings.clone());
-        match thread::Builder::new().name("reload".to_owned()).spawn(move || group.read(&own)) {
+        let (group, settings, seen) = (self.group.clone(), settings.clone(), self.seen.clone());
+        let read = move || {
+            let copies = Arc::new(Copies::read(group.files(&settings), max_bytes));
+            let is_due = trigger == Trigger::Signal || seen.is_due(&copies);
+            Reading { outcome: is_due.then(|| group.parse(&copies, &settings)), copies }
+        };
+        match thread::Builder::new().name("reload".to_owned()).spawn(read) {
             Ok(reader) => (self.reader, self.deadline) = (Some(reader), Some(system::now() + TIMEOUT)),
-            Err(error) => self.fail(&format!("cannot start a thread: {error}"), settings),
+            Err(error) => self.note_delay(format!("cannot start a thread: {error}")),
         }
     }
 
-    fn fail(&mut self, problem: &str, settings: &Settings) {
-        self.failed = Some(self.group.files_with(problem, settings));
-        match self.group {
-            Group::Tls => warn!("SIGHUP: cannot reload the TLS files, keeping the previous ones: {problem}"),
-            Group::Passwords => warn!("SIGHUP: keeping the previous passwords of --listen: {problem}"),
-            Group::Users(_) => warn!("SIGHUP: keeping the previous users: {problem}"),
-            Group::StandalonePasswords => {
-                warn!("SIGHUP: keeping the previous passwords of --listen-standalone: {problem}");
-            }
+    fn conclude(&mut self, Reading { copies, outcome }: Reading, apply: impl FnOnce(Reload) -> Result<(), String>) {
+        self.seen.last = Some(Arc::clone(&copies));
+        let Some(outcome) = outcome else { return };
+        let (trigger, earlier, is_valid) = (self.trigger, self.refusal.take(), outcome.is_ok());
+        let is_optional = trigger == Trigger::Change && earlier.is_none();
+        let apply = |contents| apply(Reload { contents, trigger, is_optional });
+        self.refusal = outcome.and_then(|contents| contents.map_or(Ok(()), apply)).err();
+        let is_retry = trigger == Trigger::Change && self.seen.judged.as_ref() == Some(&copies);
+        if let Some(problem) = &self.refusal
+            && !(is_retry && self.refusal == earlier)
+        {
+            self.warn(problem);
         }
+        (self.seen.judged, self.seen.may_be_accepted_later) = (Some(copies), is_valid && self.refusal.is_some());
+    }
+
+    fn note_delay(&mut self, problem: String) {
+        if self.trigger == Trigger::Signal || self.delay.is_none() {
+            self.warn(&problem);
+        }
+        self.delay = Some(problem);
+    }
+
+    fn warn(&self, problem: &str) {
+        let what = match self.group {
+            Group::Tls => "cannot reload the TLS files, keeping the previous ones",
+            Group::Passwords => "keeping the previous passwords of --listen",
+            Group::StandalonePasswords => "keeping the previous passwords of --listen-standalone",
+            Group::Users(_) => "keeping the previous users",
+        };
+        warn!("{}: {what}: {problem}", self.trigger);
+    }
+}
+
+impl Reload {
+    /// Uses new certificates or passwords. `usage` is `None` while the server is no member yet.
+    pub(super) fn apply(
+        self,
+        settings: &mut Settings,
+        tls: Option<&Tls>,
+        usage: Option<&Usage<'_>>,
+    ) -> Result<(), String> {
+        let Reload { contents, trigger, is_optional } = self;
+        let note_passwords = |port: &str, old: &[Password], new: &[Password]| {
+            let [before, after] = [old, new].map(|all| Vec::from_iter(all.iter().flat_map(Password::accepted)));
+            if is_optional && before == after {
+                return;
+            }
+            new.iter().flat_map(Password::warnings).for_each(|warning| warn!("{warning}"));
+            let changes = list_if([
+                (after.iter().any(|text| !before.contains(text)), "a password is new"),
+                (before.iter().any(|text| !after.contains(text)), "a password is removed"),
+                (before.first() != after.first(), "the first has changed"),
+            ]);
+            info!("{trigger}: passwords for {port}: {}; {changes}", new.len());
+        };
+        match contents {
+            Contents::Tls(new) => {
+                let (Some(tls), Some(files)) = (tls, &settings.tls) else { return Ok(()) };
+                let changes = tls.changes_in(&new);
+                if is_optional && changes.iter().all(|(applies, _)| !applies) {
+                    return Ok(());
+                }
+                // Nothing would repeat a signal, so that cannot wait.
+                if trigger == Trigger::Change {
+                    tls.check_is_due(&new, files)?;
+                }
+                tls.adopt(new, usage)?;
+                info!("{trigger}: reloaded the TLS files for new connections; {}", list_if(changes));
+            }
+            Contents::Passwords(new) => {
+                note_passwords("--listen", settings.password.as_slice(), std::slice::from_ref(&new));
+                settings.password = Some(new);
+            }
+            Contents::StandalonePasswords(new) => {
+                note_passwords("--listen-standalone", &settings.standalone_passwords, &new);
+                settings.standalone_passwords = new;
+            }
+            Contents::Users(_) => unreachable!("users concern the open connections"),
+        }
+        Ok(())
     }
 }
 
@@ -183,9 +370,13 @@ impl Reloads {
         Reloads { reloaders: groups.map(Reloader::new).collect(), tls, links }
     }
 
+    pub(super) fn watch(&mut self, settings: &Settings) {
+        self.reloaders.iter_mut().for_each(|it| it.watch(settings));
+    }
+
     /// The time until the next call of [`advance`](Self::advance), if that is urgent.
     pub(super) fn pause(&self) -> Option<Duration> {
-        self.reloaders.iter().any(|it| it.deadline.is_some()).then_some(POLL_INTERVAL)
+        self.reloaders.iter().filter_map(Reloader::pause).min()
     }
 
     pub(super) fn request(&mut self) {
@@ -195,41 +386,31 @@ impl Reloads {
         self.reloaders.iter_mut().for_each(Reloader::request);
     }
 
-    /// Begins the requested reloads, and uses the files that have been read again.
+    /// Begins the reads that are due, and uses the files that have been read again.
     pub(super) fn advance(&mut self, shared: &mut Shared, output: &mut Output) {
-        let (node, mut users) = (&shared.node, None);
-        let warn_of = |password: &Password| password.warnings().for_each(|warning| warn!("{warning}"));
+        let (node, present_users, mut users) = (&shared.node, &shared.connections.users, None);
         for reloader in &mut self.reloaders {
-            reloader.advance(&mut shared.settings, |contents, settings| {
-                match contents {
-                    Contents::Tls(new) => {
-                        let changes = list_if(self.tls.iter().flat_map(|tls| tls.changes_in(&new)));
-                        self.tls.as_ref().map_or(Ok(()), |tls| tls.adopt(new, Some(&Usage::of(node))))?;
-                        info!("SIGHUP: reloaded the TLS files for new connections; {changes}");
-                    }
-                    Contents::Passwords(new) => {
-                        warn_of(&new);
-                        log_passwords("--listen", settings.password.as_slice(), std::slice::from_ref(&new));
-                        lock(&self.links).set_password(new.text(), node.now());
-                        settings.password = Some(new);
-                    }
-                    Contents::StandalonePasswords(new) => {
-                        new.iter().for_each(warn_of);
-                        log_passwords("--listen-standalone", &settings.standalone_passwords, &new);
-                        settings.standalone_passwords = new;
-                    }
-                    Contents::Users(new) => {
+            reloader.advance(&mut shared.settings, |reload, settings| match reload.contents {
+                Contents::Users(new) => {
+                    let is_same = |present| new.users.changes_since(present).is_empty();
+                    if !(reload.is_optional && present_users.as_ref().is_some_and(is_same)) {
                         new.warnings.iter().for_each(|warning| warn!("{warning}"));
-                        users = Some(new.users);
+                        users = Some((new.users, reload.trigger));
                     }
+                    Ok(())
                 }
-                Ok(())
+                _ => {
+                    if let Contents::Passwords(new) = &reload.contents {
+                        lock(&self.links).set_password(new.text(), node.now());
+                    }
+                    reload.apply(settings, self.tls.as_ref(), Some(&Usage::of(node)))
+                }
             });
         }
-        if let Some(users) = users {
-            replace_users(users, shared, output);
+        if let Some((users, trigger)) = users {
+            replace_users(users, trigger, shared, output);
         }
-        shared.metrics.failed_reloads = self.reloaders.iter().filter_map(|it| it.failed.clone()).collect();
+        shared.metrics.failed_reloads = self.reloaders.iter().filter_map(|it| it.failed(&shared.settings)).collect();
     }
 }
 
@@ -244,18 +425,8 @@ fn list_if(changes: impl IntoIterator<Item = (bool, &'static str)>) -> String {
     list(&Vec::from_iter(changes.into_iter().filter(|(applies, _)| *applies).map(|(_, what)| what.to_owned())))
 }
 
-fn log_passwords(port: &str, old: &[Password], new: &[Password]) {
-    let [old, new] = [old, new].map(|passwords| Vec::from_iter(passwords.iter().flat_map(Password::accepted)));
-    let changes = list_if([
-        (new.iter().any(|text| !old.contains(text)), "a password is new"),
-        (old.iter().any(|text| !new.contains(text)), "a password is removed"),
-        (old.first() != new.first(), "the first has changed"),
-    ]);
-    info!("SIGHUP: passwords for {port}: {}; {changes}", new.len());
-}
-
 /// Gives open connections their new rights. Those that may not stay get no more messages, and close after their replies.
-pub(super) fn replace_users(users: Users, shared: &mut Shared, output: &mut Output) {
+pub(super) fn replace_users(users: Users, trigger: Trigger, shared: &mut Shared, output: &mut Output) {
     let (Shared { node, connections, .. }, mut closing) = (shared, Vec::new());
     for connection in connections.iter_mut() {
         let Remote::Client(client) = &mut connection.remote else { continue };
@@ -278,7 +449,7 @@ pub(super) fn replace_users(users: Users, shared: &mut Shared, output: &mut Outp
     }
     closing.iter().for_each(|id| connections.monitors.remove(*id, Connections::index_of(*id)));
     let changes = connections.users.as_ref().map(|earlier| users.changes_since(earlier)).unwrap_or_default();
-    info!("SIGHUP: users: {}; {}; connections to close: {}", users.names().len(), list(&changes), closing.len());
+    info!("{trigger}: users: {}; {}; connections to close: {}", users.names().len(), list(&changes), closing.len());
     connections.users = Some(users);
 }
 
@@ -288,12 +459,18 @@ mod tests {
     use std::sync::mpsc::{Sender, channel};
 
     /// A reader that hangs until the sender is dropped.
-    fn hanging() -> (Sender<()>, JoinHandle<Outcome>) {
+    fn hanging() -> (Sender<()>, JoinHandle<Reading>) {
         let (sender, receiver) = channel();
-        (sender, thread::spawn(move || Ok(receiver.recv().ok().and(None))))
+        (
+            sender,
+            thread::spawn(move || Reading {
+                outcome: receiver.recv().ok().and(None),
+                copies: Arc::new(Copies::read([], 0)),
+            }),
+        )
     }
 
-    fn await_end(reader: &JoinHandle<Outcome>) {
+    fn await_end(reader: &JoinHandle<Reading>) {
         while !reader.is_finished() {
             thread::yield_now();
         }
@@ -301,6 +478,71 @@ mod tests {
 
     fn advance(reloader: &mut Reloader) {
         reloader.advance(&mut Settings::with("", None), |_, _| Ok(()));
+    }
+
+    fn failed(reloader: &Reloader) -> Option<String> {
+        reloader.failed(&Settings::with("", None))
+    }
+
+    /// Lets a watching reloader read once, without its pause. Returns the number of users that it has passed on.
+    fn search(reloader: &mut Reloader, applied: Result<(), String>, after_reading: impl FnOnce()) -> Option<usize> {
+        reloader.watch_at = Some(system::now());
+        advance(reloader);
+        await_end(reloader.reader.as_ref().expect("it has begun"));
+        after_reading();
+        let (before, mut count) = (system::now(), None);
+        reloader.advance(&mut Settings::with("", None), |reload, _| {
+            let Contents::Users(file) = reload.contents else { unreachable!() };
+            count = Some(file.users.names().len());
+            applied
+        });
+        assert_eq!(reloader.watch_at.map(|at| (at - before).as_millis()), Some(1_000));
+        count
+    }
+
+    #[test]
+    fn a_change_is_adopted_once_when_two_reads_agree_and_with_the_bytes_of_these() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let write = |count: usize| {
+            let others = String::from_iter((1..count).map(|number| format!("user u{number} off\n")));
+            std::fs::write(&file, format!("user default off\n{others}")).expect("a file");
+        };
+        let mut reloader = Reloader::new(Group::Users(file.path().to_owned()));
+        let adopted = [1, 1, 1, 2, 3, 2, 1, 1, 2, 2, 2].map(|count| {
+            write(count);
+            search(&mut reloader, Ok(()), || write(9)).unwrap_or(0)
+        });
+        assert_eq!(adopted, [0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0]);
+
+        // What a signal has loaded is no change.
+        write(3);
+        reloader.request();
+        assert_eq!([(); 3].map(|()| search(&mut reloader, Ok(()), || ())), [Some(3), None, None]);
+    }
+
+    #[test]
+    fn valid_files_that_were_refused_are_tried_again() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, "user default off").expect("a file");
+        let mut reloader = Reloader::new(Group::Users(file.path().to_owned()));
+        let steps = [false, false, false, true, true].map(|is_accepted| {
+            let applied = if is_accepted { Ok(()) } else { Err("not yet".to_owned()) };
+            (search(&mut reloader, applied, || ()).is_some(), failed(&reloader).is_some())
+        });
+        assert_eq!(steps, [(false, false), (true, true), (true, true), (true, false), (false, false)]);
+    }
+
+    #[test]
+    fn searches_that_hang_leave_threads_to_a_signal() {
+        let (_senders, mut readers): (Vec<_>, Vec<_>) = (0..8).map(|_| hanging()).unzip();
+        let mut reloader = Reloader { reader: readers.pop(), abandoned: readers, ..Reloader::new(Group::Tls) };
+        (reloader.trigger, reloader.watch_at) = (Trigger::Change, Some(system::now()));
+        advance(&mut reloader);
+        assert_eq!((reloader.deadline, reloader.abandoned.len()), (None, 7));
+        reloader.deadline = Some(system::now() + Duration::from_secs(1));
+        reloader.request();
+        advance(&mut reloader);
+        assert_eq!((reloader.trigger, reloader.abandoned.len()), (Trigger::Signal, 8));
     }
 
     #[test]
@@ -351,7 +593,7 @@ mod tests {
             assert_eq!(reloader.deadline.map(|at| (at - before).as_millis()), Some(5_000));
             await_end(reloader.reader.as_ref().expect("it has begun"));
             reloader.advance(&mut Settings::with("", None), |_, _| applied);
-            assert_eq!(reloader.failed, has_failed.then(|| file.display().to_string()), "{text}");
+            assert_eq!(failed(&reloader), has_failed.then(|| file.display().to_string()), "{text}");
             assert!(reloader.reader.is_none() && reloader.deadline.is_none(), "one signal causes one reload");
         }
     }
@@ -361,14 +603,14 @@ mod tests {
         let ((sender, reader), mut reloader) = (hanging(), Reloader::new(Group::Users("users".into())));
         (reloader.reader, reloader.deadline) = (Some(reader), Some(system::now() + Duration::from_millis(1)));
         advance(&mut reloader);
-        assert_eq!(reloader.failed, None);
+        assert_eq!(failed(&reloader), None);
         reloader.deadline = Some(system::now());
         advance(&mut reloader);
-        assert_eq!((reloader.failed.as_deref(), reloader.deadline), (Some("users"), None));
+        assert_eq!((failed(&reloader).as_deref(), reloader.deadline), (Some("users"), None));
         drop(sender);
         await_end(reloader.reader.as_ref().expect("it is still awaited"));
         advance(&mut reloader);
-        assert_eq!(reloader.failed, None);
+        assert_eq!(failed(&reloader), None);
     }
 
     #[test]

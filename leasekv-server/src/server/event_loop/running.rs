@@ -59,6 +59,9 @@ pub fn run_server(settings: Settings, safeguards: Safeguards, users: Option<User
         return Ok(());
     };
     service::report_ready();
+    if safeguards.reloads_on_change {
+        server.watch_files();
+    }
     server.obey_signals(Requested { shutdown: signals.wants_stop(), reload: signals.wants_reload() });
     let served = run(&mut server);
     let (node, mut ending) = server.end();
@@ -87,7 +90,7 @@ fn start(
     if settings.ends_with_parent {
         machine::end_with_parent()?;
     }
-    waiting::wait_for_identity(&settings, early)?;
+    waiting::wait_for_identity(&mut settings, safeguards.reloads_on_change, early)?;
     if early.wants_stop() {
         return Ok(None);
     }

@@ -212,10 +212,16 @@ impl Server {
         }
     }
 
+    /// From now on, reloads files when they change.
+    pub(super) fn watch_files(&mut self) {
+        self.reloads.watch(&self.shared.settings);
+    }
+
     /// Reloads the users without a file or a thread.
     #[cfg(test)]
     pub(crate) fn replace_users(&mut self, file: UsersFile) {
-        super::reloading::replace_users(file.users, &mut self.shared, &mut self.output);
+        use super::reloading::{Trigger, replace_users};
+        replace_users(file.users, Trigger::Signal, &mut self.shared, &mut self.output);
     }
 
     /// Reads from the connections, and passes their requests and messages to the member.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use log::{Level, info, log, warn};
@@ -16,13 +16,13 @@ use mio::{Interest, Token};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 
-use super::reloading::{Contents, Group, Reloader};
+use super::reloading::{Group, Reloader};
 use super::standalone::Port;
 use super::tokens::{FIRST_CONNECTION, HTTP, LISTENER};
 use crate::redis::statistics::audit::Audit;
 use crate::redis::{Limits, Parser};
 use crate::server::config::fatal::Fatal;
-use crate::server::config::settings::Settings;
+use crate::server::config::settings::{Password, Settings};
 use crate::server::process::node::FIRST_START;
 use crate::server::process::stream::{Output, Stream};
 use crate::server::process::system::{self, Event, Events, Poll, TcpListener, bind, listen};
@@ -84,12 +84,16 @@ pub(super) fn read_tls(settings: &Settings, signals: &EarlySignals) -> Result<Op
 }
 
 /// With `--members` and an empty directory, waits until the server has founded or joined a cluster, and creates the
-/// directory. Returns earlier if a stop is requested.
+/// directory. Returns earlier if a stop is requested. `settings` gets the passwords that were reloaded meanwhile.
 ///
 /// # Errors
 ///
 /// If an address, a file or the directory cannot be used.
-pub(super) fn wait_for_identity(settings: &Settings, signals: &EarlySignals) -> Result<(), Fatal> {
+pub(super) fn wait_for_identity(
+    settings: &mut Settings,
+    reloads_on_change: bool,
+    signals: &EarlySignals,
+) -> Result<(), Fatal> {
     if settings.members.is_empty() {
         return Ok(());
     }
@@ -121,11 +125,18 @@ pub(super) fn wait_for_identity(settings: &Settings, signals: &EarlySignals) -> 
     if let Some(refusal) = &refusal {
         warn!("--data {}: {refusal}", settings.data.display());
     }
-    let joiners = room.joiners.clone();
+    room.reloaders.push(Reloader::new(Group::Passwords));
+    if reloads_on_change {
+        room.reloaders.iter_mut().for_each(|it| it.watch(settings));
+    }
+    let (joiners, password) = (room.joiners.clone(), Arc::clone(&room.password));
+    let password = move || password.lock().expect("no holder panics").clone();
+    let last_password = password.clone();
     // Sending fails only if the process is about to end.
     let owner = room.wait(signals, move |own, reasons| {
-        enrolling::find_identity(own, refusal.as_deref(), &joiners, |reason| drop(reasons.send(reason)))
+        enrolling::find_identity(own, refusal.as_deref(), &joiners, password, |reason| drop(reasons.send(reason)))
     })?;
+    settings.password = last_password();
     owner.map_or(Ok(()), |owner| asking::create_directory(files, owner))
 }
 
@@ -149,8 +160,11 @@ pub(super) fn wait_to_join(
     room.wait(signals, |own, _| asking::join(own))?.unwrap_or(Ok(())).map_err(Fatal::passing)
 }
 
-struct WaitingRoom<'s> {
-    settings: &'s Settings,
+struct WaitingRoom {
+    settings: Settings,
+    /// A copy of the password in `settings`, for the asking thread.
+    password: Arc<Mutex<Option<Password>>>,
+    reloaders: Vec<Reloader>,
     poll: Poll,
     listeners: Vec<(Token, TcpListener)>,
     tls: Option<Tls>,
@@ -179,12 +193,14 @@ struct Visitor {
     output: Output,
 }
 
-impl WaitingRoom<'_> {
-    fn new(settings: &Settings, tls: Option<Tls>, reason: String) -> Result<WaitingRoom<'_>, Fatal> {
+impl WaitingRoom {
+    fn new(settings: &Settings, tls: Option<Tls>, reason: String) -> Result<WaitingRoom, Fatal> {
         let poll = Poll::new().map_err(Fatal::passing)?;
         let (listeners, visitors) = (Vec::new(), BTreeMap::new());
         Ok(WaitingRoom {
-            settings,
+            settings: settings.clone(),
+            password: Arc::new(Mutex::new(settings.password.clone())),
+            reloaders: vec![Reloader::new(Group::Tls)],
             poll,
             listeners,
             tls,
@@ -209,7 +225,7 @@ impl WaitingRoom<'_> {
         let ((sender, reasons), own) = (mpsc::sync_channel(1), self.settings.clone());
         let asker = std::thread::Builder::new().name("members".to_owned()).spawn(move || ask(&own, &sender));
         let asker = asker.map_err(Fatal::no_thread)?;
-        let (mut reloader, mut settings, mut has_reloaded) = (Reloader::new(Group::Tls), self.settings.clone(), false);
+        let mut has_reloaded = false;
         let (started, mut level, mut seconds) = (Instant::now(), Level::Info, 0);
         while !asker.is_finished() {
             if signals.wants_stop() {
@@ -217,12 +233,15 @@ impl WaitingRoom<'_> {
             }
             if signals.reload.swap(false, Ordering::SeqCst) {
                 has_reloaded = true;
-                reloader.request();
+                self.reloaders.iter_mut().for_each(Reloader::request);
             }
-            reloader.advance(&mut settings, |contents, _| match (&self.tls, contents) {
-                (Some(tls), Contents::Tls(new)) => tls.adopt(new, None),
-                _ => Ok(()),
-            });
+            for reloader in &mut self.reloaders {
+                reloader.advance(&mut self.settings, |reload, settings| {
+                    reload.apply(settings, self.tls.as_ref(), None)?;
+                    self.password.lock().expect("no holder panics").clone_from(&settings.password);
+                    Ok(())
+                });
+            }
             if let Some(reason) = reasons.try_recv().ok().filter(|it| *it != self.reason) {
                 log!(level, "not ready: {reason}");
                 self.reason = reason;
@@ -253,7 +272,7 @@ impl WaitingRoom<'_> {
         for token in events.iter().map(Event::token) {
             let visitor = self.visitors.get_mut(&token);
             if visitor.is_some_and(|it| {
-                !it.serve(self.settings, &self.reason, self.has_history, &self.joiners, &mut self.audit)
+                !it.serve(&self.settings, &self.reason, self.has_history, &self.joiners, &mut self.audit)
                     .unwrap_or(false)
             }) {
                 self.visitors.remove(&token);
@@ -479,7 +498,7 @@ mod tests {
     }
 
     /// Lets `act` use a waiting room. It gets a function that opens a connection to it.
-    fn with_room(act: impl FnOnce(&mut WaitingRoom<'_>, &dyn Fn() -> TcpStream)) {
+    fn with_room(act: impl FnOnce(&mut WaitingRoom, &dyn Fn() -> TcpStream)) {
         let (settings, address) = (Settings::with(OPTIONS, Some("secret")), SocketAddr::from(([192, 0, 2, 1], 1)));
         let mut room = WaitingRoom::new(&settings, None, String::new()).expect("it is simulated");
         let listener = bind(address).and_then(|it| listen(it, &room.poll, LISTENER)).expect("it is unused");
@@ -515,7 +534,7 @@ mod tests {
             let stays = [format!("AUTH secret\r\nECHO {:16364}\r\n", "a"), "P".to_owned()].map(|input| {
                 io::Write::write_all(&mut stream, input.as_bytes()).expect("there is room");
                 deliver_all();
-                visitor.serve(room.settings, "", false, &room.joiners, &mut room.audit).expect("it works")
+                visitor.serve(&room.settings, "", false, &room.joiners, &mut room.audit).expect("it works")
             });
             assert_eq!(stays, [true, false]);
         });

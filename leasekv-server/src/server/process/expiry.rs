@@ -18,9 +18,15 @@ pub(super) fn of_chain(chain: &[CertificateDer<'_>], authorities: &[CertificateD
     chain.iter().map(|it| it.not_after).chain(issuers.map(|it| it.not_after).max()).min()
 }
 
+/// When a certificate becomes valid, in seconds since 1970.
+pub(super) fn valid_from(certificate: &CertificateDer<'_>) -> Option<i64> {
+    Some(Fields::read(certificate)?.not_before)
+}
+
 /// Some fields of a certificate (RFC 5280, 4.1).
 struct Fields<'a> {
     issuer: &'a [u8],
+    not_before: i64,
     not_after: i64,
     subject: &'a [u8],
 }
@@ -36,8 +42,8 @@ impl Fields<'_> {
         else {
             return None;
         };
-        let (tag, not_after) = elements(validity).nth(1)?;
-        Some(Fields { issuer, not_after: unix_seconds(tag, not_after)?, subject })
+        let mut times = elements(validity).map(|(tag, time)| unix_seconds(tag, time));
+        Some(Fields { issuer, not_before: times.next()??, not_after: times.next()??, subject })
     }
 }
 

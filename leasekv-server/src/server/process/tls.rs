@@ -18,6 +18,7 @@ use super::expiry;
 use super::node::Node;
 use super::stream::Stream;
 use super::system::TcpStream;
+use crate::server::config::files::Source;
 use crate::server::config::settings::TlsFiles;
 use leasekv::text;
 
@@ -132,16 +133,18 @@ impl OwnCertificate {
         flaws
     }
 
-    /// Returns the first flaw that `is_fatal` selects as an error. Logs the others.
+    /// Returns the first flaw that `is_fatal` selects as an error. If there is none, logs the others.
     fn check(&self, address: &str, is_fatal: impl Fn(&Flaw) -> bool) -> Result<(), String> {
-        for flaw in self.flaws(address) {
-            let text = format!("other members would refuse this certificate: {flaw}");
-            match is_fatal(&flaw) {
-                true => return Err(problem(&self.path, text)),
-                false => warn!("{}", problem(&self.path, text)),
-            }
+        let flaws = self.flaws(address);
+        if let Some(flaw) = flaws.iter().find(|flaw| is_fatal(flaw)) {
+            return Err(self.refusal(flaw));
         }
+        flaws.iter().for_each(|flaw| warn!("{}", self.refusal(flaw)));
         Ok(())
+    }
+
+    fn refusal(&self, flaw: &Flaw) -> String {
+        problem(&self.path, format!("other members would refuse this certificate: {flaw}"))
     }
 }
 
@@ -200,8 +203,20 @@ impl Tls {
     ///
     /// An error message with the file that cannot be used.
     pub fn read(files: &TlsFiles) -> Result<Tls, String> {
-        let configs = Configs::read(files)?;
-        Ok(Tls(Arc::new(Mutex::new(configs))))
+        Tls::read_from(Source::Disk, files)
+    }
+
+    pub(crate) fn read_from(source: Source<'_>, files: &TlsFiles) -> Result<Tls, String> {
+        Ok(Tls(Arc::new(Mutex::new(Configs::read(source, files)?))))
+    }
+
+    /// Refuses a `new` certificate before its time, for as long as the present one is valid.
+    pub(crate) fn check_is_due(&self, new: &Tls, files: &TlsFiles) -> Result<(), String> {
+        let is_ahead = |time: Option<i64>| time.is_some_and(|it| it > UnixTime::now().as_secs().cast_signed());
+        match is_ahead(expiry::valid_from(&new.configs().contents[0][0])) && is_ahead(self.expires_at()) {
+            true => Err(problem(&files.certificates, "it is not valid yet by this clock, and is loaded once it is")),
+            false => Ok(()),
+        }
     }
 
     /// The part of a reload that reads no file. `new` must not be a clone of this handle.
@@ -300,11 +315,11 @@ impl Configs {
         own.map_or(Ok(()), |own| own.check(address, is_fatal))
     }
 
-    fn read(files: &TlsFiles) -> Result<Configs, String> {
+    fn read(source: Source<'_>, files: &TlsFiles) -> Result<Configs, String> {
         let provider = provider();
-        let own = certificates(&files.certificates)?;
-        let key = private_key(&files.key)?;
-        let issuers = files.authorities.as_deref().map(certificates).transpose()?;
+        let own = certificates(source, &files.certificates)?;
+        let key = private_key(source, &files.key)?;
+        let issuers = files.authorities.as_deref().map(|path| certificates(source, path)).transpose()?;
         let contents = [own.clone(), issuers.unwrap_or_default()];
         let expires_at = expiry::of_chain(&own, &contents[1]);
         let unusable = |error| problem(&files.certificates, describe(&error));
@@ -318,7 +333,7 @@ impl Configs {
             let accepting = Arc::clone(&for_applications);
             return Ok(Configs { accepting, for_applications, opening: None, own: None, expires_at, contents });
         };
-        let authorities = Arc::new(authorities(path)?);
+        let authorities = Arc::new(authorities(source, path)?);
         // Redis clients need no certificate, so the TLS handshake must succeed without one. Other members do need one,
         // which is checked later, when they identify themselves.
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&authorities), Arc::clone(&provider));
@@ -362,9 +377,9 @@ pub fn connect_blocking(
     address: &str,
 ) -> Result<StreamOwned<ClientConnection, std::net::TcpStream>, String> {
     let provider = provider();
-    let own = certificates(&files.certificates)?.swap_remove(0);
+    let own = certificates(Source::Disk, &files.certificates)?.swap_remove(0);
     let signed = files.authorities.as_ref().map(|path| {
-        let authorities = Arc::new(authorities(path)?);
+        let authorities = Arc::new(authorities(Source::Disk, path)?);
         let signed = WebPkiServerVerifier::builder_with_provider(authorities, provider.clone());
         signed.build().map_err(|error| problem(path, error))
     });
@@ -407,9 +422,12 @@ pub(crate) fn foreign_config(
     let config = config.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
     let config = match trusted {
         Some(path) => {
-            let signed = WebPkiServerVerifier::builder_with_provider(Arc::new(authorities(path)?), provider.clone());
+            let signed = WebPkiServerVerifier::builder_with_provider(
+                Arc::new(authorities(Source::Disk, path)?),
+                provider.clone(),
+            );
             config.dangerous().with_custom_certificate_verifier(Arc::new(OwnOrSignedVerifier {
-                own: certificates(path)?.swap_remove(0),
+                own: certificates(Source::Disk, path)?.swap_remove(0),
                 signed: Some(signed.build().map_err(|error| problem(path, error))?),
                 algorithms: provider.signature_verification_algorithms,
             }))
@@ -423,7 +441,7 @@ pub(crate) fn foreign_config(
     let Some((chain, key)) = identity else {
         return Ok(Arc::new(config.with_no_client_auth()));
     };
-    let config = config.with_client_auth_cert(certificates(chain)?, private_key(key)?);
+    let config = config.with_client_auth_cert(certificates(Source::Disk, chain)?, private_key(Source::Disk, key)?);
     config.map(Arc::new).map_err(|error| problem(chain, describe(&error)))
 }
 
@@ -497,8 +515,8 @@ fn server_name(address: &str) -> Result<ServerName<'static>, String> {
 }
 
 /// Reads a PEM file.
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let bytes = std::fs::read(path).map_err(|error| problem(path, error))?;
+fn read(source: Source<'_>, path: &Path) -> Result<Vec<u8>, String> {
+    let bytes = source.read(path).map_err(|error| problem(path, error))?;
     // A sequence in DER, with a length of one or two bytes.
     if matches!(bytes[..], [0x30, 0x81 | 0x82, ..]) {
         return Err(problem(
@@ -510,8 +528,8 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
     Ok(text.to_vec())
 }
 
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
-    let bytes = read(path)?;
+fn private_key(source: Source<'_>, path: &Path) -> Result<PrivateKeyDer<'static>, String> {
+    let bytes = read(source, path)?;
     let has = |line: &str| String::from_utf8_lossy(&bytes).contains(line);
     if has("BEGIN ENCRYPTED PRIVATE KEY") || has("Proc-Type: 4,ENCRYPTED") {
         return Err(problem(path, "the key has a passphrase. Make a copy without one: openssl pkey -in KEY -out COPY"));
@@ -522,8 +540,8 @@ fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
     })
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let bytes = read(path)?;
+fn certificates(source: Source<'_>, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let bytes = read(source, path)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     let found = found.map_err(|error| problem(path, error))?;
     match found.is_empty() {
@@ -532,9 +550,9 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     }
 }
 
-fn authorities(path: &Path) -> Result<RootCertStore, String> {
+fn authorities(source: Source<'_>, path: &Path) -> Result<RootCertStore, String> {
     let mut store = RootCertStore::empty();
-    for certificate in certificates(path)? {
+    for certificate in certificates(source, path)? {
         store.add(certificate).map_err(|error| problem(path, error))?;
     }
     Ok(store)
@@ -598,7 +616,7 @@ mod tests {
         let path = directory.path().join("cert.pem");
         let text = made.cert.pem().replace("\r\n", "\n").replace('\n', "\r\n");
         std::fs::write(&path, format!("\u{feff}{text}")).expect("a file");
-        let found = certificates(&path).expect("a certificate");
+        let found = certificates(Source::Disk, &path).expect("a certificate");
         assert_eq!(found, [made.cert.der().clone()]);
     }
 

@@ -1,6 +1,7 @@
 //! Tests of passwords, users, TLS and the audit log.
 
 mod audit_log;
+mod changed_files;
 mod credential_renewal;
 mod invalid_connections;
 mod tls;

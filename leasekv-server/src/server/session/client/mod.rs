@@ -26,6 +26,7 @@ use crate::redis::reply::Shape;
 use crate::redis::rights::{DEFAULT_USER, Requester, Rights, User};
 use crate::redis::{Error, Kind, Parser, Protocol, Reply, Spec, look_up, pack, unpack};
 use crate::server::backup::requests::Export;
+use crate::server::config::password::Position;
 use crate::server::process::stream::Output;
 use leasekv::consensus::{Index, Time};
 use leasekv::text::excerpt;
@@ -57,6 +58,8 @@ pub struct Client {
     pub is_authenticated: bool,
     /// The user of `--users-file` as whom it has logged in.
     user: Option<Arc<User>>,
+    /// Which password of the cluster port it has sent, if there were two at that time.
+    pub(super) login_password: Option<Position>,
     /// What goes with its scripts, once it has sent one.
     requester: Option<Arc<Requester>>,
     /// Whether the client has connected to the standalone port.
@@ -270,6 +273,7 @@ impl Client {
             protocol: Protocol::Resp2,
             is_authenticated,
             user: None,
+            login_password: None,
             requester: None,
             is_standalone: false,
             is_counted: true,

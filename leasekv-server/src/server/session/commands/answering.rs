@@ -57,7 +57,7 @@ pub(super) fn answer(
     now: Time,
 ) -> Result<(), Error> {
     sentinel::note_command(caller.client, spec);
-    let (is_standalone, is_counted) = (caller.client.is_standalone, caller.client.is_counted);
+    let is_standalone = caller.client.is_standalone;
     let ok = |caller: &mut Caller<'_>| caller.reply(|reply| reply.ok());
     match spec.op {
         Op::Auth => users::auth(caller, args, shared)?,
@@ -118,7 +118,8 @@ pub(super) fn answer(
         Op::Time => caller.reply(|reply| reply.time(shared.node.take_unix_us())),
         Op::Info => {
             let mode = sentinel::mode(caller.client, shared);
-            caller.reply(|reply| reply.verbatim(&info::text(args, mode, is_standalone, is_counted, shared)));
+            let text = info::text(args, mode, caller.client, shared);
+            caller.reply(|reply| reply.verbatim(&text));
         }
         Op::SlowlogGet | Op::SlowlogLen | Op::SlowlogReset => latency::slow_log(caller, spec, args, shared),
         Op::Latency => caller.reply(|reply| latency::answer(spec, args, shared, reply)),

@@ -5,6 +5,7 @@ use std::fmt::{self, Display, Write};
 use super::{cluster, sentinel, standalone, versions};
 use crate::member::peers::split_brain::UNCHECKED_FIELD;
 use crate::redis::keyspace::clock::LATEST_VERSION;
+use crate::server::config::password::Position;
 use crate::server::process::bootstrap_risk;
 use crate::server::process::machine;
 use crate::server::process::tls::Tls;
@@ -43,11 +44,12 @@ impl Lines {
     }
 }
 
-/// Builds the reply to `INFO [section ...]`. `is_counted` says that the caller counts towards `--max-clients`.
-pub(super) fn text(args: &[&[u8]], mode: &str, is_standalone: bool, is_counted: bool, shared: &Shared) -> String {
+/// Builds the reply to `INFO [section ...]`.
+pub(super) fn text(args: &[&[u8]], mode: &str, caller: &Client, shared: &Shared) -> String {
+    let is_standalone = caller.is_standalone;
     let sections: [Section<'_>; 14] = [
-        ("Server", &|to| server(mode, is_standalone, shared, to)),
-        ("Clients", &|to| clients(is_counted, shared, to)),
+        ("Server", &|to| server(mode, caller, shared, to)),
+        ("Clients", &|to| clients(caller.is_counted, shared, to)),
         ("Memory", &|to| memory(shared, to)),
         ("Persistence", &|to| persistence(shared, to)),
         ("Stats", &|to| stats(shared, to)),
@@ -76,7 +78,7 @@ pub(super) fn text(args: &[&[u8]], mode: &str, is_standalone: bool, is_counted: 
     lines.0
 }
 
-fn server(mode: &str, is_standalone: bool, shared: &Shared, to: &mut Lines) {
+fn server(mode: &str, caller: &Client, shared: &Shared, to: &mut Lines) {
     let uptime = shared.node.now().since_epoch().as_secs();
     to.add("redis_version", versions::reported(shared));
     to.add("leasekv_version", env!("CARGO_PKG_VERSION"));
@@ -85,12 +87,15 @@ fn server(mode: &str, is_standalone: bool, shared: &Shared, to: &mut Lines) {
     to.add("arch_bits", usize::BITS);
     to.add("process_id", std::process::id());
     to.add("run_id", fmt::from_fn(|to| shared.metrics.run_id.iter().try_for_each(|byte| write!(to, "{byte:02x}"))));
-    to.add("tcp_port", standalone::address(is_standalone, shared).port());
+    to.add("tcp_port", standalone::address(caller.is_standalone, shared).port());
     to.add("server_time_usec", machine::unix_time().as_micros());
     to.add("uptime_in_seconds", uptime);
     to.add("uptime_in_days", uptime / 86_400);
     if let Some(seconds) = shared.metrics.certificate_expiry_seconds() {
         to.add("certificate_expiry_seconds", seconds);
+    }
+    if let Some(position) = caller.login_password {
+        to.add("login_password", if position == Position::First { "first" } else { "second" });
     }
 }
 

@@ -51,6 +51,8 @@ pub(super) fn log_in(caller: &mut Caller<'_>, name: &[u8], password: &[u8], shar
         }
         latency::complete_slow_log(shared, Some(caller));
     }
+    let of_members = shared.settings.password.as_ref().filter(|_| has_port_password && !client.is_standalone);
+    caller.client.login_password = of_members.and_then(|it| it.position_of(password));
     caller.client.is_authenticated = true;
     caller.client.set_user(user.cloned());
     Ok(())

@@ -23,7 +23,8 @@ use crate::member::peers::split_brain::HAS_STOPPED;
 use crate::redis::number::hex;
 use crate::redis::{Kind, Spec, find};
 use crate::server::config::fatal::Fatal;
-use crate::server::config::settings::Settings;
+use crate::server::config::files::Copies;
+use crate::server::config::settings::{Password, Settings};
 use crate::server::process::node::Node;
 use crate::server::session::commands::members::{COMMAND, State};
 use crate::server::storage::identity;
@@ -60,16 +61,18 @@ impl Joiners {
 }
 
 /// Runs rounds until this server has an identity, as a founder or a learner. `report` gets the reason for each delay.
-/// With a `refusal` to found a cluster, it only joins one.
+/// With a `refusal` to found a cluster, it only joins one. `password` returns the present one, which a reload may change.
 pub(crate) fn find_identity(
     settings: &Settings,
     refusal: Option<&str>,
     joiners: &Joiners,
+    password: impl Fn() -> Option<Password>,
     report: impl Fn(String),
 ) -> DirectoryOwner {
-    let ticket = rand::random();
+    let (ticket, mut settings) = (rand::random(), settings.clone());
     loop {
-        match round(settings, refusal, joiners, ticket) {
+        settings.password = password();
+        match round(&settings, refusal, joiners, ticket) {
             Ok(owner) => return owner,
             Err(reason) => report(format!("this directory is empty, and {}", printable(&reason))),
         }
@@ -257,7 +260,8 @@ pub(crate) fn claim_vote(settings: &Settings, node: &Node) -> io::Result<()> {
         let (mut reported, mut members) = (String::new(), settings.members.clone());
         loop {
             // The password may be changed during a long wait.
-            if let Some(Ok(Some(new))) = settings.password.as_ref().map(|it| it.read_again()) {
+            let read_again = |it: &Password| it.read_again(Copies::read(it.files(), u64::MAX).source()?);
+            if let Some(Ok(Some(new))) = settings.password.as_ref().map(read_again) {
                 settings.password = Some(new);
             }
             // A member that hangs takes up a whole round, so each round begins with another one.

@@ -110,7 +110,8 @@ fn answer_of<'a>(member: Listed<'_>, answers: &'a Answers) -> Option<&'a Answer>
 fn own_row(address: &str, answer: Option<&Answer>) -> Row {
     let field = |name| Some(answer?.field(name)?.to_owned());
     let role = field("raft_role").map(|role| if role.ends_with("candidate") { "follower".to_owned() } else { role });
-    Row { id: field("member"), address: address.to_owned(), role, version: field("leasekv_version"), ..Row::default() }
+    let (version, password) = (field("leasekv_version"), field("login_password"));
+    Row { id: field("member"), address: address.to_owned(), role, version, password, ..Row::default() }
 }
 
 fn member_row(member: Listed<'_>, answer: Option<&Answer>, view: &Answer, answers: &Answers) -> Row {

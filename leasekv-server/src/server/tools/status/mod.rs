@@ -45,6 +45,8 @@ struct Row {
     lag_entries: Option<u64>,
     lag_ms: Option<u64>,
     problem: Option<String>,
+    /// `first` or `second`, if the server accepts another password besides that of this tool.
+    password: Option<String>,
 }
 
 impl Report {
@@ -70,6 +72,12 @@ impl Report {
             text += &printable(&format!("{id:4}  {:width$}  {role:8}  {version:7}  {lag:7}  {problem}", row.address));
             text.push('\n');
         }
+        for row in &self.rows {
+            let (Some(id), Some(position)) = (&row.id, &row.password) else { continue };
+            let rest = if position == "first" { ", and accepts another" } else { "" };
+            text += &printable(&format!("password: member {id} has this one as its {position}{rest}"));
+            text.push('\n');
+        }
         text.extend(self.notes.iter().map(|note| format!("note: {}\n", printable(note))));
         format!("{text}{}: {}\n", self.verdict_name(), printable(&self.reason))
     }
@@ -87,7 +95,8 @@ impl Report {
                 ("problem", row.problem.as_deref().map(quoted)),
             ];
             let fields = fields.map(|(name, value)| format!("\"{name}\":{}", value.as_deref().unwrap_or("null")));
-            format!("{{{}}}", fields.join(","))
+            let password = row.password.as_deref().map(|it| format!(",\"password\":{}", quoted(it)));
+            format!("{{{}{}}}", fields.join(","), password.unwrap_or_default())
         });
         let (verdict, reason) = (self.verdict_name(), quoted(&self.reason));
         let members = members.collect::<Vec<_>>().join(",");
