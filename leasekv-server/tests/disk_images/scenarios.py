@@ -1,0 +1,451 @@
+"""What happens to the disks, and what the manual promises then."""
+
+from __future__ import annotations
+
+import random
+import re
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from disk import FILE_SYSTEMS, KIB, MIB, Disk
+from history import Violation
+from load import LARGE, OVERWRITE, SMALL, Load, Writes, is_refusal
+from network import run as run_command
+from servers import Server
+from supervised import Supervised
+
+T = TypeVar("T")
+# The default reserve of a disk of 64 MiB. It is given as an option, because the server cannot know of the ballast.
+RESERVE = 8 * MIB
+# These keys take 37 % of that disk.
+DISK, KEYS = 64 * MIB, 24 * MIB
+ROOMY_DISK = 6 * KEYS
+EVERYWHERE = tuple(FILE_SYSTEMS)
+
+
+@dataclass
+class Run:
+    """One scenario on one file system."""
+
+    program: Path
+    release: Path | None
+    file_system: str
+    seed: int
+    directory: Path
+    cleanup: ExitStack
+    clusters: list[Supervised]
+
+    def start(
+        self, members: int, size: int, *options: str, reserve: int = RESERVE, program: Path | None = None
+    ) -> Supervised:
+        """An earlier cluster of this run becomes unreachable."""
+        name = f"cluster{len(self.clusters) + 1}"
+        disks = [Disk(self.directory / f"{name}-disk{it + 1}", self.file_system, size) for it in range(members)]
+        words = ["--disk-reserve", str(reserve), *options]
+        cluster = Supervised(program or self.program, self.directory / name, disks, words)
+        self.clusters.append(self.cleanup.enter_context(closing(cluster)))
+        cluster.found(members)
+        return cluster
+
+    def start_with_keys(
+        self, members: int, size: int, keys: int, *options: str, reserve: int = RESERVE, program: Path | None = None
+    ) -> tuple[Supervised, Load]:
+        cluster = self.start(members, size, *options, reserve=reserve, program=program)
+        load = Load(cluster, keys)
+        load.create_keys()
+        return cluster, load
+
+    def with_both(self, measure: Callable[[Path], T]) -> tuple[T, T]:
+        """Returns the results of the program and of the release."""
+        assert self.release
+        results = []
+        for program in (self.program, self.release):
+            results.append(measure(program))
+            self.cleanup.close()
+        return results[0], results[1]
+
+    def say(self, text: str) -> None:
+        with (self.directory / "steps.log").open("a") as file:
+            print(time.strftime("%H:%M:%S", time.gmtime()), text, file=file)
+
+
+def expect(condition: object, otherwise: str) -> None:
+    if not condition:
+        raise Violation(otherwise)
+
+
+def expect_recovery(cluster: Supervised, load: Load) -> None:
+    """All members are ready, new data is accepted and reaches all of them, and nothing is lost."""
+    cluster.wait_until_ready()
+    cluster.wait_for("room for a new key", lambda: cluster.call("SET", "new", 1) == "OK")
+    cluster.wait_until_healthy()
+    load.check()
+    cluster.wait_until_ready()
+
+
+def leave_backup_for_a_while(cluster: Supervised, load: Load, servers: list[Server], writes: Writes) -> None:
+    with load.running():
+        for server in servers:
+            cluster.disk(server).add_file(load.key_bytes * 9 // 10)
+        load.offer(load.key_bytes, writes)
+        for server in servers:
+            cluster.disk(server).remove_files()
+        load.offer(load.key_bytes, writes)
+    expect_recovery(cluster, load)
+
+
+def backup_at_both_followers(run: Run) -> None:
+    cluster, load = run.start_with_keys(3, DISK, KEYS)
+    leave_backup_for_a_while(cluster, load, cluster.followers(), Writes())
+
+
+def backup_at_one_follower(run: Run) -> None:
+    cluster, load = run.start_with_keys(3, DISK, KEYS)
+    leave_backup_for_a_while(cluster, load, cluster.followers()[:1], Writes(by_script=False))
+
+
+def removal_in_two_steps(run: Run) -> None:
+    """A single server on a disk of the recommended size."""
+    cluster, load = run.start_with_keys(1, 3 * KEYS + RESERVE, KEYS)
+    [disk] = cluster.disks
+    with load.running():
+        # The history gives way between the files.
+        for _ in range(4):
+            disk.add_file(KEYS * 4 // 10)
+            cluster.sleep(0.3)
+        load.offer(KEYS, Writes(SMALL))
+        disk.free_part(0.5)
+        load.offer(KEYS, Writes(SMALL))
+        disk.remove_files()
+    expect_recovery(cluster, load)
+
+
+def catching_up_on_a_small_disk(run: Run) -> None:
+    """A follower gets the log faster than it takes snapshots."""
+    cluster, load = run.start_with_keys(3, 32 * MIB, 11 * MIB, reserve=4 * MIB)
+    with load.running():
+        for missed in (6 * MIB, 12 * MIB, 15 * MIB):
+            follower = cluster.followers()[0]
+            cluster.stop(follower)
+            load.write(missed, Writes())
+            cluster.start(follower)
+            cluster.wait_until_ready()
+    expect_recovery(cluster, load)
+
+
+def no_inodes(run: Run) -> None:
+    cluster, load = run.start_with_keys(1, DISK, 2 * MIB)
+    [server], [disk] = cluster.servers, cluster.disks
+    disk.use_up_inodes()
+    cluster.wait_for("`status` to name the inodes", lambda: "no free inodes" in cluster.status())
+    with load.running():
+        load.offer(RESERVE, Writes())
+    disk.use_up_inodes()
+    cluster.crash(server)
+    start = server.log.stat().st_size
+    cluster.wait_for("the log to name the inodes", lambda: b"no free inodes" in server.log.read_bytes()[start:])
+    disk.remove_files()
+    expect_recovery(cluster, load)
+
+
+def disturb(run: Run, cluster: Supervised, load: Load, chance: random.Random) -> None:
+    """Does one random thing. The numbers that it draws do not depend on the state of the cluster."""
+    servers = chance.sample(cluster.servers, chance.randint(1, len(cluster.servers)))
+    disks = [cluster.disk(server) for server in servers]
+    action = chance.choice(["add"] * 3 + ["fill", "keep filling", "free part", "free part", "remove", "kill", "kill"])
+    share = chance.uniform(0.3, 0.95)
+    writes = Writes(chance.choice([LARGE, SMALL]), chance.random() < 0.8, chance.random() < 0.3)
+    run.say(f"{action} {share:.2f} at {[server.id for server in servers]}, then {writes}")
+    for server, disk in zip(servers, disks):
+        if action == "add":
+            disk.add_file(int(load.key_bytes * share))
+        elif action == "fill":
+            disk.add_file(1 << 30)
+        elif action == "free part":
+            disk.free_part(share)
+        elif action == "remove":
+            disk.remove_files()
+        elif action == "kill":
+            cluster.crash(server)
+    load.writes = writes
+    for _ in range(chance.randint(4, 24)):
+        for disk in disks if action == "keep filling" else []:
+            disk.add_file(load.key_bytes // 8)
+        cluster.sleep(0.05)
+    for server in cluster.servers:
+        run.say(f"  {server.id}: {cluster.disk(server)}")
+
+
+def play_random_faults(run: Run, program: Path, slacks: list[int]) -> tuple[Supervised, Load]:
+    """Ends with the removal of all other files, from disks that have one of `slacks` more than the keys need."""
+    chance = random.Random(run.seed)
+    members, keys = chance.choice([1, 3, 3, 3]), chance.randint(14, 22) * MIB
+    size = 2 * keys + RESERVE + chance.choice(slacks)
+    run.say(f"{members} members, keys of {keys // MIB} MiB, disks of {size / MIB} MiB")
+    cluster, load = run.start_with_keys(members, size + RESERVE // 2, keys, program=program)
+    for disk in cluster.disks:
+        disk.shrink(RESERVE // 2)
+    with load.running():
+        for _ in range(10):
+            disturb(run, cluster, load, chance)
+        for steps_left in range(chance.randint(1, 3), 1, -1):
+            run.say(f"free 1/{steps_left} at all")
+            for disk in cluster.disks:
+                disk.free_part(1 / steps_left)
+            cluster.sleep(1.2)
+        run.say("remove at all")
+        for disk in cluster.disks:
+            disk.remove_files()
+    return cluster, load
+
+
+def random_faults(run: Run) -> None:
+    cluster, load = play_random_faults(run, run.program, [MIB // 2, MIB, 2 * MIB, 4 * MIB])
+    # With an odd seed, the members must recover under load.
+    if run.seed % 2:
+        with load.running():
+            load.write(MIB, Writes())
+            cluster.wait_until_ready()
+    expect_recovery(cluster, load)
+
+
+def random_faults_beside_release(run: Run) -> str:
+    """Without the guarantee, a cluster may need larger disks. It must lose nothing."""
+
+    def outcome(program: Path) -> str:
+        cluster, load = play_random_faults(run, program, [RESERVE])
+        patience, cluster.patience, result = cluster.patience, 15, "recovers"
+        try:
+            cluster.wait_until_ready()
+            cluster.wait_until_healthy()
+        except Violation:
+            result = "needs larger disks"
+            for disk in cluster.disks:
+                disk.enlarge(1 << 30)
+        cluster.patience = patience
+        expect_recovery(cluster, load)
+        return result
+
+    return "the program {}, the release {}".format(*run.with_both(outcome))
+
+
+def trap(cluster: Supervised, load: Load, servers: list[Server]) -> None:
+    """Lets the log grow, then shrinks the disks of `servers` until no snapshot fits. They stay large enough for the keys."""
+    with load.running():
+        load.write(KEYS, Writes())
+    cluster.wait_until_healthy()
+    cluster.stop(*servers)
+    for server in servers:
+        disk = cluster.disk(server)
+        expect(sum(disk.server_files().values()) >= 2 * KEYS, f"the log is too short for this test: {disk}")
+        disk.shrink(disk.free() - KEYS * 2 // 3)
+        cluster.start(server)
+
+
+def free_named_bytes(cluster: Supervised, server: Server) -> None:
+    """Frees as much as the log or `status` demands, whichever is less."""
+
+    def named_in(text: str) -> int | None:
+        numbers = re.findall(r"the next snapshot does not fit: free (\d+) bytes", text)
+        return int(numbers[-1]) if numbers else None
+
+    def status() -> str:
+        return "".join(line for line in cluster.status().splitlines() if server.host.address in line)
+
+    logged = cluster.wait_for("the log to give the bytes to free", lambda: named_in(server.log.read_text()))
+    shown = cluster.wait_for("`status` to give the bytes to free", lambda: named_in(status()))
+    expect(max(logged, shown) < KEYS, f"{logged} and {shown} bytes are demanded, but a third of the keys is missing")
+    cluster.disk(server).enlarge(min(logged, shown))
+
+
+def empty_directory(cluster: Supervised, server: Server) -> None:
+    cluster.stop(server)
+    run_command("find", str(cluster.disk(server).data), "-mindepth", "1", "-delete")
+    cluster.start(server)
+
+
+def trapped_server_gets_space(run: Run) -> None:
+    cluster, load = run.start_with_keys(1, ROOMY_DISK, KEYS)
+    trap(cluster, load, cluster.servers)
+    free_named_bytes(cluster, cluster.servers[0])
+    expect_recovery(cluster, load)
+
+
+def trapped_server_is_restored(run: Run) -> None:
+    cluster, load = run.start_with_keys(1, ROOMY_DISK, KEYS)
+    [server], [disk], backup = cluster.servers, cluster.disks, run.directory / "backup.resp"
+    trap(cluster, load, [server])
+    cluster.wait_until_ready()
+    cluster.stop(server)
+    backup.write_bytes(cluster.tool("--data", str(disk.data), "--dump"))
+    cluster.tool("--check-backup", str(backup))
+    empty_directory(cluster, server)
+    cluster.wait_until_ready()
+
+    def has_imported() -> bool:
+        """A fast import into a tight disk can get `MISCONF` for a moment."""
+        try:
+            cluster.tool("import", str(backup), "--at", server.host.address)
+        except Violation as failure:
+            if "MISCONF" not in str(failure):
+                raise
+            return False
+        return True
+
+    cluster.wait_for("the import", has_imported)
+    backup.unlink()
+    expect_recovery(cluster, load)
+
+
+def trapped_follower_is_emptied(run: Run) -> None:
+    cluster, load = run.start_with_keys(3, ROOMY_DISK, KEYS)
+    follower = cluster.followers()[0]
+    trap(cluster, load, [follower])
+    cluster.wait_for("`status` to name the trap", lambda: "the next snapshot does not fit" in cluster.status())
+    empty_directory(cluster, follower)
+    expect_recovery(cluster, load)
+
+
+def trapped_cluster_gets_space(run: Run) -> None:
+    cluster, load = run.start_with_keys(3, ROOMY_DISK, KEYS)
+    trap(cluster, load, cluster.servers)
+    for server in cluster.servers[:2]:
+        free_named_bytes(cluster, server)
+    cluster.wait_for_write()
+    empty_directory(cluster, cluster.servers[2])
+    expect_recovery(cluster, load)
+
+
+def filling_beside_release(run: Run) -> str:
+    """On a disk that only the server uses."""
+
+    def accepted(cluster: Supervised, *request: object) -> bool:
+        """A refusal may last until a snapshot is stored."""
+        deadline = time.monotonic() + 3
+        while is_refusal(reply := cluster.call(*request)) and time.monotonic() < deadline:
+            cluster.sleep(0.1)
+        return not is_refusal(reply)
+
+    def measure(program: Path) -> tuple[int, int]:
+        cluster = run.start(1, DISK, program=program)
+        expect(accepted(cluster, "SET", "large", "x" * 4 * MIB), "the first key is refused")
+        keys = 0
+        while accepted(cluster, "SET", keys, "x" * 256 * KIB):
+            keys += 1
+        sizes = [SMALL, LARGE, MIB, 2 * MIB, 4 * MIB]
+        overwrites = 0
+        for size in sizes:
+            overwrites += sum(accepted(cluster, "PUBLISH", "channel", "x" * size) for _ in range(4))
+        for _ in range(100):
+            expect(accepted(cluster, "EVAL", OVERWRITE, 1, 0, "y" * 256 * KIB), "an overwrite is refused")
+        expect(program == run.release or not cluster.exits, "the server has exited")
+        return keys, overwrites
+
+    ours, theirs = run.with_both(measure)
+    result = f"(keys, messages): the program accepts {ours}, the release {theirs}"
+    expect(all(our >= their for our, their in zip(ours, theirs)), result)
+    return result
+
+
+def locks_and_deletions_while_low(run: Run) -> None:
+    cluster, load = run.start_with_keys(3, DISK, KEYS)
+    renew = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('PEXPIRE', KEYS[1], 600000) end"
+    cluster.wait_for("the lock", lambda: cluster.call("SET", "lock", "owner", "PX", 600000) == "OK")
+    # The first file leaves the room for a snapshot, and the second does not.
+    for size in (DISK - 2 * KEYS - RESERVE // 2, RESERVE):
+        for disk in cluster.disks:
+            disk.add_file(size)
+        cluster.wait_for("all disks to be low", lambda: all(map(cluster.is_low, cluster.servers)))
+        cluster.wait_for("a refusal", lambda: is_refusal(cluster.call("SET", "new", 1)))
+        for _ in range(5):
+            for _ in range(10):
+                reply = cluster.call("EVAL", renew, 1, "lock", "owner")
+                expect(reply == 1, f"a renewal has got {reply}")
+            del load.acknowledged[key := load.keys[SMALL].pop()]
+            expect(not is_refusal(cluster.call("DEL", key)) and cluster.call("GET", key) is None, f"{key} stays")
+            cluster.sleep(0.2)
+    expect(not cluster.exits, "a member has exited")
+    for disk in cluster.disks:
+        disk.remove_files()
+    expect_recovery(cluster, load)
+
+
+def kinds_of_files(disk: Disk) -> set[str]:
+    return {re.sub(r"\d+", "N", str(path.relative_to(disk.data))) for path in disk.data.rglob("*")}
+
+
+def files_beside_release(run: Run) -> None:
+    """On a roomy disk. On Btrfs, also on one that is low on space."""
+
+    def measure(program: Path) -> tuple[set[str], int]:
+        cluster, load = run.start_with_keys(1, 4 * DISK, 8 * MIB, program=program)
+        [disk] = cluster.disks
+        for _ in range(80):
+            cluster.call("PUBLISH", "channel", "x" * MIB)
+        if run.file_system == "btrfs":
+            disk.add_file(disk.free() - 8 * MIB - RESERVE // 2)
+            cluster.sleep(1)
+        cluster.wait_for("a snapshot", lambda: "snapshot-N" in kinds_of_files(disk))
+        cluster.wait_for("no unfinished file", lambda: not any(it.endswith(".tmp") for it in kinds_of_files(disk)))
+        cluster.sleep(1)
+        load.check()
+        return kinds_of_files(disk), cluster.number("persistence", "history_bytes")
+
+    (our_files, our_history), (files, history) = run.with_both(measure)
+    expect(our_files == files, f"the program has {our_files}, the release {files}")
+    expect(our_history >= history - RESERVE // 8, f"the history has {our_history} bytes, the release's {history}")
+
+
+def downgrade_while_low(run: Run) -> None:
+    cluster, load = run.start_with_keys(1, DISK, KEYS)
+    [server], [disk] = cluster.servers, cluster.disks
+    disk.add_file(DISK - 2 * KEYS - RESERVE // 2)
+    cluster.wait_for("the disk to be low", partial(cluster.is_low, server))
+    with load.running():
+        load.write(RESERVE, Writes())
+        cluster.stop(server)
+    cluster.program = str(run.release)
+    cluster.start(server)
+    load.check()
+    disk.remove_files()
+    expect_recovery(cluster, load)
+    kinds = {"lock", "header", "log-N", "snapshot-N"}
+    cluster.wait_for(
+        "only the release's files", lambda: {re.sub(r"\d+", "N", it) for it in disk.server_files()} == kinds
+    )
+
+
+@dataclass(frozen=True)
+class Scenario:
+    # Returns a remark, if any.
+    play: Callable[[Run], str | None]
+    file_systems: tuple[str, ...] = ("ext4", "xfs")
+    needs_release: bool = False
+    has_seeds: bool = False
+
+
+SCENARIOS = {
+    scenario.play.__name__.replace("_", "-"): scenario
+    for scenario in [
+        Scenario(backup_at_both_followers),
+        Scenario(backup_at_one_follower),
+        Scenario(removal_in_two_steps),
+        Scenario(catching_up_on_a_small_disk),
+        Scenario(no_inodes),
+        Scenario(trapped_server_gets_space, EVERYWHERE),
+        Scenario(trapped_server_is_restored, EVERYWHERE),
+        Scenario(trapped_follower_is_emptied, EVERYWHERE),
+        Scenario(trapped_cluster_gets_space, EVERYWHERE),
+        Scenario(locks_and_deletions_while_low),
+        Scenario(filling_beside_release, needs_release=True),
+        Scenario(files_beside_release, EVERYWHERE, needs_release=True),
+        Scenario(downgrade_while_low, needs_release=True),
+        Scenario(random_faults, has_seeds=True),
+        Scenario(random_faults_beside_release, ("btrfs",), needs_release=True, has_seeds=True),
+    ]
+}
