@@ -9,6 +9,7 @@
 //! - It takes a snapshot whenever one [is due](Compactor::is_due), and calls [`Compactor::compact`].
 //! - It calls [`Compactor::compact_through`], and takes a snapshot only if one [is needed](Compactor::is_needed) by a
 //!   follower, or for the disk. That is cheaper, because writes must copy what the store shares with a snapshot.
+//!   [`Compactor::compact_for_catch_up`] does the same, and keeps more entries for a follower that gets a snapshot.
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use ::log::{debug, error};
 use super::entry::Command;
 use super::mistakes::{self, Mistake};
 use super::node::Consensus;
+use super::replication::catching_up::{CatchUps, Retention};
 use super::replication::installing;
 use super::role::Role;
 use super::snapshot::{IncomingSnapshot, Restorable, Snapshot, SnapshotState};
@@ -37,11 +39,12 @@ pub struct Compactor<S> {
     copies: Vec<Arc<dyn SnapshotState>>,
     /// The partly built store, while a snapshot is arriving from the leader.
     received: Option<S>,
+    catch_ups: CatchUps,
 }
 
 impl<S> Default for Compactor<S> {
     fn default() -> Self {
-        Compactor { copies: Vec::new(), received: None }
+        Compactor { copies: Vec::new(), received: None, catch_ups: CatchUps::default() }
     }
 }
 
@@ -107,6 +110,39 @@ impl<S: Restorable> Compactor<S> {
     /// Like [`compact`](Self::compact), but removes entries up to index `through` even if no snapshot covers them. From
     /// then on, the caller must be able to take a snapshot through that index or a later one at any time.
     pub fn compact_through<C: Command>(&mut self, consensus: &mut Consensus<C>, through: Index, limit: usize) {
+        self.free_some(consensus, through, limit, None);
+    }
+
+    /// Like [`compact_through`](Self::compact_through), but keeps the entries that a follower needs after its snapshot.
+    /// For that, the log may exceed `limit` by half of `store_bytes` or by two thirds of the snapshot, whichever is more,
+    /// plus five seconds of its growth. It never grows beyond `max_bytes` for this reason.
+    ///
+    /// Returns whether another call may remove more entries.
+    pub fn compact_for_catch_up<C: Command>(
+        &mut self,
+        consensus: &mut Consensus<C>,
+        through: Index,
+        limit: usize,
+        store_bytes: usize,
+        max_bytes: usize,
+    ) -> bool {
+        let needed = match &mut consensus.role {
+            Role::Leader(leader) => self.catch_ups.update(&consensus.core, &mut leader.replicator, store_bytes),
+            _ => None,
+        };
+        let retention =
+            needed.map(|it| Retention { max_bytes: it.max_bytes.saturating_add(limit).min(max_bytes), ..it });
+        self.free_some(consensus, through, limit, retention) == MAX_REMOVED_PER_STEP
+    }
+
+    /// Returns the number of entries that it has removed from the log.
+    fn free_some<C: Command>(
+        &mut self,
+        consensus: &mut Consensus<C>,
+        through: Index,
+        limit: usize,
+        retention: Option<Retention>,
+    ) -> usize {
         self.copies.retain_mut(|copy| Arc::get_mut(copy).is_none_or(SnapshotState::free_some));
         let Consensus { core, role } = consensus;
         let compactable_through = match role {
@@ -115,22 +151,26 @@ impl<S: Restorable> Compactor<S> {
         };
         let log = &mut core.log;
         log.free_replaced(MAX_REMOVED_PER_STEP);
-        for _ in 0..MAX_REMOVED_PER_STEP {
+        let mut removed = 0;
+        while removed < MAX_REMOVED_PER_STEP {
             let first = log.base().index.next();
             let limit = match first <= compactable_through {
                 true => limit,
                 false => limit.saturating_mul(LAGGING_FOLLOWER_FACTOR),
             };
-            if first > through || log.bytes() <= limit {
+            let is_retained = retention.is_some_and(|it| first > it.after && log.bytes() <= it.max_bytes);
+            if first > through || log.bytes() <= limit || is_retained {
                 break;
             }
             log.compact_first();
+            removed += 1;
             if core.options.makes(Mistake::HeldSinceLost) {
                 mistakes::forget_base_time(log);
             }
         }
         // A follower could not continue from a snapshot that ends before the log begins.
         core.snapshot.take_if(|it| it.last.index < log.base().index);
+        removed
     }
 
     /// Lets go of the current snapshot, so that the data which only it holds can be freed. A transfer that has begun

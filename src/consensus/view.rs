@@ -63,6 +63,11 @@ impl<C: Command> Consensus<C> {
         snapshot.map_or(LogId::default(), |snapshot| snapshot.last)
     }
 
+    /// The last entry that the leader's snapshot covers, while this replica is receiving one.
+    pub fn incoming_snapshot(&self) -> Option<LogId> {
+        self.core.incoming.as_ref().map(|it| it.last())
+    }
+
     /// Whether this replica has any log entries or a snapshot. If this is `false` on all members, the cluster has never
     /// committed anything.
     pub fn has_log(&self) -> bool {

@@ -90,7 +90,9 @@ impl Replicator {
 impl SnapshotTransfer {
     /// Hashes the transfer for the model checker.
     pub(crate) fn fingerprint(&self, scale: TimeScale, limit: Duration, hasher: &mut impl Hasher) {
-        let SnapshotTransfer { snapshot, confirmed_items, sent_at, tries, pipeline } = self;
+        // The model checker's replicas keep no extra log for a transfer, so they do not use its size.
+        let SnapshotTransfer { snapshot, confirmed_items, sent_at, tries, pipeline, sent_items: _, sent_bytes: _ } =
+            self;
         for part in pipeline.iter().flat_map(|it| &it.parts) {
             (part.end, scale.age(part.sent_at, limit)).hash(hasher);
         }

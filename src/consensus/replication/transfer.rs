@@ -27,12 +27,24 @@ pub(crate) struct SnapshotTransfer {
     pub(super) tries: u32,
     /// `None` if only one part may be in flight.
     pub(super) pipeline: Option<Pipeline>,
+    /// The number of items that were sent at least once.
+    pub(super) sent_items: u64,
+    /// Their size.
+    pub(super) sent_bytes: usize,
 }
 
 impl SnapshotTransfer {
     /// A transfer that has not sent anything yet.
     pub(super) fn new(snapshot: Snapshot, pipeline: Option<Pipeline>) -> SnapshotTransfer {
-        SnapshotTransfer { snapshot, confirmed_items: 0, sent_at: None, tries: 0, pipeline }
+        SnapshotTransfer {
+            snapshot,
+            confirmed_items: 0,
+            sent_at: None,
+            tries: 0,
+            pipeline,
+            sent_items: 0,
+            sent_bytes: 0,
+        }
     }
 
     /// The last log entry that the snapshot covers.
@@ -74,6 +86,9 @@ impl SnapshotTransfer {
         let pipeline = self.pipeline.as_ref();
         let start = pipeline.and_then(Pipeline::end).unwrap_or(self.confirmed_items);
         let (items, end) = state.encode_part(start, pipeline.map_or(max_bytes, Pipeline::part_bytes));
+        if end > self.sent_items {
+            (self.sent_items, self.sent_bytes) = (end, self.sent_bytes + items.len());
+        }
         let is_last = end == state.item_count();
         let part = SnapshotPart {
             last: *last,

@@ -65,6 +65,8 @@ pub(crate) struct Store {
     compactor: Compactor<Keyspace>,
     /// Whether the keyspace has ever exceeded [`SMALL_KEYSPACE_BYTES`].
     has_been_large: bool,
+    /// Whether the last compaction has stopped early, to keep its turn short.
+    has_surplus_log: bool,
 }
 
 impl Store {
@@ -72,7 +74,14 @@ impl Store {
     pub(crate) fn new(mut keyspace: Keyspace, applied: Index) -> Store {
         // An earlier process has logged those of the replay.
         keyspace.take_flushes();
-        Store { keyspace, applied, checkpoint: None, compactor: Compactor::default(), has_been_large: false }
+        Store {
+            keyspace,
+            applied,
+            checkpoint: None,
+            compactor: Compactor::default(),
+            has_been_large: false,
+            has_surplus_log: false,
+        }
     }
 
     /// Applies the batch of the next entry.
@@ -114,7 +123,8 @@ impl Store {
         // Removing the parts of an unfinished outcome would free nothing, and a follower may still need them.
         let parts = self.keyspace.parts_mut().len() as u64;
         let through = Index(self.applied.0.saturating_sub(parts));
-        self.compactor.compact_through(consensus, through, limit);
+        let (used_memory, max_bytes) = (self.keyspace.used_memory(), self.max_log_bytes(log_bytes));
+        self.has_surplus_log = self.compactor.compact_for_catch_up(consensus, through, limit, used_memory, max_bytes);
         // An outdated snapshot holds the old value of each key that has changed since.
         self.has_been_large |= self.keyspace.bytes() > SMALL_KEYSPACE_BYTES.get();
         if self.has_been_large && self.applied > consensus.snapshot_last().index {
@@ -123,9 +133,18 @@ impl Store {
         self.keyspace.free_some();
     }
 
-    /// Whether [`compact`](Self::compact) has deleted keys or an old snapshot to free.
+    /// The most log that is kept for a follower that gets a snapshot. With `--max-memory`, it must fit into the memory limit
+    /// that the manual advises. Without, the keys' nominal size stands for that of a snapshot.
+    fn max_log_bytes(&self, log_bytes: usize) -> usize {
+        match self.keyspace.limits().max_memory {
+            Some(max_memory) => (max_memory / 3 * 2).saturating_add(log_bytes.saturating_mul(3)),
+            None => self.keyspace.bytes().saturating_add(log_bytes.saturating_mul(16)),
+        }
+    }
+
+    /// Whether [`compact`](Self::compact) has old entries, deleted keys or an old snapshot to free.
     pub(crate) fn has_garbage(&self) -> bool {
-        self.keyspace.has_garbage() || self.has_been_large && self.compactor.has_unused_copy()
+        self.has_surplus_log || self.keyspace.has_garbage() || self.has_been_large && self.compactor.has_unused_copy()
     }
 
     /// Takes a snapshot of the present keyspace, unless no entry was applied since the last one.
