@@ -1,5 +1,7 @@
 //! What the driver passes between a member and its links and disk, before and after each turn.
 
+use log::info;
+
 use super::cluster::LostLeader;
 use super::forwarding;
 use super::log::{Batch, divergence};
@@ -22,7 +24,15 @@ impl Member {
         let echoed =
             if forwarding::has_probes(&self.core) { self.forwarding.health.echoed(message.term) } else { Some(now) };
         self.freshness.note_message(now, &message, echoed, &self.core.consensus);
+        let incoming = self.core.consensus.incoming_snapshot();
         self.core.consensus.receive(now, from, message);
+        if let Some(last) = self.core.consensus.incoming_snapshot().filter(|last| Some(*last) != incoming) {
+            info!(
+                "receiving a snapshot through index {} from member {from}. Until it is complete, it takes memory beside the \
+                 present keys",
+                last.index
+            );
+        }
     }
 
     /// Handles a message about forwarded requests.

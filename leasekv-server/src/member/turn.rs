@@ -53,6 +53,7 @@ impl Member {
         let has_skipped = self.core.install_snapshot();
         if has_skipped {
             self.clients.note_snapshot(self.core.keyspace_mut());
+            self.freshness.note_snapshot();
         }
         // A deposed leader gives up its proposals before it applies the entries that may have replaced them.
         self.update_leadership();

@@ -311,6 +311,11 @@ impl Member {
         self.freshness.is_fresh(self.consensus(), now)
     }
 
+    /// Whether this member has installed the leader's snapshot, and has not caught up with the entries after it.
+    pub(crate) fn is_behind_after_snapshot(&self) -> bool {
+        self.freshness.is_behind_after_snapshot()
+    }
+
     /// The cluster's Unix time at `now`, in microseconds. Each call returns a later one.
     pub(crate) fn take_unix_us(&self, now: Time) -> u64 {
         self.core.take_unix_us(now)

@@ -29,6 +29,11 @@ pub(crate) struct Freshness {
     transit: Transit,
     /// Like `fresh_at`, but by the time at which the leader's message has left.
     current_at: Time,
+    /// Whether the leader's last message was a part of a snapshot. That has no commit index, so the one that Raft knows is
+    /// from before the transfer.
+    is_commit_outdated: bool,
+    /// Whether a snapshot was installed, and the keys have not been up to date since.
+    is_behind_after_snapshot: bool,
 }
 
 impl Freshness {
@@ -50,7 +55,18 @@ impl Freshness {
             self.transit.note(now, (message.term, append.sent_at), append.entries.is_empty(), echoed);
         }
         self.is_leader_in_doubt = in_doubt;
+        self.is_commit_outdated = matches!(message.body, Body::Snapshot(_));
         self.unread_since = self.backlog.date(now, stamp);
+    }
+
+    /// Records that the leader's snapshot has replaced the keys.
+    pub(crate) fn note_snapshot(&mut self) {
+        self.is_behind_after_snapshot = true;
+    }
+
+    /// Whether a snapshot was installed, and the keys have not reached a commit index that was received since.
+    pub(crate) fn is_behind_after_snapshot(&self) -> bool {
+        self.is_behind_after_snapshot
     }
 
     /// Records that the member looks for input.
@@ -69,6 +85,9 @@ impl Freshness {
     /// inputs. Set `is_behind` if some committed entries are not applied yet.
     pub(crate) fn update(&mut self, consensus: &Consensus<Batch>, is_behind: bool) {
         self.is_leader_in_doubt &= !consensus.is_leader();
+        self.is_commit_outdated &= !consensus.is_leader();
+        let is_up_to_date = !is_behind && !self.is_commit_outdated && consensus.is_up_to_date();
+        self.is_behind_after_snapshot &= !is_up_to_date;
         let is_alone = consensus.members().is_sole_voter();
         let heard_ago = match consensus.is_leader() {
             true if is_alone || consensus.lease_left().is_some() => Some(Duration::ZERO),
@@ -79,7 +98,7 @@ impl Freshness {
                 consensus.leader_heard_ago().filter(|_| !self.is_leader_in_doubt).map(|ago| ago.max(waited))
             }
         };
-        if let Some(ago) = heard_ago.filter(|_| !is_behind && consensus.is_up_to_date()) {
+        if let Some(ago) = heard_ago.filter(|_| is_up_to_date) {
             self.fresh_at = self.fresh_at.max(Some(consensus.now() - ago));
             let left_at = if consensus.is_leader() { consensus.now() } else { self.transit.left_at };
             self.current_at = self.current_at.max(left_at);

@@ -537,7 +537,7 @@ impl Node {
             is_voter: member.is_voter(),
             may_be_learner: self.may_be_learner,
             was_ready: self.was_ready,
-            is_storing_received_snapshot: self.is_storing_received_snapshot(),
+            is_behind_after_snapshot: self.is_storing_received_snapshot() || member.is_behind_after_snapshot(),
             refused_peer: peers.refused_peer_without_majority(),
             unlinked_leader: member.leader().filter(|id| *id != member.id() && !peers.is_linked(*id)),
             half_linked_voter: peers.half_linked_voter(),

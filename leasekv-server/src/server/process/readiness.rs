@@ -24,7 +24,8 @@ pub(super) struct Facts<'a> {
     pub may_be_learner: bool,
     /// Whether it has been ready since it started.
     pub was_ready: bool,
-    pub is_storing_received_snapshot: bool,
+    /// It is still storing the leader's snapshot, or has not caught up since.
+    pub is_behind_after_snapshot: bool,
     /// A peer that is missing from the quorum because it has lost its data.
     pub refused_peer: Option<Id>,
     /// The leader, if a connection to or from it is missing.
@@ -62,7 +63,7 @@ impl Facts<'_> {
             (DiskState::Works, Standing::Starting) => Some(Unready::Starting),
             (DiskState::Works, Standing::Stopped(stop)) => Some(Unready::Stopped(stop.clone())),
             (DiskState::Works, Standing::Serving) => {
-                let problem = self.problem().or(self.is_storing_received_snapshot.then_some(Problem::Behind));
+                let problem = self.problem().or(self.is_behind_after_snapshot.then_some(Problem::Behind));
                 let sick = self.sick_link.filter(|_| !self.is_refused()).map(Unready::Sick);
                 rival().map(Unready::SecondCluster).or(sick).or(problem.map(Unready::Problem))
             }
@@ -132,7 +133,7 @@ mod tests {
         is_voter: true,
         may_be_learner: false,
         was_ready: true,
-        is_storing_received_snapshot: false,
+        is_behind_after_snapshot: false,
         refused_peer: None,
         unlinked_leader: None,
         half_linked_voter: None,
@@ -149,7 +150,7 @@ mod tests {
         assert_eq!(Facts { role: Role::Follower { is_current: false }, ..READY }.problem(), Some(Problem::Behind));
         let leaderless = Facts { role: Role::Leaderless, refused_peer: Some(PEER), ..READY };
         assert_eq!(leaderless.problem(), Some(Problem::NoLeader(Some(PEER))));
-        let storing = Facts { is_storing_received_snapshot: true, ..READY };
+        let storing = Facts { is_behind_after_snapshot: true, ..READY };
         assert_eq!((storing.problem(), reason(storing)), (None, Some(Unready::Problem(Problem::Behind))));
     }
 
@@ -208,7 +209,7 @@ mod tests {
         let unlinked = Facts { unlinked_leader: Some(PEER), half_linked_voter: Some(Id(3)), was_ready: false, ..READY };
         assert_eq!(unlinked.problem(), Some(Problem::Unlinked(PEER)));
         assert_eq!(Facts { is_voter: false, may_be_learner: true, ..unlinked }.problem(), None);
-        let leaderless = Facts { role: Role::Leaderless, is_storing_received_snapshot: true, ..unlinked };
+        let leaderless = Facts { role: Role::Leaderless, is_behind_after_snapshot: true, ..unlinked };
         assert_eq!(reason(leaderless), Some(Unready::Problem(Problem::NoLeader(None))));
     }
 

@@ -1,6 +1,7 @@
 //! Tests of single cases, without random faults.
 
 mod busy_follower;
+mod catching_up;
 mod changes;
 mod checkpoints;
 mod cut_off;
