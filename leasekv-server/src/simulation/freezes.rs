@@ -14,6 +14,7 @@ use super::world::{Plan, World};
 use super::{SECOND, pick};
 use crate::member::forwarding::Availability;
 use crate::server::event_loop::Phase;
+use leasekv::machine::clock::TRUE_RATE_PPB;
 
 const ROUNDS: usize = 3;
 /// The manual's time after which a frozen member must close its standalone connections.
@@ -285,6 +286,26 @@ fn founders_whose_wall_clocks_differ_keep_their_first_clients() {
         world.settle_down();
         assert_eq!(clients.map(|client| world.replies(client).concat()), ["+OK\r\n"; 3]);
     }
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_member_whose_clock_has_gained_in_a_long_partition_closes_no_clients_of_the_others() {
+    let mut world = quiet_world(1, Plan::default());
+    let [leader, absent, follower] = [0, 1, 2].map(|offset| (world.cluster.leader() + offset) % 3);
+    // These are the manual's limits of 0.1 %. The absent member gains 4.6 s.
+    for (index, permille) in [(leader, 999), (absent, 1_001), (follower, 999)] {
+        world.cluster.machines[index].set_rate(world.cluster.now, TRUE_RATE_PPB / 1_000 * permille);
+    }
+    let clients = [leader, follower].map(|index| world.connect_standalone(index));
+    world.cluster.cut_off(absent);
+    world.run_for(2_300 * SECOND);
+    world.cluster.heal();
+    world.run_for(3 * RECONNECT_TIME);
+    assert_eq!(world.availability(absent), Some(Availability::Open));
+    clients.iter().for_each(|client| world.send(*client, "SET key value"));
+    world.run_for(SECOND);
+    assert_eq!(clients.map(|client| world.replies(client).concat()), ["+OK\r\n"; 2]);
 }
 
 #[test]

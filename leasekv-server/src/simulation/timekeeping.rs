@@ -123,7 +123,7 @@ impl Timekeeping {
 
 impl Machine {
     /// Changes the rate of the monotonic clock without a jump.
-    fn set_rate(&mut self, now: Duration, rate_ppb: u64) {
+    pub(super) fn set_rate(&mut self, now: Duration, rate_ppb: u64) {
         let clock = &mut self.host.clock;
         let before = clock.read(now).since_epoch();
         clock.rate_ppb = rate_ppb;

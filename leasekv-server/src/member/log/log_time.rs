@@ -29,6 +29,8 @@ const JUMP_MS: u64 = 50;
 const SURE_STEP_US: u64 = 1_000_000;
 /// The guarantees assume that the members' clocks drift apart by at most one part in this many.
 const DRIFT_DIVISOR: u64 = 1_000;
+/// A clock that is 0.1 % fast gains one part in this many on a clock that is 0.1 % slow.
+const GAIN_DIVISOR: u64 = 500;
 
 /// A clock's reading, and the monotonic time at which it was taken.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,7 +46,13 @@ impl Reading {
         self.ms.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
     }
 
-    /// The same in microseconds.
+    /// The least that another machine's clock can show at `now`, if this is a reading of it.
+    fn least_ms_at(self, now: Time) -> u64 {
+        let ms = self.ms_at(now);
+        ms - (ms - self.ms) / GAIN_DIVISOR
+    }
+
+    /// Like [`ms_at`](Self::ms_at), in microseconds.
     fn us_at(self, now: Time) -> u64 {
         let passed = now.since(self.at).as_micros();
         self.ms.saturating_mul(1_000).saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
@@ -173,12 +181,17 @@ impl LogTime {
     }
 
     /// What this member can tell a peer about the time. `clock` is the keys' clock as of the index `applied`.
+    ///
+    /// The peer takes a count as proof that the leader's time has come so far, and cannot tell the age of the entry behind
+    /// it. So a count leaves out what this member's clock may have gained on the leader's, such as in a long partition.
     pub(crate) fn report(&self, now: Time, consensus: &Consensus<Batch>, applied: Index, clock: Clock) -> TimeReport {
         let (clock, anchor) = self.at_end_of_log(consensus, applied, clock);
-        match anchor.is_restored || !clock.log_version().has_own_clock() {
-            true => TimeReport::TimeOfDay { unix_ms: self.wall_clock.ms_at(now) },
-            false => TimeReport::Counted { term: anchor.term.0, ms: anchor.reading.ms_at(now) },
+        if anchor.is_restored || !clock.log_version().has_own_clock() {
+            return TimeReport::TimeOfDay { unix_ms: self.wall_clock.ms_at(now) };
         }
+        let is_own_clock = self.leading.is_some_and(|(term, _)| term == anchor.term);
+        let ms = if is_own_clock { anchor.reading.ms_at(now) } else { anchor.reading.least_ms_at(now) };
+        TimeReport::Counted { term: anchor.term.0, ms }
     }
 
     pub(crate) fn note_reports(&mut self, peers: &Peers) {
