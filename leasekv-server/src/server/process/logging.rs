@@ -20,6 +20,20 @@ const LINE_TIMEOUT: Duration = Duration::from_millis(10);
 const IMPATIENT_FOR: Duration = Duration::from_secs(1);
 /// How long the process waits for the queue before it ends.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The modules whose lines, with those of their submodules, can appear in a server's log.
+const MODULES: [&str; 11] = [
+    "leasekv::consensus",
+    "leasekv::storage",
+    "leasekv_server::member",
+    "leasekv_server::redis",
+    "leasekv_server::server::backup",
+    "leasekv_server::server::config",
+    "leasekv_server::server::event_loop",
+    "leasekv_server::server::process",
+    "leasekv_server::server::session",
+    "leasekv_server::server::storage",
+    "leasekv_server::server::tools",
+];
 
 static QUEUE: Mutex<Queue> =
     Mutex::new(Queue { has_writer: false, lines: VecDeque::new(), bytes: 0, dropped: 0, unreported: 0, late_at: None });
@@ -127,7 +141,10 @@ pub fn start() -> Log {
 /// Whether a value of `RUST_LOG` has a level for this program. `env_logger` takes any unknown word for a module's name.
 fn selects_own_lines(filter: &str) -> bool {
     let is_level = |word: &str| word.trim().parse::<LevelFilter>().is_ok();
-    let is_own = |module: &str| matches!(module.split("::").next(), Some("leasekv" | "leasekv_server"));
+    let is_own = |module: &str| {
+        let overlaps = |own: &&str| own.starts_with(module) || module.starts_with(&format!("{own}::"));
+        matches!(module.split("::").next(), Some("leasekv" | "leasekv_server")) && MODULES.iter().any(overlaps)
+    };
     let mut directives = filter.split('/').next().unwrap_or_default().split(',').map(str::trim);
     directives.any(|directive| match directive.split_once('=') {
         Some((module, level)) => is_own(module) && (level.is_empty() || is_level(level)),
@@ -227,6 +244,16 @@ mod tests {
         }
         for useless in ["", " ", "warning", "notice", "hyper=debug", "leasekv=verbose", "/info"] {
             assert!(!selects_own_lines(useless), "{useless}");
+        }
+    }
+
+    #[test]
+    fn a_filter_needs_a_module_that_logs_in_a_server() {
+        for usable in ["leasekv::consensus::role", "leasekv_server::server", module_path!()] {
+            assert!(selects_own_lines(&format!("{usable}=debug")), "{usable}");
+        }
+        for useless in ["leasekv::server", "leasekv::kv", "leasekv_server::consensus", "leasekv_server::members"] {
+            assert!(!selects_own_lines(useless) && !selects_own_lines(&format!("{useless}=debug")), "{useless}");
         }
     }
 }

@@ -46,7 +46,7 @@ fn a_server_whose_log_is_not_read_goes_on_and_counts_the_dropped_lines() {
 #[test]
 fn an_unknown_level_gets_a_warning_and_the_usual_log() {
     let mut cluster = Cluster::launch(0, &[], None);
-    for level in ["warning", "notice", ""] {
+    for level in ["warning", "notice", "", "leasekv::server=debug"] {
         let position = cluster.add(free_addresses(1)[0]);
         cluster.set_shell_prelude(&format!("export RUST_LOG={level}; "));
         cluster.restart(position);
