@@ -5,6 +5,7 @@
 //! - If all are empty and have the same list, it becomes a *founder*. Its ID is its position in the sorted list.
 //! - If one belongs to a cluster, it joins that as a learner under a new ID. Then it asks for a vote, in place of the
 //!   voter that had its address.
+//!   But it waits while they name different clusters, as when an outdated name leads to another one with the same password.
 //! - Otherwise it waits. A server whose history has data does not count as empty.
 //!
 //! A founder answers that it is empty until it has a log, and the first election needs all founders. So the founders
@@ -81,7 +82,8 @@ pub(crate) fn find_identity(
 }
 
 fn round(settings: &Settings, refusal: Option<&str>, joiners: &Joiners, ticket: u64) -> Result<DirectoryOwner, String> {
-    let answers = ask_others(settings);
+    let (answers, cluster_ids): (Vec<_>, Vec<_>) = ask_others(settings).into_iter().unzip();
+    check_one_cluster(answers.iter().zip(&cluster_ids).map(|((address, _), id)| (*address, id.as_deref())))?;
     let members = answers.iter().filter(|(_, state)| *state == Ok(State::Member));
     let members: Vec<String> = members.map(|(address, _)| (*address).to_owned()).collect();
     if members.is_empty() {
@@ -114,8 +116,26 @@ fn round(settings: &Settings, refusal: Option<&str>, joiners: &Joiners, ticket: 
     Ok(owner)
 }
 
-/// Asks all other listed servers at the same time.
-fn ask_others(settings: &Settings) -> Vec<Answer<'_>> {
+/// Takes each address with the ID of its cluster. A server that shows none, such as an old release, contradicts nobody.
+fn check_one_cluster<'a>(servers: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Result<(), String> {
+    let mut clusters = BTreeMap::<_, Vec<_>>::new();
+    for (address, id) in servers.filter_map(|(address, id)| Some((address, id?))) {
+        clusters.entry(id).or_default().push(address);
+    }
+    if clusters.len() < 2 {
+        return Ok(());
+    }
+    let mut sides = Vec::from_iter(clusters.values().map(|addresses| addresses.join(", ")));
+    sides.sort();
+    Err(format!(
+        "the servers in --members belong to different clusters: one at {}. If this lasts, check what these names resolve \
+         to, or stop the servers of the wrong cluster",
+        sides.join("; another at ")
+    ))
+}
+
+/// Asks all other listed servers at the same time. Each answer comes with the ID of that server's cluster, if it has one.
+fn ask_others(settings: &Settings) -> Vec<(Answer<'_>, Option<String>)> {
     let others = settings.members.iter().filter(|it| Some(*it) != settings.advertise.as_ref());
     thread::scope(|scope| {
         let start = |address| thread::Builder::new().spawn_scoped(scope, move || ask(address, settings));
@@ -124,7 +144,11 @@ fn ask_others(settings: &Settings) -> Vec<Answer<'_>> {
             Ok(thread) => (address, thread.join().expect("asking does not panic")),
             Err(error) => (address, Err(Fatal::no_thread(error).text)),
         });
-        answers.collect()
+        let split = |(address, answer)| match answer {
+            Ok((state, cluster_id)) => ((address, Ok(state)), cluster_id),
+            Err(problem) => ((address, Err(problem)), None),
+        };
+        answers.map(split).collect()
     })
 }
 
@@ -207,10 +231,16 @@ fn member_in(info: &str, run_id: &[u8]) -> Result<Option<OtherMember>, RequestEr
     }))
 }
 
-fn ask(address: &str, settings: &Settings) -> Result<State, String> {
-    let server = Server::resolve_and_connect(address, settings, TIMEOUT);
-    match server.and_then(|mut server| server.request(&[COMMAND, "STATE"])) {
-        Ok(text) => State::parse(&text).ok_or_else(|| format!("the server at {address} is not a leasekv-server")),
+fn ask(address: &str, settings: &Settings) -> Result<(State, Option<String>), String> {
+    let ask = |mut server: Server| {
+        let state = State::parse(&server.request(&[COMMAND, "STATE"])?);
+        // On the same connection, because the name may lead elsewhere by now.
+        let info = (state == Some(State::Member)).then(|| server.info(&["replication"]).ok()).flatten();
+        let cluster_id = info.and_then(|info| info_field(info.as_bytes(), "cluster_id").map(str::to_owned));
+        Ok(state.map(|state| (state, cluster_id)))
+    };
+    match Server::resolve_and_connect(address, settings, TIMEOUT).and_then(ask) {
+        Ok(answer) => answer.ok_or_else(|| format!("the server at {address} is not a leasekv-server")),
         Err(RequestError::Connection(problem) | RequestError::Tls(problem)) => {
             Err(format!("{address} cannot be reached: {problem}"))
         }
@@ -322,6 +352,17 @@ mod tests {
             let obstacle = obstacle(&answer, &settings, &joiners);
             assert_eq!(obstacle.as_deref().and_then(|it| it.split('.').next()), start, "{reply}");
         }
+    }
+
+    #[test]
+    fn only_two_known_cluster_ids_contradict_each_other() {
+        let check = |ids: [Option<&'static str>; 3]| check_one_cluster(["a", "b", "c"].into_iter().zip(ids));
+        assert_eq!(
+            [[None; 3], [Some("1"), None, None], [Some("1"), None, Some("1")]].map(check),
+            [Ok(()), Ok(()), Ok(())]
+        );
+        let reason = check([Some("2"), Some("1"), Some("2")]).expect_err("they differ");
+        assert!(reason.contains("one at a, c; another at b."), "{reason}");
     }
 
     #[test]
