@@ -21,6 +21,7 @@ mod harness {
 }
 
 mod alerts;
+mod algorithms;
 mod clients;
 mod full_disks;
 mod import;
@@ -34,6 +35,7 @@ fn main() {
         ("full_disks", full_disks::trials()),
         ("syncs", syncs::trials()),
         ("alerts", alerts::trials()),
+        ("algorithms", algorithms::trials()),
         ("clients", clients::trials()),
         ("import", import::trials()),
         ("redis", redis::trials()),

@@ -1,12 +1,8 @@
-//! Reads from certificates when they expire. rustls checks that time, but does not tell it.
+//! Says when a chain of certificates is valid.
 
 use rustls::pki_types::CertificateDer;
 
-const SEQUENCE: u8 = 0x30;
-/// The tag of the optional first field of a certificate.
-const VERSION: u8 = 0xa0;
-/// The tag of a time with two digits for the year.
-const UTC_TIME: u8 = 0x17;
+use super::x509::Fields;
 
 /// When a server's `chain` stops being valid, in seconds since 1970: at the first expiry of one of its certificates, or
 /// of its issuer among the `authorities`. `None` if no certificate can be read.
@@ -18,67 +14,9 @@ pub(super) fn of_chain(chain: &[CertificateDer<'_>], authorities: &[CertificateD
     chain.iter().map(|it| it.not_after).chain(issuers.map(|it| it.not_after).max()).min()
 }
 
-/// When a certificate becomes valid, in seconds since 1970.
-pub(super) fn valid_from(certificate: &CertificateDer<'_>) -> Option<i64> {
-    Some(Fields::read(certificate)?.not_before)
-}
-
-/// Some fields of a certificate (RFC 5280, 4.1).
-struct Fields<'a> {
-    issuer: &'a [u8],
-    not_before: i64,
-    not_after: i64,
-    subject: &'a [u8],
-}
-
-impl Fields<'_> {
-    fn read(certificate: &[u8]) -> Option<Fields<'_>> {
-        let (_, signed) = elements(certificate).next()?;
-        let (_, fields) = elements(signed).next()?;
-        // The issuer follows the serial number and the algorithm.
-        let mut fields = elements(fields).skip_while(|(tag, _)| *tag == VERSION).skip(2);
-        let ((SEQUENCE, issuer), (SEQUENCE, validity), (SEQUENCE, subject)) =
-            (fields.next()?, fields.next()?, fields.next()?)
-        else {
-            return None;
-        };
-        let mut times = elements(validity).map(|(tag, time)| unix_seconds(tag, time));
-        Some(Fields { issuer, not_before: times.next()??, not_after: times.next()??, subject })
-    }
-}
-
-/// Splits DER into the tags and the contents of its elements. Ends at the first invalid one.
-fn elements(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
-    std::iter::from_fn(move || {
-        let (&[tag, first], rest) = bytes.split_first_chunk()?;
-        let (length, rest) = match first {
-            0..=0x7f => (usize::from(first), rest),
-            0x81..=0x83 => {
-                let (digits, rest) = rest.split_at_checked(usize::from(first - 0x80))?;
-                (digits.iter().fold(0, |length, digit| length << 8 | usize::from(*digit)), rest)
-            }
-            _ => return None,
-        };
-        let (contents, rest) = rest.split_at_checked(length)?;
-        bytes = rest;
-        Some((tag, contents))
-    })
-}
-
-/// Converts a time of the form `[YY]YYMMDDhhmmssZ`.
-fn unix_seconds(tag: u8, text: &[u8]) -> Option<i64> {
-    let pairs = text.strip_suffix(b"Z")?.chunks(2).map(|pair| str::from_utf8(pair).ok()?.parse().ok());
-    let mut pairs: Vec<i64> = pairs.collect::<Option<_>>()?;
-    if tag == UTC_TIME {
-        pairs.insert(0, if *pairs.first()? < 50 { 20 } else { 19 });
-    }
-    let [century, year, month, day, hour, minute, second] = pairs[..] else {
-        return None;
-    };
-    // Let years begin in March, so that a leap day is the last day.
-    let (year, month) = (100 * century + year - i64::from(month < 3), (month + 9) % 12);
-    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 719_469;
-    Some(((days * 24 + hour) * 60 + minute) * 60 + second)
+/// When a `chain` becomes valid, in seconds since 1970.
+pub(super) fn valid_from(chain: &[CertificateDer<'_>]) -> Option<i64> {
+    chain.iter().filter_map(|it| Fields::read(it)).map(|it| it.not_before).max()
 }
 
 #[cfg(test)]
@@ -106,6 +44,5 @@ mod tests {
             assert_eq!(of_chain(&chain, &authorities), seconds(date.min((2060, 3, 1))));
             assert!((0..chain[0].len()).all(|end| Fields::read(&chain[0][..end]).is_none()));
         }
-        assert_eq!(unix_seconds(UTC_TIME, b"700102030405Z"), Some(86_400 + 3 * 3_600 + 4 * 60 + 5));
     }
 }

@@ -24,7 +24,7 @@ use super::liveness::{ANSWER_TIMEOUT, Outgoing};
 use super::node::{FIRST_START, Node};
 use super::stream::{Output, Stream};
 use super::system::{self, Registry, TcpStream, Waker};
-use super::tls::Tls;
+use super::tls::{self, Tls};
 use crate::member::peers::LinkState as Contact;
 use crate::member::peers::handshake::{DiskState, StatusUpdate};
 use crate::member::{Batch, Peers};
@@ -181,7 +181,9 @@ impl From<String> for Problem {
 impl From<io::Error> for Problem {
     fn from(error: io::Error) -> Problem {
         match error.kind() {
-            ErrorKind::InvalidData => Problem::Invalid(error.to_string()),
+            ErrorKind::InvalidData => {
+                Problem::Invalid(tls::error_in(&error).map_or_else(|| error.to_string(), tls::describe))
+            }
             _ => error.to_string().into(),
         }
     }

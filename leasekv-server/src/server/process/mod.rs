@@ -22,13 +22,16 @@
 //! | `readiness` | decides which of them holds |
 //! | [`node`] | the member with its data directory and clocks |
 //! | `bootstrap_risk` | warns of options that can lead to a split brain |
-//! | `expiry` | reads when certificates expire |
+//! | `x509` | reads the fields of certificates |
+//! | `expiry` | says when certificates are valid |
+//! | `algorithms` | finds the algorithms in certificates that cannot be verified |
 //! | [`tls`] | certificates and keys |
 //! | [`links`] | the connections that this member opens to the others |
 //! | [`keep_alive`] | signs of life for the other members during a long command |
 //! | `messages` | passes messages between the node and its connections |
 //! | `released` | the methods that remain only because they were released |
 
+mod algorithms;
 pub(super) mod bootstrap_risk;
 pub mod checkpoints;
 pub(super) mod checksums;
@@ -54,3 +57,4 @@ pub mod signals;
 pub mod stream;
 pub(crate) mod system;
 pub mod tls;
+mod x509;

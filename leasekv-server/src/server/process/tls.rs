@@ -14,6 +14,7 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, SignatureScheme, StreamOwned, version};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
 
+use super::algorithms::{self, KEY_TYPES, Unsupported};
 use super::expiry;
 use super::node::Node;
 use super::stream::Stream;
@@ -72,6 +73,8 @@ struct OwnCertificate {
     as_server: Arc<WebPkiServerVerifier>,
     /// Whether none of this server's own authorities has signed it.
     has_unknown_issuer: bool,
+    /// What keeps this server from verifying it.
+    unsupported: Option<Unsupported>,
 }
 
 /// A reason why other members would refuse a certificate.
@@ -86,6 +89,8 @@ enum Flaw {
     Name(String),
     /// No authority of this server has signed it. Peers may have other authorities.
     Issuer,
+    /// Peers may trust an intermediate authority directly, and so not meet the algorithm.
+    Algorithm(Unsupported),
     /// Peers may still accept it, for example because their clocks differ.
     Other(String),
 }
@@ -106,7 +111,12 @@ fn flaw_for(verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>]) -> 
 impl OwnCertificate {
     /// Refuses a half-done change of the authority. If the authorities accept the `present` certificate, the members seem
     /// to share them, and so would refuse this one. Open links would hide that until the next network fault.
+    ///
+    /// Also refuses a change to an unsupported algorithm. A start only warns of one, because it has no better certificate.
     fn check_successor_of(&self, present: &OwnCertificate) -> Result<(), String> {
+        if let (Some(unsupported), None) = (self.unsupported, present.unsupported) {
+            return Err(self.refusal(&Flaw::Algorithm(unsupported)));
+        }
         if self.has_unknown_issuer && flaw_for(&*self.as_client, &present.chain).is_none() {
             let advice = "First add its authority to that file on all members";
             return Err(problem(
@@ -130,6 +140,10 @@ impl OwnCertificate {
             }
         }
         flaws.dedup();
+        if let Some(unsupported) = self.unsupported {
+            flaws.retain(|flaw| !matches!(flaw, Flaw::Issuer | Flaw::Algorithm(_)));
+            flaws.push(Flaw::Algorithm(unsupported));
+        }
         flaws
     }
 
@@ -162,7 +176,8 @@ impl Flaw {
             E::NotValidForName | E::NotValidForNameContext { .. } => return None,
             E::InvalidPurpose | E::InvalidPurposeContext { .. } => Flaw::Purpose(purpose),
             E::Expired | E::ExpiredContext { .. } => Flaw::Expired,
-            // The last two mean an authority with the issuer's name, but another key.
+            E::UnsupportedSignatureAlgorithmContext { .. } => Flaw::Algorithm(Unsupported::Signature),
+            // The last two mean an authority with the issuer's name, but with another key or an unsupported one.
             E::UnknownIssuer | E::BadSignature | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
                 Flaw::Issuer
             }
@@ -191,6 +206,7 @@ impl std::fmt::Display for Flaw {
                 write!(f, "it is not valid for the name {host} in this member's address (see --advertise)")
             }
             Flaw::Issuer => f.write_str("it is not signed by an authority in --tls-ca"),
+            Flaw::Algorithm(unsupported) => unsupported.fmt(f),
             Flaw::Other(text) => f.write_str(text),
         }
     }
@@ -213,7 +229,7 @@ impl Tls {
     /// Refuses a `new` certificate before its time, for as long as the present one is valid.
     pub(crate) fn check_is_due(&self, new: &Tls, files: &TlsFiles) -> Result<(), String> {
         let is_ahead = |time: Option<i64>| time.is_some_and(|it| it > UnixTime::now().as_secs().cast_signed());
-        match is_ahead(expiry::valid_from(&new.configs().contents[0][0])) && is_ahead(self.expires_at()) {
+        match is_ahead(expiry::valid_from(&new.configs().contents[0])) && is_ahead(self.expires_at()) {
             true => Err(problem(&files.certificates, "it is not valid yet by this clock, and is loaded once it is")),
             false => Ok(()),
         }
@@ -257,7 +273,7 @@ impl Tls {
     ///
     /// If the members would refuse the certificate.
     pub fn check_joiner(&self, address: &str) -> Result<(), String> {
-        let is_fatal = |flaw: &Flaw| !matches!(flaw, Flaw::Issuer | Flaw::Other(_));
+        let is_fatal = |flaw: &Flaw| !matches!(flaw, Flaw::Issuer | Flaw::Algorithm(_) | Flaw::Other(_));
         self.configs().check(address, is_fatal)
     }
 
@@ -269,6 +285,11 @@ impl Tls {
     /// Whether the certificate in use is not signed by an authority in this server's `--tls-ca`.
     pub(crate) fn has_unknown_issuer(&self) -> bool {
         self.configs().own.as_ref().is_some_and(|own| own.has_unknown_issuer)
+    }
+
+    /// Whether the chain of the certificate in use has an algorithm that members cannot verify.
+    pub(crate) fn has_unsupported_algorithm(&self) -> bool {
+        self.configs().own.as_ref().is_some_and(|own| own.unsupported.is_some())
     }
 
     fn configs(&self) -> MutexGuard<'_, Configs> {
@@ -319,6 +340,9 @@ impl Configs {
         let provider = provider();
         let own = certificates(source, &files.certificates)?;
         let key = private_key(source, &files.key)?;
+        if provider.key_provider.load_private_key(key.clone_key()).is_err() {
+            return Err(problem(&files.key, format!("the key is damaged, or has an unsupported type. {KEY_TYPES}")));
+        }
         let issuers = files.authorities.as_deref().map(|path| certificates(source, path)).transpose()?;
         let contents = [own.clone(), issuers.unwrap_or_default()];
         let expires_at = expiry::of_chain(&own, &contents[1]);
@@ -343,6 +367,13 @@ impl Configs {
         let accepting = accepting.with_single_cert(own.clone(), key.clone_key()).map_err(unusable)?;
         let servers = WebPkiServerVerifier::builder_with_provider(authorities, Arc::clone(&provider)).build();
         let servers = servers.map_err(|error| problem(path, error))?;
+        let flaw = flaw_for(&*clients, &own);
+        let find = || algorithms::find_unsupported(&own, &contents[1], &provider.signature_verification_algorithms);
+        let unsupported = match flaw {
+            Some(Flaw::Issuer) => find(),
+            Some(Flaw::Algorithm(unsupported)) => find().or(Some(unsupported)),
+            _ => None,
+        };
         let opening = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&version::TLS13])
             .map(|config| config.with_webpki_verifier(Arc::clone(&servers)))
@@ -356,7 +387,8 @@ impl Configs {
             contents,
             own: Some(OwnCertificate {
                 path: files.certificates.clone(),
-                has_unknown_issuer: flaw_for(&*clients, &own) == Some(Flaw::Issuer),
+                has_unknown_issuer: flaw == Some(Flaw::Issuer) && unsupported.is_none(),
+                unsupported,
                 chain: own,
                 as_client: clients,
                 as_server: servers,
@@ -581,6 +613,16 @@ pub(crate) fn describe(error: &rustls::Error) -> String {
                 .to_owned()
         }
         rustls::Error::InconsistentKeys(_) => "its first certificate does not belong to the key".to_owned(),
+        rustls::Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmContext { .. }) => {
+            format!("invalid peer certificate: {}", Unsupported::Signature)
+        }
+        rustls::Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext {
+            public_key_algorithm_id: id,
+            ..
+        }) => match algorithms::is_key_type_supported(id, &provider().signature_verification_algorithms) {
+            true => "invalid peer certificate: the authority with its issuer's name has not signed it".to_owned(),
+            false => format!("invalid peer certificate: {}", Unsupported::IssuerKey),
+        },
         _ => error.to_string(),
     }
 }

@@ -311,7 +311,7 @@ impl Metrics {
             ("history_seconds", "How far back --dump --until reaches with this member's history", space.history().reach(machine::unix_time()).as_secs() as f64),
             ("history_bytes", "Disk space for the history's replaced snapshots and log", space.history().bytes as f64),
             ("certificate_expiry_seconds", "The time until the certificate in use or one of its issuers expires; infinite without TLS", expiry),
-            ("reload_failed", "1 if the last SIGHUP could not read or use a file", f64::from(u8::from(!self.failed_reloads.is_empty()))),
+            ("reload_failed", "1 if the last reload could not read or use a file", f64::from(u8::from(!self.failed_reloads.is_empty()))),
             ("users_digest", "A digest of the users' names and rights; 0 without --users-file", connections.users.as_ref().map_or(0, Users::digest).into()),
             ("ready", "1 if /ready returns 200", f64::from(u8::from(node.problem().is_none()))),
             ("voter", "1 if this member has a vote", f64::from(u8::from(consensus.members().is_voter(member.id())))),

@@ -146,6 +146,7 @@ fn swapped_files_are_loaded_once_and_unchanged_ones_never() {
         server.authority.issue_with(directory, "127.0.0.1", |it| it.not_after = date_time_ymd(2090, 1, 1));
         write(directory, &[("second", ""), ("users", &USERS.replace(">one", ">two"))]);
     });
+    ["TLS files", " users: ", "a password is removed"].iter().for_each(|text| server.cluster.await_log(0, text));
     server.let_it_look();
     let logins: [&[&str]; 3] = [&["app", "two"], &["app", "one"], &["early"]];
     assert_eq!(logins.map(|login| server.accepts(login)), [true, false, false]);
@@ -203,6 +204,7 @@ fn a_certificate_is_loaded_when_it_becomes_valid_or_at_a_signal() {
     server.secret.update(|directory| {
         server.authority.issue_with(directory, "127.0.0.1", |it| it.not_before = date_time_ymd(2090, 1, 1));
     });
+    wait_until("it is refused", || server.info("reload_failed"));
     server.let_it_look();
     assert_eq!((server.count("not valid yet"), server.count("the certificate has changed")), (before + 1, 1));
     server.cluster.signal(0, Signal::HUP);

@@ -316,6 +316,9 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
         if shared.metrics.tls.as_ref().is_some_and(Tls::has_unknown_issuer) {
             to.add("certificate_issuer_unknown", 1);
         }
+        if shared.metrics.tls.as_ref().is_some_and(Tls::has_unsupported_algorithm) {
+            to.add("certificate_unsupported", 1);
+        }
     }
     if !is_standalone && !shared.metrics.failed_reloads.is_empty() {
         to.add("reload_failed", shared.metrics.failed_reloads.join(" and "));

@@ -60,7 +60,10 @@ fn judge_cluster(answers: &Answers) -> Report {
     let fields = [bootstrap_risk::FIELD, UNCHECKED_FIELD];
     let risks =
         answers.values().flatten().flat_map(|it| fields.map(|name| it.field(name))).flatten().map(str::to_owned);
-    let of_files = answers.values().flatten().flat_map(|it| [reload_note(it), issuer_note(it), certificate_note(it)]);
+    let of_files = answers
+        .values()
+        .flatten()
+        .flat_map(|it| [reload_note(it), issuer_note(it), algorithm_note(it), certificate_note(it)]);
     let notes: BTreeSet<String> = risks.chain(of_files.flatten()).collect();
     Report { rows, notes: notes.into_iter().collect(), verdict, reason }
 }
@@ -78,6 +81,13 @@ fn issuer_note(answer: &Answer) -> Option<String> {
     Some(format!(
         "the certificate of member {member} is not signed by an authority in its --tls-ca. Members with the same \
          authorities refuse its new connections"
+    ))
+}
+
+fn algorithm_note(answer: &Answer) -> Option<String> {
+    let member = answer.field("certificate_unsupported").and(answer.field("member"))?;
+    Some(format!(
+        "the certificate of member {member} or one of its issuers has an unsupported algorithm. Its log says more"
     ))
 }
 
@@ -305,6 +315,7 @@ mod tests {
             ("split_brain_warning:cannot check", "cannot check"),
             ("reload_failed:/users", "member 0002 could not reload /users,"),
             ("certificate_issuer_unknown:1", "member 0002 is not signed by an authority"),
+            ("certificate_unsupported:1", "member 0002 or one of its issuers has an unsupported algorithm"),
             ("certificate_expiry_seconds:0", "member 0002 or one of its issuers expires within a day"),
             ("certificate_expiry_seconds:86399", "expires within a day"),
             ("certificate_expiry_seconds:86400", "expires within 2 days"),

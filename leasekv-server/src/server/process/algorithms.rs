@@ -1,0 +1,76 @@
+//! Finds the algorithms in a chain of certificates that ring cannot verify. rustls reports some of them as a wrong
+//! signature or an unknown issuer, and others with a list of identifiers in hexadecimal.
+
+use std::fmt;
+
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::{CertificateDer, alg_id};
+
+use super::x509::{Fields, elements};
+
+/// The advice for a key that ring cannot use.
+pub(super) const KEY_TYPES: &str = "Use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unsupported {
+    Signature,
+    IssuerKey,
+}
+
+impl fmt::Display for Unsupported {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Unsupported::Signature => f.write_str(
+                "it or an intermediate certificate is signed with an unsupported algorithm, such as ECDSA with SHA-512, or \
+                 SHA-1. Sign it again with -sha256 or -sha384",
+            ),
+            Unsupported::IssuerKey => {
+                write!(f, "its authority or an intermediate one has an unsupported type of key, such as P-521. {KEY_TYPES}")
+            }
+        }
+    }
+}
+
+/// Looks for the reason why a `chain` cannot be verified with these `authorities`. A chain that can be verified may have
+/// unused certificates with any algorithm.
+pub(super) fn find_unsupported(
+    chain: &[CertificateDer<'_>],
+    authorities: &[CertificateDer<'_>],
+    supported: &WebPkiSupportedAlgorithms,
+) -> Option<Unsupported> {
+    let [chain, authorities] =
+        [chain, authorities].map(|all| Vec::from_iter(all.iter().filter_map(|it| Fields::read(it))));
+    let (own, between) = chain.split_first()?;
+    // Peers with other authorities may trust an intermediate one directly. Nobody checks a root's own signature.
+    let leads_to_authority = chain.iter().any(|it| authorities.iter().any(|issuer| issuer.subject == it.issuer));
+    let checked = between.iter().filter(|it| leads_to_authority && it.issuer != it.subject).chain([own]);
+    let mut issuers =
+        between.iter().chain(&authorities).filter(|issuer| checked.clone().any(|it| it.issuer == issuer.subject));
+    // With such a key, signing again would not help.
+    if issuers.any(|issuer| is_key_supported(issuer.key_info, supported) == Some(false)) {
+        return Some(Unsupported::IssuerKey);
+    }
+    let is_known = |id: &[u8]| supported.all.iter().any(|it| *it.signature_alg_id() == *id);
+    checked.clone().any(|it| !is_known(it.signature_algorithm)).then_some(Unsupported::Signature)
+}
+
+pub(super) fn is_key_type_supported(id: &[u8], supported: &WebPkiSupportedAlgorithms) -> bool {
+    supported.all.iter().any(|it| *it.public_key_alg_id() == *id)
+}
+
+/// `None` if the key cannot be read.
+fn is_key_supported(key_info: &[u8], supported: &WebPkiSupportedAlgorithms) -> Option<bool> {
+    /// The first byte of a point on a curve that has both coordinates.
+    const UNCOMPRESSED: u8 = 4;
+    let mut parts = elements(key_info).map(|(_, contents)| contents);
+    // A bit string begins with the number of its unused bits.
+    let (id, key) = (parts.next()?, parts.next()?.get(1..)?);
+    Some(if *id == *alg_id::RSA_ENCRYPTION {
+        let (_, modulus) = elements(elements(key).next()?.1).next()?;
+        (2_048..=8_192).contains(&(8 * modulus.iter().skip_while(|byte| **byte == 0).count()))
+    } else if *id == *alg_id::ECDSA_P256 || *id == *alg_id::ECDSA_P384 {
+        key.first() == Some(&UNCOMPRESSED)
+    } else {
+        is_key_type_supported(id, supported)
+    })
+}
