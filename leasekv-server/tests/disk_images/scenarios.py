@@ -325,26 +325,30 @@ def filling_beside_release(run: Run) -> str:
     """On a disk that only the server uses."""
 
     def accepted(cluster: Supervised, *request: object) -> bool:
-        """A refusal may last until a snapshot is stored."""
-        deadline = time.monotonic() + 3
-        while is_refusal(reply := cluster.call(*request)) and time.monotonic() < deadline:
+        """A refusal may last until a snapshot is stored. It counts once the files have stopped changing."""
+        files, since = cluster.disks[0].server_files(), time.monotonic()
+        while is_refusal(reply := cluster.call(*request)) and time.monotonic() < since + 4:
             cluster.sleep(0.1)
+            if files != (files := cluster.disks[0].server_files()):
+                since = time.monotonic()
         return not is_refusal(reply)
 
     def measure(program: Path) -> tuple[int, int]:
         cluster = run.start(1, DISK, program=program)
-        expect(accepted(cluster, "SET", "large", "x" * 4 * MIB), "the first key is refused")
-        keys = 0
-        while accepted(cluster, "SET", keys, "x" * 256 * KIB):
+        # Both programs get the messages with the same keys, 3 MiB below the limit.
+        value, keys = "x" * 256 * KIB, 100
+        for key in range(keys):
+            expect(accepted(cluster, "SET", key, value), f"key {key} is refused")
+        sizes = [SMALL, LARGE, MIB, 4 * MIB, 8 * MIB]
+        messages = sum(accepted(cluster, "PUBLISH", "channel", "x" * size) for size in sizes for _ in range(4))
+        while accepted(cluster, "SET", keys, value):
             keys += 1
-        sizes = [SMALL, LARGE, MIB, 2 * MIB, 4 * MIB]
-        overwrites = 0
-        for size in sizes:
-            overwrites += sum(accepted(cluster, "PUBLISH", "channel", "x" * size) for _ in range(4))
-        for _ in range(100):
-            expect(accepted(cluster, "EVAL", OVERWRITE, 1, 0, "y" * 256 * KIB), "an overwrite is refused")
+        is_full = 2 * keys * len(value) + RESERVE >= DISK - MIB // 2
+        expect(program == run.release or is_full, f"key {keys} is refused: {cluster.describe(cluster.servers[0])}")
+        for _ in range(40):
+            expect(accepted(cluster, "EVAL", OVERWRITE, 1, 0, value), "an overwrite is refused")
         expect(program == run.release or not cluster.exits, "the server has exited")
-        return keys, overwrites
+        return keys, messages
 
     ours, theirs = run.with_both(measure)
     result = f"(keys, messages): the program accepts {ours}, the release {theirs}"
