@@ -12,6 +12,7 @@ mod kept;
 mod logging;
 mod many;
 mod messages;
+mod reasons;
 mod runs;
 mod several;
 mod usage;
