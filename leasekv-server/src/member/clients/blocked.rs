@@ -141,7 +141,7 @@ impl Blocked {
     pub(crate) fn arrive(&mut self, request: &Submitted, applied: Index) {
         self.refusals.remove(&request.connection);
         if let Some(earlier) = self.waiters.position_of(request.connection) {
-            self.remove(earlier);
+            self.end(earlier);
         }
         self.waiters.add(request.clone(), self.claims.since(applied));
     }
@@ -260,10 +260,6 @@ impl Blocked {
 
     fn end(&mut self, position: Position) -> Waiter {
         self.claims.release(position);
-        self.remove(position)
-    }
-
-    fn remove(&mut self, position: Position) -> Waiter {
         let waiter = self.waiters.remove(position);
         // What it has left in its keys goes to the next ones.
         if waiter.state.is_underway() {
@@ -534,6 +530,7 @@ impl Blocked {
             State::AwaitingCommit | State::Arrived => None,
             _ => served.contains(&waiter.request.connection).then_some("served"),
         });
-        list.or_else(|| self.waiters.inconsistency())
+        let has_stray_claim = self.claims.own_positions().any(|position| self.waiters.get(position).is_none());
+        list.or(has_stray_claim.then_some("claims")).or_else(|| self.waiters.inconsistency())
     }
 }

@@ -416,6 +416,26 @@ mod claims {
     }
 
     #[test]
+    fn a_pop_that_times_out_releases_its_claim() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 1"]);
+        assert!(matches!(scene.take_news()[..], [Some(_)]));
+        scene.pass_ms(1_000);
+        assert_eq!(scene.turn(), ["1: null"]);
+        assert_eq!(scene.take_news(), [None]);
+    }
+
+    #[test]
+    fn a_woken_pop_that_is_refused_releases_its_claim_with_the_connections_next_pop() {
+        let mut scene = Scene::with_blocked(&["blpop jobs 0"]);
+        scene.write("rpush jobs a");
+        assert_eq!(scene.wake(), [1]);
+        scene.dispatched.clear();
+        scene.clients.blocked.note_unrun(ConnectionId(1));
+        scene.block(1, "blpop other 0");
+        assert!(matches!(scene.take_news()[..], [Some(_), None, Some(_)]));
+    }
+
+    #[test]
     fn an_element_is_left_to_an_older_claim_for_200_ms() {
         let mut scene = Scene::with_blocked(&[]);
         scene.hear_claim("blpop jobs 0");

@@ -91,6 +91,12 @@ impl Claims {
         }
     }
 
+    /// The positions of the requests that this member has announced, and not released.
+    #[cfg(test)]
+    pub(super) fn own_positions(&self) -> impl Iterator<Item = u64> {
+        self.own.keys().copied()
+    }
+
     pub(crate) fn add(&mut self, claimant: Claimant, claim: Claim) {
         self.earliest = self.earliest.max(Index(claim.since.0.saturating_add(1)));
         let standing = Standing { since: claim.since, keys: claim.keys, group: group_id(&claim.group) };
