@@ -115,9 +115,9 @@ impl Coverage {
         self.0.contains_key(&case)
     }
 
-    /// Whether the runs have met every case.
+    /// Whether the runs have met every case. [`Case::LastingCopy`] is too rare to wait for, so a scenario plays it.
     pub(crate) fn is_complete(&self) -> bool {
-        self.0.len() == Case::LAST as usize + 1
+        self.0.len() + usize::from(!self.has(Case::LastingCopy)) == Case::LAST as usize + 1
     }
 }
 

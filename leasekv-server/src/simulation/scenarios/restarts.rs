@@ -8,6 +8,7 @@ use crate::member::peers::handshake::Refusal;
 use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::cluster::id;
 use crate::simulation::copies::{UNNOTICED_SYNCS, UNNOTICED_TIME, UNSTORED_TIME};
+use crate::simulation::judge::judge;
 use crate::simulation::world::{Plan, World};
 use crate::simulation::{SECOND, link_faults};
 
@@ -36,6 +37,33 @@ fn an_old_copy_of_a_directory_is_refused() {
     world.cluster.crash(leader);
     world.run_for(3 * SECOND);
     assert_eq!(world.cluster.leader_count(), 0);
+}
+
+#[test]
+fn clients_get_what_was_promised_while_a_member_keeps_an_old_copy_across_a_power_loss() {
+    for after_leader in [0, 1] {
+        let mut world = calm_world(3);
+        let old = (world.cluster.leader() + after_leader) % 3;
+        world.cluster.back_up(old);
+        let is_known = |world: &World| {
+            let backup = world.cluster.machines[old].backup.as_ref().expect("it has one");
+            (0..3).all(|peer| peer == old || backup.is_stored_at(peer))
+        };
+        assert_eq!(world.wait_for("both peers storing what the copy lacks", 5 * SECOND, is_known), Ok(()));
+        world.cluster.crash(old);
+        world.cluster.restore(old);
+        world.cluster.start(old);
+        world.run_for(2 * SECOND);
+        assert!(!world.cluster.machines[old].takes_part(world.cluster.now));
+
+        (0..3).for_each(|index| world.cluster.crash(index));
+        (0..3).for_each(|index| world.cluster.start(index));
+        let restarted_at = world.cluster.now;
+        world.run_for(4 * SECOND);
+        assert!(!world.cluster.machines[old].takes_part(world.cluster.now));
+        assert!(world.clients.written_at > restarted_at);
+        assert_eq!(judge(&mut world), Ok(()));
+    }
 }
 
 /// Writes for `time`, with [`UNNOTICED_SYNCS`] entries.
