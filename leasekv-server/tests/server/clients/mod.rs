@@ -7,6 +7,7 @@ mod freezes;
 mod pipelines;
 mod reply_buffers;
 pub(crate) mod reserved_connections;
+mod reset;
 mod sentinel;
 mod standalone;
 mod tracking;
