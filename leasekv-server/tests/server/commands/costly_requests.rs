@@ -153,7 +153,7 @@ fn many_clients_that_read_a_large_value_take_turns() {
 #[test]
 fn a_large_entry_for_many_blocked_readers_ends_no_member() {
     let cluster = small_cluster(&[]);
-    let mut writer = cluster.leader_client();
+    let mut writer = cluster.patient_client();
     let mut readers: Vec<Client> = (0..100).map(|_| cluster.leader_client()).collect();
     for reader in &mut readers {
         let read = request(&["XREAD", "BLOCK", "0", "STREAMS", "s", "0"]);
