@@ -149,6 +149,7 @@ fn without_faults_every_request_is_answered() {
 #[ignore = "slow"]
 fn with_a_fifth_of_the_messages_lost_every_request_is_answered() {
     for Run { result, history, .. } in runs(&json!({"drops": 0.2})) {
+        assert!(result["lost"].as_u64() > Some(0), "{result:#}");
         assert_eq!(result["unanswered"], 0, "{result:#}");
         assert_eq!(count_ok(&history), 200, "{result:#}");
     }
@@ -199,7 +200,8 @@ fn killed_followers_are_not_missed() {
     // `end_wait` is long because some answers come late. Unlike in textbook Raft, a follower may be in charge of
     // answering a put. If that follower is killed, the leader sends the answer only after a timeout.
     let changes = json!({"events": events, "drops": 0.05, "start_wait": 6, "end_wait": 6});
-    for Run { result, history, .. } in runs(&changes) {
+    for Run { result, history, trace } in runs(&changes) {
+        assert_eq!(trace.iter().filter(|line| line["event"] == "fault" && line["kind"] == "kill").count(), 2);
         assert_eq!(result["unanswered"], 0, "{result:#}");
         assert_eq!(count_ok(&history), 200, "{result:#}");
     }
@@ -213,6 +215,7 @@ fn partitions_delay_but_lose_nothing() {
         {"type": "part_easy", "time": 3}, {"type": "part_end", "time": 4.5}
     ]);
     for Run { result, history, .. } in runs(&json!({"events": events, "drops": 0.05})) {
+        assert!(result["cut"].as_u64() > Some(0), "{result:#}");
         assert_eq!(count_ok(&history), 200, "{result:#}");
     }
 }

@@ -10,6 +10,7 @@ use super::*;
 use crate::config::{Config, DRIFT_BOUND_PPM};
 use crate::protocol::message::Op;
 use crate::record::history::{HistoryEvent, HistoryKind};
+use crate::record::timeline::Leader;
 use leasekv::replica::Options;
 
 /// The number of seeds for each config of `configs/extra`.
@@ -249,6 +250,9 @@ fn a_leader_that_is_cut_off_alone_is_replaced() {
     let run = play(&config, 1);
     assert_eq!(broken(&run), None);
     assert_ne!(run.report.leader.to_string(), alone);
+    let leads = |it: &&Leader| !it.leader.is_unknown() && it.leader.to_string() != alone;
+    let mut successors = run.report.timeline.leaders.iter().filter(leads);
+    assert!(successors.any(|it| (7..17).contains(&it.time.as_secs())), "no new leader during the partition");
 }
 
 #[test]
