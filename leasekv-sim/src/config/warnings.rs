@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::file::Config;
+use super::metric::Metric;
 use super::repeated_keys::repeated_keys;
 use super::suite::TESTS;
 use crate::fault::{PlannedFault, Sides};
@@ -19,6 +22,7 @@ pub(crate) fn warnings(config: &Config, text: &[u8]) -> Vec<String> {
     let mut all = repeated_keys(text);
     all.extend(of_keys(config));
     all.extend(of_events(config));
+    all.extend(of_quotes(&config.source));
     if all.len() > MAX_WARNINGS {
         all.truncate(MAX_WARNINGS);
         all.push("further warnings are left out".to_owned());
@@ -43,6 +47,16 @@ fn of_keys(config: &Config) -> Vec<String> {
         _ => {}
     }
     all
+}
+
+/// The course's program reads numbers in quotes, except in events and thresholds.
+fn of_quotes(source: &Value) -> Vec<String> {
+    let events = source["events"].as_array().into_iter().flatten().enumerate();
+    let times = events.filter(|(_, event)| event["time"].is_string()).map(|(at, _)| format!("events[{at}].time"));
+    let has_quotes =
+        |name: &&str| source["tests"]["benchmarks"][*name].as_array().is_some_and(|it| it.iter().any(Value::is_string));
+    let tiers = Metric::ALL.into_iter().map(Metric::name).filter(has_quotes).map(|it| format!("tests.benchmarks.{it}"));
+    tiers.chain(times).map(|key| format!("{key} has a number in quotes, which the course's program refuses")).collect()
 }
 
 fn of_events(config: &Config) -> Vec<String> {
@@ -88,7 +102,7 @@ mod tests {
     use super::*;
     use crate::config::built_in;
     use crate::config::tests::config;
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     /// The warnings for a run that ends at 7 s.
     fn of(changes: Value) -> Vec<String> {
@@ -120,6 +134,16 @@ mod tests {
         assert_eq!(of(json!({"reorder_ms": 5})), ["reorder_ms has no effect without reorder"]);
         assert_eq!(of(json!({"reorder": 0.5, "reorder_ms": 0})).len(), 1);
         assert!(of(json!({MISPLACED: 0.2}))[0].ends_with("it belongs under tests"));
+    }
+
+    #[test]
+    fn quotes_that_the_course_refuses_are_named() {
+        let refused = |key: &str| [format!("{key} has a number in quotes, which the course's program refuses")];
+        let events = json!([{"type": "kill_leader", "time": 3}, {"type": "kill_leader", "time": "2"}]);
+        assert_eq!(of(json!({"events": events})), refused("events[1].time"));
+        let tests = json!({"benchmarks": {"failures": [1, "2", "3"]}});
+        assert_eq!(of(json!({"tests": tests})), refused("tests.benchmarks.failures"));
+        assert_eq!(of(json!({"lifetime": "10", "mix": "0.5", "tests": {"maximum_get_fail_fraction": "0.5"}})), [""; 0]);
     }
 
     #[test]
