@@ -252,8 +252,8 @@ impl Process {
                     ))),
                     true => {
                         return Err(format!(
-                            "it has not waited for anything in {} s: it starts no Python, or one that ignores \
-                             PYTHONPATH; leave out the options -I, -E and -S",
+                            "its start timed out after {} s of real time. On a busy machine, or with a slow wrapper such \
+                             as pyenv's shim, try again; otherwise check that it starts Python, without -I, -E and -S",
                             STARTUP_TIMEOUT.as_secs()
                         ));
                     }
@@ -425,7 +425,7 @@ impl Process {
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        ExitEvent::Died("it does not exit".to_owned())
+        ExitEvent::Died(format!("its exit timed out after {} s of real time", EXIT_TIMEOUT.as_secs()))
     }
 }
 
@@ -462,10 +462,11 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_a_hang_once_python_has_started() {
+    fn silence_is_a_timeout_at_first_and_a_hang_once_python_has_started() {
         let (mut process, mut theirs) = connected();
         process.set_timeout(Some(Duration::from_millis(1))).unwrap();
-        assert!(process.wait_for_turn(Duration::ZERO).unwrap_err().contains("starts no Python"));
+        let why = process.wait_for_turn(Duration::ZERO).unwrap_err();
+        assert!(why.starts_with("its start timed out after 30 s") && !why.contains("no Python"), "{why}");
         theirs.write_all(&[6, 0, 0, 0, 0]).unwrap();
         assert!(matches!(process.wait_for_turn(Duration::ZERO).unwrap().next, Next::Hangs(_)));
     }
