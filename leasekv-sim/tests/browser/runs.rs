@@ -32,6 +32,11 @@ fn a_clean_run_says_so_at_once_and_shows_every_message() {
     assert_eq!(browser.number("leasekv.model.lanes"), 6.0);
     assert_eq!(browser.number("leasekv.model.count"), count(played.events("message")));
     assert_eq!(browser.number("leasekv.diagram.shown()"), count(played.events("message")));
+    let all = played.events("message").count();
+    let between = played.events("message").filter(|line| line["MID"].is_null()).count();
+    assert!(browser.text("header").contains(&format!("· {all} messages of replicas and clients ·")));
+    assert_eq!(browser.text(".metric dt"), "messages between replicas");
+    assert_eq!(browser.text(".metric dd"), between.to_string());
     assert_eq!(browser.number("leasekv.model.requests.size"), 500.0);
     let committed = browser.number("leasekv.model.commits.flat().length");
     assert_eq!(committed, count(played.events("state").filter(|line| line["commit"].as_u64() > Some(0))));

@@ -285,7 +285,7 @@
       rows([
         ["config", config.name ?? ""], config.purpose && ["purpose", config.purpose],
         ["replicas", data.start.options?.program ?? ""],
-        ["requests", String(model.requests.size)], ["messages", String(model.total)],
+        ["requests", String(model.requests.size)], ["messages", `${model.total} of replicas and clients`],
         howToGetStates() && ["states", howToGetStates()],
         ["again", el("code", {}, data.start.command)],
       ]));
@@ -452,7 +452,7 @@
       el("span", { id: "verdict", class: `badge ${tone}` }, word),
       el("h1", {}, config.name ?? "run"),
       el("span", { class: "soft" }, `seed ${data.start.seed} · ${data.start.options?.virtual ? "virtual time" : "real processes"} · `
-        + `${model.replicas} replicas · ${model.requests.size} requests · ${model.total} messages · ${L.seconds(end, 3e10)}`),
+        + `${model.replicas} replicas · ${model.requests.size} requests · ${model.total} messages of replicas and clients · ${L.seconds(end, 3e10)}`),
       el("button", { id: "theme", "aria-label": "Light or dark", onclick: () => L.theme.toggle() }, "Light / dark")),
     el("main", {},
       code.notice(),

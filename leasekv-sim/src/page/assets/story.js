@@ -74,7 +74,7 @@ L.story = (model, plots, told, hooks) => {
     return data.end.passed ? ["good", `✓ PASSED${incomplete}`] : ["bad", `✗ FAILED${incomplete}`];
   };
   const TIERS = ["Bonus!", "Full credit", "Partial credit", "No credit"];
-  const NAMES = { total_msgs: "messages", failures: "failures", duplicates: "duplicates", median_latency: "median latency" };
+  const NAMES = { total_msgs: "messages between replicas", failures: "failures", duplicates: "duplicates", median_latency: "median latency" };
   const metrics = () => Object.entries(NAMES).map(([key, text]) => {
     const value = results.metrics?.[key];
     const tier = results.tiers?.[key];
