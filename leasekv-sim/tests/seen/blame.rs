@@ -1,6 +1,6 @@
 //! Tests that `Why:` says nothing false about a replica with two mistakes, or with an unusual style.
 
-use super::excerpts::REDIRECTS_SLOWLY;
+use super::excerpts::{KEEPS_FIRST_VALUE, REDIRECTS_SLOWLY};
 use super::*;
 
 pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
@@ -9,7 +9,11 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
         [
             ignored_gets_are_named_before_refused_updates,
             a_leader_that_never_steps_down_gets_no_advice_for_followers,
-            a_log_that_is_cut_and_extended_got_a_put_before_the_store
+            a_log_that_is_cut_and_extended_got_a_put_before_the_store,
+            a_harmless_exception_does_not_hide_the_mistake,
+            an_exception_that_loses_a_put_comes_first,
+            an_exception_that_stops_the_cluster_comes_first,
+            followers_may_ignore_a_leader_that_never_steps_down
         ]
     ))
 }
@@ -59,4 +63,64 @@ fn a_log_that_is_cut_and_extended_got_a_put_before_the_store() {
         rest.split_once(' ').unwrap().0.parse::<f64>().unwrap()
     });
     assert!(logged < stored, "{output}");
+}
+
+/// Followers learn from an exception that an entry is new. That is correct.
+const TRIES_INDEX: (&str, &str) = (
+    "if index < len(self.log) and self.log[index][\"term\"] != entry[\"term\"]:\n                del self.log[index:]",
+    "try:
+                if self.log[index]['term'] != entry['term']:
+                    del self.log[index:]
+            except IndexError:
+                pass",
+);
+
+fn a_harmless_exception_does_not_hide_the_mistake() {
+    let student = Student::new(CLASS, &[KEEPS_FIRST_VALUE, TRIES_INDEX, REDIRECTS_SLOWLY]);
+    let output = student.play(&json!({"requests": 60}));
+    assert_says(why(&output), &["self.store.setdefault("], &["IndexError"]);
+    assert_says(&student.seen(), &["IndexError"], &[]);
+
+    // The replica that answers has itself caught the exception, when it got the put as a follower.
+    let forgets =
+        ("self.role, self.leader = \"leader\", self.id", "self.role, self.leader, self.store = 'leader', self.id, {}");
+    let student = Student::new(CLASS, &[forgets, TRIES_INDEX, REDIRECTS_SLOWLY]);
+    let output = student.play(&json!({"events": events(&[("kill_leader", 2.0)])}));
+    assert_says(why(&output), &["self.store = 'leader', self.id, {}"], &["IndexError"]);
+
+    let student = Student::new(CLASS, &[("[-self.majority]", "[0]"), TRIES_INDEX]);
+    let output = student.run("./run -r ./3700kvstore dead-follower --virtual --seed 1", "");
+    assert_says(why(&output), &["| if index > self.commit_index"], &["IndexError"]);
+}
+
+fn an_exception_that_loses_a_put_comes_first() {
+    let updates = "try:
+                    if entry['key'] in self.store:
+                        self.store[entry['key']] = entry['val']
+                    self.store.setdefault(entry['key'], entry['value'])
+                except KeyError:
+                    pass";
+    let student = Student::new(CLASS, &[(KEEPS_FIRST_VALUE.0, updates), TRIES_INDEX, REDIRECTS_SLOWLY]);
+    let output = student.play(&json!({"requests": 60}));
+    assert_says(why(&output), &["KeyError: 'val'", "self.store[entry['key']] = entry['val']"], &["IndexError"]);
+}
+
+fn an_exception_that_stops_the_cluster_comes_first() {
+    let catches = "try:
+            handlers[message['type']](message)
+        except KeyError:
+            pass";
+    let misspelt = ("peer = message[\"src\"]", "peer = message['src' if self.commit_index < 5 else 'source']");
+    let student = Student::new(CLASS, &[("handlers[message[\"type\"]](message)", catches), misspelt, TRIES_INDEX]);
+    assert_says(why(&student.play(&json!({}))), &["KeyError: 'source'", "| peer = message["], &["IndexError"]);
+}
+
+fn followers_may_ignore_a_leader_that_never_steps_down() {
+    let stays = "if self.role == 'leader' and message['term'] != self.term or message['term'] < self.term:
+            return
+        if message['term'] > self.term:";
+    let student = Student::new(CLASS, &[("if message[\"term\"] > self.term:", stays), REDIRECTS_SLOWLY]);
+    let events = events(&[("isolate_leader", 0.5), ("part_end", 3.5)]);
+    let output = student.play(&json!({"lifetime": 10, "clients": 1, "events": events}));
+    assert_says(why(&output), &["true: message['term'] = 2, self.role = 'leader'"], &["must confirm entries"]);
 }

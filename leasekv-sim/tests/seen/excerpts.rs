@@ -31,7 +31,7 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
     ))
 }
 
-const KEEPS_FIRST_VALUE: (&str, &str) =
+pub(super) const KEEPS_FIRST_VALUE: (&str, &str) =
     ("self.store[entry[\"key\"]] = entry[\"value\"]", "self.store.setdefault(entry['key'], entry['value'])");
 const KEEPS_VOTE: (&str, &str) = ("        self.voted_for = None\n", "");
 pub(super) const REDIRECTS_SLOWLY: (&str, &str) = (

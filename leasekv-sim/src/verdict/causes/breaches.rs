@@ -157,12 +157,13 @@ pub(super) fn ignores_term(reading: &Reading<'_>, reign: &Reign) -> Option<Breac
     let next = sent.find(|it| it.from == reign.leader && it.role == Role::Leads)?;
     (reign.until >= next.time + STEP_DOWN_TIME).then(|| {
         let text = format!(
-            "{} sent {} `{}`{} at {}, but it led term {term} until {}",
+            "{} sent {} `{}`{} at {}, but {} led term {term} until {}",
             told.from,
             reign.leader,
             told.kind,
             in_term(told.term),
             seconds(told.time),
+            reign.leader,
             seconds(reign.until),
         );
         Breach {

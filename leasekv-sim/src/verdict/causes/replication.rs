@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::cause::{RuleInput, interval, list, seconds};
 use super::guess::{Claim, Guess};
-use super::reading::{Message, Reading, Role, senders};
+use super::reading::{Message, REPLY_TIME, Reading, Reign, Role, senders};
 use super::standstill::BEFORE_KILL;
 use super::trail::Trail;
 use super::wrong_value;
@@ -52,7 +52,8 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
             false => advice_on_commits(input, reading, leader, time),
         };
         let who = replied(&confirmed);
-        let text = format!("{who}, which makes a majority with the leader, but it never acknowledged the put{went}");
+        let text =
+            format!("{who}, which makes a majority with the leader, but {leader} never acknowledged the put{went}");
         let claims = Vec::from_iter(is_committed.then_some(Claim::CommitUnanswered));
         return Some(Guess { claims, ..text.into() }.advising(advice));
     }
@@ -60,8 +61,12 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
         return Some(why.after(&format!("{got}; ")));
     }
     if has_majority {
+        // A reply with a higher term says nothing about the logs.
+        if replies.iter().any(|it| has_higher_term(it, reign)) {
+            return None;
+        }
         return Some(format!(
-            "{}, but it never acknowledged the put. The replies do not show whether they accept it. If they do: {}. If \
+            "{}, but {leader} never acknowledged the put. The replies do not show whether they accept it. If they do: {}. If \
              not, the leader must go back in its log, and send the missing entries",
             replied(&replies),
             advice_on_commits(input, reading, leader, time),
@@ -72,14 +77,19 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
         return is_proven.then(|| format!("{got}, and none of its messages to other replicas shows that put").into());
     };
     let kind = &first.kind;
-    if !later.iter().any(|it| it.to == leader && it.role == Role::Other) && sent.iter().any(|it| it.passed) {
-        let why = reading.sent_to_itself(first).unwrap_or_else(|| "followers must confirm entries".to_owned());
+    let arrived = sent.iter().find(|it| it.passed);
+    // Followers need not answer a leader whose term is over, and it need not send them anything again.
+    let is_current = !is_deposed(reading, reign, arrived.unwrap_or(first).time + REPLY_TIME);
+    if !later.iter().any(|it| it.to == leader && it.role == Role::Other) && arrived.is_some() {
+        let why = reading
+            .sent_to_itself(first)
+            .or_else(|| is_current.then(|| "followers must confirm entries".to_owned()))?;
         return Some(format!("{got}, and sent it on, but nobody answered its `{kind}`: {why}").into());
     }
     let reached = |to: Id| sent.iter().any(|it| it.to == to && it.passed);
     let lost = sent.iter().rfind(|it| !reached(it.to) && !input.was_down(it.to, Duration::MAX))?;
     let mut after = later.iter().filter(|it| it.time > lost.time && it.role == Role::Leads);
-    after.any(|it| (it.from, it.to, it.passed) == (leader, lost.to, true)).then(|| {
+    (is_current && after.any(|it| (it.from, it.to, it.passed) == (leader, lost.to, true))).then(|| {
         format!(
             "{got}; its `{kind}` with that put did not reach {} at {}, and its later messages did not have the put: \
              entries that are not confirmed must be sent again",
@@ -88,6 +98,16 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
         )
         .into()
     })
+}
+
+fn has_higher_term(message: &Message<'_>, reign: &Reign) -> bool {
+    reign.term.is_some() && message.term > reign.term
+}
+
+/// Whether any replica had a higher term than `reign` by `time`, or its leader went on after such a term reached it.
+fn is_deposed(reading: &Reading<'_>, reign: &Reign, time: Duration) -> bool {
+    let mut higher = reading.messages.iter().filter(|it| has_higher_term(it, reign));
+    higher.any(|it| it.time <= time || it.passed && it.to == reign.leader && it.time + REPLY_TIME < reign.until)
 }
 
 /// Explains why a put did not get into the followers' logs, if the fault is not in which entries were sent.

@@ -120,9 +120,11 @@ fn inactivity<'a>(
     let may_wait = own().any(|it| it.carries(first))
         && (replies.count() + 1 < reading.majority || deaths.any(|it| it.abs_diff(began) < NEAR));
     (reading.shows_puts() && reading.is_led(id, began, BEFORE_KILL) && !reacts && !may_wait).then(|| {
-        let text = "it went on leading, but never sent the later puts: it does not handle them, or they wait behind a \
-                    request that is never finished";
-        (last, Some(reading.guess(text.to_owned())))
+        let text = format!(
+            "{id} went on leading, but never sent the later puts: it does not handle them, or they wait behind a \
+             request that is never finished"
+        );
+        (last, Some(reading.guess(text)))
     })
 }
 

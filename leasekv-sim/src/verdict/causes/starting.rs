@@ -178,8 +178,11 @@ pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Diagnosis> {
         ),
     };
     let evidence = late.iter().map(|(replica, hello, early, by)| {
-        let text =
-            format!("{by} sent {} a message {} before its hello", replica.id, seconds(hello.saturating_sub(*early)));
+        let text = format!(
+            "{by} sent {0} a message {1} before the hello of {0}",
+            replica.id,
+            seconds(hello.saturating_sub(*early))
+        );
         Finding::at(*early, Some(replica.id), None, text)
     });
     let count = late.len() as u64;

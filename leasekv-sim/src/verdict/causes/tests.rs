@@ -470,6 +470,43 @@ fn fails_are_blamed_if_they_come_from_a_leader_and_not_from_an_election() {
     }
 }
 
+/// The causes of a run in which 0000 leads term 1 and sends a put from 6 s on, but gets no reply.
+fn without_replies(meanwhile: impl Fn(&mut Script)) -> String {
+    let mut script = Script::default();
+    script.elect(1_000, 0, 1, &[1, 2, 3, 4]);
+    (11..20).for_each(|tenth| script.append(100 * tenth, 0, &[1, 2, 3, 4], [1, 0, 0], &json!([])));
+    let entry = script.put(6_000, 0, false);
+    for tenth in 60..300 {
+        let append = json!({"type": "ae", "Term": 1, "Prev": 0, "Commit": 0, "Log": entry, "Ok": false});
+        script.send(100 * tenth, 0, &[1, 2, 3, 4], 0, &append);
+    }
+    meanwhile(&mut script);
+    script.0.datagrams.sort_by_key(|it| it.time);
+    let found = diagnose(|scene| {
+        scene.evidence.any_put_acknowledged = false;
+        scene.observed.replicas[0].requests = 1;
+        scene.observed.exchange = Some(script.0.clone());
+    });
+    found.iter().map(Diagnosis::text).collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn followers_need_not_confirm_the_entries_of_a_term_that_is_over() {
+    const GUESS: &str = "followers must confirm entries";
+    let text = without_replies(|_| {});
+    assert!(text.contains(GUESS), "{text}");
+    // 0003 is elected before or long after the put. Its messages reach the old leader, or only the others.
+    for (elected, followers) in [(3_000, &[0, 1, 2][..]), (12_000, &[0, 1, 2]), (3_000, &[1, 2])] {
+        let text = without_replies(|script| {
+            script.elect(elected, 3, 2, &[1, 2, 4]);
+            let heartbeat = json!({"type": "ae", "Term": 2, "Prev": 0, "Commit": 0, "Log": [], "Ok": false});
+            (elected + 50..30_000).step_by(100).for_each(|time| script.send(time, 3, followers, 3, &heartbeat));
+        });
+        assert!(!text.contains(GUESS), "{text}");
+        assert_eq!(text.contains("s, but 0000 led term 1 until 29.900 s"), followers.contains(&0), "{text}");
+    }
+}
+
 #[test]
 fn only_a_replica_that_does_not_lead_is_told_to_redirect_gets() {
     let is_told =

@@ -287,7 +287,7 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
         let why = match (ignored.or(unelected).or(broken), told) {
             (Some(broken), _) => broken,
             (None, Some(told)) => Claim::IgnoresHigherTerm.says(format!(
-                "{} sent it `{}`{} at {}, and a leader that sees a higher term must step down",
+                "{} sent {by} `{}`{} at {}, and a leader that sees a higher term must step down",
                 told.from,
                 told.kind,
                 in_term(told.term),
@@ -307,14 +307,14 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
         let asked = reading.requests.get(wrong.request as usize).and_then(|get| get.received);
         if let Some((time, _)) = asked.filter(|(time, _)| *time <= acknowledged) {
             return Some(format!(
-                "it got the get at {}, before it acknowledged that put; a get must return what the store holds when \
+                "{by} got the get at {}, before it acknowledged that put; a get must return what the store holds when \
                  its answer is sent, and a put must be applied before it is acknowledged",
                 seconds(time)
             ).into());
         }
         return Some(
             format!(
-                "it led{} all that time, so it did not apply that put to its store, applied an old put again, or looks \
+                "{by} led{} all that time, so it did not apply that put to its store, applied an old put again, or looks \
              up something else for a get",
                 in_term(reign.term)
             )

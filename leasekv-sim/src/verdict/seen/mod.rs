@@ -12,11 +12,13 @@
 //! | `puts`, `roles` | which variables are the log, the store, the role and the term |
 //! | `checks` | three rules of Raft |
 //! | `places` | the lines behind the messages and crashes that a cause names |
+//! | `exceptions` | the exceptions that replicas caught, and whether they concern a failure |
 //! | `wrong_get` | where a put went that a get missed |
 //! | `standstill`, `silence` | what the replicas did while requests waited |
 
 mod checks;
 mod code;
+mod exceptions;
 mod excerpts;
 mod notes;
 mod places;
@@ -111,7 +113,7 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
             return wrong_get::explain(view, watched, cause, notes);
         }
         CauseKind::Incorrect => return places::incorrect(view, cause, notes),
-        CauseKind::NotLinearizable => return places::swallowed(view, since, notes),
+        CauseKind::NotLinearizable => return exceptions::caught(view, since).first().map(|it| it.show(view, notes)),
         CauseKind::EarlyAnswer => {
             let put = view.requests().get(cause.evidence.first()?.request? as usize)?;
             let (id, sent) = view.ok_of(put)?;

@@ -1,4 +1,4 @@
-//! Finds the lines behind what a cause names: messages, crashes, exceptions and datagrams that were cut.
+//! Finds the lines behind what a cause names: messages, crashes, and datagrams that were cut.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,25 +10,13 @@ use super::view::{Header, STEP, View};
 use super::{Notes, excerpts};
 use crate::protocol::stderr;
 use crate::record::sight::{Exception, Sent, StackNumber, Value};
-use crate::verdict::causes::{CauseKind, Diagnosis, Excerpt, plural, seconds};
+use crate::verdict::causes::{CauseKind, Diagnosis, Excerpt, seconds};
 use crate::verdict::stored;
 use leasekv::id::Id;
 use leasekv::text::excerpt;
 
 /// An exception is quoted with at most this many characters.
 const MAX_EXCEPTION: usize = 200;
-/// These exceptions are the usual ways to learn that nothing has come, or that something is not there.
-const ORDINARY: [&str; 9] = [
-    "timeout",
-    "blockingio",
-    "empty",
-    "stopiteration",
-    "stopasynciteration",
-    "cancelled",
-    "generatorexit",
-    "systemexit",
-    "import",
-];
 /// At most this many lines are told of a storm.
 const STORM_LINES: usize = 2;
 
@@ -249,31 +237,8 @@ pub(super) fn last_step(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -
     Some(())
 }
 
-fn quoted(exception: &Exception) -> String {
+pub(super) fn quoted(exception: &Exception) -> String {
     format!("`{}`", excerpt(&exception.text, MAX_EXCEPTION))
-}
-
-/// Tells of the exception that replicas caught most often, if they did so after `since`.
-pub(super) fn swallowed(view: &View<'_>, since: Duration, notes: &mut Notes) -> Option<()> {
-    let all = view.ids().flat_map(|id| view.replica(id).exceptions.iter().map(move |it| (id, it)));
-    let is_ordinary = |it: &Exception| has_any(it.text.split(':').next().unwrap_or_default(), &ORDINARY);
-    let caught = all.filter(|(_, it)| it.is_caught && !it.is_last && it.time >= since && !is_ordinary(it));
-    let (id, it) = caught.max_by_key(|(_, it)| it.count)?;
-    let point = view.after(id, it.time);
-    let text = format!(
-        "by {}, {id} had caught {} that {} raised{}, and gone on. The last one was {}",
-        seconds(it.time),
-        plural(it.count, "exception"),
-        if it.count == 1 { "was" } else { "were" },
-        view.code.at(it.stack),
-        quoted(it),
-    );
-    notes.add_shown(point, text, excerpts::raised(view, id, it));
-    // The fault may be in the message.
-    if let Some(read) = view.handled(point).filter(|it| view.send_of(it).is_some()) {
-        notes.add(point, format!("{id} had just read {}", arrival(view, read)));
-    }
-    Some(())
 }
 
 /// Tells of the first datagram that was longer than the size that the program passed to `recv`.

@@ -8,7 +8,7 @@ use super::roles::number;
 use super::stalls::{Stall, is_role_or_type};
 use super::steps::{add_handling, add_reaction, changed, kind, last_test, reading, step, tested};
 use super::view::{Header, Point, STEP, View, list};
-use super::{Notes, Watched, checks, excerpts, places, silence};
+use super::{Notes, Watched, checks, exceptions, excerpts, places, silence};
 use crate::protocol::message::Op;
 use crate::record::exchange::Request;
 use crate::record::journal::Fate;
@@ -28,10 +28,21 @@ const MAX_READS_BACK: usize = 500;
 const MAX_CALLS: usize = 3;
 
 pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, notes: &mut Notes) {
-    let roles = &watched.roles;
     let since = cause.time_ns().map_or(Duration::ZERO, Duration::from_nanos);
+    let caught = exceptions::caught(view, since.saturating_sub(NEAR));
+    let suspect = caught.iter().find(|it| !it.is_routine(view, watched, since + NEAR));
+    if let Some(suspect) = suspect {
+        suspect.show(view, notes);
+    }
+    explain_since(view, watched, cause, since, notes);
+    if let (None, Some(other)) = (suspect, caught.first()) {
+        other.mention(view, notes);
+    }
+}
+
+fn explain_since(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, since: Duration, notes: &mut Notes) {
+    let roles = &watched.roles;
     let suspect = places::subject(view, cause).map(|it| it.0).filter(|_| cause.kind == CauseKind::Unanswered);
-    places::swallowed(view, since.saturating_sub(NEAR), notes);
     let is_silent = silence::explain(view, roles, suspect, notes).is_some();
     let wants_trip = !(is_silent && suspect.is_some()) && cause.kind != CauseKind::MessageStorm;
     let Some(until) = view.watched_until.filter(|it| *it > since) else {

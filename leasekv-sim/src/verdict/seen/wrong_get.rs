@@ -7,7 +7,7 @@ use super::roles::Reign;
 use super::stalls::Stall;
 use super::steps::{add_handling, add_reaction, arrival, reading};
 use super::view::{Header, Point, View};
-use super::{Notes, Watched, checks, excerpts, places};
+use super::{Notes, Watched, checks, exceptions, excerpts};
 use crate::record::exchange::Request;
 use crate::record::sight::Value;
 use crate::record::syntax::Role;
@@ -58,7 +58,11 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
     } else {
         conflict(view, watched, point, put, notes);
     }
-    places::swallowed(view, put.time, notes);
+    let caught = exceptions::caught(view, put.time);
+    let suspect = caught.iter().find(|it| it.concerns(view, watched, put, id));
+    if let Some(suspect) = suspect {
+        suspect.show(view, notes);
+    }
     // If the put did not come before the replica led, it matters more why it led.
     let before =
         view.reads_before(roles.reign_at(point).filter(|it| it.start.time < put.time).map_or(point, |it| it.start));
@@ -83,6 +87,9 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
     notes.add_shown(point, answer, excerpts::answered(view, point, view.code.makers(sent), stall));
     notes.values(view, point, role.as_slice());
     notes.values(view, point, &unapplied(view, watched, point, put).unwrap_or_default());
+    if let (None, Some(other)) = (suspect, caught.first()) {
+        other.mention(view, notes);
+    }
     Some(())
 }
 
