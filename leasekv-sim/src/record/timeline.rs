@@ -16,6 +16,9 @@ const MAX_LEADERS: usize = 10_000;
 const MAX_NOTES: usize = 1_000;
 /// Begins the note about an incorrect message or value.
 pub(crate) const INCORRECT: &str = "INCORRECT: ";
+/// Begins the note about an attempt that counts as a failure. These notes are added when the run ends, beyond
+/// [`MAX_NOTES`].
+pub(crate) const FAILURE: &str = "FAILURE: ";
 
 /// The timeline of a run. Each list is in the order of time.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -269,6 +272,11 @@ impl Timeline {
     /// The times and descriptions of the first incorrect messages and values.
     pub(crate) fn incorrect(&self) -> impl Iterator<Item = (Duration, &str)> {
         self.notes.iter().filter_map(|it| Some((it.time, it.text.strip_prefix(INCORRECT)?)))
+    }
+
+    /// The descriptions of the first attempts that count as failures.
+    pub(crate) fn failures(&self) -> impl Iterator<Item = &str> {
+        self.notes.iter().filter_map(|it| it.text.strip_prefix(FAILURE))
     }
 
     /// Records a leader change. If the list is full, the change is only counted.

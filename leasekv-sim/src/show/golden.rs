@@ -16,7 +16,7 @@ use crate::record::journal::Fate;
 use crate::record::observed::{Duplicate, MessageTypeCounts, Observed, Unanswered};
 use crate::record::run_data::Evidence;
 use crate::record::stats::Counters;
-use crate::record::timeline::Timeline;
+use crate::record::timeline::{FAILURE, Note, Timeline};
 use crate::trace::results;
 use crate::verdict::history_check::Linearizability;
 use crate::verdict::report::Report;
@@ -93,7 +93,10 @@ pub(crate) fn report() -> Report {
             concurrent_runs: 6006,
             is_estimated: false,
         },
-        timeline: Timeline::default(),
+        timeline: Timeline {
+            notes: vec![Note { time: Duration::from_millis(7012), text: format!("{FAILURE}the first failure") }],
+            ..Timeline::default()
+        },
     }
 }
 

@@ -19,7 +19,7 @@ use crate::verdict::causes::{CauseKind, Diagnosis};
 use crate::verdict::history_check::Linearizability;
 use crate::verdict::recovery::DID_NOT_RECOVER;
 use crate::verdict::report::Report;
-use crate::verdict::scoring::{MORE_INCORRECT, Tier, UNPASSABLE, incorrect_count, percent};
+use crate::verdict::scoring::{MORE_INCORRECT, Tier, UNPASSABLE, failure_count, incorrect_count, percent};
 use crate::world::storm::is_storm;
 use leasekv::text::printable;
 
@@ -82,7 +82,7 @@ pub fn aborted_report(report: &Report, why: &str, paint: Paint) -> String {
 /// Like [`aborted_report`], with `chart` above the verdict.
 pub(crate) fn aborted_with_chart(report: &Report, why: &str, chart: &str, paint: Paint) -> String {
     let mut text = format!("\n{}\n\n", paint.heading("# Simulation Aborted"));
-    let _ = write_statistics(&mut text, report, paint);
+    let _ = write_statistics(&mut text, report, paint).and_then(|()| write_failures(&mut text, report, paint));
     let verdict = paint.bad(&format!("FAILED {}", report.config.name));
     let (seed, after) = (report.seed, report.duration.as_secs_f64());
     format!("{text}{chart}\n{verdict} (seed {seed}): aborted after {after:.1} s, {why}\n")
@@ -101,6 +101,9 @@ fn write_checks(
     if !report.complete {
         let after = report.duration.as_secs_f64();
         return writeln!(text, "\nInterrupted after {after:.1} s: not judged.");
+    }
+    if !report.earns_credit() {
+        write_failures(text, report, paint)?;
     }
     writeln!(text, "\n{}", paint.heading("## Correctness Checks"))?;
     write_errors(text, (report, causes), "", (told, !output_shown), paint)?;
@@ -135,6 +138,16 @@ fn write_checks(
         reasons::write_hints(text, (report, causes), paint)?;
     }
     write_violation(text, report, paint)
+}
+
+/// Names the failures of a run that gets no grades. Other runs have them below that metric.
+fn write_failures(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Result {
+    let count = failure_count(&report.counters, &report.evidence);
+    if count == 0 {
+        return Ok(());
+    }
+    writeln!(text, "\n{}", paint.heading(&format!("## Failures: {count}")))?;
+    reasons::write_costs(text, report, Metric::Failures)
 }
 
 /// Sums up the checks of a run that has passed. The course's rules overlook some problems.
@@ -217,7 +230,28 @@ fn write_verdict(text: &mut String, report: &Report, first: Option<&Diagnosis>, 
     if report.passed() && report.violates_linearizability() {
         writeln!(text, "The course's program, which does not look at histories, would pass it.")?;
     }
-    Ok(())
+    leniency(report).map_or(Ok(()), |line| writeln!(text, "{line}"))
+}
+
+/// The section of the manual on the rules in which this bench is stricter than the course's program.
+const DIFFERENCES: &str = "docs/bench/differences.md#what-the-bench-does-differently";
+
+/// A line for a run whose only errors are ones that the course's program may overlook.
+fn leniency(report: &Report) -> Option<String> {
+    let replicas = &report.observed.replicas;
+    // The course's program does notice a replica that never starts, or that sends an unreadable datagram.
+    let started = replicas.iter().filter(|it| it.hello.is_some());
+    let crashes = started.filter(|it| it.death.as_ref().is_some_and(|death| !death.sent_unreadable)).count();
+    let has_majority = 2 * replicas.iter().filter(|it| it.is_alive()).count() > replicas.len();
+    let errors = report.verdict.errors.len();
+    let what = match report.evidence.deaths.len() {
+        _ if report.violates_linearizability() => return None,
+        0 if report.evidence.unsent > 0 && errors == 1 => "that the run was cut off",
+        // In the rest of a run without a majority, the unanswered requests would have been another error.
+        1.. if errors == crashes && (has_majority || !report.ended_early()) => "a crash",
+        _ => return None,
+    };
+    Some(format!("The course's program may overlook {what}: see {DIFFERENCES}"))
 }
 
 /// Says in a few words what has failed a run. `None` if `Why:` says no more than that.
@@ -517,6 +551,7 @@ pub(crate) fn line_of_test(
         if report.ended_early() { ", incomplete" } else { "" },
     );
     let _ = write_errors(&mut text, (report, causes), "         ", (told, true), paint);
+    text.extend(leniency(report).map(|line| format!("         {line}\n")));
     if let Some(late) = late(&report.host_delays) {
         text += &format!("         Bench late: {late}\n");
     }
@@ -533,7 +568,10 @@ pub fn group(name: &str, paint: Paint) -> String {
 mod tests {
     use super::*;
     use crate::config::tests::config;
+    use crate::protocol::message::{Body, Envelope};
+    use crate::world::interface::Input;
     use crate::world::simulation::Simulation;
+    use leasekv::id::Id;
     use serde_json::json;
     use std::sync::Arc;
 
@@ -568,6 +606,39 @@ mod tests {
         assert!(test_line("", &early, paint).contains("(seed 7), incomplete\n"));
         let whole = report(&finished(), false, paint) + &test_line("", &finished(), paint);
         assert!(!whole.to_lowercase().contains("incomplete"), "{whole}");
+    }
+
+    /// A run without requests in which all replicas start and 0000 leads. Then `last` happens.
+    fn ending_with(last: Input<'_, ()>) -> Report {
+        let mut simulation = Simulation::new(Arc::new(config(json!({"requests": 0}))), 7, false);
+        let message = |from: usize, body| {
+            Input::Message(from, Envelope { src: Id(from as u16), leader: Id(0), kind: "any".into(), body })
+        };
+        (0..5).for_each(|from| simulation.step(Duration::ZERO, message(from, Body::Hello)));
+        simulation.step(Duration::ZERO, message(0, Body::Broadcast(())));
+        simulation.step(Duration::from_secs(1), last);
+        while simulation.fire(Duration::from_secs(100)) {}
+        Report::of(simulation.finish())
+    }
+
+    #[test]
+    fn a_failure_that_the_course_may_overlook_links_to_the_difference() {
+        let links = |run: &Report| {
+            let texts = [report(run, false, Paint::new(false)), test_line("", run, Paint::new(false))];
+            assert!(texts.iter().all(|it| it.contains("FAIL")), "{texts:?}");
+            texts.map(|it| it.matches(DIFFERENCES).count())
+        };
+        let mut crashed = ending_with(Input::Exited(3, 1));
+        assert_eq!(links(&crashed), [1, 1]);
+        crashed.verdict.errors.push("6 puts unanswered".to_owned());
+        assert_eq!(links(&crashed), [0, 0]);
+        assert_eq!(links(&ending_with(Input::Unreadable(3, "empty".to_owned()))), [0, 0]);
+
+        let mut cut_off = finished();
+        assert_eq!(links(&cut_off), [0, 0]);
+        (cut_off.evidence.unsent, cut_off.verdict.errors) = (5, vec!["the run was cut off".to_owned()]);
+        assert_eq!(links(&cut_off), [1, 1]);
+        assert!(include_str!("../../../docs/bench/differences.md").contains("\n## What the bench does differently\n"));
     }
 
     #[test]

@@ -153,9 +153,10 @@ fn write_evidence(text: &mut String, cause: &Diagnosis, indent: &str, is_main: b
     Ok(())
 }
 
-/// Explains why the run missed the best grade that was possible for `metric`.
+/// Explains why the run missed the best grade that was possible for `metric`. Failures are named with any grade.
 pub(super) fn write_costs(text: &mut String, report: &Report, metric: Metric) -> std::fmt::Result {
-    for line in costs::explain(report, metric) {
+    let lines = if metric == Metric::Failures { costs::failures(report) } else { costs::explain(report, metric) };
+    for line in lines {
         writeln!(text, "    {}", sanitize(&line))?;
     }
     Ok(())

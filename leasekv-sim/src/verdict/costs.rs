@@ -1,14 +1,14 @@
 //! Explains why a run missed the best possible grade for a metric. Depending on the metric, the explanation lists
-//! message counts, duplicate answers or unanswered requests.
+//! message counts, duplicate answers or failed requests.
 
-use super::causes::{by_count, join_with_and, milliseconds, plural, seconds};
+use super::causes::{by_count, join_with_and, milliseconds, seconds};
 use super::report::Report;
-use super::scoring::lost_tiers;
+use super::scoring::{failure_count, lost_tiers};
 use crate::config::Metric;
 use crate::record::journal::Fate;
 use crate::record::observed::{MessageTypeCounts, Phase, Unanswered};
 
-/// The maximum number of items, such as duplicate answers, that an explanation lists.
+/// The maximum number of message types or duplicate answers that an explanation lists.
 const MAX_SHOWN: usize = 3;
 
 /// Explains in a few lines why the run missed the best possible grade for `metric`. Returns no lines if the run got
@@ -69,20 +69,10 @@ fn duplicates(report: &Report) -> Vec<String> {
     lines
 }
 
-fn failures(report: &Report) -> Vec<String> {
-    let fails = report.counters.get_failures + report.counters.put_failures;
-    let mut lines = Vec::new();
-    if fails > 0 {
-        lines.push(format!("{} of type fail", plural(fails, "answer")));
-    }
-    let all = &report.observed.unanswered;
-    lines.extend(
-        all.iter()
-            .take(MAX_SHOWN)
-            .map(|it| format!("#{} ({}) was never answered, {}", it.request, it.op.name(), last_seen(it))),
-    );
-    let unanswered = report.evidence.unanswered_get + report.evidence.unanswered_put;
-    lines.extend(more(unanswered, all.len().min(MAX_SHOWN)));
+/// Names the first attempts that count as failures, and counts the others.
+pub(crate) fn failures(report: &Report) -> Vec<String> {
+    let mut lines: Vec<String> = report.timeline.failures().map(str::to_owned).collect();
+    lines.extend(more(failure_count(&report.counters, &report.evidence), lines.len()));
     lines
 }
 

@@ -137,9 +137,14 @@ pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdi
     judge_by_other_rules(config, counters, evidence).with_rule_on_gets(config, counters, None)
 }
 
+/// The metric `failures`: answers with `fail`, and attempts without an answer.
+pub(crate) fn failure_count(counters: &Counters, evidence: &Evidence) -> u64 {
+    counters.get_failures + counters.put_failures + evidence.unanswered_get + evidence.unanswered_put
+}
+
 /// Judges a run by all rules but the one on gets that had to become puts.
 pub(super) fn judge_by_other_rules(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdict {
-    let failures = counters.get_failures + counters.put_failures + evidence.unanswered_get + evidence.unanswered_put;
+    let failures = failure_count(counters, evidence);
     let median = crate::record::stats::median(&counters.answer_latencies);
     let values = [
         Some(counters.total_msgs as f64),

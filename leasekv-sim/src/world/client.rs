@@ -147,6 +147,19 @@ struct Attempt {
     doomed: bool,
 }
 
+/// What is known of one attempt at a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SentAttempt {
+    pub time: Duration,
+    pub client: Id,
+    pub op: Op,
+    /// The request's number.
+    pub request: u32,
+    pub is_doomed: bool,
+    /// When this or another attempt at the request got its `ok`.
+    pub completed: Option<Duration>,
+}
+
 /// Counts of the requests that got no answer. Each retry counts as a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unanswered {
@@ -356,6 +369,12 @@ impl Clients {
             unanswered.doomed += u64::from(attempt.doomed);
         }
         unanswered
+    }
+
+    pub(super) fn attempt(&self, mid: Mid) -> Option<SentAttempt> {
+        let &Attempt { request, client, sent, doomed, .. } = self.attempts.get(&mid)?;
+        let Request { op, completed, .. } = self.requests[request as usize];
+        Some(SentAttempt { time: sent, client: self.roster.client(client), op, request, is_doomed: doomed, completed })
     }
 
     pub fn any_put_acknowledged(&self) -> bool {

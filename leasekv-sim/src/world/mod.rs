@@ -17,12 +17,14 @@
 //! | [`schedule`] | the times of requests and events | depend on what they do |
 //! | [`put_tracker`] | detects puts acknowledged before a quorum could have confirmed them | influence anything |
 //! | [`observer`] | collects observations that help to explain the result | influence anything |
+//! | `failures` | describes the attempts that count as failures | influence anything |
 //! | [`random`] | one stream of random numbers for each purpose, all from one seed | share a stream |
 //!
 //! This module must never use sockets, clocks, threads, files or JSON, nor depend on how replicas agree. A message
 //! between replicas is an opaque payload that is passed on unread.
 
 pub mod client;
+mod failures;
 pub mod interface;
 pub mod message_faults;
 pub mod network;

@@ -11,6 +11,7 @@ use rand::seq::SliceRandom;
 
 use super::LOG_TARGET;
 use super::client::{Clients, Dispatch, Reaction, Workload};
+use super::failures::{Failures, SentAnswer};
 use super::interface::{Action, Input};
 use super::message_faults::MessageFaults;
 use super::network::Network;
@@ -73,6 +74,7 @@ pub struct Simulation<P> {
     schedule: Schedule,
     turn: Turn,
     clients: Clients,
+    failures: Failures,
     network: Network,
     message_faults: MessageFaults,
     states: ReplicaStates,
@@ -106,6 +108,7 @@ impl<P: Clone> Simulation<P> {
             schedule: Schedule::new(&config),
             turn: Turn::default(),
             clients,
+            failures: Failures::default(),
             network: Network::new(roster, config.drops, seed),
             message_faults: MessageFaults::new(config.faults.clone(), seed),
             states: ReplicaStates::new(config.replicas),
@@ -362,6 +365,14 @@ impl<P: Clone> Simulation<P> {
         deaths.extend(self.hang.iter().map(|hang| format!("replica {}", hang.text)));
         let mut observed = observer.into_observed(outages);
         observed.hang = self.hang;
+        let has_incorrect = counters.incorrect > 0;
+        timeline.notes.extend(self.failures.describe(
+            &self.clients,
+            &observed.unanswered,
+            &timeline.faults,
+            has_incorrect,
+        ));
+        timeline.notes.sort_by_key(|it| it.time);
         let evidence = Evidence {
             unanswered_get: unanswered.gets,
             unanswered_put: unanswered.puts,
@@ -555,8 +566,10 @@ impl<P: Clone> Simulation<P> {
         let output = &mut self.output;
         let ends = (src, self.roster.client(answer.client));
         let number = output.record_answer(ends, leader, answer, fate);
+        let sent = SentAnswer { time: output.now, by: self.roster.replica(from), kind: answer.kind };
         if fate == Fate::Lost {
             output.counters.client_lost += 1;
+            self.failures.note_lost(&answer.mid, sent, &self.clients);
             return;
         }
         let (now, alive) = (output.now, self.states.alive());
@@ -594,6 +607,7 @@ impl<P: Clone> Simulation<P> {
             Reaction::Retry(dispatch) => {
                 let to = (answer.kind == AnswerKind::Redirect).then_some(leader);
                 output.observer.note_refusal(from, &answer.mid, to, now);
+                self.failures.note_refusal(&answer.mid, sent);
                 self.dispatch(dispatch);
             }
             Reaction::Unexpected(why) => output.note_incorrect(format!("answer of {src}: {why}")),

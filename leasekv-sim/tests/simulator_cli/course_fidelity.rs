@@ -139,6 +139,9 @@ fn what_was_sent_to_the_leader_at_the_moment_of_its_kill_is_doomed() {
     assert!(unanswered.iter().filter(|it| it["to"] == "0000").count() as u64 >= doomed, "{result}");
     let said = format!("Unanswered because doomed:               {doomed}\n");
     assert!(text.contains(&said), "{text}");
+    for attempt in unanswered.iter().take(10) {
+        assert!(text.contains(&format!(", MID {}: sent to ", attempt["MID"].as_str().unwrap())), "{attempt}: {text}");
+    }
 }
 
 #[test]

@@ -334,3 +334,64 @@ exec "$ECHO" "$@""#;
     assert_eq!(result["unanswered"], 0, "{result:#}");
     assert!(result["answers"].as_u64().unwrap() >= 100);
 }
+
+/// Plays a test in virtual time. Returns the lines that name failures, the output, the results and the trace.
+fn failures_of(bench: &Bench, test: &str) -> (Vec<String>, String, Value, Vec<Value>) {
+    let arguments = [test, "--virtual", "--seed", "1", "--json", "run.json", "--trace", "trace.jsonl"];
+    let text = stdout(&child::command(simulator()).current_dir(&bench.directory).args(arguments).output().unwrap());
+    let read = |name: &str| fs::read_to_string(bench.path(name)).unwrap();
+    let named = text.lines().filter(|it| it.contains(", MID ")).map(|it| it.trim().to_owned()).collect();
+    let trace = read("trace.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    (named, text, serde_json::from_str(&read("run.json")).unwrap(), trace)
+}
+
+fn seconds(line: &Value) -> String {
+    format!("{:.4} s", line["time_ns"].as_f64().unwrap() / 1e9)
+}
+
+/// The request of the trace that a line names, and the rest of that line.
+fn request_of<'a>(line: &'a str, trace: &'a [Value]) -> (&'a Value, &'a str) {
+    let mut requests = trace.iter().filter(|it| it["request"].is_u64());
+    let found = requests.find_map(|it| {
+        let [kind, client, mid] = ["type", "from", "MID"].map(|key| it[key].as_str().unwrap());
+        let start = format!("at {}, {kind} #{} of client {client}, MID {mid}: ", seconds(it), it["request"]);
+        Some((it, line.strip_prefix(&start)?))
+    });
+    found.expect(line)
+}
+
+#[test]
+fn a_request_that_meets_the_kill_of_its_leader_is_named_although_no_tier_is_lost() {
+    let (named, text, result, trace) = failures_of(&Bench::new(json!({})), "advanced-4");
+    assert_eq!((named.len(), &result["metrics"]["failures"], &result["doomed"]), (1, &json!(1), &json!(1)), "{text}");
+    let (request, outcome) = request_of(&named[0], &trace);
+    assert_eq!(outcome, format!("sent to {} at the moment of its kill (doomed)", request["to"].as_str().unwrap()));
+}
+
+#[test]
+fn lost_requests_and_lost_answers_are_told_apart_and_add_up_to_the_metric() {
+    let bench = Bench::new(json!({"client_drops": 0.15, "start_wait": 3, "shared_keys": 2}));
+    let (named, text, result, trace) = failures_of(&bench, "short.json");
+    assert_eq!(named.len(), 10, "{text}");
+    assert!(
+        text.contains(&format!("\n    and {} more\n", result["metrics"]["failures"].as_u64().unwrap() - 10)),
+        "{text}"
+    );
+    let mut lost_answers = 0;
+    for line in &named {
+        let (request, outcome) = request_of(line, &trace);
+        let to = request["to"].as_str().unwrap();
+        match trace.iter().find(|it| it["MID"] == request["MID"] && it["to"] == request["from"]) {
+            None => assert_eq!(outcome, format!("the network lost it on its way to {to}")),
+            Some(answer) => {
+                let [kind, by] = ["type", "from"].map(|key| answer[key].as_str().unwrap());
+                assert_eq!(
+                    outcome,
+                    format!("sent to {to}; the network lost the `{kind}` of {by} at {}", seconds(answer))
+                );
+                lost_answers += 1;
+            }
+        }
+    }
+    assert!((1..10).contains(&lost_answers), "{text}");
+}

@@ -362,6 +362,7 @@ fn a_broadcast_spares_who_it_says_it_is_from() {
 }
 
 mod endings;
+mod failures;
 mod faults;
 mod observed;
 mod turns;
