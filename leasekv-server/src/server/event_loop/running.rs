@@ -95,7 +95,8 @@ fn start(
         return Ok(None);
     }
     settings.max_clients = machine::raise_file_limit(settings.max_clients);
-    if let Some(bytes) = machine::memory_limit() {
+    let memory_limit = machine::memory_limit();
+    if let Some(bytes) = memory_limit {
         settings.fit_buffers_into(bytes);
         if settings.max_memory.is_none() {
             warn!(
@@ -127,6 +128,11 @@ fn start(
             warn!("cannot wake the event loop: {error}");
         }
     })?;
+    let has_peers =
+        !node.member.members().peers().is_empty() || !settings.join.is_empty() || settings.members.len() > 1;
+    if has_peers && let Some((limit, max_memory)) = memory_limit.zip(settings.max_memory) {
+        machine::low_limit_warning(limit, max_memory).inspect(|warning| warn!("{warning}"));
+    }
     if has_joined && !settings.join.is_empty() && node.awaits_first_entry() {
         asking::announce(&settings, &node).map_err(Fatal::no_thread)?;
     }

@@ -44,12 +44,38 @@ pub fn unix_time() -> Duration {
 pub fn memory_limit() -> Option<usize> {
     let own = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let group = groups.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/");
-    let files = Path::new(group).ancestors().map(|group| format!("/sys/fs/cgroup{}/memory.max", group.display()));
-    let files = files.chain(["/sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned()]);
-    let of_groups = files.map(|file| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok());
+    let of_groups = limit_files(&groups).map(|file| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok());
     // Version 1 of control groups shows a huge number if there is no limit.
     usize::try_from(of_groups.chain(own).flatten().min().filter(|bytes| *bytes < 1 << 60)?).ok()
+}
+
+/// The files with the memory limits of a process's control groups and their ancestors, in versions 2 and 1. `groups` is
+/// the content of `/proc/self/cgroup`. In a container, only the last file of either version may exist.
+fn limit_files(groups: &str) -> impl Iterator<Item = String> {
+    let files = |controller: &'static str, name: &'static str| {
+        let group = groups.lines().find_map(|line| {
+            let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+            controllers.split(',').any(|it| it == controller).then_some(group)
+        });
+        Path::new(group.unwrap_or("/")).ancestors().map(move |group| {
+            let group = group.strip_prefix("/").unwrap_or(group);
+            Path::new("/sys/fs/cgroup").join(controller).join(group).join(name).display().to_string()
+        })
+    };
+    files("", "memory.max").chain(files("memory", "memory.limit_in_bytes"))
+}
+
+/// A warning if a member of a cluster may use less memory than the manual advises for its `--max-memory`.
+pub(crate) fn low_limit_warning(limit: usize, max_memory: usize) -> Option<String> {
+    let advised = max_memory.saturating_mul(3).saturating_add(max_memory / 2).saturating_add(100 << 20);
+    (limit < advised).then(|| {
+        format!(
+            "the memory limit of {} MiB is below 3.5 times --max-memory plus 100 MiB, so this member may be killed when it \
+             sends or receives a snapshot: raise the limit to {} MiB, or lower --max-memory",
+            limit >> 20,
+            advised.div_ceil(1 << 20)
+        )
+    })
 }
 
 /// Tries to raise the open-file limit enough for `clients` connections. Returns the number of clients that the server
@@ -93,4 +119,27 @@ pub fn end_with_parent() -> Result<(), String> {
     }
     #[cfg(not(target_os = "linux"))]
     Err("--end-with-parent: only supported on Linux".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limits_of_a_control_group_and_its_ancestors_count_in_both_versions() {
+        let files = |groups| Vec::from_iter(limit_files(groups).map(|it| it.replace("/sys/fs/cgroup/", "")));
+        assert_eq!(files(""), ["memory.max", "memory/memory.limit_in_bytes"]);
+        assert_eq!(files("0::/a/b:c\n"), ["a/b:c/memory.max", "a/memory.max", "memory.max", files("")[1].as_str()]);
+        assert_eq!(
+            files("5:cpu,cpuacct:/other\n4:memory:/a\n0::/\n"),
+            ["memory.max", "memory/a/memory.limit_in_bytes", "memory/memory.limit_in_bytes"]
+        );
+    }
+
+    #[test]
+    fn a_limit_below_the_manuals_figure_gets_a_warning_with_that_figure() {
+        assert_eq!(low_limit_warning(996 << 20, 256 << 20), None);
+        assert!(low_limit_warning((996 << 20) - 1, 256 << 20).is_some_and(|it| it.contains("to 996 MiB")));
+        assert!(low_limit_warning(1 << 30, usize::MAX).is_some());
+    }
 }

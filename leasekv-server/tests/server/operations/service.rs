@@ -131,6 +131,19 @@ fn a_limit_on_the_process_asks_for_one_on_the_keys() {
 }
 
 #[test]
+fn only_a_member_with_peers_warns_of_a_memory_limit_below_the_manuals_figure_and_it_runs() {
+    for (members, limit_mib, warnings) in [(2, 1_891, 1), (2, 1_892, 0), (1, 1_891, 0)] {
+        let mut cluster = Cluster::start(members, &["--max-memory", "512mb"]);
+        cluster.kill(0);
+        let count = |cluster: &Cluster| cluster.log(0).matches("raise the limit to 1892 MiB").count();
+        cluster.set_shell_prelude(&format!("ulimit -d {};", limit_mib << 10));
+        cluster.restart(0);
+        assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
+        assert_eq!(count(&cluster), warnings, "{members} members, {limit_mib} MiB");
+    }
+}
+
+#[test]
 fn all_members_serve_quorum_reads() {
     let cluster = Cluster::start(3, &[STANDALONE, "--reads", "quorum"]);
     for position in 0..3 {
