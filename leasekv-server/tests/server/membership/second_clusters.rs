@@ -250,3 +250,28 @@ fn a_recovered_member_does_not_end_another_cluster_with_the_same_ids() {
         assert_the_others_go_on(&mut cluster);
     }
 }
+
+#[test]
+fn an_empty_server_waits_while_a_listed_address_leads_to_another_cluster() {
+    let mut cluster = Cluster::listed(&[]);
+    cluster.found();
+    [0, 2].into_iter().for_each(|position| cluster.kill(position));
+    cluster.wipe(2);
+    let mut other = Cluster::launch(0, &[], None);
+    other.add(cluster.address(0));
+    other.restart(0);
+    wait_until("it has an ID", || other.client(0).submit(&["INFO"]).text().contains("cluster_id:").then_some(()));
+
+    let probe = free_addresses(1);
+    cluster.restart_with(2, &["--http", &probe[0].to_string()]);
+    let sides = format!("different clusters: one at {}; another at {}", cluster.address(0), cluster.address(1));
+    await_readiness(&probe, 503, &sides);
+    assert!(!cluster.data_dir(2).join("header").exists());
+    assert!(!other.run_member("list").contains("learner"));
+
+    other.kill(0);
+    cluster.restart(0);
+    wait_until("its predecessor is removed", || (!cluster.run_member("list").contains("\n0003 ")).then_some(()));
+    cluster.await_log(2, "joined as member 0004");
+    cluster.assert_works();
+}
