@@ -26,8 +26,8 @@ PICTURES = {
         PARTITIONS,
         f"""{SHOW_KILL};
         setTimeout(() => Object.assign(document.body.style, {{
-            clipPath: 'inset(337px 350px calc(100% - 799px) 0)',
-            transform: 'scale(1.38) translate(-5px, -280px)',
+            clipPath: 'inset(318px 350px calc(100% - 801px) 0)',
+            transform: 'scale(1.38) translate(-5px, -270px)',
             transformOrigin: '0 0',
         }}), 500)""",
     ),
