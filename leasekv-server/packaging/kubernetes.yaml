@@ -1,11 +1,75 @@
-# A cluster of three members. See docs/server/kubernetes.md. Its containers have not been run on Kubernetes.
-# It needs the image of the Dockerfile, and a secret `leasekv` with the keys `members` and `applications`.
-
-# Gives each member a name. Members must find each other before they are ready.
+# A cluster of three members, generated from the chart in helm/leasekv by generate-manifest. See docs/server/kubernetes.md.
+# It needs the image of the Dockerfile, and a Secret `leasekv` with the keys `members` and `applications`.
+---
+# Source: leasekv/templates/poddisruptionbudget.yaml
+# Nodes are drained one member at a time, and only while the others are ready.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: leasekv
+  labels:
+    app.kubernetes.io/name: leasekv
+    app.kubernetes.io/instance: "leasekv"
+    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: leasekv-0.10.0
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: leasekv
+---
+# Source: leasekv/templates/configmap.yaml
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: leasekv-tools
+  labels:
+    app.kubernetes.io/name: leasekv
+    app.kubernetes.io/instance: "leasekv"
+    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: leasekv-0.10.0
+data:
+  # Replaces the image's config file, so that the manual's commands with --config work in a pod. The server does not read it.
+  server.conf: |
+    data = /data
+    listen = 0.0.0.0:7001
+    password-file = /secrets/passwords/members
+  empty: ""
+---
+# Source: leasekv/templates/services.yaml
+# The address for applications. It leads to the standalone port of any ready member.
+apiVersion: v1
+kind: Service
+metadata:
+  name: leasekv
+  labels:
+    app.kubernetes.io/name: leasekv
+    app.kubernetes.io/instance: "leasekv"
+    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: leasekv-0.10.0
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: leasekv
+  ports:
+    - name: redis
+      port: 6379
+---
+# Source: leasekv/templates/services.yaml
+# Lists all pods, for monitoring and for Sentinel and cluster clients.
 apiVersion: v1
 kind: Service
 metadata:
   name: leasekv-members
+  labels:
+    app.kubernetes.io/name: leasekv
+    app.kubernetes.io/instance: "leasekv"
+    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: leasekv-0.10.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -17,50 +81,91 @@ spec:
     - name: http
       port: 7080
 ---
-# The address for applications: redis://:PASSWORD@leasekv:6379
+# Source: leasekv/templates/services.yaml
+# One member's address. Unlike the pod's IP address, it survives a restart, so DNS caches cause no delay.
 apiVersion: v1
 kind: Service
 metadata:
-  name: leasekv
+  name: leasekv-0
+  labels:
+    app.kubernetes.io/name: leasekv
+    app.kubernetes.io/instance: "leasekv"
+    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: leasekv-0.10.0
 spec:
+  # Members must reach each other before they can be ready.
+  publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: leasekv
+    statefulset.kubernetes.io/pod-name: leasekv-0
   ports:
-    - name: redis
-      port: 6379
+    - name: members
+      port: 7001
 ---
-# Replaces the image's config file, so that the manual's commands with --config work in a pod. The server does not read it.
+# Source: leasekv/templates/services.yaml
+# One member's address. Unlike the pod's IP address, it survives a restart, so DNS caches cause no delay.
 apiVersion: v1
-kind: ConfigMap
+kind: Service
 metadata:
-  name: leasekv-tools
-data:
-  server.conf: |
-    data = /data
-    listen = 0.0.0.0:7001
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: leasekv
+  name: leasekv-1
+  labels:
+    app.kubernetes.io/name: leasekv
+    app.kubernetes.io/instance: "leasekv"
+    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: leasekv-0.10.0
 spec:
-  maxUnavailable: 1
+  # Members must reach each other before they can be ready.
+  publishNotReadyAddresses: true
   selector:
-    matchLabels:
-      app.kubernetes.io/name: leasekv
+    app.kubernetes.io/name: leasekv
+    statefulset.kubernetes.io/pod-name: leasekv-1
+  ports:
+    - name: members
+      port: 7001
 ---
+# Source: leasekv/templates/services.yaml
+# One member's address. Unlike the pod's IP address, it survives a restart, so DNS caches cause no delay.
+apiVersion: v1
+kind: Service
+metadata:
+  name: leasekv-2
+  labels:
+    app.kubernetes.io/name: leasekv
+    app.kubernetes.io/instance: "leasekv"
+    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: leasekv-0.10.0
+spec:
+  # Members must reach each other before they can be ready.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: leasekv
+    statefulset.kubernetes.io/pod-name: leasekv-2
+  ports:
+    - name: members
+      port: 7001
+---
+# Source: leasekv/templates/statefulset.yaml
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: leasekv
+  labels:
+    app.kubernetes.io/name: leasekv
+    app.kubernetes.io/instance: "leasekv"
+    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: leasekv-0.10.0
 spec:
   serviceName: leasekv-members
-  # Change this together with --members.
+  # Each replica needs its address in --members, and a Service of its own.
   replicas: 3
   # No member is ready before the others run.
   podManagementPolicy: Parallel
-  # A change of this file restarts no pod: follow "Upgrade" in docs/server/kubernetes.md. A rolling update of parallel
-  # pods would stop one member while another is not ready.
+  # A change restarts no pod: follow "Upgrade" in docs/server/kubernetes.md. A rolling update of parallel pods would stop
+  # one member while another is not ready.
   updateStrategy:
     type: OnDelete
     # Removes the default from a StatefulSet that exists already.
@@ -71,14 +176,19 @@ spec:
   template:
     metadata:
       labels:
+        app.kubernetes.io/instance: leasekv
+        app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: leasekv
+        app.kubernetes.io/version: 0.10.0
+        helm.sh/chart: leasekv-0.10.0
     spec:
       automountServiceAccountToken: false
+      enableServiceLinks: false
       securityContext:
+        fsGroup: 999
+        runAsGroup: 999
         runAsNonRoot: true
         runAsUser: 999
-        runAsGroup: 999
-        fsGroup: 999
         seccompProfile:
           type: RuntimeDefault
       affinity:
@@ -92,17 +202,21 @@ spec:
                     app.kubernetes.io/name: leasekv
       containers:
         - name: leasekv
-          image: leasekv
+          image: "leasekv:0.10.0"
           imagePullPolicy: IfNotPresent
           command:
             - leasekv-server
           args:
-            - --members=leasekv-0.$(DOMAIN):7001,leasekv-1.$(DOMAIN):7001,leasekv-2.$(DOMAIN):7001
-            - --advertise=$(POD_NAME).$(DOMAIN):7001
+            - --members=leasekv-0.$(POD_NAMESPACE).svc:7001,leasekv-1.$(POD_NAMESPACE).svc:7001,leasekv-2.$(POD_NAMESPACE).svc:7001
+            - --advertise=$(POD_NAME).$(POD_NAMESPACE).svc:7001
             - --listen=0.0.0.0:7001
             - --listen-standalone=0.0.0.0:6379
             - --http=0.0.0.0:7080
             - --data=/data
+            - --password-file=/secrets/passwords/members
+            - --second-password-file=/secrets/passwords/second
+            - --standalone-password-file=/secrets/passwords/applications
+            - --reload-on-change
             # Change these two together with the memory in `resources`: see docs/server/production.md.
             - --max-memory=256mb
             - --max-buffers=64mb
@@ -115,18 +229,6 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            - name: DOMAIN
-              value: leasekv-members.$(POD_NAMESPACE).svc
-            - name: LEASEKV_PASSWORD
-              valueFrom:
-                secretKeyRef:
-                  name: leasekv
-                  key: members
-            - name: LEASEKV_STANDALONE_PASSWORD
-              valueFrom:
-                secretKeyRef:
-                  name: leasekv
-                  key: applications
           ports:
             - name: redis
               containerPort: 6379
@@ -139,7 +241,7 @@ spec:
             preStop:
               exec:
                 command: [sleep, "5"]
-          # A member does not answer while it loads its directory.
+          # A member does not answer while it loads its directory. It has 30 minutes for that.
           startupProbe:
             httpGet:
               path: /live
@@ -162,17 +264,17 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 3
           resources:
+            limits:
+              memory: 2048Mi
             requests:
               cpu: 500m
               memory: 2048Mi
-            limits:
-              memory: 2048Mi
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
               drop:
-                - ALL
+              - ALL
+            readOnlyRootFilesystem: true
           volumeMounts:
             - name: data
               mountPath: /data
@@ -181,12 +283,28 @@ spec:
               readOnly: true
             - name: temporary
               mountPath: /tmp
+            - name: passwords
+              mountPath: /secrets/passwords
+              readOnly: true
       volumes:
         - name: tools
           configMap:
             name: leasekv-tools
         - name: temporary
           emptyDir: {}
+        # The server needs the file `second`. It is empty unless the Secret, as the later source, has that key.
+        - name: passwords
+          projected:
+            defaultMode: 0440
+            sources:
+              - configMap:
+                  name: leasekv-tools
+                  items:
+                    - key: empty
+                      path: second
+              - secret:
+                  name: "leasekv"
+  # These are immutable, so they have no labels that change with a release.
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -195,5 +313,4 @@ spec:
           - ReadWriteOnce
         resources:
           requests:
-            # For 256 MiB of keys, and 4 GiB of history: see docs/server/production.md.
             storage: 10Gi

@@ -13,11 +13,12 @@ use crate::child;
 use crate::client::Value;
 use crate::cluster::{Cluster, Transport};
 use crate::operator::run_with_status;
-use crate::pods::Pods;
+use crate::pods::{PASSWORDS_PATH, Pods};
 
 const BACKUP_PAGE: &str = include_str!("../../../../docs/server/backup.md");
 const KUBERNETES_PAGE: &str = include_str!("../../../../docs/server/kubernetes.md");
 const MANIFEST: &str = include_str!("../../../packaging/kubernetes.yaml");
+const JOB_SCRIPT: &str = include_str!("../../../packaging/helm/leasekv/backup.sh");
 const DOCKERFILE: &str = include_str!("../../../packaging/Dockerfile");
 pub(crate) const CONFIG: &str = "/etc/leasekv/server.conf";
 
@@ -137,6 +138,7 @@ fn the_commands_for_backups_work_with_the_manifest() {
     let (config, own) = (nested(MANIFEST, "server.conf: |"), pods.pods[0].address.to_string());
     assert!(MANIFEST.contains("mountPath: /etc/leasekv\n"));
     let config = config.replace("/data", &pods.data(0).display().to_string()).replace("0.0.0.0:7001", &own);
+    let config = config.replace(PASSWORDS_PATH, &pods.passwords(0).display().to_string());
     fs::write(directory.path().join("server.conf"), config).expect("a file");
     // This stands in for `kubectl exec`, which passes its input on only with `-i`.
     let kubectl = r#"set -e; kubectl() { if [ "$2" = -i ]; then shift 4; "$@"; else shift 3; "$@" </dev/null; fi; }"#;
@@ -153,13 +155,8 @@ fn the_commands_for_backups_work_with_the_manifest() {
         assert_eq!(pods.submit(&["GET", "first"]), Value::bulk("kept"));
     }
 
-    let job = block(KUBERNETES_PAGE, "kind: CronJob");
-    assert!(nested(job, "- name: LEASEKV_PASSWORD").contains("name: leasekv, key: members"));
-    assert_eq!(nested(job, "- name: DOMAIN"), nested(MANIFEST, "- name: DOMAIN"));
-    let script = (0..3).fold(nested(job, "- |"), |text, it| {
-        text.replace(&format!("leasekv-{it}.$(DOMAIN):7001"), &pods.pods[it].address.to_string())
-    });
-    assert!(!script.contains(":7001"), "{script}");
+    let members: Vec<String> = pods.pods[..3].iter().map(|pod| pod.address.to_string()).collect();
+    let script = format!("KEEP_DAYS=14; set -- --at={}\n{JOB_SCRIPT}", members.join(","));
     let volume = tempfile::tempdir().expect("a directory");
     let new_job = || shell(&script, volume.path(), pods.password);
     let accept = |_: &str| {

@@ -1,4 +1,4 @@
-//! Runs servers with the command line in `packaging/kubernetes.yaml`. Only its addresses and its directory are replaced.
+//! Runs servers with the command line in `packaging/kubernetes.yaml`. Only its addresses and its paths are replaced.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -18,6 +18,8 @@ use crate::client::{Client, Value};
 use crate::cluster::{Transport, wait_until};
 
 const MANIFEST: &str = include_str!("../../../packaging/kubernetes.yaml");
+/// Where the manifest mounts the Secret.
+pub(crate) const PASSWORDS_PATH: &str = "/secrets/passwords";
 const PASSWORD: &str = "for members";
 const STANDALONE_PASSWORD: &str = "for applications";
 const MAX_PODS: usize = 5;
@@ -28,7 +30,7 @@ fn after(key: &str) -> impl Iterator<Item = &'static str> {
 }
 
 fn list(key: &str) -> Vec<&'static str> {
-    after(key).map_while(|line| line.strip_prefix("- ")).collect()
+    after(key).filter(|line| !line.starts_with('#')).map_while(|line| line.strip_prefix("- ")).collect()
 }
 
 fn value(lines: impl IntoIterator<Item = &'static str>, key: &str) -> &'static str {
@@ -83,23 +85,27 @@ impl Pods {
         self.directory.path().join(format!("data-{pod}"))
     }
 
+    /// The directory in which a pod has the files of its Secret.
+    pub(crate) fn passwords(&self, pod: usize) -> PathBuf {
+        self.directory.path().join(format!("passwords-{pod}"))
+    }
+
     fn arguments(&self, pod: usize) -> Vec<String> {
-        let domain = value(after("- name: DOMAIN"), "value:");
-        let name = |pod: usize| format!("leasekv-{pod}.{}:7001", domain.replace("$(POD_NAMESPACE)", "default"));
+        let name = |pod: usize| format!("leasekv-{pod}.default.svc:7001");
         let names = |count| (0..count).map(name).collect::<Vec<_>>().join(",");
         let listed = value(MANIFEST.lines(), "replicas:").parse().expect("a number");
         let members = names(self.replicas) + &self.other_member.map_or(String::new(), |it| format!(",{it}"));
         let Pod { address, standalone, http, .. } = self.pods[pod];
         let adapt = |argument: &str| {
             let argument = argument
-                .replace("$(DOMAIN)", domain)
                 .replace("$(POD_NAMESPACE)", "default")
                 .replace("$(POD_NAME)", &format!("leasekv-{pod}"))
                 .replace(&names(listed), &members)
                 .replace("0.0.0.0:7001", &address.to_string())
                 .replace("0.0.0.0:6379", &standalone.to_string())
                 .replace("0.0.0.0:7080", &http.to_string())
-                .replace(value(MANIFEST.lines(), "mountPath:"), &self.data(pod).display().to_string());
+                .replace(value(MANIFEST.lines(), "mountPath:"), &self.data(pod).display().to_string())
+                .replace(PASSWORDS_PATH, &self.passwords(pod).display().to_string());
             (0..MAX_PODS).fold(argument, |text, it| text.replace(&name(it), &self.pods[it].address.to_string()))
         };
         list("args:").into_iter().map(adapt).collect()
@@ -110,11 +116,9 @@ impl Pods {
         assert_eq!(list("command:"), ["leasekv-server"]);
         let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
         command.args(action).args(self.arguments(pod));
-        for (name, secret) in
-            [("LEASEKV_PASSWORD", self.password), ("LEASEKV_STANDALONE_PASSWORD", STANDALONE_PASSWORD)]
-        {
-            assert!(MANIFEST.contains(&format!("- name: {name}\n")));
-            command.env(name, secret);
+        fs::create_dir_all(self.passwords(pod)).expect("a directory");
+        for (key, password) in [("members", self.password), ("second", ""), ("applications", STANDALONE_PASSWORD)] {
+            fs::write(self.passwords(pod).join(key), password).expect("a file");
         }
         for file in ["cert", "key", "ca"].into_iter().filter(|_| self.tls.is_some()) {
             command.arg(format!("--tls-{file}")).arg(self.directory.path().join(file));

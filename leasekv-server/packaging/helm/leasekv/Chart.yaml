@@ -1,0 +1,8 @@
+apiVersion: v2
+name: leasekv
+description: A replicated, durable key-value store for Redis clients
+type: application
+# Both are the version in the repository's Cargo.toml.
+version: 0.10.0
+appVersion: "0.10.0"
+keywords: [redis, raft, key-value]

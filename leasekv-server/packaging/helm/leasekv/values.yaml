@@ -1,0 +1,109 @@
+# The guide is docs/server/kubernetes.md. A changed value reaches a pod only when you replace that pod: see "Upgrade" there.
+
+image:
+  # No image is published. Build the Dockerfile, and push the image to your registry.
+  repository: leasekv
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The objects are named RELEASE-leasekv, or RELEASE if that contains "leasekv". Do not change the name of a running cluster:
+# its pods would get new, empty volumes.
+nameOverride: ""
+fullnameOverride: ""
+
+# The number of members, usually 3 or 5. Before you lower it, follow "Add or remove members" in the guide.
+replicaCount: 3
+
+# The limit for the keys, in mb or gb. See docs/server/production.md for the memory and the disk that they need.
+maxMemory: 256mb
+# The limit for the clients' unfinished requests, and again for their unread replies.
+maxBuffers: 64mb
+# The chart refuses a memory limit below 3.5 times maxMemory plus 100 MiB. The default also leaves room for full buffers and
+# the largest scripts.
+resources:
+  requests:
+    cpu: 500m
+    memory: 2048Mi
+  limits:
+    memory: 2048Mi
+
+# Each member's volume. To change these later, follow "Enlarge the volumes" in the guide.
+persistence:
+  # At least twice the keys plus 128 MiB. The default also has room for 4 GiB of history.
+  size: 10Gi
+  # The default is the cluster's default class.
+  storageClass: ""
+
+passwords:
+  # A Secret with the keys `members` and `applications`. While the members' password is rotated, it also has `second`.
+  # The default is the name of the objects.
+  existingSecret: ""
+
+tls:
+  # A Secret with the keys `tls.crt`, `tls.key` and `ca.crt`, as cert-manager makes it. Naming one turns TLS on.
+  existingSecret: ""
+
+users:
+  # A Secret with the key `users`, in the syntax of Redis' ACL file. See docs/server/users.md.
+  existingSecret: ""
+
+# A CronJob that writes backups to a volume of its own. It shares the members' image, podLabels, nodeSelector, tolerations
+# and security contexts.
+backup:
+  enabled: false
+  schedule: "0 2 * * *"
+  # Older backups are deleted after each successful one.
+  keepDays: 14
+  # A job that takes longer fails, so that it does not block later ones.
+  activeDeadlineSeconds: 3600
+  # A user whose password is the key `backup` in the Secret of the passwords. The default is the members' password.
+  user: ""
+  size: 10Gi
+  storageClass: ""
+  resources: {}
+  podAnnotations: {}
+
+# The Service for applications.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# These two need the Prometheus operator. Give them the labels by which your Prometheus selects them.
+podMonitor:
+  enabled: false
+  labels: {}
+# The rules in alerts.yml, for this cluster's size and memory. They need podMonitor.
+prometheusRule:
+  enabled: false
+  labels: {}
+
+# Further options of the server, such as --refuse-flush. See docs/server/options.md.
+extraArgs: []
+# Further environment variables of the server, such as {name: RUST_LOG, value: debug}.
+extraEnv: []
+
+podAnnotations: {}
+podLabels: {}
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 999
+  runAsGroup: 999
+  fsGroup: 999
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop:
+      - ALL
+
+# If podAntiAffinity is absent here, members prefer separate nodes. Require that if you have enough nodes.
+affinity: {}
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+priorityClassName: ""
