@@ -42,14 +42,16 @@ def unless_full() -> Iterator[None]:
             raise
 
 
-def extend(path: Path, size: int) -> None:
-    """Adds `size` bytes to a file, or as many as fit."""
+def extend(path: Path, size: int) -> bool:
+    """Adds `size` bytes to a file, or as many as fit. Returns whether all have fit."""
     with unless_full(), path.open("ab") as file:
         end, step = file.tell() + size, size
         while step >= BLOCK and (length := os.fstat(file.fileno()).st_size) < end:
             with unless_full():
                 os.posix_fallocate(file.fileno(), length, min(step, end - length))
             step //= 2
+        return os.fstat(file.fileno()).st_size >= end
+    return False
 
 
 class Disk:
@@ -84,12 +86,14 @@ class Disk:
         while (missing := goal - self.ballast.stat().st_size) >= BLOCK:
             if time.monotonic() > deadline:
                 raise Violation(f"{missing} bytes do not become free: {self}")
-            extend(self.ballast, missing)
-            time.sleep(0.02)
+            # Btrfs frees only whole extents, so small ones keep `enlarge` exact.
+            if not extend(self.ballast, min(missing, 256 * KIB)):
+                time.sleep(0.02)
 
     def enlarge(self, size: int) -> None:
         """Frees `size` bytes in one step, rounded up to whole blocks."""
         os.truncate(self.ballast, max(0, self.ballast.stat().st_size // BLOCK * BLOCK - size) // BLOCK * BLOCK)
+        run("sync", "--file-system", str(self.path))
 
     def add_file(self, size: int) -> None:
         """Another program writes a file, or as much of it as fits. It runs as root."""
