@@ -333,7 +333,8 @@ impl Node {
             self.storing_peers = None;
             self.peers.note_durable(now);
         }
-        self.directory.is_low_on_space = self.directory.space.is_low(self.member.keyspace().bytes());
+        self.directory.space.update(self.member.keyspace().bytes());
+        self.directory.is_low_on_space = self.directory.space.is_low_on_space();
         self.peers.set_state(Status { has_log: self.member.has_log(), lacks_room: self.directory.is_low_on_space });
         let room = self.directory.space.room(self.peers.lacks_disk_space());
         self.member.set_disk_room(room);

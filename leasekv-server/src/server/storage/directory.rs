@@ -1,27 +1,30 @@
 //! Stores a member's state in its data directory, and recovers the state at the start.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use log::{info, warn};
 
-use super::disk_space::{DiskSpace, Reserve, head_start};
-use super::guarded::{Guard, GuardedFiles};
+use super::disk_space::{Admission, DiskSpace, NO_INODES, Reserve, head_start};
+use super::guarded::{Guard, GuardedFiles, lock};
 use super::history;
 use super::identity::Identity;
 use super::pruning::Peak;
 use super::replay::Replay;
 use super::replay::marker::Marker;
 use super::submissions::{RaftWrite, Submissions};
-use crate::member::{Member, Recovered};
+use super::watcher::is_out_of_inodes;
+use crate::member::{Batch, Member, Recovered};
 use crate::redis::LogVersion;
 use crate::server::config::fatal::Fatal;
 use crate::server::config::safeguards::Retention;
-use leasekv::consensus::Time;
-use leasekv::disk::{self, Failure, Job, Writer};
+use leasekv::consensus::snapshot::Snapshot;
+use leasekv::consensus::{HardState, Index, Time, Write};
+use leasekv::disk::writer::MAX_WAITING_BYTES;
+use leasekv::disk::{self, Failure, Job, OpenError, ValidLog, Writer};
 use leasekv::stored::opening::{self, Contents};
 use leasekv::stored::{codec, jobs};
 
@@ -36,6 +39,33 @@ const _: () = assert!(
 const FRAME_BYTES: usize = 32;
 /// The files in which Redis and Valkey keep their data by default.
 const REDIS_FILES: [&str; 3] = ["dump.rdb", "appendonly.aof", "appendonlydir"];
+/// For how long a write waits if it has no room and no snapshot is in progress. Meanwhile the other members may commit
+/// it, so that a snapshot can replace it, or the next measurement may find more space.
+const MAX_WAIT_FOR_ROOM: Duration = Duration::from_secs(1);
+/// A start needs this much log, for its record and an election.
+const START_BYTES: u64 = 4 << 10;
+
+/// A Raft write that has not been passed to the disk thread yet.
+#[derive(Debug)]
+struct PendingWrite {
+    number: u64,
+    jobs: Vec<Job>,
+    /// Its length in the log.
+    bytes: usize,
+    at: Time,
+    /// The index of its snapshot, which replaces the log.
+    snapshot: Option<u64>,
+    hard_state: Option<HardState>,
+}
+
+impl PendingWrite {
+    fn new(write: Write<Batch>, commit: Index, at: Time) -> PendingWrite {
+        let jobs = jobs::jobs(&write, &codec::write_index(commit));
+        let bytes = jobs.iter().map(|job| job.bytes() + FRAME_BYTES).sum();
+        let snapshot = write.snapshot.map(|snapshot| snapshot.last.index.0);
+        PendingWrite { number: write.number, jobs, bytes, at, snapshot, hard_state: write.hard_state }
+    }
+}
 
 /// A member's open data directory.
 #[derive(Debug)]
@@ -44,6 +74,15 @@ pub struct Directory {
     guard: Arc<Guard>,
     peak: Peak,
     submissions: Submissions,
+    /// The writes that wait for room on the disk, oldest first. At [`MAX_WAITING_BYTES`], they stop waiting, as after
+    /// [`MAX_WAIT_FOR_ROOM`].
+    pending: VecDeque<PendingWrite>,
+    /// Since when the first of them has waited without a snapshot in progress.
+    stalled_since: Option<Time>,
+    /// Whether the log has reached its bound, so that the process must exit.
+    is_log_at_limit: bool,
+    /// The last entry that was known to be committed at the start.
+    replay_end: Option<Index>,
     /// The format version in the latest `Job::RaiseFormat`, which upgrades the directory; 0 until this process has
     /// submitted such a job.
     format: u32,
@@ -60,8 +99,10 @@ pub struct Directory {
     logged_bytes: usize,
     /// When this process has last begun a snapshot.
     snapshot_at: Option<Time>,
+    /// The index of the last snapshot that this process has passed to the disk thread, be it its own or a leader's.
+    snapshot_index: u64,
     pub space: DiskSpace,
-    /// Whether the disk is short of space: the next snapshot would leave less free space than the reserve.
+    /// Whether the disk is low on space: the next snapshot would leave less free space than the reserve.
     pub is_low_on_space: bool,
 }
 
@@ -79,11 +120,24 @@ impl Directory {
         let reserve = Reserve::of(path, reserve_bytes);
         let segments = disk::Settings::with_segment_bytes(reserve.segment_bytes());
         let mut marker = Marker::for_server(path);
-        let options = Replay::options(identity, &BTreeSet::new(), &mut marker);
-        let files = GuardedFiles::lock(path, retention)?;
+        let mut options = Replay::options(identity, &BTreeSet::new(), &mut marker);
+        let name_inodes = |fatal: Fatal| match is_out_of_inodes(path) && fatal.text.contains("No space left") {
+            true => Fatal { text: format!("{fatal}; {NO_INODES}"), ..fatal },
+            false => fatal,
+        };
+        let files = GuardedFiles::lock_with_spare(path, retention, reserve.step_bytes());
+        let files = files.map_err(|error| name_inodes(error.into()))?;
         let guard = files.guard();
-        let (opened, Contents { recovered, metadata, bytes, torn }) =
-            opening::recover(files, segments, options, opening::Applying::Committed)?;
+        // On a completely full disk, the last process may have been unable to leave a note.
+        let is_full = guard.space().is_some_and(|space| space.free < reserve.step_bytes());
+        let has_run_out = guard.spare.as_ref().is_some_and(|spare| is_full || spare.note().has_run_out);
+        if has_run_out {
+            // Apply all committed entries, so that a snapshot can replace them.
+            options.log_bytes = 0;
+        }
+        let opened = opening::recover(files, segments, options, opening::Applying::Committed);
+        let (mut opened, Contents { recovered, metadata, mut bytes, torn }) =
+            opened.map_err(|error| name_inodes(error.into()))?;
         if let Some(torn) = torn {
             info!("discarding an incomplete write after a crash: {torn}");
         }
@@ -93,16 +147,32 @@ impl Directory {
         marker.stop_after(last.unwrap_or_default());
         // Any earlier entry may have been a flush.
         guard.shrunk_at.store(last.unwrap_or_default().0, Ordering::Release);
+        let wake = Arc::new(Mutex::new(wake));
+        let [wake, wake_for_watcher] = [Arc::clone(&wake), wake].map(|wake| move || lock(&wake)());
+        let space = DiskSpace::watch_guarded(path, reserve, Some(Arc::clone(&guard)), wake_for_watcher);
+        let mut space = space.map_err(Fatal::passing)?;
+        let mut logged_bytes = bytes;
+        if let Some(recovered) = recovered.as_ref().filter(|_| has_run_out) {
+            let freed = free_log(&mut opened, recovered, &mut space);
+            if freed.map_err(|failure| OpenError::from(space.before_exit(failure)))? {
+                (bytes, logged_bytes) = (recovered.store.bytes(), 0);
+            }
+        }
         let directory = Directory {
             writer: Writer::try_start(opened, wake).map_err(Fatal::no_thread)?,
             submissions: Submissions::default(),
+            pending: VecDeque::new(),
+            stalled_since: None,
+            is_log_at_limit: false,
+            replay_end: None,
             format: 0,
             metadata,
             marker: Some(marker),
             sync_latencies: Vec::new(),
-            logged_bytes: bytes,
+            logged_bytes,
             snapshot_at: None,
-            space: DiskSpace::watch_guarded(path, reserve_bytes, Some(Arc::clone(&guard))).map_err(Fatal::passing)?,
+            snapshot_index: 0,
+            space,
             guard,
             peak: Peak::default(),
             is_low_on_space: false,
@@ -118,16 +188,20 @@ impl Directory {
     ///
     /// If the disk has failed.
     pub fn durable(&mut self, now: Time) -> Result<Option<u64>, Failure> {
-        let durable = self.writer.newly_durable();
+        let durable = match self.is_log_at_limit {
+            true => Err(self.space.log_at_limit()),
+            false => self.writer.newly_durable(),
+        };
         if durable.is_err() {
             // The disk's thread may have noticed the loss first.
             self.guard.check();
         }
         if self.has_lost_files() {
             self.submissions.abandon();
+            self.pending.clear();
             return Ok(None);
         }
-        let Some(reported) = durable? else {
+        let Some(reported) = durable.map_err(|failure| self.space.before_exit(failure))? else {
             return Ok(None);
         };
         Ok(self.submissions.take_durable(reported, |write| {
@@ -168,43 +242,126 @@ impl Directory {
         if self.peak.note(keys as u64) {
             self.guard.shrunk_at.fetch_max(member.consensus().log().commit_index().0, Ordering::Release);
         }
-        self.is_low_on_space = self.space.is_low(keys);
+        let replay_end = *self.replay_end.get_or_insert(member.highest_commit());
+        let is_replayed = member.stats().applied >= replay_end;
+        self.space.update(keys);
+        self.space.advance(now, is_replayed);
+        self.is_low_on_space = self.space.is_low_on_space();
         if let Some(write) = member.take_write() {
-            if write.snapshot.is_some() {
-                (self.stored_bytes, self.logged_bytes) = (keys, 0);
-            }
-            let commit = codec::write_index(member.highest_commit());
-            let mut jobs = jobs::jobs(&write, &commit);
-            if member.disk_format() > self.format {
-                self.format = member.disk_format();
-                jobs.insert(0, Job::RaiseFormat(self.format));
-            }
-            let bytes = jobs.iter().map(|job| job.bytes() + FRAME_BYTES).sum();
-            self.stored_bytes += bytes;
-            self.logged_bytes += bytes;
-            self.space.note_queued(bytes);
-            let ticket = self.submit(jobs);
-            self.submissions.add(RaftWrite { ticket, number: write.number, at: now, bytes });
+            let write = PendingWrite::new(write, member.highest_commit(), now);
+            self.space.waiting_bytes += write.bytes as u64;
+            self.pending.push_back(write);
+        }
+        while self.may_submit_next(member, now, is_replayed)
+            && let Some(write) = self.pending.pop_front()
+        {
+            self.space.waiting_bytes -= write.bytes as u64;
+            self.submit_write(write, member);
         }
         // Check this before the free space is read, because a new measurement may arrive at any moment.
         let progress = self.writer.progress();
-        if progress.is_compacting || progress.snapshot.is_some_and(|stored| self.space.is_outdated_by(stored)) {
+        let is_tight = self.is_low_on_space || !self.pending.is_empty();
+        if is_tight && progress.snapshot.is_some_and(|stored| !self.space.has_measured(stored)) {
+            self.space.request_measurement();
+        }
+        let is_outdated = progress.snapshot.is_some_and(|stored| self.space.is_outdated_by(stored));
+        // With pending writes, the snapshot could be ahead of the log on disk.
+        if progress.is_compacting || is_outdated || !self.pending.is_empty() {
             return;
         }
-        let (budget, since) = (self.space.log_budget(keys), self.snapshot_at.map(|at| now.since(at)));
+        let since = self.snapshot_at.map(|at| now.since(at));
         let early = head_start(keys, member.consensus().members(), self.is_low_on_space, since);
-        if self.space.is_snapshot_due(keys, self.stored_bytes + early, self.logged_bytes, since)
-            && !member.keyspace().has_parts()
-            && let Some(snapshot) = member.take_snapshot()
-        {
-            info!("storing a snapshot through {}", snapshot.last);
-            // Until the snapshot is finished, the log may grow by half of its budget.
-            let ratio = keys.div_ceil(budget / 2);
-            let (meta, pieces) = (jobs::snapshot_meta(&snapshot), jobs::pieces(&snapshot));
-            self.writer.compact_with_ratio(meta, pieces, ratio);
+        let would_end_low = is_replayed && self.space.would_snapshot_end_low(since);
+        if would_end_low {
+            // No snapshot frees the last segment, which a large write may have made long. If it is full, any further
+            // write begins a new one. This one only repeats the commit index.
+            let mut batch = disk::Batch::new();
+            batch.set_metadata(jobs::ATTACHMENT_KEY, &codec::write_index(member.highest_commit()));
+            self.submit(vec![Job::Write(batch)]);
             self.snapshot_at = Some(now);
-            (self.stored_bytes, self.logged_bytes) = (keys, 0);
         }
+        if (would_end_low || self.space.is_snapshot_due(keys, self.stored_bytes + early, self.logged_bytes, since))
+            && let Some(snapshot) = take_snapshot(member)
+        {
+            self.compact(&snapshot, keys, now);
+        }
+    }
+
+    fn submit_write(&mut self, write: PendingWrite, member: &Member) {
+        let PendingWrite { number, mut jobs, mut bytes, at, snapshot, .. } = write;
+        if let Some(index) = snapshot {
+            (self.stored_bytes, self.logged_bytes, self.snapshot_index) = (member.keyspace().bytes(), 0, index);
+        }
+        if member.disk_format() > self.format {
+            self.format = member.disk_format();
+            jobs.insert(0, Job::RaiseFormat(self.format));
+            bytes += FRAME_BYTES;
+        }
+        self.stored_bytes += bytes;
+        self.logged_bytes += bytes;
+        self.space.note_queued(bytes);
+        self.stalled_since = None;
+        let ticket = self.submit(jobs);
+        self.submissions.add(RaftWrite { ticket, number, at, bytes });
+    }
+
+    /// Has the disk thread write a snapshot between the writes to the log.
+    fn compact(&mut self, snapshot: &Snapshot, keys: usize, now: Time) {
+        info!("storing a snapshot through {}", snapshot.last);
+        // Until the snapshot is finished, the log may grow by half of its budget.
+        let ratio = keys.div_ceil(self.space.log_budget(keys) / 2);
+        self.writer.compact_with_ratio(jobs::snapshot_meta(snapshot), jobs::pieces(snapshot), ratio);
+        (self.snapshot_at, self.snapshot_index) = (Some(now), snapshot.last.index.0);
+        (self.stored_bytes, self.logged_bytes) = (keys, 0);
+    }
+
+    /// Whether the first pending write may go to the disk thread. If it lacks room, begins a snapshot or gives up. These
+    /// are the first two [rules for the recovery from a full disk](super::disk_space).
+    fn may_submit_next(&mut self, member: &mut Member, now: Time, is_replayed: bool) -> bool {
+        let Some(next) = self.pending.front().filter(|_| !self.is_log_at_limit) else { return false };
+        let (bytes, keys) = (next.bytes as u64, member.keyspace().bytes());
+        // A leader's snapshot is always tried: it frees the whole log, and may be much smaller than the keys.
+        let admission = next.snapshot.map_or(self.space.admit(bytes, self.logged_bytes as u64), |_| Admission::Store);
+        let Admission::Tight { needs_snapshot, is_within_bound } = admission else { return true };
+        let may_wait = self.space.waiting_bytes < MAX_WAITING_BYTES as u64;
+        // Decide again once the snapshot in progress is measured, or once it is known which entries are durable.
+        if !self.space.has_measured(self.snapshot_index) || needs_snapshot && self.submissions.unsynced() > 0 {
+            if may_wait {
+                self.stalled_since = None;
+                return false;
+            }
+        } else if needs_snapshot && let Some(snapshot) = take_snapshot(member) {
+            match snapshot.last.index <= member.durable_index() {
+                true => self.compact(&snapshot, keys, now),
+                false => self.replace_pending(snapshot, member, now),
+            }
+            return false;
+        }
+        // The entries that are not replayed yet may be deletions, and a single server applies them only after its election.
+        if is_within_bound || !is_replayed && bytes <= START_BYTES {
+            return true;
+        }
+        if may_wait && now.since(*self.stalled_since.get_or_insert(now)) < MAX_WAIT_FOR_ROOM {
+            return false;
+        }
+        // If a snapshot fits but frees nothing more, an exit would not help. The write may be a large deletion.
+        self.is_log_at_limit = !may_wait || !self.space.fits_snapshot(keys);
+        !self.is_log_at_limit
+    }
+
+    /// Stores `snapshot` in place of the pending entries that it covers, as if it had come from a leader. The other
+    /// members have committed these entries, so this one has applied them without storing them.
+    ///
+    /// That discards the log on disk. No acknowledged entry is lost, because the snapshot is ahead of all durable ones.
+    fn replace_pending(&mut self, snapshot: Snapshot, member: &Member, now: Time) {
+        assert!(self.submissions.unsynced() == 0 && snapshot.last.index > member.durable_index());
+        info!("storing a snapshot through {}, in place of entries for which the disk has no room", snapshot.last);
+        let (first, number) = (snapshot.last.index.next(), self.pending.back().expect("a write is pending").number);
+        let hard_state = self.pending.drain(..).rev().find_map(|write| write.hard_state);
+        let entries = member.consensus().log().entries_from(first).cloned().collect();
+        let write = Write { number, snapshot: Some(snapshot), truncate_after: None, first, entries, hard_state };
+        (self.space.waiting_bytes, self.snapshot_at) = (0, Some(now));
+        self.submit_write(PendingWrite::new(write, member.highest_commit(), now), member);
     }
 
     /// The approximate size of the snapshot and the log on disk.
@@ -219,8 +376,43 @@ impl Directory {
 
     /// The number of writes that are not durable yet.
     pub fn unsynced(&self) -> usize {
-        self.submissions.unsynced()
+        self.submissions.unsynced() + self.pending.len()
     }
+}
+
+fn take_snapshot(member: &mut Member) -> Option<Snapshot> {
+    if member.keyspace().has_parts() { None } else { member.take_snapshot() }
+}
+
+/// Stores a snapshot of what was `recovered`, if it fits, and returns whether it has done so. This is the third
+/// [rule for the recovery from a full disk](super::disk_space). Later it could be too late: a leader's snapshot replaces
+/// the keys in memory, and may only fit once the log is freed.
+///
+/// # Errors
+///
+/// If the disk fails, or if no snapshot fits and the log must not grow.
+fn free_log(
+    directory: &mut disk::Directory<GuardedFiles>,
+    recovered: &Recovered,
+    space: &mut DiskSpace,
+) -> Result<bool, Failure> {
+    let keys = recovered.store.bytes();
+    space.update(keys);
+    if !space.fits_snapshot(keys) {
+        space.save_recoverable();
+        return if space.log_allowance() < START_BYTES { Err(space.log_at_limit()) } else { Ok(false) };
+    }
+    let is_new = |snapshot: &&Snapshot| snapshot.last.index.0 > directory.snapshot_index();
+    let Some(snapshot) = recovered.consensus.snapshot.as_ref().filter(is_new).filter(|_| !recovered.store.has_parts())
+    else {
+        return Ok(false);
+    };
+    info!("storing a snapshot through {}, because the disk was full", snapshot.last);
+    directory.begin_snapshot(&jobs::snapshot_meta(snapshot))?;
+    jobs::pieces(snapshot).try_for_each(|piece| directory.add_piece(&piece))?;
+    directory.finish_snapshot(ValidLog::EntriesAfter)?;
+    space.measure_now();
+    Ok(true)
 }
 
 /// Warns if the directory has data of Redis, because its owner probably expects those keys to be loaded.
@@ -319,6 +511,54 @@ mod tests {
             directory.space.measure_as(FREE);
             assert!(takes_snapshot(&mut directory), "{linked:?}");
         }
+    }
+
+    /// Makes the member propose a `SET` of 1 MiB, and passes it to the directory.
+    fn propose_large(member: &mut Member, directory: &mut Directory, now: Time) {
+        let (connection, protocol, spec) = (ConnectionId(1), Protocol::Resp2, table::find(b"SET").expect("a command"));
+        let request = Request { connection, protocol, is_readonly: false, spec, arrived_at: now };
+        member.submit(request, &[b"SET", b"key", &vec![7; 1 << 20]]);
+        member.advance_timed(|| now, 0);
+        directory.store(member, now);
+    }
+
+    /// A single server on ext4 or XFS with a key, and with so little free space that a write of 1 MiB lacks room.
+    fn start_tight(data: &Path, now: &mut Time) -> (Member, Directory, Receiver<()>) {
+        let (mut member, mut directory, woken) = start(data);
+        set(&mut member, &mut directory, &woken, now);
+        set(&mut member, &mut directory, &woken, now);
+        directory.space = DiskSpace::unwatched(1 << 30, Some(32 << 20)).protected();
+        directory.space.directory = data.to_owned();
+        directory.space.measure_as(5 << 20);
+        (member, directory, woken)
+    }
+
+    #[test]
+    fn a_write_that_would_take_the_snapshots_room_waits_until_the_snapshot_is_measured() {
+        let (data, mut now) = (tempfile::tempdir().expect("a directory"), Time::ZERO);
+        let (mut member, mut directory, woken) = start_tight(data.path(), &mut now);
+        propose_large(&mut member, &mut directory, now);
+        await_snapshot(&directory, &woken);
+        directory.store(&mut member, now + 10 * MAX_WAIT_FOR_ROOM);
+        assert!(directory.snapshot_index > 0 && directory.pending.len() == 1 && directory.unsynced() == 1);
+        directory.space.measure_as(FREE);
+        directory.store(&mut member, now + 10 * MAX_WAIT_FOR_ROOM);
+        assert!(directory.pending.is_empty() && directory.unsynced() == 1);
+    }
+
+    #[test]
+    fn a_write_beyond_the_bound_ends_the_member_after_a_short_wait() {
+        let (data, mut now) = (tempfile::tempdir().expect("a directory"), Time::ZERO);
+        let (mut member, mut directory, _woken) = start_tight(data.path(), &mut now);
+        directory.space.measure_as(0);
+        directory.store(&mut member, now);
+        directory.space.note_queued(20 << 20);
+        propose_large(&mut member, &mut directory, now);
+        directory.store(&mut member, now + (MAX_WAIT_FOR_ROOM - Duration::from_millis(1)));
+        assert!(directory.durable(now).is_ok() && directory.pending.len() == 1);
+        directory.store(&mut member, now + MAX_WAIT_FOR_ROOM);
+        assert_eq!(directory.durable(now).map_err(|failure| failure.kind), Err(std::io::ErrorKind::StorageFull));
+        assert_eq!(directory.pending.len(), 1);
     }
 
     #[test]

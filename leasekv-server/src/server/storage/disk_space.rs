@@ -1,39 +1,86 @@
-//! Watches the free disk space. Its thread also prunes the history, and has the files checked.
+//! The rules for disk space: when writes are refused, when a snapshot is due, and how far the log may grow. No I/O;
+//! the [`watcher`] measures the disk.
 //!
-//! Only a snapshot frees disk space, so there must always be room for the next one. The *headroom* is the free space
-//! beyond that room. Once it is less than the reserve, the disk is *short*, and no data may be added. Other writes go on,
-//! and share the reserve as follows:
+//! # The problem
+//!
+//! Only a snapshot frees the log, and a snapshot needs as much free space as the keys take. If the log grows into that
+//! space, the directory is stuck: no snapshot fits, even after other programs have removed their files.
+//!
+//! # Terms
+//!
+//! - *free*: the free space, including what the server can free at once (the history, the spare file, obsolete files).
+//!   Files with further hard links, as in a saved history, free nothing, so they count like another program's files.
+//! - *headroom* = free − keys: what is left after the next snapshot.
+//! - *capacity* = free + snapshot + log. The server's own writes do not change it; other programs do.
+//! - *R*: the reserve. Its fractions below refer to at most 128 MiB of it.
+//!
+//! # States
+//!
+//! | state | headroom | writes | spare file |
+//! | --- | --- | --- | --- |
+//! | enough | at least R | all | none |
+//! | low | less than R | none that add data | keys + R/2 |
+//! | low, and the snapshot does not fit | less than R/32 | deletions and small ones | keeps what it has, at least R/2 |
+//!
+//! The disk stops being low at 9/8 R, so that the state does not flap. See [`Level::Borderline`] for a disk that never
+//! gets there. The leader refuses writes only if no majority has enough space, so a low follower still gets all of them.
+//!
+//! While the disk is low, the log lives on the reserve:
 //!
 //! - A snapshot begins when the log has taken a fifth of the headroom. Meanwhile the log takes half as much again at most.
-//! - A snapshot cannot free the log's last segment. That is an eighth of the reserve.
-//! - A single request must leave a quarter of the reserve, or three quarters if it adds data.
+//! - A snapshot cannot free the log's last segment. That is R/8.
+//! - A single request must leave R/4, or 3/4 R if it adds data.
 //!
-//! The history gives way to every write, so the space that only it holds counts as free. A snapshot frees nothing of
-//! a file that has further hard links, as in a saved history.
+//! # Recovery from a full disk (ext4 and XFS)
+//!
+//! The *recoverable capacity* is the capacity that the disk had when a snapshot last fit. The disk has it again once the
+//! files that came since are removed. The invariant is:
+//!
+//! ```text
+//! snapshot + log + keys + R/8 <= recoverable capacity
+//! ```
+//!
+//! So the next snapshot fits after that removal, however many steps it takes. Three rules keep the invariant:
+//!
+//! 1. While a snapshot fits, a write that would take its room waits until a snapshot has freed the log.
+//! 2. While none fits, the log may grow up to the invariant's bound. Deletions raise the bound. Near it, a leader refuses
+//!    all other requests. At it, the member exits.
+//! 3. After an exit for lack of space, the next start stores a snapshot before it writes anything else. If none fits and
+//!    the log is at the bound, the start fails, so that a loop of restarts takes no space either.
+//!
+//! The [spare file](super::spare) carries the recoverable capacity across restarts. The space that it holds is not
+//! needed for the invariant. It keeps the member running while another program fills the disk.
 
-use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::Thread;
 use std::time::Duration;
 
 use log::{info, warn};
 
 use super::guarded::{Guard, lock, space_of};
-use super::history::{self, Extent};
-use super::pruning::Space;
-use super::read_only::ReadOnly;
+use super::history::Extent;
+use super::spare::{Holding, SPARE};
+use super::watcher::{self, Measurement, SpareOrder, Watcher};
 use crate::redis::DiskRoom;
 use crate::server::config::fatal::Fatal;
-use leasekv::consensus::Members;
+use leasekv::consensus::{Members, Time};
 use leasekv::disk::Failure;
-use leasekv::disk::log::index_before;
 
-/// The interval between checks of the free disk space.
-const INTERVAL: Duration = Duration::from_millis(100);
+#[cfg(test)]
+mod tests;
+
+/// What the log and `status` say if the inodes have run out.
+pub(crate) const NO_INODES: &str = "the file system has no free inodes: remove files from it (see `df -i`)";
+
+/// For how long a low disk must have its reserve free before it is [`Level::Borderline`].
+const SETTLING_TIME: Duration = Duration::from_secs(2);
+/// For how long the next snapshot must not fit before the log says so. XFS frees removed files with a short delay.
+const REPORT_DELAY: Duration = Duration::from_millis(500);
+/// Snapshots whose only purpose is to end the low state write at most this much per second, on average.
+const EXTRA_SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
 
 /// How many bytes of disk space the server keeps free by default. This reserve leaves room for the data that is written
 /// before the server notices a shortage.
@@ -81,10 +128,27 @@ impl Reserve {
         self.0.min(RESERVE_BYTES)
     }
 
+    /// How much of the spare file is released at a time.
+    pub(super) fn step_bytes(self) -> u64 {
+        self.margin() / 32
+    }
+
     /// The size of the log's segments.
     pub fn segment_bytes(self) -> u64 {
         self.margin() / 8
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Level {
+    Enough,
+    Low,
+    /// Not low, although the headroom is less than 9/8 of the reserve, or even a little less than the reserve.
+    ///
+    /// A disk of twice the keys plus the reserve must take writes again. But it can never reach 9/8 of the reserve, and
+    /// the end of the log takes a part even of the reserve. So on ext4 and XFS, a low disk gets this level once its
+    /// reserve has been free for [`SETTLING_TIME`], with up to a quarter of it taken by the log.
+    Borderline,
 }
 
 /// The free space on the disk that contains the data directory.
@@ -92,39 +156,43 @@ impl Reserve {
 pub struct DiskSpace {
     reserve: Reserve,
     pub(super) directory: PathBuf,
-    measured: Arc<Measurement>,
-    watcher: Thread,
+    watcher: Arc<Watcher>,
+    thread: Thread,
+    /// Whether the rules for the recovery from a full disk apply, as on ext4 and XFS.
+    is_protected: bool,
     /// The bytes of log that were passed to the disk thread since the start.
     queued_bytes: u64,
-    /// The free space that the next snapshots need, as of the last call of [`is_low`](Self::is_low).
-    snapshot_bytes: u64,
-    /// The size of the keys that no stored bytes stand for.
+    /// The bytes of log that wait for a snapshot before they are passed on.
+    pub(super) waiting_bytes: u64,
+    /// The size of the keys, as of the last [`update`](Self::update).
+    key_bytes: u64,
+    /// The part of `key_bytes` that exceeds the snapshot and the log, because short commands have created much data.
     unstored_bytes: u64,
-    is_low: bool,
+    level: Level,
+    /// Since when a low disk has had enough space for [`Level::Borderline`].
+    settling_since: Option<Time>,
+    /// The recoverable capacity; `None` without a note from the last process, until the log is replayed.
+    recoverable_bytes: Option<u64>,
+    order: SpareOrder,
+    /// Since when the next snapshot has not fit.
+    unfit_since: Option<Time>,
+    /// The [missing bytes](Self::missing_bytes) that the log has last named; 0 if it is not missing any.
+    reported_bytes: u64,
+    has_reported_inodes: bool,
 }
 
-/// What the background thread found when it last checked the data directory and its disk.
-#[derive(Debug, Default)]
-struct Measurement {
-    /// The bytes of log that were written since the start. The event loop sets this.
-    written_bytes: AtomicU64,
-    /// The disk space that is available for the next snapshot, plus `written_bytes` at that time. It includes the space
-    /// of an unfinished snapshot, and of obsolete files that are about to be removed.
-    free_and_written_bytes: AtomicU64,
-    /// The free space plus the size of the snapshots and the log.
-    capacity_bytes: AtomicU64,
-    /// The size of the newest whole snapshot.
-    snapshot_bytes: AtomicU64,
-    /// Whether a snapshot or a segment has hard links besides the server's own.
-    has_shared_files: AtomicBool,
-    /// The index of the newest whole snapshot.
-    snapshot_index: AtomicU64,
-    /// Set by the event loop when the disk becomes short, and reset once the log has named the copies that take space.
-    has_become_low: AtomicBool,
-    /// The index of the newest snapshot, and the number of the first segment that is needed with it.
-    log_start: Mutex<(u64, u64)>,
-    history: Mutex<Extent>,
-    guard: Option<Arc<Guard>>,
+/// The disk as it will be once the queued log is written.
+#[derive(Clone, Copy, Debug)]
+struct Usage {
+    free: u64,
+    /// The size of the snapshot and the log.
+    stored: u64,
+}
+
+impl Usage {
+    fn capacity(self) -> u64 {
+        self.free.saturating_add(self.stored)
+    }
 }
 
 impl DiskSpace {
@@ -137,49 +205,46 @@ impl DiskSpace {
     ///
     /// If the thread cannot be started.
     pub fn watch(directory: &Path, reserve_bytes: Option<u64>) -> Result<DiskSpace, String> {
-        DiskSpace::watch_guarded(directory, reserve_bytes, None)
+        DiskSpace::watch_guarded(directory, Reserve::of(directory, reserve_bytes), None, || ())
     }
 
+    /// The thread calls `wake` when it has measured a new snapshot.
     pub(super) fn watch_guarded(
         directory: &Path,
-        reserve_bytes: Option<u64>,
+        reserve: Reserve,
         guard: Option<Arc<Guard>>,
+        wake: impl Fn() + Send + 'static,
     ) -> Result<DiskSpace, String> {
-        let reserve = Reserve::of(directory, reserve_bytes);
-        let measured = Arc::new(Measurement { guard, ..Measurement::default() });
-        measured.update(directory);
-        let (watched, shared) = (directory.to_owned(), Arc::downgrade(&measured));
-        let watch = move || watch(&watched, &shared);
+        let watcher = Arc::new(Watcher { guard, ..Watcher::default() });
+        watcher.examine(directory);
+        let recoverable_bytes = watcher.spare().and_then(|spare| spare.note().recoverable_bytes);
+        let (watched, shared) = (directory.to_owned(), Arc::downgrade(&watcher));
+        let watch = move || watcher::watch(&watched, &shared, wake);
         let thread = std::thread::Builder::new().name("room".to_owned());
         let thread = thread.spawn(watch).map_err(Fatal::no_thread)?;
-        Ok(DiskSpace::new(reserve, directory.to_owned(), measured, thread.thread().clone()))
+        let space = DiskSpace::new(reserve, directory.to_owned(), watcher, thread.thread().clone());
+        Ok(DiskSpace { recoverable_bytes, ..space })
     }
 
-    fn new(reserve: Reserve, directory: PathBuf, measured: Arc<Measurement>, watcher: Thread) -> DiskSpace {
+    fn new(reserve: Reserve, directory: PathBuf, watcher: Arc<Watcher>, thread: Thread) -> DiskSpace {
         DiskSpace {
             reserve,
             directory,
-            measured,
+            is_protected: watcher.spare().is_some(),
             watcher,
+            thread,
             queued_bytes: 0,
-            snapshot_bytes: 0,
+            waiting_bytes: 0,
+            key_bytes: 0,
             unstored_bytes: 0,
-            is_low: false,
+            level: Level::Enough,
+            settling_since: None,
+            recoverable_bytes: None,
+            order: SpareOrder::Keep,
+            unfit_since: None,
+            reported_bytes: 0,
+            has_reported_inodes: false,
         }
-    }
-
-    /// A disk that is never short of space.
-    #[cfg(test)]
-    pub(crate) fn endless() -> DiskSpace {
-        let [free_and_written_bytes, capacity_bytes] = [u64::MAX; 2].map(AtomicU64::new);
-        let measured = Measurement { free_and_written_bytes, capacity_bytes, ..Measurement::default() };
-        DiskSpace::new(Reserve(RESERVE_BYTES), PathBuf::new(), Arc::new(measured), std::thread::current())
-    }
-
-    /// Measures the disk as if it had `free` bytes left.
-    #[cfg(test)]
-    pub(super) fn measure_as(&self, free: u64) {
-        self.measured.measure(&self.directory, 0, |_| Some(Space { free, total: u64::MAX }));
     }
 
     /// The failure with which a member ends after its files were removed.
@@ -192,8 +257,44 @@ impl DiskSpace {
         }
     }
 
+    /// The failure with which a member ends if its log must not grow any further.
+    pub(super) fn log_at_limit(&self) -> Failure {
+        Failure {
+            operation: "extend the log",
+            path: self.directory.display().to_string(),
+            kind: ErrorKind::StorageFull,
+            message: "No space left on device".to_owned(),
+        }
+    }
+
+    /// Prepares the exit after `failure`. If that is for lack of space, adds what the operator must do, and tells the next
+    /// start. This waits for the disk.
+    pub(super) fn before_exit(&self, mut failure: Failure) -> Failure {
+        if matches!(failure.kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
+            self.measure_now();
+            if let Some(spare) = self.watcher.spare() {
+                spare.note_run_out(self.recoverable(self.usage()));
+            }
+            if self.is_out_of_inodes() {
+                failure.message += &format!("; {NO_INODES}");
+            } else if let missing @ 1.. = self.missing_bytes() {
+                failure.message += &format!("; {}", advice_to_free(missing));
+            }
+        }
+        failure
+    }
+
+    /// Measures the disk on this thread.
+    pub(super) fn measure_now(&self) {
+        self.watcher.examine(&self.directory);
+    }
+
     pub(crate) fn history(&self) -> Extent {
-        *lock(&self.measured.history)
+        self.watcher.measurement().history
+    }
+
+    pub(crate) fn is_out_of_inodes(&self) -> bool {
+        self.watcher.measurement().is_out_of_inodes
     }
 
     /// Records that `bytes` of log were passed to the disk thread. They count as used from now on.
@@ -203,61 +304,198 @@ impl DiskSpace {
 
     /// Records that `bytes` of the queued log are on the disk.
     pub fn note_written(&self, bytes: usize) {
-        let written = &self.measured.written_bytes;
-        let before = written.fetch_add(bytes as u64, Ordering::Relaxed);
+        let before = self.watcher.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         // On a small disk, several snapshots may free space within one interval.
-        let step = self.reserve.margin() / 32;
+        let step = self.reserve.step_bytes();
         if before / step != (before + bytes as u64) / step {
-            self.watcher.unpark();
+            self.thread.unpark();
         }
+    }
+
+    fn usage_in(&self, measured: &Measurement) -> Usage {
+        let unmeasured = self.queued_bytes.saturating_sub(measured.written_bytes);
+        let stored = measured.files.snapshot_bytes + measured.files.log_bytes + unmeasured;
+        Usage { free: measured.free_bytes.saturating_sub(unmeasured), stored }
+    }
+
+    fn usage(&self) -> Usage {
+        self.usage_in(&self.watcher.measurement())
     }
 
     /// The space that is free for the log and the next snapshot.
     pub fn free_bytes(&self) -> u64 {
-        let measured = self.measured.free_and_written_bytes.load(Ordering::Relaxed);
-        measured.saturating_sub(self.queued_bytes)
+        self.usage().free
     }
 
-    /// The free space below which the disk is short.
+    /// The free space that the next snapshots need. If the next one takes more space than it frees, it must still leave
+    /// room for the one after it.
+    fn snapshot_room(&self) -> u64 {
+        self.key_bytes + self.unstored_bytes
+    }
+
+    /// The free space below which the disk is low.
     pub fn needed_bytes(&self) -> u64 {
-        // Hysteresis: after a shortage, require a little extra space, so that the result does not flap.
-        let extra = if self.is_low { self.reserve.0 / 8 } else { 0 };
-        let reserve = self.reserve.0.saturating_add(extra);
-        reserve.saturating_add(self.snapshot_bytes)
+        self.needed_at(self.level, self.usage())
     }
 
-    /// Decides whether the disk is short of space for a keyspace of `key_bytes`, and logs a change.
-    pub fn is_low(&mut self, key_bytes: usize) -> bool {
-        let newest_snapshot = self.measured.snapshot_bytes.load(Ordering::Acquire);
-        let (free, keys) = (self.free_bytes(), key_bytes as u64);
-        // Short commands can create much data. The next snapshot then takes more space than it frees, and must still
-        // leave room for the one after it.
-        let capacity = self.measured.capacity_bytes.load(Ordering::Relaxed);
-        let unstored = keys.saturating_sub(capacity.saturating_sub(free));
-        // Only a snapshot makes up for that. Further log does not, because it may be newer than the snapshot.
-        self.unstored_bytes = self.unstored_bytes.max(unstored).min(keys.saturating_sub(newest_snapshot));
-        self.snapshot_bytes = keys + self.unstored_bytes;
-        let needed = self.needed_bytes();
-        if (free < needed) != self.is_low {
-            self.is_low = free < needed;
-            self.measured.has_become_low.fetch_or(self.is_low, Ordering::Relaxed);
-            match self.is_low {
-                true => warn!("the disk is low on space: {free} bytes are free, but {needed} are needed"),
-                false => info!("the disk has enough space again: {free} bytes are free"),
-            }
+    fn needed_at(&self, level: Level, usage: Usage) -> u64 {
+        let reserve = match level {
+            Level::Enough => self.reserve.0,
+            Level::Low => self.reserve.0.saturating_add(self.reserve.0 / 8),
+            Level::Borderline => self.reserve.0 - self.obsolete_bytes(usage).min(self.reserve.margin() / 4),
+        };
+        reserve.saturating_add(self.snapshot_room())
+    }
+
+    /// By how much the snapshot and the log exceed the keys.
+    fn obsolete_bytes(&self, usage: Usage) -> u64 {
+        usage.stored.saturating_sub(self.key_bytes)
+    }
+
+    /// Whether the disk was low on space at the last [`update`](Self::update).
+    pub(crate) fn is_low_on_space(&self) -> bool {
+        self.level == Level::Low
+    }
+
+    /// Records the size of the keys, decides whether the disk is low on space, and logs a change.
+    pub(crate) fn update(&mut self, key_bytes: usize) {
+        let measured = self.watcher.measurement();
+        let (usage, keys) = (self.usage_in(&measured), key_bytes as u64);
+        // Only a snapshot makes up for unstored keys. Further log does not, because it may be newer than the snapshot.
+        let unstored = self.unstored_bytes.max(keys.saturating_sub(usage.stored));
+        (self.key_bytes, self.unstored_bytes) =
+            (keys, unstored.min(keys.saturating_sub(measured.files.snapshot_bytes)));
+        if usage.free < self.needed_at(self.level, usage) {
+            self.set_level(Level::Low, usage);
+        } else if usage.free >= self.needed_at(Level::Low, usage) {
+            self.set_level(Level::Enough, usage);
         }
-        self.is_low
+    }
+
+    fn set_level(&mut self, level: Level, usage: Usage) {
+        let (free, needed) = (usage.free, self.needed_at(self.level, usage));
+        match (self.is_low_on_space(), level == Level::Low) {
+            (false, true) => {
+                warn!("the disk is low on space: {free} bytes are free, but {needed} are needed");
+                self.watcher.has_become_low.store(true, Ordering::Relaxed);
+            }
+            (true, false) => info!("the disk has enough space again: {free} bytes are free"),
+            _ => {}
+        }
+        self.level = level;
+    }
+
+    /// Does what depends on time, after an [`update`](Self::update). Until the log is replayed, the size of the keys is
+    /// not the true one, so what the last process has left in the spare file stays valid.
+    pub(super) fn advance(&mut self, now: Time, is_replayed: bool) {
+        let measured = self.watcher.measurement();
+        let usage = self.usage_in(&measured);
+        if self.is_protected && is_replayed {
+            let is_settling = self.is_low_on_space() && usage.free >= self.needed_at(Level::Borderline, usage);
+            self.settling_since = is_settling.then(|| self.settling_since.unwrap_or(now));
+            if self.settling_since.is_some_and(|since| now.since(since) >= SETTLING_TIME) {
+                self.set_level(Level::Borderline, usage);
+            }
+            let recoverable_bytes = self.track_recoverable(usage);
+            self.order_spare(usage, recoverable_bytes);
+        }
+        self.report_missing(now, usage);
+        if measured.is_out_of_inodes && !self.has_reported_inodes {
+            warn!("{NO_INODES}");
+        }
+        self.has_reported_inodes = measured.is_out_of_inodes;
+    }
+
+    /// The capacity that a disk has at least if it is not low.
+    fn least_capacity(&self, usage: Usage) -> u64 {
+        usage.stored + self.key_bytes + self.reserve.margin() / 4 * 3
+    }
+
+    /// The recoverable capacity. If the last process has left no note, the disk was not low when that process ended.
+    fn recoverable(&self, usage: Usage) -> u64 {
+        self.recoverable_bytes.unwrap_or(self.least_capacity(usage).saturating_sub(self.queued_bytes))
+    }
+
+    /// Updates and returns the recoverable capacity.
+    fn track_recoverable(&mut self, usage: Usage) -> u64 {
+        let before = self.recoverable(usage);
+        // Other programs' files that leave room for a snapshot may stay for good, so they lower the value. But a
+        // measurement just before the snapshot stops fitting must not leave the log without any allowance.
+        let kept = if self.fits(usage) { before.min(self.least_capacity(usage)) } else { before };
+        *self.recoverable_bytes.insert(kept.max(usage.capacity()))
+    }
+
+    /// Writes the recoverable capacity to the spare file on this thread, before the log can take the last free block.
+    /// Otherwise each start would have a new allowance.
+    pub(super) fn save_recoverable(&mut self) {
+        let recoverable_bytes = self.track_recoverable(self.usage());
+        if let Some(spare) = self.watcher.spare() {
+            spare.hold(Holding { wanted_bytes: 0, most_bytes: u64::MAX, recoverable_bytes });
+        }
+    }
+
+    fn order_spare(&mut self, usage: Usage, recoverable_bytes: u64) {
+        let for_log = self.reserve.margin() / 2;
+        let whole = self.snapshot_room() + for_log;
+        // A part of a snapshot's room is of no use. Servers that share a disk would keep it from each other.
+        let wanted_bytes = if self.fits(usage) { whole } else { for_log };
+        let holding = Holding { wanted_bytes, most_bytes: whole + self.reserve.step_bytes(), recoverable_bytes };
+        let order = if self.is_low_on_space() { SpareOrder::Hold(holding) } else { SpareOrder::Remove };
+        let before = std::mem::replace(&mut self.order, order);
+        if order != before {
+            *lock(&self.watcher.order) = order;
+        }
+        if self.is_low_on_space() && !matches!(before, SpareOrder::Hold(_)) {
+            info!(
+                "while the disk is low on space, the server holds up to {whole} bytes of it in {SPARE}, for its next snapshot"
+            );
+            self.thread.unpark();
+        }
+    }
+
+    /// Logs the missing bytes, and again whenever the last figure has become too low.
+    fn report_missing(&mut self, now: Time, usage: Usage) {
+        let missing = self.missing_in(usage);
+        self.unfit_since = (missing > 0).then(|| self.unfit_since.unwrap_or(now));
+        let is_news =
+            self.reported_bytes == 0 || missing > self.reported_bytes.saturating_add(self.reserve.margin() / 8);
+        match self.unfit_since {
+            None => self.reported_bytes = 0,
+            Some(since) if is_news && now.since(since) >= REPORT_DELAY => {
+                warn!("{}", advice_to_free(missing));
+                (self.reported_bytes, self.unfit_since) = (missing, Some(now));
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// How much must be freed so that the next snapshot fits, and the disk is no longer low after it. 0 if it fits.
+    pub(crate) fn missing_bytes(&self) -> u64 {
+        self.missing_in(self.usage())
+    }
+
+    fn missing_in(&self, usage: Usage) -> u64 {
+        if self.fits(usage) {
+            return 0;
+        }
+        // The log goes on growing while the operator acts, and the snapshot cannot free its last segment.
+        let slack = self.reserve.margin() / 4;
+        let for_snapshot = self.key_bytes + slack;
+        let for_writes = self.needed_at(Level::Low, usage).saturating_add(slack);
+        for_snapshot.max(for_writes.saturating_sub(self.obsolete_bytes(usage))) - usage.free
     }
 
     /// The disk space that a leader's requests may use. `is_cluster_short` says whether too few members have their
     /// reserve free.
     pub fn room(&self, is_cluster_short: bool) -> DiskRoom {
-        let (free, margin) = (self.free_bytes(), self.reserve.margin());
-        let headroom = free.saturating_sub(self.snapshot_bytes);
+        let (usage, margin) = (self.usage(), self.reserve.margin());
+        let free = usage.free.saturating_sub(self.waiting_bytes);
+        let headroom = free.saturating_sub(self.snapshot_room());
         // The majority's disks decide. If this one is not like them, assume that they have the same reserve.
-        let (free, headroom) = match (self.is_low, is_cluster_short) {
+        let (free, headroom) = match (self.is_low_on_space(), is_cluster_short) {
             (true, false) => (margin, margin),
             (false, true) => (free, margin / 2),
+            (true, true) if !self.fits(usage) => (free.min(self.log_allowance()), headroom),
             _ => (free, headroom),
         };
         DiskRoom {
@@ -265,6 +503,34 @@ impl DiskSpace {
             for_others: to_usize(headroom.saturating_sub(margin / 4)),
             small_bytes: if free > margin / 8 { SMALL_REQUEST_BYTES } else { 0 },
             free_bytes: to_usize(free),
+        }
+    }
+
+    /// How much log may be written before it reaches the bound of the invariant.
+    pub(super) fn log_allowance(&self) -> u64 {
+        let measured = self.watcher.measurement();
+        let usage = self.usage_in(&measured);
+        let demand = usage.stored + self.key_bytes;
+        // If even an otherwise empty disk would be too small, the bound protects nothing, and would only stop deletions.
+        let is_hopeless = demand.max(2 * self.key_bytes + self.reserve.margin() / 2) > measured.total_bytes;
+        match self.is_protected && !is_hopeless {
+            true => self.recoverable(usage).saturating_sub(demand + self.reserve.margin() / 8),
+            false => u64::MAX,
+        }
+    }
+
+    /// Decides on a write of `bytes` to the log, which has grown by `logged_bytes` since the last snapshot began.
+    pub(super) fn admit(&self, bytes: u64, logged_bytes: u64) -> Admission {
+        let (usage, margin) = (self.usage(), self.reserve.margin());
+        let headroom = usage.free.saturating_sub(self.key_bytes);
+        // The write may add as much to the keys as to the log.
+        if !self.is_protected || 2 * bytes + margin / 8 <= headroom {
+            return Admission::Store;
+        }
+        let fits = self.fits(usage);
+        Admission::Tight {
+            needs_snapshot: fits && logged_bytes + bytes > margin / 64,
+            is_within_bound: bytes + margin / 16 <= headroom || bytes <= self.log_allowance(),
         }
     }
 
@@ -281,12 +547,26 @@ impl DiskSpace {
         self.free_bytes() >= key_bytes as u64 + self.reserve.margin() / 32
     }
 
+    fn fits(&self, usage: Usage) -> bool {
+        usage.free >= self.key_bytes + self.reserve.margin() / 32
+    }
+
+    /// Whether the last measurement includes the snapshot through `index`.
+    pub(super) fn has_measured(&self, index: u64) -> bool {
+        self.watcher.measurement().files.snapshot_index >= index
+    }
+
+    /// Has the disk measured now, instead of at the next interval.
+    pub(super) fn request_measurement(&self) {
+        self.thread.unpark();
+    }
+
     /// Whether the free space must be measured again before another snapshot begins. `stored` is the index of the last one.
     ///
     /// A snapshot usually frees as much as it takes, so an earlier measurement stays valid. With shared files it does not.
     pub(super) fn is_outdated_by(&self, stored: u64) -> bool {
-        let is_shared = self.measured.has_shared_files.load(Ordering::Acquire);
-        is_shared && self.measured.snapshot_index.load(Ordering::Acquire) < stored
+        let files = self.watcher.measurement().files;
+        files.has_shared_files && files.snapshot_index < stored
     }
 
     /// Whether to begin a snapshot. `logged_bytes` is the part of `stored_bytes` that came after the last one began.
@@ -297,9 +577,40 @@ impl DiskSpace {
         logged_bytes: usize,
         since_snapshot: Option<Duration>,
     ) -> bool {
-        let is_wasteful = stored_bytes > key_bytes + allowed_excess(key_bytes, self.is_low, since_snapshot);
+        let is_wasteful = stored_bytes > key_bytes + allowed_excess(key_bytes, self.is_low_on_space(), since_snapshot);
         (is_wasteful || logged_bytes > self.log_budget(key_bytes)) && self.fits_snapshot(key_bytes)
     }
+
+    /// Whether to begin an extra snapshot, because the disk is low only through the log. Refused writes add no log, so
+    /// no other rule would ever begin the snapshot that ends their refusal.
+    pub(super) fn would_snapshot_end_low(&self, since_snapshot: Option<Duration>) -> bool {
+        if !self.is_protected || !self.is_low_on_space() || self.settling_since.is_some() {
+            return false;
+        }
+        let (usage, pause) = (self.usage(), Duration::from_secs(self.key_bytes / EXTRA_SNAPSHOT_BYTES_PER_SECOND));
+        self.fits(usage)
+            && !self.watcher.measurement().files.has_shared_files
+            && usage.capacity() >= self.reserve.0.saturating_add(2 * self.key_bytes)
+            && since_snapshot.is_none_or(|time| time >= pause.max(SETTLING_TIME))
+    }
+}
+
+/// Whether a write may go to the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    Store,
+    /// It may take the next snapshot's room, or that is already gone.
+    Tight {
+        /// Whether a snapshot fits and would free enough to be worth waiting for.
+        needs_snapshot: bool,
+        /// Whether the write keeps the invariant without a snapshot.
+        is_within_bound: bool,
+    },
+}
+
+/// What the log and `status` say if the next snapshot does not fit. In smaller steps, the log may take the space.
+pub(crate) fn advice_to_free(missing_bytes: u64) -> String {
+    format!("the next snapshot does not fit: free {missing_bytes} bytes on this disk in one step")
 }
 
 /// By how many bytes of log a member takes its first snapshot early, at most a third of the usual distance.
@@ -331,281 +642,4 @@ fn allowed_excess(key_bytes: usize, is_low_on_space: bool, since_snapshot: Optio
 
 fn to_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
-}
-
-/// A file in the data directory.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Listed {
-    name: String,
-    bytes: u64,
-    /// Whether it has hard links besides the server's own, so that removing it frees nothing.
-    is_shared: bool,
-}
-
-impl Listed {
-    /// `None` if the name is not the server's own, such as `snapshot-saved` or `log-7`.
-    fn number(&self) -> Option<u64> {
-        let (kind, digits) = self.name.strip_suffix(".tmp").unwrap_or(&self.name).split_once('-')?;
-        digits.parse().ok().filter(|number| matches!(kind, "snapshot" | "log") && format!("{number:012}") == digits)
-    }
-}
-
-impl Measurement {
-    fn update(&self, directory: &Path) {
-        let Some(guard) = &self.guard else {
-            return self.measure(directory, 0, space_of);
-        };
-        guard.check();
-        guard.prune(|| space_of(directory).map_or(0, Space::missing_bytes));
-        guard.with_extent(|history| {
-            self.measure(directory, history.reclaimable_bytes, space_of);
-            *lock(&self.history) = history;
-        });
-        if self.has_become_low.swap(false, Ordering::Relaxed) {
-            let extent = *lock(&self.history);
-            history::warn_of_copies(directory, extent);
-        }
-    }
-
-    /// Measures the free space. If that is unknown, it counts as endless.
-    fn measure(&self, directory: &Path, reclaimable_bytes: u64, space_of: impl Fn(&Path) -> Option<Space>) {
-        let written = self.written_bytes.load(Ordering::Relaxed);
-        let free = space_of(directory).map_or(u64::MAX, |it| it.free);
-        let own_links = self.guard.as_ref().map_or(1, |guard| guard.own_links());
-        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-        let files = entries.filter_map(|entry| {
-            let (name, metadata) = (entry.file_name().into_string().ok()?, entry.metadata().ok()?);
-            Some(Listed { name, bytes: metadata.len(), is_shared: metadata.nlink() > own_links })
-        });
-        let (snapshots, mut log): (Vec<_>, Vec<_>) =
-            files.filter(|it| it.number().is_some()).partition(|it| it.name.starts_with("snapshot-"));
-        let has_shared_files = snapshots.iter().chain(&log).any(|it| it.is_shared);
-        // Files grow and go while they are listed. Their space must not count both as free and as theirs.
-        let free = space_of(directory).map_or(free, |after| after.free.min(free));
-        let (unfinished, mut whole): (Vec<_>, Vec<_>) = snapshots.into_iter().partition(|it| it.name.ends_with(".tmp"));
-        // Count replaced files as free space, because they will soon be removed. Count an unfinished snapshot as free
-        // space too, or it would be counted twice: the server always demands room for a complete new snapshot.
-        whole.sort_unstable();
-        let newest = whole.pop();
-        log.sort_unstable();
-        let index = newest.as_ref().and_then(Listed::number);
-        let replaced = index.and_then(|index| self.replaced_segments(directory, index, &log));
-        let (replaced, log) = log.split_at(replaced.unwrap_or(0));
-        let passing = whole.iter().chain(replaced).filter(|it| !it.is_shared).chain(&unfinished);
-        let free = free.saturating_add(passing.map(|it| it.bytes).sum()).saturating_add(reclaimable_bytes);
-        self.record(free, written, log.iter().map(|it| it.bytes).sum(), newest.map_or(0, |it| it.bytes));
-        // Store these after the free space, because they permit the next snapshot.
-        self.snapshot_index.store(index.unwrap_or(0), Ordering::Release);
-        self.has_shared_files.store(has_shared_files, Ordering::Release);
-    }
-
-    /// How many of the sorted segments `log` the snapshot through `index` has replaced. Reads a few frames once for each snapshot.
-    fn replaced_segments(&self, directory: &Path, index: u64, log: &[Listed]) -> Option<usize> {
-        let mut start = lock(&self.log_start);
-        if start.0 != index {
-            let last_before = |segment: &Listed| index_before(&ReadOnly(directory), segment.number()?);
-            let count = log.get(1..)?.partition_point(|it| last_before(it).is_some_and(|last| last <= index));
-            *start = (index, log[count].number()?);
-        }
-        log.iter().position(|it| it.number() == Some(start.1))
-    }
-
-    fn record(&self, free: u64, written: u64, log_bytes: u64, snapshot_bytes: u64) {
-        self.capacity_bytes.store(free.saturating_add(log_bytes + snapshot_bytes), Ordering::Relaxed);
-        self.free_and_written_bytes.store(free.saturating_add(written), Ordering::Relaxed);
-        // Store this last, so that a new snapshot never counts before the space that it has taken.
-        self.snapshot_bytes.store(snapshot_bytes, Ordering::Release);
-    }
-}
-
-fn watch(directory: &Path, shared: &Weak<Measurement>) {
-    while let Some(seen) = shared.upgrade() {
-        seen.update(directory);
-        drop(seen);
-        std::thread::park_timeout(INTERVAL);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::server::config::safeguards::Retention;
-    use crate::server::storage::guarded::GuardedFiles;
-    use leasekv::disk::{Batch, Directory, DirectoryOwner, Settings, SnapshotMeta, ValidLog};
-    use leasekv::id::Id;
-
-    impl DiskSpace {
-        /// A disk whose measurements come from [`record`](Self::record).
-        pub(crate) fn unwatched(disk_bytes: u64, reserve: Option<u64>) -> DiskSpace {
-            DiskSpace::new(
-                Reserve::for_disk(disk_bytes, reserve),
-                PathBuf::new(),
-                Arc::default(),
-                std::thread::current(),
-            )
-        }
-
-        pub(crate) fn record(&self, free: u64, log_bytes: u64, snapshot_bytes: u64) {
-            self.measured.record(free, 0, log_bytes, snapshot_bytes);
-        }
-    }
-
-    #[test]
-    fn segments_count_as_free_as_soon_as_a_snapshot_has_replaced_them() {
-        let data = tempfile::tempdir().expect("a directory");
-        let owner = DirectoryOwner { cluster: 1, replica: Id(1), seed: None };
-        let opened = Directory::open(data.path(), owner, Settings::with_segment_bytes(10_000), |_| Ok(()));
-        let (mut directory, _) = opened.expect("it is new");
-        for index in 1..=5 {
-            let mut batch = Batch::new();
-            batch.append_entry(index, 1, &[7; 20_000]);
-            directory.write([&batch]).expect("a disk");
-        }
-        directory.begin_snapshot(&SnapshotMeta { index: 3, term: 1, extra: Vec::new() }).expect("a disk");
-        directory.commit_snapshot(ValidLog::EntriesAfter).expect("a disk");
-        let space = DiskSpace { directory: data.path().to_owned(), ..DiskSpace::endless() };
-        for left in (0..=3).rev() {
-            space.measure_as(0);
-            assert_eq!(space.free_bytes() / 20_000, left);
-            assert_eq!(directory.remove_one_obsolete().expect("a disk"), left > 0);
-        }
-
-        directory.begin_snapshot(&SnapshotMeta { index: 4, term: 1, extra: Vec::new() }).expect("a disk");
-        directory.commit_snapshot(ValidLog::EntriesAfter).expect("a disk");
-        directory.begin_snapshot(&SnapshotMeta { index: 5, term: 1, extra: Vec::new() }).expect("a disk");
-        assert!(!directory.remove_one_obsolete().expect("a disk"), "what counts as free is free for the next snapshot");
-    }
-
-    #[test]
-    fn replaced_files_do_not_count_as_free_while_a_copy_has_links_of_them() {
-        for time in [Duration::ZERO, Duration::from_secs(60)] {
-            let data = tempfile::tempdir().expect("a directory");
-            let files = GuardedFiles::lock(data.path(), Retention { time, max_bytes: None }).expect("a directory");
-            let measured = Arc::new(Measurement { guard: Some(files.guard()), ..Measurement::default() });
-            let space = DiskSpace { directory: data.path().to_owned(), measured, ..DiskSpace::endless() };
-            let owner = DirectoryOwner { cluster: 1, replica: Id(1), seed: None };
-            let opened = Directory::open_in(files, owner, Settings::with_segment_bytes(10_000), |_| Ok(()));
-            let (mut directory, _) = opened.expect("it is new");
-            for index in 1..=3 {
-                let mut batch = Batch::new();
-                batch.append_entry(index, 1, &[7; 20_000]);
-                directory.write([&batch]).expect("a disk");
-            }
-            for index in 1..=2 {
-                directory.begin_snapshot(&SnapshotMeta { index, term: 1, extra: Vec::new() }).expect("a disk");
-                directory.add_piece(&[7; 40_000]).expect("a disk");
-                directory.commit_snapshot(ValidLog::EntriesAfter).expect("a disk");
-            }
-            let free = || {
-                space.measure_as(0);
-                space.free_bytes() / 20_000
-            };
-            for name in ["snapshot-saved", "snapshot-20270104", "snapshot-000000000002.bak", "copy-000000000001"] {
-                fs::write(data.path().join(name), [7; 100_000]).expect("a file");
-            }
-            assert_eq!(free(), 3, "{time:?}");
-            for (name, left) in [("log-000000000002", 2), ("snapshot-000000000001", 0)] {
-                fs::hard_link(data.path().join(name), data.path().join(format!("saved-{name}"))).expect("a link");
-                assert_eq!(free(), left, "{time:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn members_take_their_first_snapshots_apart_and_a_single_server_as_usual() {
-        let mib = |own, peers: &[Id]| head_start(1_200 << 20, &Members::new(Id(own), peers), false, None) >> 20;
-        assert_eq!([mib(1, &[Id(4), Id(7)]), mib(4, &[Id(1), Id(7)]), mib(7, &[Id(1), Id(4)])], [0, 100, 200]);
-        assert_eq!(mib(7, &[]), 0);
-        for (is_low, since) in [(true, None), (false, Some(Duration::from_secs(3_600)))] {
-            assert_eq!(head_start(1_200 << 20, &Members::new(Id(7), &[Id(1), Id(4)]), is_low, since), 0);
-        }
-    }
-
-    #[test]
-    fn a_recent_snapshot_delays_the_next_one_only_for_few_keys_and_with_room_on_the_disk() {
-        let (recent, old) = (Some(Duration::from_millis(59_999)), Some(Duration::from_secs(60)));
-        let mib = |key_mib: usize, is_low, since| allowed_excess(key_mib << 20, is_low, since) >> 20;
-        assert_eq!([None, recent, old].map(|since| mib(30, false, since)), [64, 256, 64]);
-        assert_eq!([None, recent, old].map(|since| mib(30, true, since)), [4; 3]);
-        assert_eq!([None, recent, old].map(|since| mib(1_000, false, since)), [750; 3]);
-    }
-
-    const MIB: u64 = 1 << 20;
-    const KEY_BYTES: usize = 800 << 20;
-
-    /// A large disk with a snapshot of [`KEY_BYTES`], room for the next one, and `headroom` bytes more.
-    fn with_headroom(headroom: u64) -> DiskSpace {
-        let mut space = DiskSpace::unwatched(1 << 40, None);
-        space.record(800 * MIB + headroom, 0, 800 * MIB);
-        space.is_low(KEY_BYTES);
-        space
-    }
-
-    #[test]
-    fn the_reserve_is_128_mib_and_at_least_16_but_less_on_a_small_disk() {
-        for (disk_mib, wanted_mib, reserve_mib, segment_mib) in [
-            (100_000, None, 128, 16),
-            (512, None, 64, 8),
-            (100_000, Some(0), 16, 2),
-            (256, Some(0), 8, 1),
-            (256, Some(1_000), 1_000, 16),
-        ] {
-            let reserve = Reserve::for_disk(disk_mib * MIB, wanted_mib.map(|it| it * MIB));
-            assert_eq!((reserve.0, reserve.segment_bytes()), (reserve_mib * MIB, segment_mib * MIB), "{disk_mib}");
-        }
-    }
-
-    #[test]
-    fn a_disk_is_short_below_its_reserve_until_it_has_an_eighth_more() {
-        let mut space = with_headroom(200 * MIB);
-        let are_low = [128 * MIB, 128 * MIB - 1, 144 * MIB - 1, 144 * MIB, 128 * MIB].map(|headroom| {
-            space.record(800 * MIB + headroom, 0, 800 * MIB);
-            space.is_low(KEY_BYTES)
-        });
-        assert_eq!(are_low, [false, true, true, false, false]);
-        space.note_queued(1);
-        assert!(space.is_low(KEY_BYTES));
-    }
-
-    #[test]
-    fn keys_that_take_no_disk_space_yet_need_room_for_two_snapshots() {
-        let mut space = with_headroom(10_000 * MIB);
-        let needed_mib = [(0, 800), (100, 800), (0, 900)].map(|(log_mib, snapshot_mib)| {
-            space.record(10_000 * MIB, log_mib * MIB, snapshot_mib * MIB);
-            space.is_low(900 << 20);
-            space.needed_bytes() / MIB
-        });
-        assert_eq!(needed_mib, [128 + 1_000, 128 + 1_000, 128 + 900]);
-    }
-
-    #[test]
-    fn a_request_leaves_a_quarter_of_the_majoritys_reserve_or_three_if_it_adds_data() {
-        for (headroom_mib, is_cluster_short, expected_mib) in [
-            (200, false, [104, 168, 1_000]),
-            (200, true, [0, 32, 1_000]),
-            (100, true, [4, 68, 900]),
-            (100, false, [32, 96, 128]),
-        ] {
-            let room = with_headroom(headroom_mib * MIB).room(is_cluster_short);
-            assert_eq!([room.for_growth, room.for_others, room.free_bytes], expected_mib.map(|it| it << 20));
-        }
-        let space = with_headroom(0);
-        let small_bytes = [16 * MIB + 1, 16 * MIB].map(|free| {
-            space.record(free, 0, 0);
-            space.room(true).small_bytes
-        });
-        assert_eq!(small_bytes, [4_096, 0]);
-    }
-
-    #[test]
-    fn a_snapshot_is_due_for_waste_or_a_long_log_if_it_fits() {
-        for (headroom_mib, most_stored_mib, most_logged_mib) in [(1_000, 1_400, 872), (160, 1_400, 40), (4, 900, 2)] {
-            let space = with_headroom(headroom_mib * MIB);
-            let (stored, logged) = (most_stored_mib << 20, most_logged_mib << 20);
-            let are_due = [(stored, logged), (stored + 1, logged), (stored, logged + 1)]
-                .map(|(stored, logged)| space.is_snapshot_due(KEY_BYTES, stored, logged, None));
-            assert_eq!(are_due, [false, true, true], "{headroom_mib} MiB");
-        }
-        assert!(!with_headroom(4 * MIB - 1).is_snapshot_due(KEY_BYTES, usize::MAX, usize::MAX, None));
-    }
 }

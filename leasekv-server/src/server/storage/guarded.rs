@@ -18,6 +18,7 @@ use log::{error, warn};
 use super::history::{self, Extent, FileId, HISTORY, History, file_id};
 use super::pruning::Space;
 use super::read_only::LOCK;
+use super::spare::{self, SPARE, Spare};
 use super::writeback;
 use crate::server::config::safeguards::Retention;
 use leasekv::disk::real::RealFiles;
@@ -37,6 +38,8 @@ pub(crate) struct Guard {
     lost: OnceLock<String>,
     /// The keys have not [shrunk](super::pruning::Peak) after the entry with this index.
     pub(super) shrunk_at: AtomicU64,
+    /// `None` on a file system that does not support it. Its lock is taken last.
+    pub(super) spare: Option<Spare>,
 }
 
 #[derive(Debug, Default)]
@@ -103,7 +106,7 @@ fn is_temporary(name: &str) -> bool {
     name.ends_with(".tmp")
 }
 
-fn is_full(error: &io::Error) -> bool {
+pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
@@ -116,11 +119,11 @@ pub(super) fn space_of(directory: &Path) -> Option<Space> {
 
 /// Whether a new link has the inode number of its file. sshfs and others make up a number for each name, and another
 /// one once the kernel has forgotten the name. So do some file systems without links.
-fn has_stable_ids(data: &Path) -> bool {
-    let (file, link) = (data.join(LOCK), data.join("lock.tmp"));
+fn has_stable_ids(guard: &Guard) -> bool {
+    let (file, link) = (guard.data.join(LOCK), guard.data.join("lock.tmp"));
     // A crash may have left it.
     let _ = fs::remove_file(&link);
-    let is_same = fs::hard_link(&file, &link).is_ok() && file_id(&file) == file_id(&link);
+    let is_same = guard.with_spare(|| fs::hard_link(&file, &link)).is_ok() && file_id(&file) == file_id(&link);
     let _ = fs::remove_file(&link);
     is_same
 }
@@ -134,6 +137,20 @@ impl Guard {
     /// How many hard links the server gives each file: in the directory, and in the history if that is switched on.
     pub(super) fn own_links(&self) -> u64 {
         1 + u64::from(self.history.is_some())
+    }
+
+    /// The space on the disk. The spare file counts as free, so that it does not shorten the history.
+    pub(super) fn space(&self) -> Option<Space> {
+        let space = space_of(&self.data)?;
+        Some(Space { free: space.free.saturating_add(self.spare.as_ref().map_or(0, Spare::held_bytes)), ..space })
+    }
+
+    /// Runs `change`, and repeats it with space from the spare file if the disk is full.
+    fn with_spare<T>(&self, mut change: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        match &self.spare {
+            Some(spare) => spare.with_room(change),
+            None => change(),
+        }
     }
 
     fn lose(&self, name: &str, how: &str) {
@@ -207,7 +224,7 @@ impl Guard {
     /// Takes charge of the directory's lock and files.
     fn begin(&self) -> io::Result<()> {
         let mut live = lock(&self.live);
-        live.has_stable_ids = has_stable_ids(&self.data);
+        live.has_stable_ids = has_stable_ids(self);
         if !live.has_stable_ids {
             warn!(
                 "{} may have no stable inode numbers, so its files are checked only by name and length",
@@ -230,7 +247,7 @@ impl Guard {
     }
 
     fn link(&self, name: &str, live: &mut Live) {
-        match self.history.as_ref().map(|_| history::link(&self.data, name)) {
+        match self.history.as_ref().map(|_| self.with_spare(|| history::link(&self.data, name))) {
             // A file that has just been removed is noticed by the next check.
             Some(Err(error)) if error.kind() != ErrorKind::NotFound => self.warn_of_link(name, &error, live),
             Some(Ok(())) => live.listed_at = None,
@@ -276,8 +293,13 @@ impl Guard {
         }
         let (history, live) = self.listed();
         drop(live);
-        let (space, shrunk_at) = (space_of(&self.data), self.shrunk_at.load(Ordering::Acquire));
+        let (space, shrunk_at) = (self.space(), self.shrunk_at.load(Ordering::Acquire));
         !self.has_lost_files() && history.is_some_and(|mut history| history.prune(missing_bytes(), space, shrunk_at))
+    }
+
+    /// Prunes the history as far as its limits and the space for other programs demand.
+    pub(super) fn prune_for_others(&self) -> bool {
+        self.prune(|| self.space().map_or(0, Space::missing_bytes))
     }
 
     /// Calls `measure` while no file passes from the directory to the history, or leaves that.
@@ -297,13 +319,18 @@ pub(crate) struct GuardedFiles {
 }
 
 impl GuardedFiles {
-    /// Locks or creates a directory.
+    /// Locks or creates a directory. `step_bytes` is how much of the spare file is released at a time.
     ///
     /// # Errors
     ///
     /// If the directory cannot be used.
-    pub(crate) fn lock(data: &Path, retention: Retention) -> Result<GuardedFiles, OpenError> {
+    pub(super) fn lock_with_spare(
+        data: &Path,
+        retention: Retention,
+        step_bytes: u64,
+    ) -> Result<GuardedFiles, OpenError> {
         let files = RealFiles::lock(data)?;
+        let spare = spare::is_supported(data).then(|| Spare::new(data, step_bytes));
         let history = (!retention.time.is_zero()).then(|| Mutex::new(History::new(data, retention)));
         let guard = Arc::new(Guard {
             data: data.to_owned(),
@@ -311,8 +338,14 @@ impl GuardedFiles {
             live: Mutex::default(),
             lost: OnceLock::new(),
             shrunk_at: u64::MAX.into(),
+            spare,
         });
         Ok(GuardedFiles { files, guard, retention: Some(retention) })
+    }
+
+    #[cfg(test)]
+    pub(crate) fn lock(data: &Path, retention: Retention) -> Result<GuardedFiles, OpenError> {
+        GuardedFiles::lock_with_spare(data, retention, 1 << 20)
     }
 
     pub(crate) fn guard(&self) -> Arc<Guard> {
@@ -345,7 +378,7 @@ impl GuardedFiles {
 
     /// Lets the history give way to `bytes` that are about to be stored, as far as that is necessary.
     fn make_room(&self, bytes: u64) {
-        let missing_bytes = || space_of(&self.guard.data).map_or(0, |space| space.missing_for(bytes));
+        let missing_bytes = || self.guard.space().map_or(0, |space| space.missing_for(bytes));
         if self.guard.history.is_some() && missing_bytes() > 0 {
             self.guard.prune(missing_bytes);
         }
@@ -360,11 +393,11 @@ impl GuardedFiles {
         io::Error::new(error.kind(), format!("{error}. {advice}"))
     }
 
-    /// Repeats `change` for as long as it lacks space that the history can free. A quota does not show in the free
-    /// space. A sync is never repeated.
+    /// Repeats `change` for as long as it lacks space that the spare file or the history can free. A quota does not
+    /// show in the free space. A sync is never repeated.
     fn with_room<T>(&mut self, mut change: impl FnMut(&mut RealFiles) -> io::Result<T>) -> io::Result<T> {
         loop {
-            let result = change(&mut self.files);
+            let result = self.guard.with_spare(|| change(&mut self.files));
             if !result.as_ref().is_err_and(is_full) {
                 return result;
             }
@@ -384,7 +417,10 @@ impl Files for GuardedFiles {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        self.files.list()
+        let mut names = self.files.list()?;
+        // Recovery would remove it as an unfinished snapshot.
+        names.retain(|name| name != SPARE || self.guard.spare.is_none());
+        Ok(names)
     }
 
     fn read_part(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
@@ -411,8 +447,11 @@ impl Files for GuardedFiles {
         let before = self.checked_length(open)?;
         open.unsynced_bytes += bytes.len() as u64;
         self.make_room(open.unsynced_bytes);
-        self.with_room(|files| files.write(&mut open.file, offset, bytes))?;
         let end = offset + bytes.len() as u64;
+        if let Some(spare) = self.guard.spare.as_ref().filter(|_| open.name.starts_with("snapshot-")) {
+            spare.release_for_snapshot(offset..end);
+        }
+        self.with_room(|files| files.write(&mut open.file, offset, bytes))?;
         open.expected.bytes.store(before.max(end), Ordering::Release);
         if let Some(steps) = writeback::completed_steps(offset..end).filter(|_| is_temporary(&open.name)) {
             writeback::start(&open.file, steps);
@@ -441,7 +480,13 @@ impl Files for GuardedFiles {
         let mut live = lock(&self.guard.live);
         self.guard.repair(&mut live);
         self.guard.ensure_intact()?;
-        if let Err(error) = self.files.rename(from, to) {
+        // A full XFS refuses even a rename. It may have filled up by allocating beyond the end of this file.
+        let mut renamed = self.guard.with_spare(|| self.files.rename(from, to));
+        if self.guard.spare.is_some() && renamed.as_ref().is_err_and(is_full) {
+            let trimmed = self.files.open(from).and_then(|file| file.set_len(file.metadata()?.len()));
+            renamed = trimmed.and_then(|()| self.files.rename(from, to));
+        }
+        if let Err(error) = renamed {
             drop(live);
             return Err(self.give_way(error));
         }

@@ -29,6 +29,12 @@ impl Directory {
 }
 
 impl DiskSpace {
+    /// Decides whether the disk is low on space for a keyspace of `key_bytes`, and logs a change.
+    pub fn is_low(&mut self, key_bytes: usize) -> bool {
+        self.update(key_bytes);
+        self.is_low_on_space()
+    }
+
     /// Checks that nobody has deleted the data files. Writes to a deleted file still succeed, but the data is lost when
     /// the process exits.
     ///

@@ -144,6 +144,8 @@ fn persistence(shared: &Shared, to: &mut Lines) {
     to.add("disk_free_bytes", directory.space.free_bytes());
     to.add("disk_needed_bytes", directory.space.needed_bytes());
     to.add("disk_short", u8::from(directory.is_low_on_space));
+    to.add("disk_missing_bytes", directory.space.missing_bytes());
+    to.add("disk_out_of_inodes", u8::from(directory.space.is_out_of_inodes()));
     to.add("history_seconds", directory.space.history().reach(machine::unix_time()).as_secs());
     to.add("history_bytes", directory.space.history().bytes);
     to.add("data_format", member.disk_format());

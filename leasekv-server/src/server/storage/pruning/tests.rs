@@ -335,7 +335,8 @@ impl Life {
     /// Returns whether the disk is short of space.
     fn measure(&mut self) -> bool {
         self.space.record(self.free_bytes() + self.history_bytes(), self.log_bytes, self.live().bytes);
-        self.space.is_low(self.key_bytes as usize)
+        self.space.update(self.key_bytes as usize);
+        self.space.is_low_on_space()
     }
 
     fn limit(&self) -> u64 {

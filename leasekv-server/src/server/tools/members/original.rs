@@ -41,7 +41,8 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let name = entry?.file_name();
         let is_data = |prefix: &&str| name.to_string_lossy().starts_with(prefix);
-        if ["header", "log-", "snapshot-"].iter().any(is_data) && from.join(&name).is_file() {
+        let is_temporary = name.to_string_lossy().ends_with(".tmp");
+        if ["header", "log-", "snapshot-"].iter().any(is_data) && !is_temporary && from.join(&name).is_file() {
             fs::copy(from.join(&name), to.join(&name))?;
             File::open(to.join(&name))?.sync_all()?;
         }

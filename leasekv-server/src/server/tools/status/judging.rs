@@ -6,6 +6,7 @@ use super::answer::{Answer, Answers, Failure, Listed};
 use super::{Report, Row, Verdict, sides};
 use crate::member::peers::split_brain::UNCHECKED_FIELD;
 use crate::server::process::bootstrap_risk;
+use crate::server::storage::disk_space;
 
 /// A follower with this lag has a problem.
 const LONG_LAG_MS: u64 = 5_000;
@@ -175,8 +176,14 @@ fn absence(result: &Result<Answer, Failure>, is_heard: Option<bool>) -> String {
 fn own_problem(answer: &Answer) -> Option<String> {
     // Writes are refused before the keys reach the limit.
     let full = answer.number("maxmemory").filter(|bytes| *bytes > 0).map(|bytes| bytes - bytes / 100);
+    let missing = answer.number("disk_missing_bytes").filter(|bytes| *bytes > 0).map(disk_space::advice_to_free);
     if answer.number("ready") == Some(0) {
-        Some(format!("not ready: {}", answer.field("not_ready_reason").unwrap_or("its log and /ready say why")))
+        let reason = answer.field("not_ready_reason").unwrap_or("its log and /ready say why");
+        Some(format!("not ready: {reason}{}", missing.map_or(String::new(), |advice| format!("; {advice}"))))
+    } else if let Some(advice) = missing {
+        Some(format!("disk nearly full: {advice}"))
+    } else if answer.number("disk_out_of_inodes") == Some(1) {
+        Some(format!("disk nearly full: {}", disk_space::NO_INODES))
     } else if let Some(ms @ SLOW_COMMIT_MS..) = answer.number("commit_wait_ms") {
         Some(format!(
             "slow commits: a write has waited for {} s. Check the disks, or try `member transfer`",
@@ -265,6 +272,14 @@ mod tests {
         ] {
             let report = judge(&answers(changes));
             assert_eq!((problems(&report), report.verdict), (expected.to_vec(), verdict), "{changes:?}");
+        }
+    }
+
+    #[test]
+    fn a_full_disk_names_the_bytes_to_free_or_the_inodes() {
+        let changes = ["disk_short:1\ndisk_missing_bytes:7", "disk_out_of_inodes:1", "ready:0\ndisk_missing_bytes:9"];
+        for (row, expected) in judge(&answers(changes)).rows.iter().zip(["free 7 bytes", "inodes", "free 9 bytes"]) {
+            assert!(row.problem.as_ref().is_some_and(|problem| problem.contains(expected)), "{:?}", row.problem);
         }
     }
 

@@ -1,0 +1,260 @@
+//! The thread that measures the disk for [`DiskSpace`](super::disk_space::DiskSpace). It also has the files checked,
+//! prunes the history, and resizes the spare file. All of that can block, so it must not run on the event loop.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+use super::guarded::{Guard, lock, space_of};
+use super::history::{self, Extent, HISTORY};
+use super::pruning::Space;
+use super::read_only::ReadOnly;
+use super::spare::{Holding, SPARE, Spare};
+use leasekv::disk::log::index_before;
+
+/// The interval between measurements.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// While nothing is written and no name changes, the files are only examined again after this time per file. So an idle
+/// server's cost does not grow with its log.
+const IDLE_TIME_PER_FILE: Duration = Duration::from_millis(50);
+const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
+/// With fewer free inodes, the next segments or the next snapshot cannot be created.
+const MIN_INODES: u64 = 4;
+
+/// What the watcher found when it last examined the data directory and its disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Measurement {
+    /// The space that is available for the log and the next snapshot. It includes the spare file, the history, an
+    /// unfinished snapshot, and obsolete files that are about to be removed.
+    pub free_bytes: u64,
+    /// The size of the disk.
+    pub total_bytes: u64,
+    /// The value of [`Watcher::written_bytes`] at that time.
+    pub written_bytes: u64,
+    pub files: FileSizes,
+    pub history: Extent,
+    pub is_out_of_inodes: bool,
+}
+
+/// The snapshots and the log in the data directory.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct FileSizes {
+    /// The size and the index of the newest whole snapshot.
+    pub snapshot_bytes: u64,
+    pub snapshot_index: u64,
+    /// The size of the segments that are needed with that snapshot.
+    pub log_bytes: u64,
+    /// The size of an unfinished snapshot, and of obsolete files whose removal will free space.
+    pub transient_bytes: u64,
+    /// Whether a snapshot or a segment has hard links besides the server's own.
+    pub has_shared_files: bool,
+    pub count: u32,
+}
+
+/// What the event loop wants done with the spare file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum SpareOrder {
+    /// Leave it as the last process has left it, because the size of the keys is not known yet.
+    #[default]
+    Keep,
+    Remove,
+    Hold(Holding),
+}
+
+/// The state that the event loop shares with the thread. The event loop takes only locks that are never held during I/O.
+#[derive(Debug, Default)]
+pub(super) struct Watcher {
+    /// The bytes of log that were written since the start. The event loop sets this.
+    pub written_bytes: AtomicU64,
+    /// Set by the event loop when the disk becomes low, and reset once the log has named the copies that take space.
+    pub has_become_low: AtomicBool,
+    pub order: Mutex<SpareOrder>,
+    pub measurement: Mutex<Measurement>,
+    pub guard: Option<Arc<Guard>>,
+    /// The index of the newest snapshot, and the number of the first segment that is needed with it.
+    pub log_start: Mutex<(u64, u64)>,
+}
+
+/// Changes whenever the server writes to the log, or anybody adds or removes a name in the directory or its history.
+#[derive(Debug, PartialEq, Eq)]
+struct Activity {
+    written_bytes: u64,
+    /// The inode number and the time of the last change, for each of the two directories.
+    directories: [Option<(u64, i64, i64)>; 2],
+}
+
+/// A file in the data directory.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Listed {
+    name: String,
+    bytes: u64,
+    /// Whether it has hard links besides the server's own, so that removing it frees nothing.
+    is_shared: bool,
+}
+
+impl Listed {
+    /// `None` if the name is not the server's own, such as `snapshot-saved` or `log-7`.
+    fn number(&self) -> Option<u64> {
+        let (kind, digits) = self.name.strip_suffix(".tmp").unwrap_or(&self.name).split_once('-')?;
+        digits.parse().ok().filter(|number| matches!(kind, "snapshot" | "log") && format!("{number:012}") == digits)
+    }
+}
+
+/// Whether the file system of `directory` has space, but no inodes. A full XFS reports that it has neither, and Btrfs
+/// reports no inodes at all.
+pub(super) fn is_out_of_inodes(directory: &Path) -> bool {
+    rustix::fs::statvfs(directory).is_ok_and(|system| {
+        system.f_files > 0
+            && system.f_favail < MIN_INODES
+            && system.f_bavail.saturating_mul(system.f_frsize) > 256 << 10
+    })
+}
+
+impl Watcher {
+    pub(super) fn spare(&self) -> Option<&Spare> {
+        self.guard.as_ref()?.spare.as_ref()
+    }
+
+    pub(super) fn measurement(&self) -> Measurement {
+        *lock(&self.measurement)
+    }
+
+    /// Checks the files, prunes the history, and measures everything.
+    pub(super) fn examine(&self, directory: &Path) {
+        let measure = |history| self.measure(directory, history, || self.list(directory), space_of);
+        let Some(guard) = &self.guard else {
+            return measure(Extent::default());
+        };
+        guard.check();
+        guard.prune_for_others();
+        guard.with_extent(measure);
+    }
+
+    /// Measures only the free space, for a directory that has not changed. Returns `false` if it needs to be examined.
+    fn examine_idle(&self, directory: &Path) -> bool {
+        let Measurement { files, history, .. } = self.measurement();
+        let prunes = |guard: &Arc<Guard>| history.reclaimable_bytes > 0 && guard.prune_for_others();
+        if files.transient_bytes > 0 || self.guard.as_ref().is_some_and(prunes) {
+            return false;
+        }
+        self.measure(directory, history, || files, space_of);
+        true
+    }
+
+    /// Measures the free space. If that is unknown, it counts as endless.
+    pub(super) fn measure(
+        &self,
+        directory: &Path,
+        history: Extent,
+        list: impl FnOnce() -> FileSizes,
+        space_of: impl Fn(&Path) -> Option<Space>,
+    ) {
+        let written_bytes = self.written_bytes.load(Ordering::Relaxed);
+        let before = space_of(directory).unwrap_or(Space { free: u64::MAX, total: u64::MAX });
+        let files = list();
+        let held_bytes = self.spare().map_or(0, Spare::held_bytes);
+        // Files grow and go while they are listed. Their space must not count both as free and as theirs.
+        let free = space_of(directory).map_or(before.free, |after| after.free.min(before.free));
+        let free_bytes = free.saturating_add(held_bytes + files.transient_bytes + history.reclaimable_bytes);
+        let (total_bytes, is_out_of_inodes) = (before.total, is_out_of_inodes(directory));
+        *lock(&self.measurement) =
+            Measurement { free_bytes, total_bytes, written_bytes, files, history, is_out_of_inodes };
+    }
+
+    pub(super) fn list(&self, directory: &Path) -> FileSizes {
+        let own_links = self.guard.as_ref().map_or(1, |guard| guard.own_links());
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        let files = entries.filter_map(|entry| {
+            let (name, metadata) = (entry.file_name().into_string().ok()?, entry.metadata().ok()?);
+            // XFS allocates beyond the end of a growing file, and frees that space when the file is closed.
+            let is_growing = name.ends_with(".tmp") && self.spare().is_some();
+            let bytes = if is_growing { metadata.blocks() * 512 } else { metadata.len() };
+            Some(Listed { name, bytes, is_shared: metadata.nlink() > own_links })
+        });
+        let (snapshots, mut log): (Vec<_>, Vec<_>) = files
+            .filter(|file| file.number().is_some() && file.name != SPARE)
+            .partition(|file| file.name.starts_with("snapshot-"));
+        let has_shared_files = snapshots.iter().chain(&log).any(|file| file.is_shared);
+        let count = u32::try_from(snapshots.len() + log.len()).unwrap_or(u32::MAX);
+        let (unfinished, mut whole): (Vec<_>, Vec<_>) = snapshots.into_iter().partition(|it| it.name.ends_with(".tmp"));
+        whole.sort_unstable();
+        let newest = whole.pop();
+        log.sort_unstable();
+        let index = newest.as_ref().and_then(Listed::number);
+        let replaced = index.and_then(|index| self.replaced_segments(directory, index, &log));
+        let (replaced, log) = log.split_at(replaced.unwrap_or(0));
+        // Replaced files count as free space, because they will soon be removed. So does an unfinished snapshot, or it
+        // would be counted twice: the server always demands room for a complete new snapshot.
+        let transient = whole.iter().chain(replaced).filter(|file| !file.is_shared).chain(&unfinished);
+        FileSizes {
+            snapshot_bytes: newest.map_or(0, |file| file.bytes),
+            snapshot_index: index.unwrap_or(0),
+            log_bytes: log.iter().map(|file| file.bytes).sum(),
+            // An unfinished snapshot may still be empty, but the directory is not idle.
+            transient_bytes: transient.map(|file| file.bytes.max(1)).sum(),
+            has_shared_files,
+            count,
+        }
+    }
+
+    /// How many of the sorted segments `log` the snapshot through `index` has replaced. Reads a few frames once for each snapshot.
+    fn replaced_segments(&self, directory: &Path, index: u64, log: &[Listed]) -> Option<usize> {
+        let mut start = lock(&self.log_start);
+        if start.0 != index {
+            let last_before = |segment: &Listed| index_before(&ReadOnly(directory), segment.number()?);
+            let count = log.get(1..)?.partition_point(|it| last_before(it).is_some_and(|last| last <= index));
+            *start = (index, log[count].number()?);
+        }
+        log.iter().position(|it| it.number() == Some(start.1))
+    }
+
+    fn activity(&self, directory: &Path) -> Activity {
+        let stamp = |path: PathBuf| fs::metadata(path).ok().map(|it| (it.ino(), it.ctime(), it.ctime_nsec()));
+        let directories = [directory.to_owned(), directory.join(HISTORY)].map(stamp);
+        Activity { written_bytes: self.written_bytes.load(Ordering::Relaxed), directories }
+    }
+
+    /// Carries out the [`SpareOrder`]. After a loss of files, the directory is left for the operator.
+    fn resize_spare(&self) {
+        let is_intact = self.guard.as_ref().is_some_and(|guard| !guard.has_lost_files());
+        let Some(spare) = self.spare().filter(|_| is_intact) else { return };
+        let order = *lock(&self.order);
+        match order {
+            SpareOrder::Keep => {}
+            SpareOrder::Remove => spare.remove(),
+            SpareOrder::Hold(holding) => {
+                // These files keep their space from other programs just as well, so the history is not pruned for it.
+                let Measurement { files, history, .. } = self.measurement();
+                let wanted_bytes =
+                    holding.wanted_bytes.saturating_sub(files.transient_bytes + history.reclaimable_bytes);
+                spare.hold(Holding { wanted_bytes, ..holding });
+            }
+        }
+    }
+}
+
+/// Runs until the watcher is dropped. Calls `wake` after the first measurement that includes a new snapshot.
+pub(super) fn watch(directory: &Path, watcher: &Weak<Watcher>, wake: impl Fn()) {
+    let (mut activity, mut examined_at) = (None, Instant::now());
+    while let Some(watcher) = watcher.upgrade() {
+        let before = watcher.measurement().files;
+        let previous = activity.replace(watcher.activity(directory));
+        let is_due = examined_at.elapsed() >= (IDLE_TIME_PER_FILE * before.count).min(MAX_IDLE_TIME);
+        if is_due || previous != activity || !watcher.examine_idle(directory) {
+            watcher.examine(directory);
+            examined_at = Instant::now();
+        }
+        if watcher.measurement().files.snapshot_index != before.snapshot_index {
+            wake();
+        }
+        watcher.resize_spare();
+        if watcher.has_become_low.swap(false, Ordering::Relaxed) {
+            history::warn_of_copies(directory, watcher.measurement().history);
+        }
+        drop(watcher);
+        std::thread::park_timeout(INTERVAL);
+    }
+}
