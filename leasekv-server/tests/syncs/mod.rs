@@ -12,13 +12,21 @@ use crate::client::Value;
 use crate::cluster::{Cluster, wait_until};
 use crate::harness::operator::run_with_status;
 use crate::needs::{Need, trials};
-use trace::{Change, Trace};
+use trace::{Change, SPARE, Trace};
 
 /// Gives a reply that does not wait for its sync the time to overtake it.
 const SLOW_SYNCS: &str = "fsync,fdatasync:delay_enter=20ms";
 
 pub(crate) fn trials() -> Vec<Trial> {
-    Vec::from(trials!(
+    let mut on_ext4_or_xfs = child::command("sh");
+    on_ext4_or_xfs
+        .args(["-c", "strace true && stat -f -c %T \"$0\" | grep -qE '^(ext|xfs)'"])
+        .arg(std::env::temp_dir());
+    let mut all = Vec::from(trials!(
+        Need::probe("strace, and TMPDIR on ext4 or XFS", &mut on_ext4_or_xfs),
+        [snapshots_are_synced_on_a_low_disk_and_at_the_start_after_a_full_one]
+    ));
+    all.extend(trials!(
         Need::probe("strace", child::command("strace").arg("true")),
         [
             members_sync_their_segments_and_their_own_and_received_snapshots,
@@ -26,7 +34,8 @@ pub(crate) fn trials() -> Vec<Trial> {
             a_file_that_is_put_back_from_the_history_is_synced,
             a_failed_sync_ends_the_server_and_is_not_acknowledged,
         ]
-    ))
+    ));
+    all
 }
 
 /// Prepares servers that run under `strace`, and starts none.
@@ -101,6 +110,37 @@ fn a_single_server_syncs_at_its_starts_and_in_a_recovery() {
     let (disk, data) = (trace.check(), cluster.data_dir(0));
     assert_eq!(disk.count(Change::Renamed, &data, "original-"), 3);
     assert_eq!(disk.count(Change::Removed, &data, "snapshot-"), 2);
+}
+
+/// A reserve that no disk has makes the disk low. The server then holds space, and releases it to each snapshot.
+fn snapshots_are_synced_on_a_low_disk_and_at_the_start_after_a_full_one() {
+    const LOW: &[&str] = &["--disk-reserve", "1000000gb"];
+    let (mut cluster, trace) = traced(1, SLOW_SYNCS);
+    let (data, megabyte) = (cluster.data_dir(0), "x".repeat(1 << 20));
+    let snapshots = || trace.check().count(Change::Renamed, &data, "snapshot-");
+    cluster.restart(0);
+    write(&cluster, &trace, "kept", 1 << 20);
+    cluster.kill(0);
+
+    cluster.restart_with(0, LOW);
+    wait_until("space is held", || fs::metadata(data.join(SPARE)).ok().filter(|file| file.len() > 1 << 20));
+    wait_until("a snapshot is stored", || {
+        cluster.submit_with_retries(&["PUBLISH", "channel", &megabyte]);
+        (snapshots() > 0).then_some(())
+    });
+    for _ in 0..3 {
+        cluster.submit_with_retries(&["PUBLISH", "channel", "after the snapshot"]);
+    }
+    cluster.kill(0);
+
+    // A server that finds no block for the file leaves it empty.
+    fs::write(data.join(SPARE), "").expect("a file");
+    let before = snapshots();
+    cluster.restart(0);
+    assert!(cluster.log(0).contains("because the disk was full") && snapshots() > before);
+    assert_eq!(cluster.submit_with_retries(&["GETRANGE", "key", "0", "3"]), Value::bulk("kept"));
+    write(&cluster, &trace, "after the start", 0);
+    wait_until("the space is returned", || (!data.join(SPARE).exists()).then_some(()));
 }
 
 fn last_index(cluster: &Cluster) -> u64 {

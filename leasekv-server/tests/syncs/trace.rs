@@ -14,6 +14,9 @@ use tempfile::NamedTempFile;
 const CALLS: &str =
     "/^(open|mkdir|link|unlink|rename|p?write|ftruncate|copy_file_range|fsync|fdatasync|sync_file_range)";
 
+/// The file that holds space while the disk is low.
+pub(super) const SPARE: &str = "snapshot-000000000000.tmp";
+
 pub(super) struct Trace {
     file: NamedTempFile,
     /// The parent of the data directories.
@@ -97,9 +100,10 @@ impl Disk {
         paths.find(|path| path.strip_prefix(directory).is_ok_and(is_finished))
     }
 
-    /// Whether a start needs this path. It does not need the history, the lock, or the server's output.
+    /// Whether a start needs this path. It does not need the history, the lock, the spare file, or the server's output.
     fn is_data(&self, path: &Path) -> bool {
-        let is_data = |rest: &Path| !["history", "lock", ".log"].iter().any(|it| rest.to_string_lossy().contains(it));
+        let is_data =
+            |rest: &Path| !["history", "lock", SPARE, ".log"].iter().any(|it| rest.to_string_lossy().contains(it));
         path.strip_prefix(&self.root).is_ok_and(is_data)
     }
 
