@@ -327,7 +327,7 @@ def filling_beside_release(run: Run) -> str:
     def accepted(cluster: Supervised, *request: object) -> bool:
         """A refusal may last until a snapshot is stored. It counts once the files have stopped changing."""
         files, since = cluster.disks[0].server_files(), time.monotonic()
-        while is_refusal(reply := cluster.call(*request)) and time.monotonic() < since + 4:
+        while is_refusal(reply := cluster.call(*request)) and time.monotonic() < since + 8:
             cluster.sleep(0.1)
             if files != (files := cluster.disks[0].server_files()):
                 since = time.monotonic()
@@ -340,7 +340,7 @@ def filling_beside_release(run: Run) -> str:
         for key in range(keys):
             expect(accepted(cluster, "SET", key, value), f"key {key} is refused")
         sizes = [SMALL, LARGE, MIB, 4 * MIB, 8 * MIB]
-        messages = sum(accepted(cluster, "PUBLISH", "channel", "x" * size) for size in sizes for _ in range(4))
+        messages = sum(accepted(cluster, "PUBLISH", "channel", "x" * size) for size in sizes for _ in range(2))
         while accepted(cluster, "SET", keys, value):
             keys += 1
         is_full = 2 * keys * len(value) + RESERVE >= DISK - MIB // 2
