@@ -1,5 +1,5 @@
 //! The rules for disk space: when writes are refused, when a snapshot is due, and how far the log may grow. No I/O;
-//! the [`watcher`] measures the disk.
+//! `watcher.rs` measures the disk.
 //!
 //! # The problem
 //!
@@ -22,7 +22,7 @@
 //! | low | less than R | none that add data | keys + R/2 |
 //! | low, and the snapshot does not fit | less than R/32 | deletions and small ones | keeps what it has, at least R/2 |
 //!
-//! The disk stops being low at 9/8 R, so that the state does not flap. See [`Level::Borderline`] for a disk that never
+//! The disk stops being low at 9/8 R, so that the state does not flap. See `Level::Borderline` for a disk that never
 //! gets there. The leader refuses writes only if no majority has enough space, so a low follower still gets all of them.
 //!
 //! While the disk is low, the log lives on the reserve:
@@ -48,7 +48,7 @@
 //! 3. After an exit for lack of space, the next start stores a snapshot before it writes anything else. If none fits and
 //!    the log is at the bound, the start fails, so that a loop of restarts takes no space either.
 //!
-//! The [spare file](super::spare) carries the recoverable capacity across restarts. The space that it holds is not
+//! The spare file (`spare.rs`) carries the recoverable capacity across restarts. The space that it holds is not
 //! needed for the invariant. It keeps the member running while another program fills the disk.
 
 use std::io::ErrorKind;
