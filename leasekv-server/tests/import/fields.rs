@@ -58,7 +58,7 @@ fn need_no_clock(program: &str) {
 
     send(&mut target.client(0), "FLUSHALL");
     send(&mut source.client(), "ACL SETUSER mover -hpttl");
-    let expected = r#"not carried over: "both" in database 0: the source does not let it be read"#;
+    let expected = r#"not carried over: "both" in database 0: it cannot be read from the source"#;
     run(&mut import(&format!("redis://mover:secret@{}", source.address), target.address(0)), 1, &[expected]);
 }
 

@@ -336,7 +336,7 @@ pub(crate) fn settings_and_commands_that_the_target_lacks_are_named_before_the_c
     send(&mut client, "ACL SETUSER mover on >p ~* +@all -config");
     assert_warns(&restricted, &[policy, commands]);
     send(&mut client, "ACL SETUSER mover +config -info");
-    assert_warns(&restricted, &["does not tell its maxmemory", policy, events]);
+    assert_warns(&restricted, &["does not report its maxmemory", policy, events]);
     send(&mut target.client(0), "CONFIG SET notify-keyspace-events KEA");
     assert_warns(&source.url(), &[policy, commands]);
 }

@@ -1,6 +1,7 @@
-//! The text with which a backup says when and from where it was made.
+//! A backup's label: a text in its first request that says when and from where the backup was made.
 //!
-//! It has four fields of the form `name: value`, with [`SEPARATOR`] between them. Only the last one may contain that.
+//! The label has four fields of the form `name: value`, separated by [`SEPARATOR`]. Only the last field may itself
+//! contain the separator.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -50,12 +51,13 @@ pub(crate) enum Origin<'a> {
     Memory(&'a str),
     /// A directory that no server uses.
     Directory(&'a Path),
-    /// The history in a directory, without the entries `skipped`. The label's time is then that of the keys, and `read_at`
-    /// is the present Unix time.
+    /// The history in a directory, without the entries `skipped`. The label's time is then the point in time that the
+    /// keys are restored to, and `read_at` is the current Unix time.
     History { path: &'a Path, skipped: &'a BTreeSet<Index>, read_at: Duration },
 }
 
-/// Describes a backup that is made at the Unix time `now`. `clock` is that of its keys, after the entry `index`.
+/// Returns the label for a backup that is made at the Unix time `now`. `clock` is the keyspace's clock after applying
+/// the log entry `index`.
 pub(crate) fn text(now: Duration, member: &Identity, index: Index, clock: Clock, origin: Origin<'_>) -> String {
     let random = clock.cluster_id().map_or(String::new(), |id| format!(", random ID {id:016x}"));
     let origin = match origin {

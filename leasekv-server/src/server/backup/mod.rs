@@ -1,8 +1,8 @@
 //! The format of a backup: all keys as Redis requests, with a count and a checksum.
 //!
-//! Format 1 has only keys. Format 2 adds a label to the first request, and after the keys a `SCRIPT LOAD` for each loaded
-//! script and a `CONFIG SET` for notifications. Format 3 adds libraries of functions and the lifetimes of hash fields. A
-//! backup without both has format 2, which earlier releases can restore.
+//! Format 1 has only keys. Format 2 adds a label to the first request. After the keys, it also has a `SCRIPT LOAD` for
+//! each loaded script, and a `CONFIG SET` for keyspace notifications. Format 3 adds function libraries and the TTLs of
+//! hash fields. A backup that needs neither is written in format 2, so that earlier releases can restore it.
 //!
 //! | file | contents |
 //! | --- | --- |

@@ -1,4 +1,8 @@
-//! Reads a backup's requests one at a time, and verifies that it is whole.
+//! Reads a backup's requests one at a time, and verifies that the backup is whole, that is, complete and unmodified.
+//!
+//! The reader counts the keys and hashes the bytes as it goes, and compares both with the backup's last request (see
+//! `seal`). So the requests that it returns can be trusted only once it has reached the end without an error. A
+//! [`Flaw`] names the likely cause of a failure, such as a truncated or compressed file.
 
 use std::fmt;
 use std::io::{self, BufRead, Read};
@@ -6,11 +10,11 @@ use std::io::{self, BufRead, Read};
 use super::label;
 use super::seal::{BEGINNING, COMMAND, Tally, number};
 
-/// The most memory for one request. No backup has a longer one, because keys and elements are limited.
+/// The memory limit for one request. A valid backup stays below it, because the sizes of keys and elements are limited.
 const MAX_REQUEST_BYTES: usize = 256 << 20;
 /// The memory that a word takes besides its bytes.
 const BYTES_PER_WORD: usize = size_of::<Vec<u8>>();
-/// The longest line with a length.
+/// The maximum length of a RESP header line, such as `$12`.
 const MAX_LINE_BYTES: u64 = 32;
 
 /// The reason why a file is not known to be a whole backup. Positions are offsets in bytes.
@@ -18,9 +22,11 @@ const MAX_LINE_BYTES: u64 = 32;
 pub enum Flaw {
     Unreadable(io::Error),
     Empty,
-    /// The file is something else, as the text says.
+    /// The file is not a backup. The text says what it seems to be.
     Foreign(&'static str),
+    /// The line endings were converted, as by a transfer in text mode.
     LineEnds,
+    /// The file is truncated.
     Cut {
         at: u64,
         keys: u64,
@@ -29,12 +35,13 @@ pub enum Flaw {
     Malformed {
         at: u64,
     },
-    /// The last request does not match the ones before.
+    /// The key count or the checksum in the last request does not match the contents.
     Changed,
+    /// Other data follows the last request.
     Extended {
         at: u64,
     },
-    /// All requests are valid, but the file has neither the first nor the last request of today's backups.
+    /// All requests are valid, but the file lacks the opening and closing `ECHO`, like the backups of early releases.
     Unsealed {
         keys: u64,
     },
@@ -46,9 +53,9 @@ impl fmt::Display for Flaw {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Flaw::Unreadable(error) => error.fmt(f),
-            Flaw::Empty => {
-                f.write_str("it is empty: the dump has failed, or an earlier release has dumped a store without keys")
-            }
+            Flaw::Empty => f.write_str(
+                "it is empty: either the dump failed, or an earlier release dumped a store that had no keys",
+            ),
             Flaw::Foreign(what) => write!(f, "it is not a backup as --dump prints it: {what}"),
             Flaw::LineEnds => f.write_str(
                 "its line ends were converted, which also changes values. Copy the original again, as a binary file",
@@ -89,7 +96,7 @@ pub fn check(from: impl BufRead) -> Result<u64, Flaw> {
     summarize(from).map(|summary| summary.keys)
 }
 
-/// What a whole backup says about itself.
+/// The key count and the label of a verified backup.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Summary {
@@ -115,8 +122,9 @@ pub struct Reader<R> {
     tally: Tally,
     /// The number of bytes read.
     position: u64,
-    /// The position at which the present request begins.
+    /// The position at which the current request begins.
     start: u64,
+    /// Whether the file begins with the opening `ECHO`, and must therefore end with the closing one.
     is_sealed: bool,
     label: Vec<String>,
     line: Vec<u8>,
@@ -141,8 +149,8 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Returns the words of the next request that restores data, or `None` at the end of a whole backup. The requests
-    /// are verified only then.
+    /// Returns the words of the next request that restores data, or `None` at the end of a whole backup. The checksum
+    /// is verified only at the end, so earlier requests may come from a damaged file.
     ///
     /// # Errors
     ///
@@ -211,7 +219,7 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Reads a line that has `mark` and a number.
+    /// Reads a RESP header line, which consists of `mark` (`*` or `$`) and a length. Returns the length.
     fn read_length(&mut self, mark: u8) -> Result<usize, Flaw> {
         let is_first = self.position == 0;
         self.line.clear();
@@ -244,11 +252,11 @@ impl<R: BufRead> Reader<R> {
     }
 }
 
-/// Says what a file is that does not begin with a request.
+/// Guesses from its first bytes what kind of file was given instead of a backup.
 fn describe(start: &[u8]) -> &'static str {
     match start {
         [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] | [0xfd, b'7', b'z', ..] | [b'B', b'Z', b'h', ..] => {
-            "it is compressed. Unpack it into --check-backup - or import -"
+            "it is compressed. Decompress it, and pipe the output into `--check-backup -` or `import -`"
         }
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0xef, 0xbb, 0xbf, ..] => {
             "it was saved as text, with a byte order mark. Copy the original again, as a binary file"

@@ -1,4 +1,12 @@
 //! Dumps a point-in-time copy of the keyspace as Redis requests (RESP). Replaying the requests restores the keys.
+//!
+//! The copy is read in chunks of the snapshot encoding, which consist of *items*. An item holds all or part of one
+//! value, as a list of *rows*. The requests for each key are consecutive, and have this order:
+//!
+//! 1. `SET` for a string, or else `DEL`. This replaces any earlier value, so a restore can be repeated.
+//! 2. For a stream, its pending entries, which must be recreated while the stream is empty.
+//! 3. The rest of the value, split into requests of limited size.
+//! 4. The TTLs of the hash fields and of the key. They come last so that nothing expires while the value is incomplete.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,9 +45,9 @@ pub struct Export {
     max_request_bytes: usize,
     /// `None` for format 1.
     label: Option<String>,
-    /// The format that it has with a label.
+    /// The format to use if the export has a label.
     format: Format,
-    /// Whether its receiver knows only the label, and takes the format to be 2.
+    /// Whether the heading omits the format, because the receiver expects a bare label and assumes format 2.
     hides_format: bool,
 }
 
@@ -53,13 +61,14 @@ impl Export {
         is_allowed.then_some(export)
     }
 
-    /// Makes this an export for format 2 or 3, which also have what is not a key.
+    /// Adds a label. The export then has format 2 or 3, and includes scripts, libraries and the setting for
+    /// notifications.
     pub(crate) fn with_label(mut self, label: String) -> Export {
         self.label = Some(label);
         self
     }
 
-    /// Leaves the format out of the [heading](Self::heading), for a program that writes it by itself.
+    /// Omits the format from the [heading](Self::heading), for a client that adds the format itself.
     pub(crate) fn without_format(mut self) -> Export {
         self.hides_format = true;
         self
@@ -162,7 +171,8 @@ fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut i
 /// The request that restores a loaded script, a library or the setting for notifications; `None` for any other item.
 /// These items follow the keys, so restoring the keys causes no notifications.
 ///
-/// Scripts from `EVAL` are left out: their clients have the text, and loading them would displace loaded ones.
+/// Scripts that were only cached by `EVAL` are left out. Their clients have the code anyway, and restoring them could
+/// evict scripts that were loaded with `SCRIPT LOAD`.
 fn extra_request<'a>(item: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
     match *item {
         [b"c", b"load", text] => Some(vec![b"SCRIPT", b"LOAD", text]),
@@ -179,26 +189,27 @@ struct Open {
     end_ms: Option<u64>,
     /// The size limit for its requests.
     max_bytes: usize,
-    /// A hash's first item in which a field has a lifetime: its chunk, its offset there, and the position of the next chunk.
+    /// The first item of a hash in which a field has a TTL: its chunk, its offset in that chunk, and the position of
+    /// the next chunk. The hash is read again from there to write the TTLs.
     expiring_fields: Option<(Rc<Vec<u8>>, usize, u64)>,
 }
 
-/// Writes the lifetimes of a key and of its fields, if there are any. Call this only after writing the whole value:
+/// Writes the TTLs of a key and of its fields, if there are any. Call this only after writing the whole value:
 /// `PEXPIREAT` deletes a key that has already expired, and later parts of the value would bring the key back.
 fn write_expiry(last: Option<Open>, frozen: &Frozen, to: &mut impl Write) -> io::Result<()> {
     let Some(Open { database, key, end_ms, max_bytes, expiring_fields }) = last else {
         return Ok(());
     };
     if let Some((part, offset, next)) = expiring_fields {
-        let write = |rows: &[&[u8]]| write_field_lifetimes(&key, rows, max_bytes, frozen, to);
+        let write = |rows: &[&[u8]]| write_field_ttls(&key, rows, max_bytes, frozen, to);
         for_each_item((database, &key), (&part[offset..], next), frozen, write)?;
     }
     // Cap the time at `i64::MAX`, because Redis accepts no larger integer.
     end_ms.map_or(Ok(()), |ms| request(&[b"PEXPIREAT", &key, ms.min(i64::MAX as u64).to_string().as_bytes()], to))
 }
 
-/// Writes `HPEXPIREAT` for those of a hash's `rows` that have a lifetime. Fields that expire together share a request.
-fn write_field_lifetimes(
+/// Writes `HPEXPIREAT` for those of a hash's `rows` that have a TTL. Fields that expire together share a request.
+fn write_field_ttls(
     key: &[u8],
     rows: &[&[u8]],
     max_bytes: usize,
@@ -220,12 +231,14 @@ fn write_field_lifetimes(
     Ok(())
 }
 
-/// Writes the pending entries of a stream, before all else of it. Returns the groups that it has created for them.
+/// Writes the requests that recreate a stream's pending entries. They must precede the rest of the stream. Returns the
+/// names of the consumer groups that these requests create.
 ///
-/// `XCLAIM` ignores an ID that is not in the stream, but a pending entry may have been deleted. So each ID gets a
-/// placeholder for the moment of its claim, which is only possible while the stream has no entries.
+/// `XCLAIM` ignores an ID that is not in the stream, but an entry can be pending although it was deleted. So a
+/// placeholder entry is added for each ID and claimed, and the placeholders are removed afterwards. This works only
+/// before the real entries are added, because `XADD` needs increasing IDs.
 ///
-/// `part` begins with the stream's first item, and the chunk at `next` follows it.
+/// `part` begins with the stream's first item, and `next` is the position of the following chunk.
 fn write_pending(
     (database, key): (usize, &[u8]),
     (part, next): (&[u8], u64),
@@ -344,7 +357,7 @@ fn write_elements(
     })
 }
 
-/// Splits `elements` into those of single requests for `key`. Each has at least one.
+/// Splits `elements` into groups that each fit into one request for `key`. A group has at least one element.
 fn split<'a>(key: &[u8], mut elements: &'a [Words], max_bytes: usize) -> impl Iterator<Item = &'a [Words]> {
     std::iter::from_fn(move || {
         let mut bytes = key.len() + 3 * OVERHEAD_BYTES;
@@ -416,7 +429,7 @@ mod tests {
         assert!(items(&restored) == items(&keyspace), "other keys");
     }
 
-    /// The large hash has many items in several chunks, and the first of them have no lifetimes.
+    /// The large hash has many items in several chunks, and the first of them have no TTLs.
     #[test]
     fn lifetimes_of_fields_follow_all_fields_of_their_hash() {
         const MAX: usize = 2_000;

@@ -1,7 +1,8 @@
-//! The first and the last request of a backup, by which a reader can tell that it is whole.
+//! Adds the first and the last request of a backup, which let a reader detect a truncated or modified file.
 //!
-//! Both are `ECHO` requests, so a restore ignores them. The last one has the number of keys, and the SHA-256 of all bytes
-//! before it. They are added by the program that prints the backup, because the server may be of an earlier release.
+//! Both are `ECHO` requests, so they change nothing when the backup is replayed. The first one names the format. The
+//! last one has the number of keys, and the SHA-256 of all bytes before it. The program that prints the backup adds
+//! them, and not the server, because the server may run an earlier release that does not know them.
 
 use std::io::{self, Write};
 
@@ -30,7 +31,8 @@ impl Tally {
         self.digest.update(bytes);
     }
 
-    /// Counts a request. The first one for each key is `SET` or `DEL`, and no other is.
+    /// Counts the key if this request begins one. Each key's first request is `SET` or `DEL`, and no other request uses
+    /// these commands.
     pub(super) fn add_request(&mut self, command: &[u8]) {
         self.keys += u64::from(matches!(command, b"SET" | b"DEL"));
     }
@@ -46,17 +48,19 @@ impl Tally {
     }
 }
 
-/// Passes requests on, and adds the first and the last one. Writes nothing until the first byte or [`end`](Self::end).
+/// A writer that forwards a backup's requests, and adds the first and the last request. It writes nothing before the
+/// first call of `write` or [`end`](Self::end).
 pub(crate) struct Sealer<W> {
     to: W,
     tally: Tally,
     /// The text of the first request, until that is written.
     beginning: Option<Vec<u8>>,
-    /// The unfinished line. A command's name counts as a line; other words are skipped.
+    /// The part of the current line that was received so far: a RESP header, or a command's name. Arguments are
+    /// skipped.
     line: Vec<u8>,
-    /// The number of lines since the beginning of the present request.
+    /// The number of lines since the beginning of the current request.
     lines: usize,
-    /// The bytes that are left of the present word.
+    /// The number of bytes of the current argument that remain to be skipped.
     skipped: usize,
 }
 
@@ -78,6 +82,8 @@ impl<W: Write> Sealer<W> {
         self.beginning.take().map_or(Ok(()), |text| request(&[COMMAND, &text], self))
     }
 
+    /// Finds the command names in a RESP stream that may be split at any byte, and counts the keys. In each request,
+    /// line 1 is the array header, line 2 is the length of the command's name, and line 3 is that name.
     fn count_requests(&mut self, mut bytes: &[u8]) {
         loop {
             let skipped = self.skipped.min(bytes.len());

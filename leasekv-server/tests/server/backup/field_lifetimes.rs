@@ -99,7 +99,7 @@ fn a_target_that_has_not_switched_gets_no_hash_without_its_lifetimes() {
     send(&mut target.client(0), "FLUSHALL");
     let line = format!("import redis://{} --at {}", source.address(0), target.address(0));
     let said = run_with_input(PROGRAM, &line, b"", 1);
-    assert!(said.contains(&format!("\"timed\" in database 0: some of its fields have a lifetime, {reason}")), "{said}");
+    assert!(said.contains(&format!("\"timed\" in database 0: some of its fields have a TTL, {reason}")), "{said}");
     assert_eq!(send(&mut target.client(0), "EXISTS plain timed"), Value::Integer(1));
     target.terminate(0);
     target.set_options(&[]);

@@ -1,4 +1,5 @@
-//! What the source's `INFO all` tells about changes that [tracking](super::tracking) does not name. No I/O.
+//! Reads counters from the source's `INFO all`. They reveal changes that [tracking](super::tracking) does not report,
+//! and show whether clients still write. No I/O.
 
 use std::ops::RangeInclusive;
 
@@ -6,18 +7,19 @@ use super::connection::Value;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Activity {
-    /// The number of writes since the last save. Whether an expiry is one depends on the server.
+    /// The number of writes since the last save. Some servers count an expiry as a write, and others do not.
     pub writes: i64,
-    /// Changes with each save, which lowers `writes`.
+    /// Values that change with each save. They show when a save may have reset `writes`.
     pub saves: [Option<i64>; 2],
     pub flushes: u64,
     pub swaps: u64,
-    /// The calls that can change a stream without groups, and send no name.
+    /// The calls of `XGROUP` and `XSETID`. They can change even a stream without groups, and tracking does not report
+    /// them.
     pub stream_calls: u64,
-    /// The calls of `INFO`. They only fall if the statistics were reset.
+    /// The calls of `INFO`. If this number falls, the statistics were reset.
     pub surveys: u64,
     pub expired_keys: i64,
-    /// The number of hash fields that have expired. Each has sent the name of a key that may still exist.
+    /// The number of hash fields that have expired. For each, tracking has reported a key that may still exist.
     pub expired_fields: Option<i64>,
     /// A replica may lag, and counts its master's expiries as writes.
     pub is_replica: bool,
@@ -56,8 +58,10 @@ impl Activity {
     }
 }
 
-/// The least and the most keys that cannot expire in `database`, from a reply to `INFO keyspace`. A hash can if its fields
-/// have lifetimes, but the reply does not tell whether it is also counted as a key with a lifetime.
+/// Lower and upper bounds on the number of keys in `database` that cannot expire, from a reply to `INFO keyspace`.
+///
+/// A hash with field TTLs can expire too. The reply counts such hashes, but does not say how many of them also have a
+/// TTL of their own, and so only a range is known.
 pub(super) fn lasting_keys(info: &Value, database: usize) -> RangeInclusive<u64> {
     let line = info.info(&format!("db{database}")).unwrap_or_default();
     let count = |name: &str| line.split(',').find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok()).unwrap_or(0);

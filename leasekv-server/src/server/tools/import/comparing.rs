@@ -1,7 +1,12 @@
 //! Compares the source with the target, part by part.
 //!
-//! For each part that the source returns, the target gets the same request. Sets and hashes have no common order, so
-//! there the lengths are compared, and each element is looked up. Fields may expire meanwhile: see [`fields`].
+//! Each value is read from the source in parts. For each part, the same request is sent to the target, and the replies
+//! are compared. That does not work for sets and hashes, which the two servers scan in different orders. For them, each
+//! of the source's elements is looked up in the target, and the lengths are compared to rule out extra elements. Hash
+//! fields may expire during the comparison: see [`fields`].
+//!
+//! This finds missing and different keys. To find keys that only the target has, [`find_surplus`] scans the target and
+//! looks up each key at the source.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -19,12 +24,12 @@ use super::surplus_fields;
 use super::writer::Writer;
 use crate::redis::database::DATABASES;
 
-/// The checks are sent when they and their expected replies have this size.
+/// The queued checks are sent to the target once their requests and expected replies reach this size.
 const PIPELINE_BYTES: usize = 1 << 20;
 
 const ONLY_AT_SOURCE: &str = "only the source has it";
-const OTHER_VALUE: &str = "its value is another";
-const OTHER_FIELD_LIFETIME: &str = "the lifetime of a field is another";
+const OTHER_VALUE: &str = "the target has a different value";
+const OTHER_FIELD_TTL: &str = "a field has a different TTL in the target";
 
 /// How a key differs.
 pub(super) struct Difference {
@@ -102,8 +107,9 @@ pub(super) fn find_surplus(
     writer.drain()
 }
 
-/// Returns those of `names` that the target has in `database`, and the source lacks in `origin`. Each comes with whether it
-/// is about to expire. Without `origin`, the source has none of them.
+/// Returns the keys among `names` that the target has in `database`, but the source lacks in its database `origin`.
+/// Each key comes with a flag that says whether it is about to expire. Keys that are not selected count as missing at
+/// the source, and so do all keys if `origin` is `None`.
 pub(super) fn only_at_target(
     source: &mut Source,
     writer: &mut Writer,
@@ -118,16 +124,17 @@ pub(super) fn only_at_target(
             Ok(())
         })?;
     }
-    let missing: Vec<_> = names.into_iter().zip(is_missing).filter_map(|(name, it)| it.then_some(name)).collect();
+    let missing: Vec<_> =
+        names.into_iter().zip(is_missing).filter_map(|(name, missing)| missing.then_some(name)).collect();
     if !missing.is_empty() {
         source.check_eviction(0)?;
     }
-    let mut lifetimes = Vec::new();
+    let mut ttls = Vec::new();
     writer.settled_target()?.ask(database, &for_each(b"PTTL", &missing), |_, reply, _| {
-        lifetimes.push(reply.integer().unwrap_or(-1));
+        ttls.push(reply.integer().unwrap_or(-1));
         Ok(())
     })?;
-    let found = missing.into_iter().zip(lifetimes).filter(|(_, ms)| *ms != -2);
+    let found = missing.into_iter().zip(ttls).filter(|(_, ms)| *ms != -2);
     let mut found: Vec<_> = found.map(|(name, ms)| (name, (0..=TOLERANCE_MS as i64).contains(&ms))).collect();
     if source.tells_field_lifetimes && writer.has_field_lifetimes() {
         surplus_fields::mark_expiring(source, writer, database, &mut found)?;
@@ -156,7 +163,8 @@ fn for_each(command: &[u8], names: &[Vec<u8>]) -> Requests {
     requests
 }
 
-/// Returns those of the source's keys `names` that the target lacks, or has with other contents. `observe` sees what is read.
+/// Reads the keys `names` from the source, and returns those that are missing or different in the target. `observe` is
+/// called with each event of the read.
 pub(super) fn differences(
     source: &mut Source,
     writer: &mut Writer,
@@ -176,6 +184,8 @@ pub(super) fn differences(
     })?;
     checks.run(writer)?;
     let may_expire = source.tells_field_lifetimes && writer.has_field_lifetimes();
+    // All fields that were read match, but the lengths leave room for extra fields in the target. If fields can expire,
+    // the lengths prove nothing, so the target's hash is scanned for such fields.
     for (key, tally) in checks.hashes.into_values().filter(|(_, tally)| !tally.is_even()) {
         let differs = match tally.source_length.cmp(&tally.target_length) {
             _ if checks.found.contains_key(&key.name) => continue,
@@ -192,13 +202,13 @@ pub(super) fn differences(
     Ok(checks.found)
 }
 
-/// What the target must reply.
+/// The reply that is expected from the target.
 enum Expected {
     Kind,
     Lifetime,
     Part(Query, Part),
     Reply(Value),
-    /// The replies to `HMGET` and to `HPEXPIRETIME` for these fields.
+    /// The replies to `HMGET` (this variant) and to `HPEXPIRETIME` (the next one) must match these fields.
     Values(Rc<[Field]>),
     FieldLifetimes(Rc<[Field]>),
 }
@@ -271,7 +281,7 @@ impl Checks {
                 let expected = Expected::FieldLifetimes(Rc::clone(&some));
                 fields::request(&[b"HPEXPIRETIME", &key.name], &names, |words| self.ask(key, words, expected, writer));
             } else if some.iter().any(|it| it.end_ms.is_some()) {
-                note(&mut self.found, &key.name, key.end_ms, OTHER_FIELD_LIFETIME);
+                note(&mut self.found, &key.name, key.end_ms, OTHER_FIELD_TTL);
             }
         }
     }
@@ -298,12 +308,13 @@ impl Checks {
     }
 }
 
-/// Keeps the first difference of a key.
+/// Records how a key differs, unless a difference is already recorded for it.
 fn note(found: &mut Differences, name: &[u8], end_ms: Option<i64>, how: &'static str) {
     found.entry(name.to_vec()).or_insert(Difference { how, end_ms });
 }
 
-/// Returns how a reply differs. What a hash's `tally` takes is judged at the end.
+/// Returns how the target's reply differs from the expected one, if it does. For a hash, the lengths and a missing key
+/// are only recorded in `tally`, and [`differences`] evaluates them at the end.
 fn mismatch(
     key: &Key,
     tally: Option<&mut Tally>,
@@ -329,20 +340,23 @@ fn mismatch(
 fn plain_mismatch(key: &Key, expected: &Expected, reply: Value, arrival: Arrival) -> Option<&'static str> {
     let (is_equal, how) = match expected {
         Expected::Values(fields) => (fields::count_equal(fields, &reply).is_some(), OTHER_VALUE),
-        Expected::FieldLifetimes(fields) => {
-            (fields::have_same_lifetimes(fields, &reply, arrival), OTHER_FIELD_LIFETIME)
-        }
+        Expected::FieldLifetimes(fields) => (fields::have_same_lifetimes(fields, &reply, arrival), OTHER_FIELD_TTL),
         Expected::Kind if reply.bytes() == b"none" => (false, ONLY_AT_SOURCE),
-        Expected::Kind => (Kind::parse(reply.bytes()) == Some(key.kind), "its type is another"),
+        Expected::Kind => (Kind::parse(reply.bytes()) == Some(key.kind), "the target has a different type"),
         Expected::Lifetime => {
             let end_ms = reply.integer().filter(|ms| *ms >= 0).map(|ms| ms.saturating_sub(arrival.clock_offset_ms));
-            (key.end_ms.zip(end_ms).map_or(key.end_ms == end_ms, |(a, b)| are_near(a, b)), "its lifetime is another")
+            (
+                key.end_ms.zip(end_ms).map_or(key.end_ms == end_ms, |(a, b)| are_near(a, b)),
+                "the target has a different TTL",
+            )
         }
         Expected::Reply(expected) => (*expected == reply, OTHER_VALUE),
         Expected::Part(query, part) => (
             query.decode(reply, arrival).is_ok_and(|(other, _)| are_equal(&query.step, part, &other)),
             match query.step {
-                Step::Groups | Step::Consumers { .. } | Step::Pending { .. } => "its consumer groups are others",
+                Step::Groups | Step::Consumers { .. } | Step::Pending { .. } => {
+                    "the target has different consumer groups"
+                }
                 _ => OTHER_VALUE,
             },
         ),

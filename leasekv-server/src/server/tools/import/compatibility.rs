@@ -1,4 +1,6 @@
-//! Warns of what the source's applications may rely on, and the target lacks. What the source does not tell is skipped.
+//! Warns about features that the source's applications may rely on, and that the target lacks: eviction, keyspace
+//! notifications that are not enabled, and missing commands. A check is skipped if the source refuses to provide the
+//! information.
 
 use super::connection::Value;
 use super::error::Error;
@@ -8,7 +10,8 @@ use super::target::{Destination, Target};
 use crate::redis::find;
 use crate::redis::keyspace::events::{SETTING_NAME, Setting};
 
-/// What replicas, Sentinels, monitors and operators send, and what clients only try. A command includes its subcommands.
+/// Commands that cause no warning: those of replicas, Sentinels, monitoring and operators, and those that clients can
+/// do without. An entry also covers its subcommands.
 const IGNORED: &str = "psync sync replconf replicaof slaveof failover cluster migrate restore-asking trimslots config acl \
     save bgsave bgrewriteaof lastsave memory module command commandlog hotkeys debug lolwut ft._list ft.config \
     client|pause client|unpause client|capa client|maint_notifications function|dump function|restore";
@@ -23,14 +26,14 @@ pub(super) fn warn(source: &mut Source, destination: &Destination, report: &Repo
     if !matches!(&*policy, "" | "noeviction") {
         report.say(&format!(
             "warning: the source has maxmemory-policy {policy}, but the target never evicts: at its --max-memory, it \
-             refuses writes. Give cached keys lifetimes, and the target room for all of them"
+             refuses writes. Set TTLs on cached keys, and give the target enough memory for all of them"
         ));
     }
     let mut letters = setting(source, SETTING_NAME)?;
     let parse = |letters: &str| Setting::parse(letters.as_bytes()).ok();
     let described = format!("{SETTING_NAME} {letters}");
     letters.retain(|letter| parse(&letter.to_string()).is_some());
-    // Without one of these letters and a class of events, nothing is published.
+    // Redis publishes events only if the setting has `K` or `E`, and at least one event class.
     if letters.contains(['K', 'E']) && letters.contains(|letter| !matches!(letter, 'K' | 'E')) {
         let reply = Target::to(destination, 0, report).ask_one(0, &[b"CONFIG", b"GET", SETTING_NAME.as_bytes()])?;
         let present = String::from_utf8_lossy(reply.field(SETTING_NAME).map_or(&[], Value::bytes));
@@ -52,7 +55,8 @@ pub(super) fn warn(source: &mut Source, destination: &Destination, report: &Repo
     Ok(())
 }
 
-/// Takes a line of `INFO`, such as `cmdstat_client|unblock:calls=3,usec=20`.
+/// Returns the command in a line of `INFO`, such as `cmdstat_client|unblock:calls=3,usec=20`, if the source has run it
+/// and the target lacks it.
 fn missing_command((name, counts): (&str, &str)) -> Option<String> {
     let name = name.strip_prefix("cmdstat_")?.to_ascii_lowercase();
     let is_ignored = IGNORED.split(' ').any(|ignored| ignored == name || Some(ignored) == name.split('|').next());
@@ -60,7 +64,8 @@ fn missing_command((name, counts): (&str, &str)) -> Option<String> {
     is_missing.then(|| name.to_ascii_uppercase().replace('|', " "))
 }
 
-/// Empty if the source does not tell. It is asked only once, because a proxy may close the connection instead.
+/// Returns a setting of the source, or an empty string if that fails. There is no retry, because a proxy may answer
+/// `CONFIG GET` by closing the connection.
 fn setting(source: &mut Source, name: &str) -> Result<String, Error> {
     let reply = source.link.attempt(|connection| connection.call(&[b"CONFIG", b"GET", name.as_bytes()]))?;
     Ok(String::from_utf8_lossy(reply.unwrap_or(Value::Null).field(name).map_or(&[], Value::bytes)).into_owned())

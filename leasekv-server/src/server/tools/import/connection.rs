@@ -31,16 +31,16 @@ pub(super) fn now_ms() -> i64 {
 /// The reason why a server cannot be used now.
 #[derive(Debug)]
 pub(super) enum Trouble {
-    /// A new connection may help. The text is only shown.
+    /// A transient error: a new connection may succeed. The text is only for messages; decisions use the [`Cause`].
     Passing(Cause, String),
-    /// The keys are at this address.
+    /// The server has redirected us to this address.
     Moved(String),
-    /// The import must end with this message.
+    /// A fatal error, which ends the import.
     Lasting(Error),
 }
 
 impl Trouble {
-    /// The trouble that an error reply stands for. `None` if the error concerns only its request.
+    /// Classifies an error reply that concerns the whole server. Returns `None` if the error concerns only its request.
     pub(super) fn of(error: &str) -> Option<Trouble> {
         let cause = match ErrorReply::parse(error) {
             ErrorReply::Moved(address) => return Some(Trouble::Moved(address.to_owned())),
@@ -63,7 +63,7 @@ impl From<io::Error> for Trouble {
     }
 }
 
-/// The kind of a passing trouble.
+/// The cause of a transient error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
     UnknownHost,
@@ -71,7 +71,7 @@ pub(super) enum Cause {
     Refused,
     /// The server's certificate is not trusted.
     Certificate,
-    /// It has X.509 version 1, so its signatures cannot be checked.
+    /// The server's certificate has X.509 version 1, so its signatures cannot be checked.
     OldCertificate,
     /// The connection has failed in any other way.
     Connection,
@@ -90,7 +90,7 @@ impl Cause {
         }
     }
 
-    /// Whether the server has replied, so that the connection was in order.
+    /// Whether the error is a reply from the server, which means that the connection itself worked.
     pub(super) fn is_reply(self) -> bool {
         matches!(self, Cause::NeedsPassword | Cause::NotReady)
     }
@@ -113,7 +113,7 @@ impl Requests {
         self.starts.len()
     }
 
-    /// The bytes of the requests from the one with the index `first` on.
+    /// The encoded requests, starting at the index `first`.
     pub(super) fn from(&self, first: usize) -> &[u8] {
         &self.bytes[self.starts.get(first).copied().unwrap_or(self.bytes.len())..]
     }
@@ -128,7 +128,7 @@ pub(super) struct Connection {
     client: Client,
     /// The selected database.
     pub database: usize,
-    /// How far the server's clock is ahead of [`now_ms`]; `None` if it does not tell.
+    /// How far the server's clock is ahead of [`now_ms`]; `None` if the server refuses `TIME`.
     pub clock_offset_ms: Option<i64>,
 }
 
@@ -147,7 +147,7 @@ impl Connection {
         self.reply()
     }
 
-    /// Reads the next reply. An error reply is a [`Value`], unless it stands for [`Trouble`].
+    /// Reads the next reply. An error reply is returned as a [`Value`], unless [`Trouble::of`] recognizes it.
     pub(super) fn reply(&mut self) -> Result<Value, Trouble> {
         match self.client.reply(&LIMITS)? {
             Value::Error(error) => Trouble::of(&error).map_or(Ok(Value::Error(error)), Err),
@@ -170,8 +170,9 @@ impl Connection {
         Ok(None)
     }
 
-    /// Sets [`clock_offset_ms`](Self::clock_offset_ms) from the quickest of some requests for the time. A difference
-    /// that is too small to be measured counts as none, so that times are copied exactly between equal clocks.
+    /// Measures [`clock_offset_ms`](Self::clock_offset_ms). It sends `TIME` three times, takes the sample with the
+    /// shortest round trip, and assumes that the server read its clock halfway through. If the server's time lies
+    /// within the round trip, the offset is 0, so that expiry times are copied exactly between synchronized clocks.
     pub(super) fn compare_clocks(&mut self) -> Result<(), Trouble> {
         let mut samples = Vec::new();
         for _ in 0..3 {

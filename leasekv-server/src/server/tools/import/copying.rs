@@ -1,4 +1,8 @@
-//! Copies the source's keys: turns the parts of their values into writes.
+//! Copies the source's keys, by turning each part of a value into write requests for the target.
+//!
+//! A collection is first deleted if the target may already have it, then its parts are added in order, and its TTL is
+//! set last. So copying a key a second time is safe. When an interrupted import is continued, only the keys that differ
+//! are copied.
 
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
@@ -14,11 +18,11 @@ use super::selection::Selection;
 use super::source::{Database, Event, Source, total_keys};
 use super::writer::{End, Writer};
 
-/// The most memory for the names of keys that wait to be removed.
+/// The memory limit for the names of keys that are queued for removal from the target.
 pub(super) const MAX_SURPLUS_BYTES: usize = 8 << 20;
 
-/// Prepares to continue an import. Removes the copies of keys that the source no longer has, unless it may have evicted
-/// them, and those of keys that are now excluded.
+/// Prepares to continue an interrupted import. Removes the copies of keys that are now excluded. Also removes the
+/// copies of keys that the source no longer has, unless the source may have lost them by eviction or in a restart.
 pub(super) fn resume(
     source: &mut Source,
     writer: &mut Writer,
@@ -64,7 +68,7 @@ pub(super) fn check_earlier_runs(source: &mut Source, writer: &mut Writer, scope
     Ok(keys)
 }
 
-/// Removes those of the keys that the import has written. Another client may have added the others since it began.
+/// Deletes those of `keys` that the import has written. Other clients may have created the rest, so they stay.
 fn remove_own(
     keys: &[(usize, Vec<u8>)],
     selection: &Selection,
@@ -80,7 +84,7 @@ fn remove_own(
     writer.drain()
 }
 
-/// Copies all keys. An import that is continued leaves out those that are equal already.
+/// Copies all selected keys. A continued import skips the keys that are already equal.
 pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), Error> {
     let databases = source.databases()?;
     report.begin("copied", total_keys(&databases).filter(|_| !source.selection().has_patterns()));
@@ -106,7 +110,8 @@ pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report
     Ok(())
 }
 
-/// Copies those of the keys `names` that the source has. `may_exist` is asked for each whether the target may have it.
+/// Copies the keys `names`, skipping those that the source lacks. `may_exist` is called once for each key that is
+/// copied, and returns whether the target may already have that key.
 pub(super) fn copy_keys(
     source: &mut Source,
     writer: &mut Writer,
@@ -128,13 +133,14 @@ pub(super) fn copy_keys(
         }
         event => copy(event, database.into, writer),
     });
+    // After an eviction, the strings that were read may be the only copies, so they are written despite the error.
     if read.is_ok() || source.eviction.has_happened {
         writer.set_all(database.into, &strings)?;
     }
     read
 }
 
-/// The keys that were written, as a Bloom filter with one hash function.
+/// A Bloom filter, with one hash function, of the keys that were written. A false positive only costs a needless `DEL`.
 struct Written {
     bits: Vec<u8>,
     hasher: RandomState,
@@ -159,7 +165,8 @@ fn copy(event: Event, database: usize, writer: &mut Writer) -> Result<(), Error>
     match event {
         Event::Begin(_) => Ok(()),
         Event::Part(key, query, part) => copy_part(key, &query.step, part, database, writer),
-        // The lifetime comes last. Otherwise the key could expire in between, and its later parts would stay for ever.
+        // Set the TTL last. Otherwise the key could expire between two parts, and the later parts would recreate it
+        // without a TTL.
         Event::End(key) => match key.end_ms {
             Some(end_ms) => writer.write_with_time(database, &key.name, &[b"PEXPIREAT", &key.name], end_ms),
             None => Ok(()),
@@ -191,7 +198,7 @@ fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut W
             consumers.iter().try_for_each(|consumer| write(&[b"XGROUP", b"CREATECONSUMER", name, group, consumer]))
         }
         (Step::Pending { group, .. }, Part::Pending(all)) => copy_pending(name, group, &all, database, writer),
-        // Create a stream that has no entries.
+        // The stream is empty. Create it by adding a placeholder entry and removing that again.
         (Step::Entries(from), Part::Entries(entries)) if *from == Id::default() && entries.is_empty() => {
             write(&[b"XADD", name, b"0-1", b"", b""])?;
             clear_stream(name, database, writer)
@@ -208,7 +215,8 @@ fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut W
     }
 }
 
-/// Writes a part of a hash. If its fields expire before the next part, that creates the key again.
+/// Writes some fields of a hash, and their TTLs. If all of them expire before the next part is written, the key
+/// disappears, and the next part simply creates it again.
 fn copy_fields(name: &[u8], fields: &[Field], database: usize, writer: &mut Writer) -> Result<(), Error> {
     let words: Vec<&[u8]> = fields.iter().flat_map(|it| [&it.name[..], &it.value]).collect();
     writer.add(database, [b"HSET", name], &words, 2)?;
@@ -216,10 +224,10 @@ fn copy_fields(name: &[u8], fields: &[Field], database: usize, writer: &mut Writ
     ends.try_for_each(|(end_ms, names)| writer.expire_fields(database, name, &names, End::Own(end_ms)))
 }
 
-/// Makes entries pending in a stream that has no entries yet.
+/// Recreates pending entries of a consumer group. The stream must not have any entries yet.
 ///
-/// `XCLAIM` ignores an ID that is not in the stream, but the source may have deleted a pending entry. So each ID gets
-/// a placeholder for the moment of its claim.
+/// `XCLAIM` ignores an ID that is not in the stream, but an entry can be pending although it was deleted. So a
+/// placeholder entry is added for each ID and claimed, and the placeholders are removed afterwards.
 fn copy_pending(name: &[u8], group: &[u8], all: &[Pending], database: usize, writer: &mut Writer) -> Result<(), Error> {
     for pending in all {
         let (id, count) = (pending.id.text(), pending.deliveries.to_string());

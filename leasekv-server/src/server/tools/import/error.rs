@@ -1,4 +1,4 @@
-//! Why an import has ended, and what the operator can do next.
+//! The error that ends an import, with advice on what the operator can do next.
 
 use super::selection::{MARKER, Selection};
 
@@ -11,10 +11,12 @@ pub(super) struct Error {
 /// How the keys can still be imported, once the problem is solved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NextStep {
+    /// Run the same command again.
     Continue,
-    /// The source may have lost keys, whose copies another run would refuse to remove.
+    /// Empty the target first. The source may have lost keys, and another run would refuse to remove their copies.
     StartOver,
-    /// The keys are at another address, and the marker names this one.
+    /// Empty the target, and import from the master. The marker records the source's address, so this import cannot be
+    /// continued from another one.
     NameMaster,
 }
 
@@ -41,7 +43,7 @@ impl Error {
         self.next.after(format!("{}\n{line}", self.problem))
     }
 
-    /// Adds the next step, for a target that has the marker.
+    /// Appends the advice on how to go on. Use this once the marker is stored in the target.
     pub(super) fn unfinished(self, selection: &Selection) -> Error {
         let marker = format!("delete the key {MARKER} in its database {}", selection.marker_database());
         let emptying = match selection.database {
@@ -50,9 +52,12 @@ impl Error {
         };
         let step = match self.next {
             NextStep::Continue => "Run the same command again to continue it".to_owned(),
-            NextStep::StartOver => format!("To start again, save what you need, {emptying}, and import once more"),
+            NextStep::StartOver => format!("To start again, save what you need, {emptying}, and run the import again"),
             NextStep::NameMaster => {
-                format!("To start again, save what you need, {emptying}, and name the present master's own address")
+                format!(
+                    "To start again, save what you need, {emptying}, and name the current master's own address as the \
+                     source"
+                )
             }
         };
         self.with_line(&format!("The import is not finished. {step}. To use the target as it is, {marker}"))
@@ -67,7 +72,7 @@ mod tests {
     #[test]
     fn the_advice_names_the_databases_of_the_target() {
         for (given, expected) in [
-            ("", "empty the target, and import once more & in its database 0"),
+            ("", "empty the target, and run the import again & in its database 0"),
             ("database=3", "empty the target's database 3, delete the key leasekv:import in its database 0"),
             ("database=3 into=5", "empty the target's database 5, delete the key leasekv:import in its database 5"),
         ] {

@@ -1,28 +1,34 @@
-//! What the source's `INFO` tells about the eviction of keys. No I/O.
+//! Uses the source's `INFO` to find out whether it may evict keys, or has done so. No I/O.
 //!
-//! Replies count towards the source's `maxmemory` until they are sent, so reading can make it evict. The target may then
-//! have the only copy of a key. An import that is continued must know this, so the marker keeps a *note*.
+//! Replies count towards the source's `maxmemory` until they are sent, so reading can make the source evict. The import
+//! therefore refuses a source that is nearly full and may evict, and stops as soon as `evicted_keys` rises.
+//!
+//! After an eviction, the target may have the only copy of a key. A continued import normally deletes the copies of
+//! keys that the source no longer has, and must not do so in this case. So the first run stores the source's
+//! `evicted_keys` and `run_id` as a *note* in the marker. If a later run finds that either has changed, it has a
+//! [`Doubt`], and keeps those copies.
 
 use super::connection::Value;
 use super::error::{Error, NextStep};
 use super::report::counted;
 
-/// The least room below `maxmemory` with which an import begins.
+/// The minimum free memory below `maxmemory` that a source needs if it may evict.
 const MIN_ROOM_BYTES: usize = 1 << 20;
 const ADVICE: &str =
-    "Raise its maxmemory, or set its maxmemory-policy to noeviction, with which it refuses writes instead";
+    "Raise its maxmemory, or set its maxmemory-policy to noeviction, so that it refuses writes instead";
 /// Redis' default limit for the unread messages of a subscriber.
 pub(super) const SUBSCRIBER_BYTES: usize = 32 << 20;
-/// The room that following needs besides that limit: for replies, and for the overhead of the buffers.
+/// The free memory that `--follow` needs in addition to that limit, for replies and for the overhead of the buffers.
 const SPARE_ROOM_BYTES: usize = 8 << 20;
 
-/// Why a key that only the target has may have been evicted, and must be kept.
+/// The reason to suspect that the source has lost keys. Keys that only the target has must then be kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Doubt {
+    /// A run of this import has seen the source evict.
     Evicted,
-    /// The source's count of evictions does not cover the time since the first run.
+    /// The source's eviction counter or its `run_id` has changed between two runs.
     Interrupted,
-    /// The source has no such count, or its master evicts for it.
+    /// The source has no eviction counter, or it is a replica, whose counter does not include its master's evictions.
     Uncounted,
 }
 
@@ -31,7 +37,7 @@ impl Doubt {
         match self {
             Doubt::Evicted => "the source has evicted keys since the import began",
             Doubt::Interrupted => "the source may have evicted keys, or lost them in a restart, since the import began",
-            Doubt::Uncounted => "the source's INFO does not tell whether keys were evicted",
+            Doubt::Uncounted => "the source's INFO does not report whether keys were evicted",
         }
     }
 }
@@ -40,9 +46,10 @@ impl Doubt {
 pub(super) struct Eviction {
     /// `false` if the source is known not to evict.
     pub is_possible: bool,
-    /// The memory that the source can use before it evicts or refuses writes. `None` if it has no limit, or does not tell.
+    /// The memory that the source can still use before it evicts or refuses writes. `None` if it has no limit, does not
+    /// report one, or is a replica.
     pub room_bytes: Option<usize>,
-    /// The memory that it uses, which no value can exceed.
+    /// The memory that the source uses, which is an upper bound on the size of any value.
     pub used_bytes: usize,
     /// The last value of `evicted_keys`.
     pub count: Option<u64>,
@@ -57,15 +64,15 @@ fn count_in(stats: &Value) -> Option<u64> {
 }
 
 impl Eviction {
-    /// Takes the replies to `INFO` and `INFO stats`.
+    /// Evaluates the replies to `INFO` and `INFO stats`.
     pub(super) fn new(info: &Value, stats: &Value) -> Eviction {
         let number = |name| info.info(name).and_then(|it| it.parse::<usize>().ok());
         let policy = info.info("maxmemory_policy").unwrap_or_default();
         let mut databases = info.info_lines().filter(|(_, line)| line.starts_with("keys=")).peekable();
-        let lacks_lifetimes = databases.peek().is_some() && databases.all(|(_, line)| line.contains(",expires=0,"));
+        let lacks_ttls = databases.peek().is_some() && databases.all(|(_, line)| line.contains(",expires=0,"));
         let is_limited = number("maxmemory") != Some(0) && policy != "noeviction";
-        let is_possible = is_limited && !(policy.starts_with("volatile-") && lacks_lifetimes);
-        // A replica ignores its limit. Its master probably has the same one.
+        let is_possible = is_limited && !(policy.starts_with("volatile-") && lacks_ttls);
+        // A replica ignores its own `maxmemory`. But its master probably has the same limit, and may evict unnoticed.
         let is_replica = info.info("role") == Some("slave");
         let used = number("used_memory").map(|it| it.saturating_sub(number("mem_not_counted_for_evict").unwrap_or(0)));
         // Azure's limit includes reserves that keys and replies cannot use.
@@ -84,7 +91,7 @@ impl Eviction {
         }
     }
 
-    /// Fails if the source would evict to send an element of this size, or anything at all.
+    /// Fails if the source may evict, and its room is less than `element_bytes` or [`MIN_ROOM_BYTES`].
     pub(super) fn check_room(&self, element_bytes: usize) -> Result<(), Error> {
         let needed = element_bytes.max(MIN_ROOM_BYTES);
         match self.room_bytes.filter(|room| self.is_possible && *room < needed) {
@@ -98,12 +105,13 @@ impl Eviction {
         }
     }
 
-    /// What happens when the room is used up.
+    /// What the source does when it reaches `maxmemory`, as words for a message.
     pub(super) fn harm(&self) -> &'static str {
         if self.is_possible { "evict keys" } else { "refuse writes" }
     }
 
-    /// A warning if the room is less than an import may take. `name_bytes` limits the unread names of a followed source.
+    /// Returns a warning if a stalled import could use up the source's room. With `--follow`, `name_bytes` is the
+    /// output buffer limit for the tracking connection.
     pub(super) fn warning(&self, name_bytes: Option<usize>) -> Option<String> {
         let needed = name_bytes.map_or(MIN_ROOM_BYTES, |bytes| bytes.saturating_add(SPARE_ROOM_BYTES));
         let room = self.room_bytes.filter(|room| *room < needed)?;
@@ -116,12 +124,12 @@ impl Eviction {
         ))
     }
 
-    /// Takes a later reply to `INFO stats`. Fails if the source has evicted since the last one.
+    /// Evaluates a new reply to `INFO stats`. Fails if the source has evicted keys since the previous one.
     pub(super) fn check(&mut self, stats: &Value) -> Result<(), Error> {
         let Some(now) = count_in(stats) else {
             return Err(format!("the source no longer answers INFO: {}", stats.problem()).into());
         };
-        // `CONFIG RESETSTAT` lets the count begin again.
+        // If the counter has fallen, `CONFIG RESETSTAT` has reset it, and all evictions that it shows are new.
         let evicted = now.checked_sub(self.count.replace(now).unwrap_or(0)).unwrap_or(now);
         if evicted == 0 {
             return Ok(());
@@ -129,12 +137,13 @@ impl Eviction {
         (self.has_happened, self.doubt) = (true, Some(Doubt::Evicted));
         Err(NextStep::StartOver.after(format!(
             "the source has evicted {} during the import, which has stopped. The target keeps what was copied, and may \
-             have the only copy of some keys. The source needs more room. {ADVICE}",
+             have the only copy of some keys. The source needs more free memory. {ADVICE}",
             counted(evicted, "key")
         )))
     }
 
-    /// Takes the note of the earlier runs. Without one, any eviction since the source's start may have been in them.
+    /// Sets `doubt` from the note that earlier runs have left. Without a note, any eviction since the source started
+    /// may have happened during those runs.
     pub(super) fn continue_from(&mut self, note: Option<&str>) {
         let note = note.map_or_else(|| format!("0 {}", self.run_id), str::to_owned);
         let earlier = note.split_once(' ').filter(|(_, id)| *id == self.run_id).and_then(|it| it.0.parse::<u64>().ok());
@@ -145,7 +154,7 @@ impl Eviction {
         }
     }
 
-    /// The note for later runs, if there is anything to tell them.
+    /// The note for later runs; `None` if the source's counter is missing or meaningless.
     pub(super) fn note(&self) -> Option<String> {
         match self.doubt {
             None => Some(format!("{} {}", self.count?, self.run_id)),

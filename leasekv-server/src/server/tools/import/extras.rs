@@ -6,7 +6,7 @@ use super::report::MAX_SHOWN_BYTES;
 use super::writer::Writer;
 use crate::redis::keyspace::events::SETTING_NAME;
 
-/// Whether a request of a backup restores one of these.
+/// Whether a backup's request restores a script, a library or the setting for notifications.
 pub(super) fn is_extra(words: &[&[u8]]) -> bool {
     match *words {
         [b"SCRIPT", b"LOAD", _] | [b"FUNCTION", b"LOAD", b"REPLACE", _] => true,
@@ -20,7 +20,7 @@ pub(super) fn describe_library(text: &[u8]) -> String {
     format!("the library \"{}\"", text[..first_line].escape_ascii())
 }
 
-/// Sends such a request, after all earlier writes. Repeating it does no harm.
+/// Sends a request for which [`is_extra`] holds, after all earlier writes. It is idempotent, so it needs no batch.
 pub(super) fn restore(writer: &mut Writer, words: &[&[u8]]) -> Result<(), Error> {
     writer.drain()?;
     let what = match *words {
@@ -33,7 +33,8 @@ pub(super) fn restore(writer: &mut Writer, words: &[&[u8]]) -> Result<(), Error>
     }
     let reply = writer.settled_target()?.retry(|connection| {
         let reply = connection.call(words)?;
-        // A member that no longer leads keeps a script for itself, but redirects this request.
+        // A deposed leader accepts `SCRIPT LOAD`, but keeps the script only locally. It redirects `DBSIZE`, which makes
+        // us repeat the request at the new leader.
         connection.call(&[b"DBSIZE"]).map(|_| reply)
     })?;
     match reply {

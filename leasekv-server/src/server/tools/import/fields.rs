@@ -1,18 +1,21 @@
-//! The fields of a hash with their lifetimes, and how the replies of the target are compared with them. No I/O.
+//! Represents hash fields with their TTLs, and compares them with the target's replies. No I/O.
 //!
-//! A field expires on the two sides at slightly different times, and Redis counts it in `HLEN` until it has removed it. So
-//! different lengths alone are no difference.
+//! A field expires on the two sides at slightly different times, and Redis counts an expired field in `HLEN` until it
+//! has removed it. So different lengths do not prove that two hashes differ. Instead, each of the source's fields is
+//! looked up in the target, where it may be missing only if it is about to expire. A [`Tally`] counts the matches, to
+//! find out whether the target could have extra fields.
 
 use std::collections::BTreeMap;
 
 use super::connection::{Value, now_ms};
 use super::link::Arrival;
 
-/// How much two lifetimes or delivery times may differ. Clocks drift, and a failover prolongs lifetimes.
+/// How much two expiry times or delivery times may differ. Clocks drift, and a failover of the target extends TTLs.
 pub(super) const TOLERANCE_MS: u64 = 2_000;
-/// What expires within this time may have expired on one side already.
+/// A key or field that expires within this time may already have expired on one side.
 const EXPIRY_MARGIN_MS: i64 = 250;
-/// The start of the year 4000. Valkey lets a field live for longer than Redis and the target do.
+/// The start of the year 4000. Later expiry times are capped to this, because Valkey accepts later ones for fields than
+/// Redis and the target do.
 const LATEST_END_MS: i64 = 64_060_588_800_000;
 /// The reply of `HPTTL` and `HPEXPIRETIME` for a missing field.
 pub(super) const MISSING: i64 = -2;
@@ -21,7 +24,7 @@ pub(super) fn are_near(a_ms: i64, b_ms: i64) -> bool {
     a_ms.abs_diff(b_ms) <= TOLERANCE_MS
 }
 
-/// Whether what ends at this time at the source may have expired on one side already.
+/// Whether a key or field with this expiry time at the source may already have expired on one side.
 pub(super) fn is_expiring(end_ms: Option<i64>) -> bool {
     end_ms.is_some_and(|end_ms| end_ms <= now_ms() + EXPIRY_MARGIN_MS)
 }
@@ -34,11 +37,12 @@ pub(super) struct Field {
     pub end_ms: Option<i64>,
 }
 
-/// How a server is asked for the lifetimes of fields.
+/// How a server is asked for the TTLs of fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Timing {
+    /// With `HPEXPIRETIME`.
     Absolute,
-    /// For a source that does not tell its time. Lifetimes become longer by the delay of the reply.
+    /// With `HPTTL`, for a source that refuses `TIME` or `HPEXPIRETIME`. TTLs become longer by the delay of the reply.
     Relative,
 }
 
@@ -48,13 +52,13 @@ impl Timing {
     }
 
     /// Converts a number in the reply to a time on the import's clock.
-    fn end_ms(self, told: i64, arrival: Arrival) -> Option<i64> {
+    fn end_ms(self, reported: i64, arrival: Arrival) -> Option<i64> {
         let start_ms = if self == Timing::Absolute { -arrival.clock_offset_ms } else { arrival.read_at_ms };
-        (told >= 0).then(|| told.saturating_add(start_ms).min(LATEST_END_MS))
+        (reported >= 0).then(|| reported.saturating_add(start_ms).min(LATEST_END_MS))
     }
 }
 
-/// Makes a request that begins with `start` and names fields, such as `HPTTL key FIELDS 2 a b`.
+/// Builds a request such as `HPTTL key FIELDS 2 a b` from `start` and `names`, and passes its words to `take`.
 pub(super) fn request<W: AsRef<[u8]>, T>(start: &[&[u8]], names: &[W], take: impl FnOnce(&[&[u8]]) -> T) -> T {
     let mut count = itoa::Buffer::new();
     let mut words = [start, &[b"FIELDS", count.format(names.len()).as_bytes()]].concat();
@@ -67,19 +71,20 @@ pub(super) fn numbers(reply: &Value, count: usize) -> Option<Vec<i64>> {
     reply.items().iter().map(Value::integer).collect::<Option<Vec<_>>>().filter(|all| all.len() == count)
 }
 
-/// Pairs names and values. The fields have no lifetimes yet.
+/// Pairs names and values. The fields have no TTLs yet.
 pub(super) fn pair(words: Vec<Vec<u8>>) -> Vec<Field> {
     let mut words = words.into_iter();
     std::iter::from_fn(|| Some(Field { name: words.next()?, value: words.next()?, end_ms: None })).collect()
 }
 
-/// Adds the lifetimes that the source has `told`, and drops the fields that have expired since they were read.
-pub(super) fn with_lifetimes(fields: Vec<Field>, told: &[i64], timing: Timing, arrival: Arrival) -> Vec<Field> {
-    let living = fields.into_iter().zip(told).filter(|(_, told)| **told != MISSING);
-    living.map(|(field, told)| Field { end_ms: timing.end_ms(*told, arrival), ..field }).collect()
+/// Sets the fields' expiry times from the numbers in the source's reply. Drops the fields that have expired since their
+/// values were read.
+pub(super) fn with_lifetimes(fields: Vec<Field>, reported: &[i64], timing: Timing, arrival: Arrival) -> Vec<Field> {
+    let unexpired = fields.into_iter().zip(reported).filter(|(_, reported)| **reported != MISSING);
+    unexpired.map(|(field, reported)| Field { end_ms: timing.end_ms(*reported, arrival), ..field }).collect()
 }
 
-/// The names of the fields that expire, by their time.
+/// Groups the names of the fields that have a TTL by their expiry time.
 pub(super) fn by_end(fields: &[Field]) -> BTreeMap<i64, Vec<&[u8]>> {
     let mut names = BTreeMap::<_, Vec<_>>::new();
     for (end_ms, name) in fields.iter().filter_map(|it| Some((it.end_ms?, &it.name[..]))) {
@@ -88,7 +93,8 @@ pub(super) fn by_end(fields: &[Field]) -> BTreeMap<i64, Vec<&[u8]>> {
     names
 }
 
-/// Compares the target's reply to `HMGET`. Returns the number of fields that it has, or `None` for a difference.
+/// Compares `fields` with the target's reply to `HMGET`. Returns how many of them the target has, or `None` if they
+/// differ. A field that is about to expire may be missing.
 pub(super) fn count_equal(fields: &[Field], reply: &Value) -> Option<i64> {
     let values = Some(reply.items()).filter(|it| it.len() == fields.len())?;
     fields.iter().zip(values).try_fold(0, |count, (field, value)| match value {
@@ -98,30 +104,30 @@ pub(super) fn count_equal(fields: &[Field], reply: &Value) -> Option<i64> {
     })
 }
 
-/// Compares the target's reply to `HPEXPIRETIME`.
+/// Whether the target's reply to `HPEXPIRETIME` matches the expiry times of `fields`, within the tolerance.
 pub(super) fn have_same_lifetimes(fields: &[Field], reply: &Value, arrival: Arrival) -> bool {
-    let is_same = |(field, told): (&Field, i64)| match (field.end_ms, Timing::Absolute.end_ms(told, arrival)) {
-        _ if told == MISSING => is_expiring(field.end_ms),
+    let is_same = |(field, reported): (&Field, i64)| match (field.end_ms, Timing::Absolute.end_ms(reported, arrival)) {
+        _ if reported == MISSING => is_expiring(field.end_ms),
         (Some(a), Some(b)) => are_near(a, b),
         (a, b) => a == b,
     };
-    numbers(reply, fields.len()).is_some_and(|told| fields.iter().zip(told).all(is_same))
+    numbers(reply, fields.len()).is_some_and(|reported| fields.iter().zip(reported).all(is_same))
 }
 
 /// What the comparison of one hash has counted.
 #[derive(Default)]
 pub(super) struct Tally {
-    /// Whether the target lacks the key. That is no difference if all fields have expired.
+    /// Whether the target lacks the key. This does not count as a difference if all fields have expired.
     pub is_missing: bool,
     pub source_length: i64,
-    /// It is read before the fields.
+    /// The target's `HLEN`, which is read before the fields.
     pub target_length: i64,
     /// The number of the source's fields that the target has.
     pub equal: i64,
 }
 
 impl Tally {
-    /// Whether the target is known to have no further fields.
+    /// Whether the counts prove that the target has no extra fields.
     pub(super) fn is_even(&self) -> bool {
         self.source_length == self.target_length && self.equal == self.target_length
     }
@@ -150,7 +156,7 @@ mod tests {
     #[test]
     fn only_a_field_that_is_due_may_be_missing() {
         let (due, late) = (now_ms(), now_ms() + 1_000_000);
-        for (end_ms, told, is_same) in [
+        for (end_ms, reported, is_same) in [
             (None, -1, true),
             (None, MISSING, false),
             (None, late, false),
@@ -161,8 +167,8 @@ mod tests {
             (Some(due), MISSING, true),
             (Some(due), -1, false),
         ] {
-            let reply = Value::List(vec![Value::Integer(told)]);
-            assert_eq!(have_same_lifetimes(&fields(&[end_ms]), &reply, arrival(0)), is_same, "{end_ms:?} {told}");
+            let reply = Value::List(vec![Value::Integer(reported)]);
+            assert_eq!(have_same_lifetimes(&fields(&[end_ms]), &reply, arrival(0)), is_same, "{end_ms:?} {reported}");
         }
         let reply = Value::List(vec![Value::Text(b"v".into()), Value::Null]);
         let counts = [Some(due), Some(late), None].map(|end_ms| count_equal(&fields(&[None, end_ms]), &reply));

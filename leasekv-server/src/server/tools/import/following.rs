@@ -1,12 +1,20 @@
-//! `import --follow`: copies a source while its clients write, stays close behind, and finishes when it is told to.
+//! `import --follow`: copies a source while clients write to it, and keeps the copy up to date until the operator asks
+//! to finish.
 //!
-//! 1. [Tracking](super::tracking) begins, so that each later change leaves the name of its key.
-//! 2. A *pass* copies and compares all keys. It is repeated whenever names may be missing.
-//! 3. Each *round* copies and compares the keys whose names it takes, and checks the consumer groups.
-//! 4. The finish is one more round. It gathers the facts for a [verdict]: the source must not be written meanwhile.
+//! A single scan cannot produce an exact copy, because keys change after they were read. So the import learns which
+//! keys change, and copies those again:
 //!
-//! Each key has then been compared after its last change. Tracking does not cover libraries, so they are copied before
-//! the first pass and in each finish.
+//! 1. [Tracking](super::tracking) starts first. From then on, the source reports the name of each key that changes.
+//! 2. A *pass* copies and compares all keys. It is repeated after a *gap*, that is, whenever tracking may have missed
+//!    names.
+//! 3. Each *round* takes the names that were reported so far, and copies and compares those keys. It also compares the
+//!    consumer groups of streams, whose changes tracking does not report.
+//! 4. The *finish* runs one more round, and gathers the facts for the [verdict]. It succeeds only if no client writes
+//!    to the source meanwhile.
+//!
+//! A key is always read after its name was taken, so a change during the read reports the name again. After a
+//! successful finish, each key has therefore been compared after its last change. Tracking does not cover function
+//! libraries, so they are copied before the first pass and in each finish.
 
 use std::time::{Duration, Instant};
 
@@ -25,16 +33,16 @@ use super::tracking::{self, Names, Tracking};
 use super::verdict::{self, Facts, Place, Refusal, Retry, Verdict};
 use super::{comparing, copying};
 
-/// How soon a rest ends when it is asked to.
+/// How often the import checks, between rounds, whether the operator wants to finish or the next round is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Checks that the source can be followed, and waits until its changes are tracked. Returns the first survey.
+/// Checks that the source can be followed, and waits until tracking has started. Returns the source's counters.
 pub(super) fn prepare(source: &mut Source, tracking: &Tracking) -> Result<Activity, Error> {
     tracking.sync()?;
     let name = source.link.dialer.name();
     let Some(activity) = source.survey()? else {
         let error = source.info()?.problem();
-        return Err(tracking::refusal(&name, "INFO does not tell its writes and commands", &error).into());
+        return Err(tracking::refusal(&name, "INFO does not report its write and command counters", &error).into());
     };
     if activity.is_replica {
         return Err(format!(
@@ -60,7 +68,8 @@ pub(super) fn run<'b>(mirror: Mirror<'_, 'b>, libraries: &'b mut Libraries, oper
     }
     loop {
         follower.close_gaps()?;
-        // The first round has all changes during the pass, so it says nothing about the pause.
+        // The first round copies everything that changed during the pass. Only the second one is typical enough to
+        // estimate the pause from.
         (0..2).try_for_each(|_| follower.round())?;
         let (report, tracking) = (follower.mirror.report, follower.mirror.tracking);
         report.say(&format!("ready: {}. {}", follower.status(), Operator::prompt()));
@@ -102,7 +111,7 @@ impl Follower<'_, '_> {
         self.libraries.copy(source, writer, report)
     }
 
-    /// Repeats the pass until no names are missing.
+    /// Repeats the pass until tracking has had no gap during it.
     fn close_gaps(&mut self) -> Result<(), Error> {
         loop {
             self.mirror.tracking.sync()?;
@@ -113,7 +122,8 @@ impl Follower<'_, '_> {
         }
     }
 
-    /// Makes all keys equal, except those that change meanwhile. Unless the target `is_empty`, only differing keys are copied.
+    /// Makes all keys equal, except those that change meanwhile. If `is_empty` says that the target is empty, all keys
+    /// are copied. Otherwise they are compared first, and only those that differ are copied.
     fn pass(&mut self, is_empty: bool) -> Result<(), Error> {
         self.mirror.tracking.reset_churn();
         let (databases, selection, report) =
@@ -131,11 +141,11 @@ impl Follower<'_, '_> {
                 }
                 self.mirror.refresh(database, names)?;
                 report.advance(count, 0);
-                self.make_room()?;
+                self.drain_names_if_many()?;
             }
             self.mirror.tracking.sync()?;
             self.mirror.survey()?;
-            // After a gap, another pass follows.
+            // A gap makes the number of changed keys unreliable. Another pass follows then, and makes this check.
             if !self.mirror.tracking.has_gap() {
                 self.mirror.source.check_scan(database, &scan, self.mirror.tracking.churn())?;
             }
@@ -145,14 +155,16 @@ impl Follower<'_, '_> {
         if is_empty { Ok(()) } else { self.find_surplus() }
     }
 
-    fn make_room(&mut self) -> Result<(), Error> {
+    /// Runs a round in the middle of a pass if many names have piled up, so that tracking does not have to drop them.
+    fn drain_names_if_many(&mut self) -> Result<(), Error> {
         match self.mirror.tracking.is_filling() {
             true => self.round(),
             false => self.mirror.tracking.check(),
         }
     }
 
-    /// Removes the import's keys that the source lacks. Fails if the target has others.
+    /// Removes the keys that the import has written and that the source no longer has. Fails if the target has any
+    /// other extra keys.
     fn find_surplus(&mut self) -> Result<(), Error> {
         let (selection, report) = (self.mirror.source.selection(), self.mirror.report);
         report.begin("looked up", Some(self.mirror.writer.settled_target()?.count(selection.scope())?));
@@ -173,7 +185,7 @@ impl Follower<'_, '_> {
                     self.remove_own(std::mem::take(&mut surplus))?;
                     bytes = 0;
                 }
-                self.make_room()?;
+                self.drain_names_if_many()?;
             }
         }
         self.remove_own(surplus)?;
@@ -181,7 +193,9 @@ impl Follower<'_, '_> {
         report.check_target()
     }
 
-    /// Takes keys that only the target had, with the target's databases. Removes or reports those for which that still holds.
+    /// Handles `keys` that only the target had, given with the target's database numbers. Each is looked up again,
+    /// because the source may have changed. If the source still lacks it, the key is deleted, unless another client has
+    /// written it or the source may have evicted it. In those cases it is reported.
     fn remove_own(&mut self, keys: Vec<(usize, Vec<u8>)>) -> Result<(), Error> {
         let all = keys.iter().map(|(database, name)| Fingerprint::of(*database, name));
         let foreign = ownership::foreign(self.mirror.writer.settled_target()?, all.collect(), None)?;
@@ -231,7 +245,7 @@ impl Follower<'_, '_> {
         if bytes > LARGE_BYTES && for_large.is_zero() {
             self.mirror.report.say_once("load", || {
                 format!(
-                    "large round: the keys that have changed have {} MiB, and each is copied whole whenever it changes",
+                    "large round: the changed keys total {} MiB, and each key is copied in full whenever it changes",
                     bytes >> 20
                 )
             });
@@ -239,7 +253,8 @@ impl Follower<'_, '_> {
         Ok(())
     }
 
-    /// Copies the keys with these names in all databases. Names the large ones, and returns their share of the time.
+    /// Copies the keys with these names in all databases, and reports the large ones. Returns the time spent on the
+    /// large keys, estimated from their share of the bytes.
     fn refresh(&mut self, names: Vec<Vec<u8>>) -> Result<Duration, Error> {
         let (start, mut for_large) = (Instant::now(), Duration::ZERO);
         let earlier_bytes = self.mirror.sizes.total;
@@ -252,7 +267,8 @@ impl Follower<'_, '_> {
             let took = (ended - start).mul_f64(bytes as f64 / total as f64);
             if !self.pace.is_large(&name) {
                 self.mirror.report.say(&format!(
-                    "large key: {} changes, and is copied whole each time. That takes {:.1} s, which the pause includes",
+                    "large key: {} is copied in full whenever it changes. That takes {:.1} s, which is included in the \
+                     expected pause",
                     named(database, &name),
                     took.as_secs_f64()
                 ));
@@ -275,14 +291,14 @@ impl Follower<'_, '_> {
                 Verdict::Again(Retry::NoEvidence) => {}
                 Verdict::Again(retry @ Retry::Difference) => retries.push(retry),
                 Verdict::Again(retry @ Retry::Counts) => {
-                    self.mirror.tracking.note_gap("the two sides count different numbers of keys");
+                    self.mirror.tracking.note_gap("the two sides have different numbers of keys");
                     retries.push(retry);
                 }
             }
         }
     }
 
-    /// Runs a last round, and watches the source for [`QUIET`] at least.
+    /// Runs a last round, watches the source for at least [`QUIET`], and returns what was observed.
     fn gather_facts(&mut self) -> Result<Facts, Error> {
         let (tracking, report) = (self.mirror.tracking, self.mirror.report);
         self.close_gaps()?;
@@ -293,7 +309,8 @@ impl Follower<'_, '_> {
         self.round()?;
         self.copy_libraries()?;
         std::thread::sleep(QUIET.saturating_sub(start.elapsed()));
-        // The counts come first, so that a write that makes them differ has left its name.
+        // Compare the counts before the sync below. If a write has made them differ, tracking has then reported its
+        // key.
         let has_patterns = self.mirror.source.selection().has_patterns();
         let counts_differ = !has_patterns && !self.has_same_counts()?;
         let differing_library = self.libraries.compare(self.mirror.source, self.mirror.writer, report)?;
@@ -318,7 +335,8 @@ impl Follower<'_, '_> {
         })
     }
 
-    /// Returns a key that differs since the last round. A name alone shows no write: its key may have expired.
+    /// Returns a key that has come to differ since the last round. The reported keys are compared, because a report
+    /// alone does not prove a write: the key may have expired.
     fn find_change(&mut self) -> Result<Option<Place>, Error> {
         self.mirror.survey()?;
         let names = self.mirror.tracking.peek();
@@ -336,15 +354,18 @@ impl Follower<'_, '_> {
         self.mirror.check_streams()
     }
 
-    /// Returns a selected key that has sent its name since the last round, although it may look the same. The name must not
-    /// stand for a key in one of the `others` databases, too, nor for a hash if fields have expired since `before`.
+    /// Returns a selected key that was written since the last round, although its value may be unchanged. Such a key
+    /// was reported by tracking and still exists, so the report was not caused by its expiry.
+    ///
+    /// Two ambiguous cases are skipped: a name that also exists in one of the unselected databases `others`, and a hash
+    /// if any fields have expired since `before`.
     fn find_rewritten(&mut self, others: &[usize], before: Activity) -> Result<Option<Place>, Error> {
         let sent = self.mirror.tracking.peek();
         let may_have_expired = self.mirror.survey()?.expired_fields != before.expired_fields;
-        let is_telling = |kind: &[u8]| !(may_have_expired && kind == b"hash");
+        let is_conclusive = |kind: &[u8]| !(may_have_expired && kind == b"hash");
         for database in self.mirror.databases()? {
             for page in pages(sent.clone()) {
-                let mut names = self.mirror.source.existing(database.number, page, is_telling)?;
+                let mut names = self.mirror.source.existing(database.number, page, is_conclusive)?;
                 for other in others {
                     let shared = Names::from_iter(self.mirror.source.existing(*other, names.clone(), |_| true)?);
                     names.retain(|name| !shared.contains(name));
@@ -357,8 +378,8 @@ impl Follower<'_, '_> {
         Ok(None)
     }
 
-    /// Whether each selected database can have as many keys without a lifetime on both sides. Another client may have written to
-    /// the target.
+    /// Whether `INFO keyspace` is consistent with both sides having the same number of keys without a TTL, in each
+    /// selected database. This detects keys that another client has added to the target or deleted from it.
     fn has_same_counts(&mut self) -> Result<bool, Error> {
         let (selection, request) = (self.mirror.source.selection(), [&b"INFO"[..], b"keyspace"]);
         let at_source = self.mirror.source.link.ask_one(0, &request)?;
@@ -382,7 +403,8 @@ mod tests {
 
     const STRING: &str = "TYPE k => string; STRLEN => :1; GETRANGE => v; EXISTS k => :1";
 
-    /// Lets `work` use a follower of two servers that tell the same `value`. Returns the target's writes, the output, and the result.
+    /// Runs `work` with a follower between two scripted servers that both reply by the rules in `value`. Returns the
+    /// target's writes, the output, and the result.
     fn follow<T: std::fmt::Debug>(
         value: &str,
         given: &str,

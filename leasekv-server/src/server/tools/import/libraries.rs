@@ -1,4 +1,8 @@
-//! Copies and compares the libraries of functions. They belong to no database, so only an import of all keys takes them.
+//! Copies and compares function libraries. A library belongs to no database, so libraries are copied only if neither
+//! `--database` nor `--match` is given.
+//!
+//! Libraries are loaded outside the writer's batches. Their fingerprints are stored in the marker beforehand, so that a
+//! later run can distinguish the copies from libraries that the target already had.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +18,15 @@ use crate::server::tools::remote::ErrorReply;
 
 const ONLY_KEYS: &str = "To import only the keys, empty the target, and add --match '*'";
 
-/// The texts of libraries by their names.
+/// The code of each library, by name.
 type Texts = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The libraries that the import has copied. Any others of the target stay.
+/// The libraries that the import has copied. The target's other libraries are not deleted.
 #[derive(Default)]
 pub(super) struct Libraries {
     copied: Texts,
     knows_earlier_runs: bool,
-    /// Whether the source had libraries at the last look, or may have had some, that are not copied.
+    /// Whether, at the last check, the source had or may have had libraries that are not copied.
     pub are_left_out: bool,
 }
 
@@ -41,7 +45,8 @@ impl Libraries {
         if wanted != self.copied {
             writer.claim(wanted.values().map(|text| Fingerprint::of_library(text)))?;
         }
-        // A function may have moved to another library, so all outdated ones go first.
+        // Delete all outdated libraries before loading any, because a function may have moved to another library, and
+        // function names must be unique.
         for (name, _) in self.copied.iter().filter(|(name, text)| wanted.get(*name) != Some(text)) {
             writer.settled_target()?.retry(|connection| connection.call(&[b"FUNCTION", b"DELETE", name]))?;
             let reason = if wanted.contains_key(name) { "it has changed" } else { "the source lacks it" };
@@ -74,7 +79,8 @@ impl Libraries {
         };
         let differing = wanted.keys().chain(self.copied.keys()).find(|name| wanted.get(*name) != present.get(*name));
         let differing = differing.map(|name| name.escape_ascii().to_string());
-        // The next copy must not rely on a library that has changed at the target.
+        // Clear the recorded code of each library that has changed in the target, so that the next `copy` loads it
+        // again.
         for (_, text) in self.copied.iter_mut().filter(|(name, text)| present.get(*name) != Some(text)) {
             text.clear();
         }
@@ -111,6 +117,7 @@ impl Libraries {
     }
 }
 
+/// Returns the target's libraries whose fingerprints are in the marker.
 fn copies_of_earlier_runs(writer: &mut Writer) -> Result<Texts, Error> {
     let target = writer.settled_target()?;
     let Listed::All(mut present) = list(target, &[])? else {
@@ -122,7 +129,8 @@ fn copies_of_earlier_runs(writer: &mut Writer) -> Result<Texts, Error> {
     Ok(present)
 }
 
-/// Loads a backup's library unless the target has one of that name. A refusal does not keep the keys from being restored.
+/// Loads a backup's library, unless the target has one with that name. If the target refuses the library, this only
+/// prints a warning, so that the keys are still restored.
 pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report) -> Result<(), Error> {
     let (words, what) = ([b"FUNCTION", &b"LOAD"[..], text], extras::describe_library(text));
     let reply = match writer.fits(&words) {

@@ -1,4 +1,8 @@
-//! A connection to one side of an import, which is replaced when it fails.
+//! A connection to the source or the target that reconnects after a failure.
+//!
+//! Transient errors are retried until there has been no progress for `--timeout`. A pipeline of reads resumes with the
+//! first request that got no reply. Writes cannot simply be repeated, so [the writer](super::writer) has its own
+//! protocol.
 
 use std::time::{Duration, Instant};
 
@@ -9,14 +13,14 @@ use crate::server::tools::remote::Reported;
 
 /// The pause before a new connection.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The minimum interval before a known trouble is reported again.
+/// The minimum interval before the same error is printed again.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of keys that the first `SCAN` asks for, when the lengths of their names are not known yet.
 const FIRST_KEYS_PER_SCAN: usize = 16;
 const MAX_KEYS_PER_SCAN: usize = 1_000;
 /// The size that a reply to `SCAN` should have at most.
 const SCAN_BYTES: usize = 256 << 10;
-/// How many more keys than were asked for Redis may visit in a `SCAN`, to finish a bucket of its table.
+/// Redis may visit this many keys more than `COUNT` in one `SCAN`, because it finishes the current hash bucket.
 const SCAN_EXCESS: usize = 8;
 
 /// Opens the connections to one side.
@@ -30,10 +34,10 @@ pub(super) trait Dialer {
     fn redirect(&mut self, address: String) -> Result<(), Error>;
 }
 
-/// The circumstances of a reply.
+/// The timing and the size of a reply. Times are on the import's clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrival {
-    /// When the first reply of its pipeline has arrived.
+    /// When the first reply of the same pipeline arrived.
     pub at_ms: i64,
     /// When this reply was read.
     pub read_at_ms: i64,
@@ -46,7 +50,7 @@ pub(super) struct Link<'a, D> {
     pub dialer: D,
     connection: Option<Connection>,
     /// How long failures may go on without any progress.
-    patience: Duration,
+    timeout: Duration,
     failing_since: Option<Instant>,
     reported: Reported,
     reported_at: Instant,
@@ -54,11 +58,11 @@ pub(super) struct Link<'a, D> {
 }
 
 impl<'a, D: Dialer> Link<'a, D> {
-    pub(super) fn new(dialer: D, patience: Duration, report: &'a Report) -> Link<'a, D> {
+    pub(super) fn new(dialer: D, timeout: Duration, report: &'a Report) -> Link<'a, D> {
         Link {
             dialer,
             connection: None,
-            patience,
+            timeout,
             failing_since: None,
             reported: Reported::default(),
             reported_at: Instant::now(),
@@ -66,7 +70,8 @@ impl<'a, D: Dialer> Link<'a, D> {
         }
     }
 
-    /// Runs `work` once. `None` means that it has failed, and may be repeated with a new connection.
+    /// Runs `work` once, connecting first if necessary. Returns `None` after a transient error or a redirect; the next
+    /// attempt then uses a new connection. Fails after a fatal error, or when the timeout is reached.
     pub(super) fn attempt<T>(
         &mut self,
         work: impl FnOnce(&mut Connection) -> Result<T, Trouble>,
@@ -82,10 +87,10 @@ impl<'a, D: Dialer> Link<'a, D> {
             Err(Trouble::Passing(_, reason)) => Some(reason),
         };
         let name = self.dialer.name();
-        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.patience {
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.timeout {
             let reason = reason.as_deref().unwrap_or("its members name different leaders");
             return Err(
-                format!("{name} was unavailable for {} s (--timeout): {reason}", self.patience.as_secs_f64()).into()
+                format!("{name} was unavailable for {} s (--timeout): {reason}", self.timeout.as_secs_f64()).into()
             );
         }
         if let Some(reason) = reason.filter(|it| self.reported.add(it) || self.reported_at.elapsed() >= REPORT_INTERVAL)
@@ -125,9 +130,11 @@ impl<'a, D: Dialer> Link<'a, D> {
         Ok(())
     }
 
-    /// Like [`ask`](Self::ask), but makes one attempt. It begins with the request `next`, and advances that.
+    /// Like [`ask`](Self::ask), but makes only one attempt. It starts at the request with the index `next`, and
+    /// increments `next` for each reply.
     ///
-    /// Returns whether the connection was cut while replies were due. A server does that if they take too much memory.
+    /// Returns whether the connection broke while replies were outstanding. Redis closes a connection whose replies
+    /// take too much memory.
     pub(super) fn ask_once(
         &mut self,
         database: usize,
@@ -172,7 +179,8 @@ impl<'a, D: Dialer> Link<'a, D> {
         Ok(found)
     }
 
-    /// Returns the next keys of a scan, each once; `None` at its end. A later page may repeat a key.
+    /// Returns the next page of a scan, without duplicates; `None` at the end. A later page may repeat a key. `COUNT`
+    /// adapts to the lengths of the names, so that a reply stays near [`SCAN_BYTES`] at most.
     pub(super) fn next_keys(&mut self, scan: &mut Scan) -> Result<Option<Vec<Vec<u8>>>, Error> {
         let Some(cursor) = scan.cursor.take() else { return Ok(None) };
         let (reply, bytes) = loop {
@@ -200,7 +208,7 @@ impl<'a, D: Dialer> Link<'a, D> {
         for key in found {
             match key {
                 Value::Text(key) => keys.push(key),
-                Value::LongText(start) => drop(self.report.lose(scan.database, &start, "its name has over 16 MiB")?),
+                Value::LongText(start) => drop(self.report.lose(scan.database, &start, "its name exceeds 16 MiB")?),
                 _ => return Err(problem),
             }
         }
@@ -219,7 +227,7 @@ pub(super) struct Scan {
     count: usize,
     /// The number of keys in the replies so far.
     pub listed: u64,
-    /// The most keys that the server can have visited and left out, because they have expired.
+    /// An upper bound on the number of keys that the server visited but did not return, because they had expired.
     pub max_hidden: u64,
 }
 
@@ -260,7 +268,7 @@ mod tests {
         assert_eq!((asked, replies), (Ok(()), vec![(0, value("old")), (1, value("new"))]));
         assert_eq!((leader.take("GET b"), link.failing_since), (vec!["3: GET b".to_owned()], None));
         leader.set("GET => cut");
-        link.patience = Duration::ZERO;
+        link.timeout = Duration::ZERO;
         assert_has(&format!("{:?}", link.ask_one(0, &[b"GET", b"a"])), "was unavailable for 0 s (--timeout)");
     }
 }

@@ -1,7 +1,8 @@
-//! Makes single keys of the target equal to those of a source that is being written.
+//! Copies and compares individual keys while clients write to the source.
 //!
-//! A value is read in parts, so its copy may be torn. That does no harm: the change has left the key's name, and the key is
-//! copied again. Each copy is compared, and a key that differs gets its name added, too.
+//! A value is read in parts, so a concurrent write can leave a *torn* copy that mixes old and new parts. That is
+//! harmless: tracking reports the write, so the key is copied again in a later round. Each copy is also compared with
+//! the source, and a key that differs is queued for the next round in the same way.
 
 use std::collections::BTreeMap;
 
@@ -24,19 +25,20 @@ pub(super) struct Mirror<'a, 'b> {
     pub writer: &'b mut Writer<'a>,
     pub tracking: &'b Tracking,
     pub report: &'a Report,
-    /// The last survey of the source.
+    /// The source's counters at the last [`survey`](Self::survey).
     activity: Activity,
     /// Every database that has had keys, by its number at the source.
     databases: BTreeMap<usize, Database>,
     streams: BTreeMap<usize, Streams>,
-    /// [`Activity::stream_calls`] before all streams were last checked.
+    /// The value of [`Activity::stream_calls`] just before all streams were last checked.
     checked_calls: u64,
     pub sizes: Sizes,
-    /// The names of keys that were given up halfway. A stream can become fit for a copy without sending its name.
+    /// The keys that were given up after their copy had begun. The finish retries them, because a change to a consumer
+    /// group can make a stream copyable, and tracking does not report such changes.
     pub given_up: Names,
 }
 
-/// The sizes of the values that were compared since this was last taken.
+/// The sizes of the values that were compared since these counters were last reset.
 #[derive(Default)]
 pub(super) struct Sizes {
     pub total: usize,
@@ -57,10 +59,11 @@ impl<'a, 'b> Mirror<'a, 'b> {
         Mirror { source, writer, tracking, report, activity, databases, streams, checked_calls, sizes, given_up }
     }
 
-    /// Looks for changes that send no names. Fails if the source has lost keys, of which the target may have the only copy.
+    /// Reads the source's counters, and records a gap if there were changes that tracking does not report. Fails if the
+    /// source has lost keys by eviction or a flush, because the target may then have the only copy.
     pub(super) fn survey(&mut self) -> Result<Activity, Error> {
         self.tracking.check()?;
-        let now = self.source.survey()?.ok_or("the source's INFO no longer has the counters that following needs")?;
+        let now = self.source.survey()?.ok_or("the source's INFO no longer has the counters that --follow needs")?;
         let before = std::mem::replace(&mut self.activity, now);
         if self.tracking.is_flushed() {
             return Err(flushed());
@@ -73,7 +76,8 @@ impl<'a, 'b> Mirror<'a, 'b> {
         Ok(now)
     }
 
-    /// The databases in which a name may stand for a key, on either side. Call this after the names were taken.
+    /// Lists the databases that have keys on either side, and in which a reported name must therefore be looked up.
+    /// Call this after taking the names, so that a newly used database is included.
     pub(super) fn databases(&mut self) -> Result<Vec<Database>, Error> {
         self.databases.values_mut().for_each(|database| database.keys = Some(0));
         self.databases.extend(self.source.databases()?.into_iter().map(|it| (it.number, it)));
@@ -100,6 +104,7 @@ impl<'a, 'b> Mirror<'a, 'b> {
             copying::copy_keys(self.source, self.writer, database, names, is_replaced)?;
         }
         self.writer.is_rewriting = false;
+        // Before deleting copies, make sure that the source has not lost these keys by eviction or a flush.
         if !gone.is_empty() {
             self.survey()?;
         }
@@ -115,7 +120,8 @@ impl<'a, 'b> Mirror<'a, 'b> {
         Ok(())
     }
 
-    /// The target may refuse a part of a torn value. If the key has not changed, it cannot be carried over.
+    /// Gives up the keys for which the target has refused a request, unless they may have changed meanwhile. In that
+    /// case a torn value may have caused the refusal, and the key will be copied again.
     fn give_up_refused(&mut self) -> Result<(), Error> {
         let refused = self.writer.take_refused();
         if !refused.is_empty() {
@@ -129,7 +135,8 @@ impl<'a, 'b> Mirror<'a, 'b> {
         self.writer.drain()
     }
 
-    /// Returns those of the source's keys `names` that differ. Notes which of them are streams, and their sizes.
+    /// Compares the keys `names`, and returns those that differ. Also records their sizes, and which of them are
+    /// streams.
     pub(super) fn compare(
         &mut self,
         database: Database,
@@ -156,8 +163,9 @@ impl<'a, 'b> Mirror<'a, 'b> {
         })
     }
 
-    /// Compares the consumer groups and the counters of streams, whose changes send no names. Adds the names of those
-    /// that differ, and returns one of them.
+    /// Compares the consumer groups and the metadata of streams, because tracking does not report changes to them.
+    /// Streams without groups are checked only if the source has run `XGROUP` or `XSETID` since the last check. Queues
+    /// the streams that differ for another copy, and returns one of them.
     pub(super) fn check_streams(&mut self) -> Result<Option<(usize, Vec<u8>)>, Error> {
         let needs_all = std::mem::replace(&mut self.checked_calls, self.activity.stream_calls) != self.checked_calls;
         let mut example = None;
@@ -174,12 +182,12 @@ impl<'a, 'b> Mirror<'a, 'b> {
     }
 }
 
-/// The names of differing keys that were just copied. Those that may have expired on one side only are left out.
+/// The names of the differing keys, without those that may just have expired on one side only.
 pub(super) fn lasting(differences: Differences) -> impl Iterator<Item = Vec<u8>> {
     differences.into_iter().filter_map(|(name, difference)| (!difference.is_expiring()).then_some(name))
 }
 
-/// Splits names into lists that suit one pipeline.
+/// Splits `names` into pages that are small enough for one pipeline.
 pub(super) fn pages(names: Names) -> impl Iterator<Item = Vec<Vec<u8>>> {
     const MAX_NAMES: usize = 1_000;
     const MAX_BYTES: usize = 256 << 10;

@@ -1,6 +1,17 @@
 //! `leasekv-server import`: copies the keys of a running Redis, or those in a backup, into a cluster.
 //!
-//! A file may use only those above it.
+//! An import from a running server has four steps:
+//!
+//! 1. It stores a *marker* in the target. This key records the progress, so that an interrupted import can be
+//!    continued.
+//! 2. It lists the source's keys with `SCAN`, reads each value in parts, and writes the parts to the target.
+//! 3. It compares both sides. With `--follow`, it keeps copying changed keys until the operator tells it to finish.
+//! 4. It deletes the marker, if both sides are equal.
+//!
+//! A key that cannot be copied is reported as "not carried over", and the code calls it *lost*. The import then copies
+//! the remaining keys, and fails at the end.
+//!
+//! Each file in this table may use only the files above it.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -11,7 +22,7 @@
 //! | `report` | prints the progress, and names the keys that are lost or differ |
 //! | `connection` | sends pipelines, and reads replies in bounded memory |
 //! | `link` | connects again after a failure |
-//! | `fields` | the fields of a hash with their lifetimes; no I/O |
+//! | `fields` | represents and compares hash fields with their TTLs; no I/O |
 //! | `reading` | the requests that read a value in parts, and their replies; no I/O |
 //! | `eviction` | whether the source may evict keys, or has done so; no I/O |
 //! | `activity` | the source's counters of writes and commands; no I/O |
@@ -19,8 +30,8 @@
 //! | `source` | the Redis that is copied |
 //! | `target` | the connection to the cluster's leader |
 //! | `compatibility` | warns of settings and commands that the target lacks |
-//! | `ownership` | tells the keys of an unfinished import from those of other clients |
-//! | `staging` | restores keys into a cluster in use, each at once; no I/O |
+//! | `ownership` | distinguishes the keys of an unfinished import from those of other clients |
+//! | `staging` | restores each key atomically into a cluster that is in use; no I/O |
 //! | `writer` | applies writes exactly once, and keeps the marker of an unfinished import |
 //! | `surplus_fields` | looks for fields that only the target has |
 //! | `comparing` | compares both sides |
@@ -29,12 +40,12 @@
 //! | `libraries` | copies and compares the libraries of functions |
 //! | `plain` | an import without `--follow` |
 //! | `tracking` | a thread that collects the names of the keys that change |
-//! | `pace` | the rest between two rounds, and the pause to expect; no I/O |
-//! | `mirror` | makes single keys equal while the source is written |
-//! | `operator` | the request to finish |
+//! | `pace` | schedules the rounds, and estimates how long the applications must pause; no I/O |
+//! | `mirror` | copies and compares individual keys while clients write to the source |
+//! | `operator` | receives the operator's request to finish |
 //! | `following` | `--follow`: passes, rounds and the finish |
 //! | `restoring` | checks and restores a backup |
-//! | `released` | released items that nothing here uses |
+//! | `released` | deprecated public items, kept for compatibility |
 
 mod activity;
 mod comparing;
@@ -91,7 +102,8 @@ pub use target::Destination;
 use tracking::Tracking;
 use writer::Writer;
 
-/// Runs `import` with its operand `source`, and its own options in `found`. Returns the result of the import.
+/// Runs `import` with its operand `source` and the parsed options in `found`. The inner result is the import's summary,
+/// or the reason why the import failed.
 ///
 /// # Errors
 ///
@@ -142,7 +154,8 @@ fn copy(origin: &Origin, destination: &Destination) -> Result<String, Error> {
     })
 }
 
-/// Marks the target, lets `equalize` make both sides equal, and removes the mark.
+/// Stores the marker in the target, calls `equalize` to make both sides equal, and deletes the marker. Returns the
+/// summary. After a failure the marker stays, and the error says how to go on.
 fn transfer<'a>(
     origin: &Origin,
     destination: &'a Destination,
@@ -154,7 +167,8 @@ fn transfer<'a>(
     let unfinished = |error: Error| error.unfinished(selection);
     compatibility::warn(source, destination, report)?;
     let mut writer = Writer::begin(destination, origin.name(), selection, None, report)?;
-    // A cluster may copy one of its databases into another.
+    // If the source shows the marker that we have just written, it is the target itself. That is allowed only for
+    // copying one database into another.
     let keeps_numbers = selection.into.is_none() || selection.into == selection.database;
     if keeps_numbers && !writer.is_continuing() && writer.has_marked(&mut source.link).map_err(unfinished)? {
         writer.finish()?;
@@ -174,13 +188,18 @@ fn transfer<'a>(
             .iter()
             .for_each(|pattern| report.leave_out(&format!("the keys that match --exclude {pattern:?}")));
         if let Some(doubt @ (Doubt::Evicted | Doubt::Interrupted)) = source.eviction.doubt {
-            report.say(&format!("warning: {}; neither side has those keys", doubt.reason()));
+            report.say(&format!(
+                "warning: {}; keys that were lost before they were copied are missing on both sides",
+                doubt.reason()
+            ));
         }
         writer.finish()?;
         let keys = writer.settled_target()?.count(scope.clone())?;
         Ok(report.summary(keys))
     };
     run().map_err(|mut error: Error| {
+        // Store the pending writes, because the target may now get the only copy of these keys. The note tells later
+        // runs about the eviction.
         if source.eviction.has_happened {
             writer.set_note(source.eviction.note());
             if let Err(other) = writer.drain() {

@@ -1,4 +1,4 @@
-//! How the operator tells an import that follows to finish: with SIGUSR1, or with Enter at a terminal.
+//! Receives the operator's request to finish `import --follow`: the signal SIGUSR1, or Enter at a terminal.
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -12,19 +12,20 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    /// From now on, the signal no longer ends the process.
+    /// Installs the handler for SIGUSR1, which would otherwise terminate the process.
     pub(super) fn listen() -> Result<Operator, String> {
         let is_signalled = Arc::default();
         let registered = signal_hook::flag::register(SIGUSR1, Arc::clone(&is_signalled));
         registered.map(|_| Operator { is_signalled }).map_err(|error| format!("cannot handle SIGUSR1: {error}"))
     }
 
-    /// Says what to do next. Lines that were typed before do not count.
+    /// Returns the instructions for finishing. Discards earlier input, so that a stray Enter does not count as a
+    /// request.
     pub(super) fn prompt() -> String {
         take_lines();
         let enter = if has_terminal() { "press Enter, or " } else { "" };
         let command = match std::process::id() {
-            // Outside of its container, that number means another process.
+            // PID 1 means that we run in a container. On the host, that PID is a different process.
             1 => "docker kill -s USR1 CONTAINER".to_owned(),
             id => format!("kill -USR1 {id}"),
         };
@@ -37,13 +38,13 @@ impl Operator {
     }
 }
 
-/// A process in the background would be stopped if it read from its terminal.
+/// Whether stdin is a terminal that we may read. A background process would be stopped if it read from its terminal.
 fn has_terminal() -> bool {
     let is_background = rustix::termios::tcgetpgrp(io::stdin()).is_ok_and(|group| group != rustix::process::getpgrp());
     io::stdin().is_terminal() && !is_background
 }
 
-/// Reads what was typed, without waiting. Returns whether it has the end of a line.
+/// Consumes the pending terminal input without blocking. Returns whether it contained a line ending.
 fn take_lines() -> bool {
     let (input, mut typed, mut has_line) = (io::stdin(), [0; 1_024], false);
     while has_terminal()

@@ -22,7 +22,7 @@ pub struct Origin {
     /// Present for `rediss://`.
     pub(super) tls: Option<Arc<ClientConfig>>,
     pub(super) selection: Selection,
-    /// Whether its clients go on writing during the import.
+    /// Whether `--follow` is given, so that clients may write to the source during the import.
     pub(super) is_followed: bool,
 }
 

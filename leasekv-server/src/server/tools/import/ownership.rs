@@ -1,10 +1,12 @@
-//! Tells the keys that an unfinished import has written from those of other clients.
+//! Distinguishes the keys that an unfinished import has written from the keys of other clients.
 //!
-//! The target's key [`MARKER`] is a list. Each batch appends the fingerprints of the keys that it writes, and then its
-//! mark. So the list names every key of the import, whenever the import ends.
+//! A continued import overwrites and deletes keys in the target, so it must know which ones are its own. Each batch
+//! therefore appends an 8-byte fingerprint of each key that it creates to the list [`MARKER`]. This happens in the same
+//! transaction as the writes, so the list is complete whenever the import is interrupted. A key whose fingerprint is
+//! not in the list is *foreign*.
 //!
-//! A backup lists its keys itself. So a restore appends only its *position*, the number of the backup's requests that it
-//! has begun, and needs hardly more memory than the keys.
+//! A restore needs no fingerprints, because the backup file lists the keys in a fixed order. It appends only its
+//! *position*: the number of the backup's requests that it has started. This saves memory in the target.
 
 use std::collections::HashSet;
 use std::hash::Hasher;
@@ -21,7 +23,7 @@ use super::target::Target;
 
 /// The first byte of an element with fingerprints. No mark begins with it.
 const TAG: u8 = b'#';
-/// The same for an element with a position.
+/// The first byte of an element with a position.
 const POSITION_TAG: &str = "@";
 /// The most fingerprints in one element.
 const MAX_PER_ELEMENT: usize = 4_096;
@@ -31,7 +33,7 @@ const MAX_CHECKED: usize = 3_500_000;
 /// The most foreign keys that are named.
 const MAX_NAMED: usize = 20;
 
-/// Stands for a key and its database. It is the same in every process.
+/// A hash of a key's name and database. It is the same in every process, so that a later run can recognize the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Fingerprint([u8; 8]);
 
@@ -42,19 +44,19 @@ impl Fingerprint {
         Fingerprint(hasher.finish().to_le_bytes())
     }
 
-    /// A library counts as a key of a database that does not exist.
+    /// The fingerprint of a library's code. It uses a database number that no key can have.
     pub(super) fn of_library(text: &[u8]) -> Fingerprint {
         Fingerprint::of(u32::MAX as usize, text)
     }
 }
 
-/// A source whose requests are the same in every run.
+/// A source that yields the same requests in the same order in every run, that is, a backup.
 pub(super) trait Listing {
     /// Visits the key of each request up to `position`.
     fn list(&self, position: u64, visit: &mut dyn FnMut(Fingerprint)) -> Result<(), Error>;
 }
 
-/// The element of the marker that has a position.
+/// Encodes a position as an element of the marker.
 pub(super) fn position_element(position: u64) -> Vec<u8> {
     format!("{POSITION_TAG}{position}").into()
 }

@@ -1,27 +1,35 @@
-//! Decides when the next round begins, and estimates the pause of the finish. No I/O.
+//! Schedules the rounds of `--follow`, and estimates how long the applications must pause for the finish. No I/O.
 //!
-//! A key that changes is copied whole. So the import rests after each round, in proportion to the time that it has taken.
+//! A key is copied in full each time it changes, so back-to-back rounds would keep the source busy with the same large
+//! keys. The import therefore waits between rounds; the code calls this wait the *rest*:
+//!
+//! ```text
+//! rest = max(100 ms, min(4 * duration of the last round, bytes compared in it / 256 kB/s))
+//! ```
+//!
+//! The rest ends early if many keys are waiting: see [`BACKLOG_PER_SECOND`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The source must be unchanged for this long before the import finishes. It exceeds the period of a writer that sleeps
-/// for a second.
+/// The source must be unchanged for this long before the import finishes. This is long enough to notice a client that
+/// writes once a second.
 pub(super) const QUIET: Duration = Duration::from_millis(1_200);
 /// A value of more than this size is large.
 pub(super) const LARGE_BYTES: usize = 1 << 20;
-/// The rest is this many times as long as the round.
-const RESTS: u32 = 4;
+/// The rest is at most this many times as long as the round.
+const REST_FACTOR: u32 = 4;
 const MIN_REST: Duration = Duration::from_millis(100);
-/// A round that has read less than this for each second of its rest has mostly waited, for example for a failover.
+/// Limits the rest by the amount of data in the round. A slow round with little data has mostly waited, for example for
+/// a failover, and needs no long rest.
 const BYTES_PER_SECOND_OF_REST: f64 = 256_000.0;
-/// A backlog of this many keys for each second of the round, begun ones included, ends the rest. Resting saves nothing if
-/// ever other keys change, and would lengthen the pause.
+/// The rest ends when this many keys are waiting for each started second of the last round. Resting saves work only if
+/// the same keys change repeatedly. If different keys keep changing, it only lengthens the pause.
 const BACKLOG_PER_SECOND: usize = 2_000;
-/// A large key that has not changed for this long, beyond its rest, no longer counts for the pause.
-const MEMORY: Duration = Duration::from_secs(60);
+/// A large key no longer counts towards the pause once it has been unchanged for its rest plus this time.
+const LARGE_KEY_RETENTION: Duration = Duration::from_secs(60);
 
-/// The last time that some work was done.
+/// How long some work took, and when it ended.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Effort {
     pub took: Duration,
@@ -34,7 +42,7 @@ impl Effort {
     }
 
     fn due(self) -> Instant {
-        self.ended + RESTS * self.took
+        self.ended + REST_FACTOR * self.took
     }
 }
 
@@ -42,10 +50,11 @@ impl Effort {
 pub(super) struct Pace {
     /// The large keys that have changed recently, by name.
     large: BTreeMap<Vec<u8>, Effort>,
-    /// The last copy of the other keys that have changed.
+    /// How long the last round took to copy the keys that are not large.
     small: Duration,
+    /// How long the last round took to check the streams.
     streams: Duration,
-    /// The whole last round, and the size of what it has compared.
+    /// The duration of the whole last round, and the number of bytes that it compared.
     round: Duration,
     round_bytes: usize,
 }
@@ -55,10 +64,10 @@ impl Pace {
         self.large.contains_key(name)
     }
 
-    /// Whether the next round is due, with `backlog` keys waiting.
+    /// Whether the next round is due, after a rest of `rested` and with `backlog` keys waiting.
     pub(super) fn has_rested(&self, rested: Duration, backlog: usize) -> bool {
         let rest =
-            (RESTS * self.round).min(Duration::from_secs_f64(self.round_bytes as f64 / BYTES_PER_SECOND_OF_REST));
+            (REST_FACTOR * self.round).min(Duration::from_secs_f64(self.round_bytes as f64 / BYTES_PER_SECOND_OF_REST));
         rested >= MIN_REST && (rested >= rest || backlog / BACKLOG_PER_SECOND > self.round.as_secs() as usize)
     }
 
@@ -67,17 +76,18 @@ impl Pace {
         self.large.insert(name, effort);
     }
 
-    /// Notes the copy of all other keys that have changed.
+    /// Records the copy of the keys that are not large, and forgets the large keys that have stopped changing.
     pub(super) fn note_small(&mut self, effort: Effort) {
         self.small = effort.took;
-        self.large.retain(|_, it| effort.ended < it.due() + MEMORY);
+        self.large.retain(|_, it| effort.ended < it.due() + LARGE_KEY_RETENTION);
     }
 
     pub(super) fn note_round(&mut self, took: Duration, for_streams: Duration, bytes: usize) {
         (self.round, self.streams, self.round_bytes) = (took, for_streams, bytes);
     }
 
-    /// The time from the operator's request to the end: a round that has just begun, a last one, and a check of the streams.
+    /// Estimates the time from the operator's request to the end of the import. In the worst case, a round has just
+    /// begun. The last round follows, which takes at least [`QUIET`], and then a final check of the streams.
     pub(super) fn pause(&self) -> Duration {
         let large: Duration = self.large.values().map(|it| it.took).sum();
         self.round + QUIET.max(self.small + large + self.streams) + self.streams

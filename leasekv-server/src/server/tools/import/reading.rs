@@ -1,4 +1,12 @@
-//! The requests that read a value in parts, and the meaning of their replies. They work on both sides.
+//! Builds the requests that read a value in parts, and decodes their replies. No I/O.
+//!
+//! A value can be far too large for one reply, and the sizes of its elements are not known in advance. So a [`Reading`]
+//! keeps a stack of the [`Step`]s that are left, and adapts the number of elements per request. It starts with a single
+//! element if the collection is large. After each reply, it asks for as many elements as fit into a part, judging by
+//! the sizes seen so far, but for at most four times as many as before. For example, a large list of small elements is
+//! read in parts of 1, 4, 16, 64 and so on, up to [`MAX_COUNT`].
+//!
+//! The requests work on both the source and the target, so the comparison uses them too.
 
 use std::num::NonZeroUsize;
 
@@ -8,14 +16,15 @@ use super::link::Arrival;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::tools::remote::ErrorReply;
 
-/// The greatest size of a part of a string, and the size that a part of a collection should have at most.
+/// The maximum size of a part of a string. Parts of collections aim for this size, but can exceed it.
 pub(super) const PART_BYTES: usize = 256 << 10;
 /// The number of elements in the first part of a collection that is no larger than [`PART_BYTES`].
 const FIRST_COUNT: usize = 128;
-/// The same for a collection whose size is not known.
-const FIRST_BLIND_COUNT: usize = 8;
-/// Room for a number, or for what a reply has besides its contents.
+/// The number of elements in the first part of a collection whose size is unknown.
+const FIRST_COUNT_IF_UNMEASURED: usize = 8;
+/// An allowance for an integer reply, or for the RESP framing of a reply.
 const SPARE_BYTES: usize = 32;
+/// The maximum number of elements that one request asks for.
 const MAX_COUNT: usize = 10_000;
 /// The most that `MEMORY USAGE` counts for a group, a consumer or a pending entry, without its name. A pending entry is
 /// in two radix trees, with up to four nodes of 244 bytes in each.
@@ -23,7 +32,7 @@ const MAX_GROUP_ITEM_BYTES: usize = 2 << 10;
 
 type Bytes = Vec<u8>;
 
-/// The ID of a stream's entry, as one number.
+/// A stream entry ID, with the milliseconds in the upper 64 bits and the sequence number in the lower 64 bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Id(u128);
 
@@ -53,13 +62,13 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// How many elements, or blocks of a list or stream, `MEMORY USAGE` is to look at. Each takes the source's time. Sets
-    /// and hashes are in random order, so fewer samples describe them.
+    /// The `SAMPLES` argument of `MEMORY USAGE`: a number of elements, or of nodes for a list or stream. Each sample
+    /// costs the source time. Sets and hashes are stored in random order, so a smaller sample is representative.
     fn samples(self) -> usize {
         if matches!(self, Kind::Set | Kind::Hash) { 1_000 } else { 10_000 }
     }
 
-    /// The size up to which the [`samples`](Self::samples) cover a whole collection.
+    /// A collection of at most this size has so few elements that the [`samples`](Self::samples) cover all of them.
     fn sampled_bytes(self) -> usize {
         self.samples() * if matches!(self, Kind::List | Kind::Stream) { 256 } else { 16 }
     }
@@ -129,9 +138,9 @@ pub(super) enum Step {
     Hash {
         cursor: Bytes,
     },
-    /// The lifetimes of the fields that the last step has read.
+    /// The TTLs of the hash fields that the previous step has read.
     FieldLifetimes(Timing, Vec<Bytes>),
-    /// The length of a long string, which may be too long.
+    /// The length of a long string, to check it against the target's limit for values.
     StringLength,
     /// The number of elements in a collection.
     Length,
@@ -162,7 +171,7 @@ pub(super) enum Part {
 }
 
 impl Part {
-    /// About the memory that it takes.
+    /// Its approximate size in memory.
     pub(super) fn bytes(&self) -> usize {
         let size = |word: &Bytes| word.len() + size_of::<Bytes>();
         match self {
@@ -195,7 +204,7 @@ pub(super) struct Pending {
     pub deliveries: i64,
 }
 
-/// What a stream remembers of its past. Before version 7, Redis has only the last ID.
+/// A stream's metadata from `XINFO STREAM`. Before version 7, Redis reports only the last ID.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Counters {
     pub last_id: Id,
@@ -224,7 +233,7 @@ impl Failure {
                 Failure::Gone
             }
             Value::LongText(_) | Value::LongReply => Failure::unfit("it has an element of more than 16 MiB"),
-            _ => Failure::Unfit(format!("the source does not let it be read: {}", reply.problem())),
+            _ => Failure::Unfit(format!("it cannot be read from the source: {}", reply.problem())),
         }
     }
 
@@ -238,7 +247,7 @@ impl Failure {
 pub(super) struct Query {
     pub step: Step,
     count: usize,
-    /// The size that the part should have.
+    /// The size to aim for in the reply.
     part_bytes: usize,
 }
 
@@ -269,7 +278,7 @@ impl Query {
         }
     }
 
-    /// Returns the part in a reply, and the step that continues it, if any.
+    /// Decodes a reply. Returns its part, and the step that reads the next part, if there may be one.
     pub(super) fn decode(&self, reply: Value, arrival: Arrival) -> Result<(Part, Option<Step>), Failure> {
         let is_full = reply.items().len() >= self.count;
         Ok(match &self.step {
@@ -322,6 +331,7 @@ impl Query {
     }
 }
 
+/// Returns `found`, or else the failure that the unexpected `reply` stands for.
 fn known<T>(found: Option<T>, reply: &Value) -> Result<T, Failure> {
     found.ok_or_else(|| Failure::of(reply))
 }
@@ -380,17 +390,18 @@ fn counters(info: &Value) -> Option<Counters> {
 /// How much of a value is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Depth {
+    /// Everything that a copy needs.
     Copy,
-    /// Also the lengths of collections.
+    /// Like `Copy`, plus the length of each collection.
     Compare,
-    /// The same, but without the entries of streams.
+    /// Like `Compare`, but without the entries of streams.
     Groups,
 }
 
 /// What is read besides the elements.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Extras {
-    /// `None` if no field has a lifetime.
+    /// How to read the TTLs of hash fields; `None` if no field has one.
     pub field_lifetimes: Option<Timing>,
     pub depth: Depth,
 }
@@ -398,7 +409,7 @@ pub(super) struct Extras {
 /// The progress in reading one value.
 #[derive(Debug)]
 pub(super) struct Reading {
-    /// The steps that are left, the next one last.
+    /// A stack of the remaining steps. The last element is the next step.
     steps: Vec<Step>,
     kind: Kind,
     /// See [`Key::bytes`].
@@ -413,7 +424,7 @@ pub(super) struct Reading {
     /// The number of elements in the next part, and in the first part of each step.
     count: usize,
     first_count: usize,
-    /// The fields of a hash that wait for their lifetimes.
+    /// The hash fields that were read, but whose TTLs were not read yet.
     fields: Vec<Field>,
     extras: Extras,
 }
@@ -434,7 +445,7 @@ impl Reading {
         if kind != Kind::String && (extras.depth != Depth::Copy || is_large || bytes > Some(kind.sampled_bytes())) {
             steps.push(Step::Length);
         }
-        let count = if is_large { 1 } else { bytes.map_or(FIRST_BLIND_COUNT, |_| FIRST_COUNT) };
+        let count = if is_large { 1 } else { bytes.map_or(FIRST_COUNT_IF_UNMEASURED, |_| FIRST_COUNT) };
         Reading {
             steps,
             kind,
@@ -450,13 +461,14 @@ impl Reading {
         }
     }
 
-    /// Takes the next request, for a part of about `part_bytes` at most; `None` at the end of the value.
+    /// Removes and returns the next query, which aims for a reply of at most `part_bytes`. `None` at the end of the
+    /// value.
     pub(super) fn next_query(&mut self, part_bytes: usize) -> Option<Query> {
         self.steps.pop().map(|step| Query { step, count: self.count, part_bytes })
     }
 
-    /// The most memory that the elements can take from which the next query reads. `None` if only a sample of them was
-    /// measured, or none.
+    /// An upper bound on the size of the collection from which the next query reads elements; 0 if it reads none.
+    /// `None` if the size is unknown, or was estimated from a sample.
     pub(super) fn max_collection_bytes(&self) -> Option<usize> {
         let is_short = self.length.is_some_and(|length| length.get() <= self.kind.samples());
         match self.steps.last() {
@@ -472,17 +484,18 @@ impl Reading {
         }
     }
 
-    /// Lets the next query ask for `count` elements at most.
+    /// Limits the next query to `count` elements.
     pub(super) fn limit_count(&mut self, count: usize) {
         self.count = self.count.min(count);
     }
 
-    /// The value's size without `other_bytes`, divided by its length; 0 unless both are known.
+    /// The mean size of an element, after subtracting `other_bytes` from the value's size. 0 if the size or the length
+    /// is unknown.
     fn mean_bytes(&self, other_bytes: usize) -> usize {
         self.bytes.zip(self.length).map_or(0, |(bytes, length)| bytes.saturating_sub(other_bytes) / length)
     }
 
-    /// A size that some element is known to reach, if `query` reads elements; otherwise 0.
+    /// A lower bound on the size of the largest element, namely the mean size. 0 if `query` reads consumer groups.
     pub(super) fn element_bytes(&self, query: &Query) -> usize {
         match query.step {
             Step::Groups | Step::Consumers { .. } | Step::Pending { .. } => 0,
@@ -490,7 +503,7 @@ impl Reading {
         }
     }
 
-    /// The greatest size that the reply to `query` can have, if that is known.
+    /// An upper estimate of the size of the reply to `query`; `None` if the collection's size is unknown.
     pub(super) fn max_reply_bytes(&self, query: &Query) -> Option<usize> {
         match &query.step {
             Step::String(from) => {
@@ -498,12 +511,14 @@ impl Reading {
             }
             Step::StringLength | Step::Length => Some(SPARE_BYTES),
             Step::FieldLifetimes(_, names) => Some(names.len() * SPARE_BYTES),
-            // A few elements may make up most of a collection. The source packs them more tightly than a reply does.
+            // A few elements may make up most of a collection, so assume that the reply has all of it. The factor 2
+            // allows for RESP being less compact than the stored value.
             _ => Some(self.bytes?.saturating_mul(2).max(query.count.saturating_mul(self.recent_bytes))),
         }
     }
 
-    /// Takes back a query that has no reply. That may have been too long, so the next one asks for a single element.
+    /// Puts back a query that got no reply. The reply may have been too large for the source's output buffer, so the
+    /// next attempt asks for a single element.
     pub(super) fn repeat(&mut self, query: Query) {
         self.count = 1;
         self.steps.push(query.step);
@@ -513,18 +528,21 @@ impl Reading {
         self.steps.is_empty()
     }
 
-    /// Takes the reply to the last query. Returns its part, unless it has none or a smaller one must be requested.
+    /// Processes the reply to the last query, and schedules the steps that follow from it. Returns the part that was
+    /// read. Returns `None` if the query must be repeated with fewer elements, if the TTLs of the fields must be read
+    /// first, or if the source has refused to report a length that is not needed.
     pub(super) fn accept(&mut self, query: &Query, reply: Value, arrival: Arrival) -> Result<Option<Part>, Failure> {
         if let Step::FieldLifetimes(timing, names) = &query.step {
-            let told = known(fields::numbers(&reply, names.len()), &reply)?;
+            let expiries = known(fields::numbers(&reply, names.len()), &reply)?;
             let fields = std::mem::take(&mut self.fields);
-            return Ok(Some(Part::Fields(fields::with_lifetimes(fields, &told, *timing, arrival))));
+            return Ok(Some(Part::Fields(fields::with_lifetimes(fields, &expiries, *timing, arrival))));
         }
         let element_bytes = arrival.bytes.div_ceil(self.count);
-        // Later elements may be larger than these. Pending entries are not the elements of their stream.
+        // Later elements may be larger than these, so the mean size of all elements counts too. That mean says nothing
+        // about a stream's pending entries.
         let mean_bytes = if matches!(query.step, Step::Pending { .. }) { 0 } else { self.mean_bytes(0) };
         let fitting = query.part_bytes / element_bytes.max(mean_bytes).max(1);
-        // Only sets and hashes cannot be compared without their lengths.
+        // The source may refuse the command for the length. Only sets and hashes need it, for their comparison.
         if matches!((&query.step, &reply), (Step::Length, Value::Error(_)))
             && !matches!(self.kind, Kind::Set | Kind::Hash)
         {

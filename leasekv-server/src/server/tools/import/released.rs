@@ -1,4 +1,4 @@
-//! Released items that nothing here uses any more.
+//! Deprecated public items that are kept only for compatibility.
 
 use super::restoring::{BackupFile, restore};
 use super::selection::Selection;

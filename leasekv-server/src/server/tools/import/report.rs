@@ -1,4 +1,7 @@
-//! Tells the operator on stderr how far an import is, and which keys are lost or differ.
+//! Prints the progress of an import on stderr, and reports and counts the keys that were not carried over or that
+//! differ.
+//!
+//! The counts decide whether the import fails: see [`Report::verdict`].
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
@@ -13,18 +16,19 @@ use leasekv::text::printable;
 #[cfg(test)]
 use tests::stderr;
 
-/// The time between two lines of progress on a terminal, where each replaces the last.
+/// The interval between progress updates on a terminal, where each update overwrites the previous one.
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval between progress lines if stderr is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
-/// An import stops when it has lost this many keys, because it remembers each.
+/// The import stops once this many keys were not carried over, because each of them takes memory.
 const MAX_LOST: usize = 1_000_000;
-/// The number of differing keys that are named, and that of removed keys. The others are only counted.
+/// The maximum number of keys to print in each category, such as differing or removed keys. The rest are only counted.
 const MAX_NAMED: u64 = 1_000;
-/// Longer keys are shown in part.
+/// Longer key names are truncated in messages.
 pub(super) const MAX_SHOWN_BYTES: usize = 1_000;
-pub(super) const KEPT_LIBRARIES: &str = "the target keeps libraries that the source no longer has, and may have lost in a \
-    restart. Load them at the source again. To do without them, send the target FUNCTION DELETE NAME, or empty it with \
-    FLUSHALL and FUNCTION FLUSH";
+pub(super) const KEPT_LIBRARIES: &str = "the target keeps libraries that the source no longer has, because the \
+    source may have lost them in a restart. Load them at the source again. If you do not need them, send the target \
+    FUNCTION DELETE NAME, or empty it with FLUSHALL and FUNCTION FLUSH";
 const ERASE_LINE: &str = "\r\x1b[K";
 
 pub(super) struct Report {
@@ -36,27 +40,30 @@ pub(super) struct Report {
 #[derive(Default)]
 struct State {
     phase: Option<Phase>,
-    /// Whether the cursor is behind a line of progress.
+    /// Whether the terminal shows a progress line that no newline has ended yet.
     has_open_line: bool,
     /// The hashes of the keys that were not carried over.
     lost: HashSet<u64>,
-    /// Those that were named as such, and have got another try. They are not named again.
+    /// The hashes of keys that were reported as not carried over, and are now being retried. They are not reported
+    /// again.
     forgiven: HashSet<u64>,
-    /// When the status of an import that follows was last shown.
+    /// When the status line of `--follow` was last printed.
     status_at: Option<Instant>,
     differing: u64,
     removed: u64,
-    /// The number of keys that only the target has and that the source may have evicted, and the reason for that doubt.
+    /// The number of keys that only the target has, and that were kept because the source may have evicted them. The
+    /// text says why eviction is suspected.
     kept: (u64, &'static str),
     keeps_libraries: bool,
     /// The number of keys that the source counts, but does not list.
     unlisted: u64,
-    /// What the last line names.
+    /// What the summary lists as "left out".
     omissions: BTreeSet<String>,
-    /// The topics of [`Report::say_once`].
+    /// The topics for which [`Report::say_once`] has printed a line.
     said: HashSet<&'static str>,
 }
 
+/// The progress of one pass over the keys.
 struct Phase {
     /// What is done to the keys, such as "copied".
     verb: &'static str,
@@ -86,21 +93,21 @@ impl Report {
         Report { is_terminal, hasher: RandomState::new(), state: RefCell::default() }
     }
 
-    /// Prints a line that stays.
+    /// Prints a permanent line, which progress updates do not overwrite.
     pub(super) fn say(&self, line: &str) {
         self.state.borrow_mut().has_open_line = false;
-        // Another report may have left a line of progress.
+        // Always erase the line: the tracking thread has its own `Report`, so a progress line may not be ours.
         print(&format!("{}{}\n", if self.is_terminal { ERASE_LINE } else { "" }, printable(line)));
     }
 
-    /// Prints a line, unless there was one on this `topic`.
+    /// Prints a line, unless one was already printed for this `topic`.
     pub(super) fn say_once(&self, topic: &'static str, line: impl FnOnce() -> String) {
         if self.state.borrow_mut().said.insert(topic) {
             self.say(&line());
         }
     }
 
-    /// Notes something that the source may have, and the target does not get.
+    /// Records, for the summary, something that the source may have and that is not copied.
     pub(super) fn leave_out(&self, what: &str) {
         self.state.borrow_mut().omissions.insert(printable(what));
     }
@@ -128,7 +135,7 @@ impl Report {
         }
     }
 
-    /// Shows a line like the progress of a pass.
+    /// Prints a status line, in the same way and at the same rate as a progress line.
     pub(super) fn show_status(&self, line: impl FnOnce() -> String) {
         if self.state.borrow().status_at.is_none_or(|at| self.is_due(at)) {
             self.print_progress(&line());
@@ -152,7 +159,7 @@ impl Report {
         }
     }
 
-    /// Names a key that cannot be carried over. Returns `false` if it was named before.
+    /// Records and reports a key that cannot be carried over. Returns `false` if it is recorded already.
     pub(super) fn lose(&self, database: usize, key: &[u8], reason: &str) -> Result<bool, Error> {
         if self.state.borrow().lost.len() >= MAX_LOST {
             return Err(format!(
@@ -169,7 +176,7 @@ impl Report {
         Ok(is_new)
     }
 
-    /// Gives a key that has changed another try.
+    /// Stops counting a key as lost, so that it is copied again. If the copy fails again, the key is not printed twice.
     pub(super) fn forgive(&self, database: usize, key: &[u8]) {
         let State { lost, forgiven, .. } = &mut *self.state.borrow_mut();
         if !lost.is_empty()
@@ -180,7 +187,7 @@ impl Report {
         }
     }
 
-    /// Gives all keys another try. Those that fail are named again.
+    /// Stops counting any key as lost. Keys whose copy fails again are printed again.
     pub(super) fn forgive_all(&self) {
         let State { lost, forgiven, .. } = &mut *self.state.borrow_mut();
         lost.clear();
@@ -197,7 +204,8 @@ impl Report {
         self.state.borrow().lost.len() as u64
     }
 
-    /// Names a key that was not restored, because the target has it. `count` includes it.
+    /// Reports a key that was not restored because the target already has it. `count` is the number of such keys,
+    /// including this one.
     pub(super) fn existing(&self, database: usize, key: &[u8], count: u64) {
         self.say_first(count, || format!("kept: {}: the target already has it", named(database, key)));
     }
@@ -208,7 +216,7 @@ impl Report {
         self.say_first(count, || format!("differs: {}: {how}", named(database, key)));
     }
 
-    /// Names a key that only the target has, and that the source may have evicted.
+    /// Reports a key that only the target has, and that is kept because the source may have evicted it.
     pub(super) fn kept(&self, database: usize, key: &[u8], reason: &'static str) {
         let count = self.state.borrow().kept.0 + 1;
         self.state.borrow_mut().kept = (count, reason);
@@ -246,17 +254,19 @@ impl Report {
         if count <= MAX_NAMED {
             self.say(&line());
         } else if count == MAX_NAMED + 1 {
-            self.say("further such keys are not named");
+            self.say("more keys are affected, but they are not listed");
         }
     }
 
-    /// Like [`verdict`](Self::verdict), but lost keys and kept libraries alone are no failure.
+    /// Like [`verdict`](Self::verdict), but does not fail if the only problems are lost keys or kept libraries. With
+    /// `--follow`, the operator can still fix a lost key before the finish.
     pub(super) fn check_target(&self) -> Result<(), Error> {
         let state = self.state.borrow();
         if state.differing + state.kept.0 > 0 || state.unlisted > 0 { self.verdict() } else { Ok(()) }
     }
 
-    /// Fails if keys are lost or differ, or libraries are kept.
+    /// Fails if any key was not carried over, differs or was missing from `SCAN`, or if the target keeps keys or
+    /// libraries that the source lacks.
     pub(super) fn verdict(&self) -> Result<(), Error> {
         let state = self.state.borrow();
         let mut problems = Vec::new();
@@ -272,8 +282,8 @@ impl Report {
         }
         if let (count @ 1.., reason) = state.kept {
             problems.push(format!(
-                "the target keeps {} that the source no longer has, because {reason}. To do without such keys, delete \
-                 them from the target, or empty it",
+                "the target keeps {} that the source no longer has, because {reason}. If you do not need these \
+                 keys, delete them from the target, or empty it",
                 counted(count, "key")
             ));
         }
@@ -303,7 +313,7 @@ fn print(text: &str) {
     let _ = stderr().write_all(text.as_bytes());
 }
 
-/// Quotes a key, with escapes for all that is not printable text.
+/// Formats a key and its database for a message. The key is quoted, and unprintable bytes are escaped.
 pub(super) fn named(database: usize, key: &[u8]) -> String {
     let mut text = String::new();
     for chunk in key[..key.len().min(MAX_SHOWN_BYTES)].utf8_chunks() {

@@ -1,4 +1,8 @@
-//! Restores a backup. The file is read twice: nothing is written before all of it is checked.
+//! Restores a backup into a cluster.
+//!
+//! The file is read twice. The first pass verifies all of it, so that a damaged backup writes nothing. The second pass
+//! sends its requests to the [`Writer`]. If keys are selected or `--existing` is given, the target may be in use, and
+//! the keys are restored through [`staging`].
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek};
@@ -15,7 +19,8 @@ use crate::redis::database::DATABASES;
 use crate::server::backup::reading::{Flaw, Reader};
 use crate::server::backup::seal::number;
 
-/// Where a pipe is copied to if the usual directory for temporary files is not writable, as in many containers.
+/// The directories to which piped input is copied if the usual temporary directory is not writable, as in many
+/// containers.
 const OTHER_DIRECTORIES: [&str; 2] = ["/var/tmp", "/dev/shm"];
 
 /// A file that can be read twice.
@@ -42,9 +47,7 @@ pub(super) fn restore(file: BackupFile, selection: &Selection, destination: &Des
     let report = Report::new();
     let backup = Backup::check(file, selection, &report)?;
     if backup.has_field_lifetimes && !Target::to(destination, 0, &report).check_field_lifetimes()? {
-        return Err(
-            format!("the backup has lifetimes of hash fields, {NO_FIELD_LIFETIMES}. Nothing was imported").into()
-        );
+        return Err(format!("the backup has hash fields with TTLs, {NO_FIELD_LIFETIMES}. Nothing was imported").into());
     }
     let mut writer = Writer::begin(destination, backup.name(), selection, Some(&backup), &report)?;
     let restored = backup.restore(&mut writer, &report).and_then(|summary| {
@@ -63,7 +66,7 @@ struct Backup<'a> {
     selection: &'a Selection,
     /// The number of its keys that are selected.
     selected: u64,
-    /// Whether one of those has fields that expire.
+    /// Whether any selected key is a hash with field TTLs.
     has_field_lifetimes: bool,
 }
 
@@ -108,18 +111,19 @@ impl Request<'_> {
     }
 }
 
-/// Counts the keys that have expired, as a whole or field by field.
+/// Counts the keys that have already expired when they are restored. This includes hashes whose fields have all
+/// expired.
 #[derive(Default)]
 struct Expired {
     keys: u64,
-    /// The number of the present key's fields that have not expired.
+    /// The number of the current key's fields that have not expired.
     fields: usize,
-    /// Whether the present key is counted.
+    /// Whether the current key is already counted as expired.
     is_counted: bool,
 }
 
 impl Expired {
-    /// Takes a request that is sent at the Unix time `now_ms`.
+    /// Processes a request that is sent at the Unix time `now_ms`.
     fn add(&mut self, words: &[&[u8]], now_ms: impl Fn() -> i64) {
         let is_past =
             |time| str::from_utf8(time).ok().and_then(|it| it.parse().ok()).is_some_and(|ms: i64| ms <= now_ms());
@@ -139,6 +143,7 @@ impl Expired {
 }
 
 impl<'a> Backup<'a> {
+    /// Reads and verifies the whole file, counts the selected keys, and reports what will be left out.
     fn check(
         BackupFile { file, shown }: BackupFile,
         selection: &'a Selection,
@@ -151,6 +156,7 @@ impl<'a> Backup<'a> {
             if extras::is_extra(request.words) {
                 has_extras |= request.words[0] != b"FUNCTION" || !selection.takes_all_keys();
             } else if !selection.is_default() {
+                // Staging builds one key at a time, so all requests for a key must be consecutive.
                 let key = Some(Fingerprint::of(request.database, request.key));
                 is_scattered |= std::mem::replace(&mut last, key) != key && !request.is_first();
             }
@@ -190,8 +196,8 @@ impl<'a> Backup<'a> {
         self.selection.name(format!("{database}the backup whose SHA-256 begins with {}", &self.contents.checksum[..16]))
     }
 
-    /// Writes the selected keys, and returns a summary. The first request for each key replaces it, so this can be
-    /// repeated.
+    /// Writes the selected keys, and returns a summary. This is safe to repeat after an interruption, because the first
+    /// request for each key (`SET` or `DEL`) discards its earlier value.
     fn restore(&self, writer: &mut Writer, report: &Report) -> Result<String, Error> {
         report.begin("copied", Some(self.selected));
         let earlier = writer.staging().map_or(0, |staging| staging.earlier);
@@ -319,7 +325,7 @@ fn read(
             | [b"XGROUP", b"CREATE" | b"SETID" | b"CREATECONSUMER", key, _, _, ..] => key,
             [b"HPEXPIREAT", key, _, b"FIELDS", count, ref names @ ..] if number(count) == Some(names.len()) => key,
             _ if extras::is_extra(&words) => b"",
-            // Read on, because the checksum may show that the file was changed.
+            // Keep reading: if the checksum shows that the file was modified, that is the more useful error.
             _ => {
                 is_foreign = true;
                 continue;

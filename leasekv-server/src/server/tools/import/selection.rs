@@ -9,19 +9,19 @@ use crate::redis::glob;
 /// The key that exists while an import is not finished: in the database of `--into`, or else in database 0.
 pub(super) const MARKER: &str = "leasekv:import";
 
-/// What becomes of a key that both a backup and the target have.
+/// What happens to a key that exists in both the backup and the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Existing {
     Keep,
     Replace,
 }
 
-/// The default is all keys, each into the database that it comes from.
+/// The keys to import, and their destination. By default, all keys are copied, and keep their database numbers.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Selection {
     /// The source's only database to copy.
     pub database: Option<usize>,
-    /// The database that gets its keys, and the marker.
+    /// The target's database for those keys, from `--into`. It also holds the marker.
     pub into: Option<usize>,
     pub pattern: Option<String>,
     /// The patterns of `--exclude`. They may change when an import is continued.
@@ -85,7 +85,8 @@ impl Selection {
         self.into.unwrap_or(0)
     }
 
-    /// Identifies an import from `source` when it is continued.
+    /// Appends the options to the name `source`. The marker stores the result, and a later run continues the import
+    /// only if its own result is the same.
     pub(super) fn name(&self, source: String) -> String {
         let options = [
             self.into.filter(|into| Some(*into) != self.database).map(|into| format!("--into {into}")),

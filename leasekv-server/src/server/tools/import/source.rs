@@ -1,11 +1,19 @@
-//! The running Redis that an import copies. It gets only commands that read.
+//! Connects to the running Redis that an import copies, and reads its keys. Only read commands are sent.
 //!
-//! Hosted services and ACLs forbid many commands. So `INFO`, `HELLO`, `TIME`, `DBSIZE`, `SELECT` and `MEMORY USAGE`
-//! are all optional.
+//! Hosted services and ACLs forbid many commands, so `INFO`, `HELLO`, `TIME`, `DBSIZE`, `SELECT` and `MEMORY USAGE` are
+//! all optional.
 //!
-//! The replies to a pipeline wait in the source's memory. So the sizes of values are looked up first, and a pipeline ends
-//! with the first request whose reply may exceed its budget. The size of a single element cannot be looked up, so a
-//! collection that may exceed the source's room is read a few elements at a time.
+//! Reading can harm the source. Replies stay in its output buffer until we have read them, and count towards its
+//! `maxmemory`. Large replies can therefore make it evict keys, refuse writes, or close the connection. We call the
+//! free memory below `maxmemory` the source's *room*, and protect it in three ways:
+//!
+//! - The sizes of the values are looked up first. A pipeline ends with the first request that may take the total size
+//!   of its replies to the *budget*. The budget is normally a quarter of the room, and at most 4 MiB.
+//! - The size of a single element cannot be looked up. So a collection that may exceed half of the room is read only a
+//!   few elements at a time.
+//! - The budget is halved whenever the source closes the connection instead of replying.
+//!
+//! After each pipeline, the source's eviction counter is checked before the replies are used.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -30,41 +38,46 @@ use crate::server::tools::resp::{Client, open_socket};
 
 /// The longest wait for a connection, and for each read or write.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// The greatest budget for the replies to one pipeline.
+/// The maximum budget for the replies to one pipeline.
 const MAX_BUDGET_BYTES: usize = 4 << 20;
-/// The same at a source that may evict, and does not tell how much room it has.
-const BLIND_BUDGET_BYTES: usize = 512 << 10;
+/// The maximum budget if the source may evict keys and its room is unknown.
+const UNKNOWN_ROOM_BUDGET_BYTES: usize = 512 << 10;
 const MIN_BUDGET_BYTES: usize = 16 << 10;
-/// How often in a row the source may cut the connection instead of a reply. The budget is at its minimum before that.
+/// The import fails once the source has closed the connection this many times in a row without a reply. By then, the
+/// budget has shrunk to its minimum.
 const MAX_CUTS: usize = 12;
-/// In a collection that may exceed the source's room, each element of a part gets this much of that room.
+/// When a collection may exceed the source's room, a request asks for one element per this many bytes of room.
 const ROOM_PER_ELEMENT_BYTES: usize = 512 << 10;
 const MIN_ELEMENTS_PER_PART: usize = 2;
-/// The most elements that the source measures one by one in a pipeline. That takes it about 50 ms.
+/// The maximum number of elements that one pipeline of `MEMORY USAGE` makes the source measure. This blocks the source
+/// for about 50 ms.
 const MAX_MEASURED_ELEMENTS: usize = 200_000;
-/// Lists and streams are measured by blocks. This much of them counts as one element.
+/// Redis measures lists and streams by nodes, not by elements. For the limit above, this many bytes of them count as
+/// one element.
 const MEASURED_BLOCK_BYTES: usize = 320;
 const MAX_PIPELINED: usize = 2_000;
-/// The most databases that are tried at a source that does not list them.
+/// The maximum number of databases to try with `SELECT` if the source's `INFO` does not list them.
 const MAX_DATABASES: usize = 1_024;
 /// A key for requests that only test whether a command is allowed.
 const PROBE: &[u8] = b"leasekv:probe";
 
+/// The error for a `FLUSHDB` or `FLUSHALL` at the source.
 pub(super) fn flushed() -> Error {
     NextStep::StartOver.after(
-        "a database of the source was emptied, so the import has stopped. The source does not tell which, so one outside \
-         --database counts, too. The target keeps what was copied. If the source still has keys, another run \
-         removes those that it lacks",
+        "a database of the source was emptied, so the import has stopped. The source does not report which \
+         database, so one outside --database counts, too. The target keeps what was copied. If the source still has \
+         keys, another run removes the copies of the keys that are gone",
     )
 }
 
+/// Opens connections to the source, and checks each time that it is still the same, usable server.
 #[derive(Clone)]
 pub(super) struct SourceDialer<'a> {
     origin: &'a Origin,
     timeout: Duration,
-    /// Until the source has replied once, a failure to connect comes with advice, because the URL may be wrong.
+    /// Whether the source has ever replied. Until then, connection errors include advice, because the URL may be wrong.
     has_replied: bool,
-    /// The ID of the server's process. The cursors of a scan are valid only in one process.
+    /// The source's `run_id`, which changes when it restarts. A `SCAN` cursor is not valid across a restart.
     pub run_id: Option<String>,
     was_master: bool,
 }
@@ -119,10 +132,11 @@ impl<'a> SourceDialer<'a> {
             }
             reply => return reply.map(|_| connection),
         };
-        Err(self.lasting(&problem))
+        Err(self.fatal(&problem))
     }
 
-    /// Refuses a server that may not have all keys.
+    /// Refuses a server that may not have all keys, or that was restarted during the import. Then measures its clock
+    /// offset.
     fn inspect(&mut self, connection: &mut Connection) -> Result<(), Trouble> {
         let info = connection.call(&[b"INFO"])?;
         self.check_role(&info).map_err(Trouble::Lasting)?;
@@ -131,18 +145,18 @@ impl<'a> SourceDialer<'a> {
             None => connection.call(&[b"HELLO", b"2"])?.field("mode").map_or(&[][..], Value::bytes).to_vec(),
         };
         if mode == b"sentinel" {
-            return Err(self.lasting("is a Sentinel: give the URL of the master"));
+            return Err(self.fatal("is a Sentinel: give the URL of the master"));
         }
         if mode == b"cluster" {
             let slots = connection.call(&[b"CLUSTER", b"SLOTS"])?;
             if let Value::Error(error) = slots {
-                return Err(self.lasting(&format!(
+                return Err(self.fatal(&format!(
                     "is in cluster mode, and refuses CLUSTER SLOTS, which shows whether it has all keys: {error}. Allow \
                      that command, in an ACL with +cluster|slots"
                 )));
             }
             if !has_one_shard(&slots) {
-                return Err(self.lasting(
+                return Err(self.fatal(
                     "is in cluster mode, and does not have all slots. Move them to one master first: see migrating.md in the manual",
                 ));
             }
@@ -151,7 +165,7 @@ impl<'a> SourceDialer<'a> {
             return Err(Trouble::Passing(Cause::NotReady, "it is loading its keys".to_owned()));
         }
         if info.info("master_link_status") == Some("down") {
-            return Err(self.lasting(
+            return Err(self.fatal(
                 "is a replica without a link to its master, so its keys may be old. Import from the master, or send the \
                  replica REPLICAOF NO ONE",
             ));
@@ -176,7 +190,7 @@ impl<'a> SourceDialer<'a> {
         Ok(())
     }
 
-    fn lasting(&self, problem: &str) -> Trouble {
+    fn fatal(&self, problem: &str) -> Trouble {
         Trouble::Lasting(format!("{} {problem}", self.name()).into())
     }
 }
@@ -198,12 +212,14 @@ impl Dialer for SourceDialer<'_> {
                     (_, Cause::Refused | Cause::UnknownHost) => "",
                     (None, _) => ". If it uses TLS, the URL must begin with rediss://",
                     (_, Cause::OldCertificate) => ". Then send the source CONFIG SET tls-cert-file FILE",
-                    (_, Cause::Certificate) => ". Give its authority, or its own certificate, with --source-ca FILE",
+                    (_, Cause::Certificate) => {
+                        ". Give its certificate authority, or its own certificate, with --source-ca FILE"
+                    }
                     _ => ". Check that it uses TLS, and whether it needs --source-cert and --source-key",
                 };
                 let problem = format!("cannot be reached: {reason}{hint}");
                 return Err(match cause {
-                    Cause::Certificate | Cause::OldCertificate => self.lasting(&problem),
+                    Cause::Certificate | Cause::OldCertificate => self.fatal(&problem),
                     _ => Trouble::Passing(cause, format!("it {problem}")),
                 });
             }
@@ -229,9 +245,9 @@ pub(super) struct Database {
     /// The target's database that gets its keys.
     pub into: usize,
     pub keys: Option<u64>,
-    /// The number of keys that are known to have a lifetime.
+    /// The number of keys that are known to have a TTL.
     expiring_keys: u64,
-    /// Whether its hashes must be searched for fields that expire.
+    /// Whether its hashes may have fields with a TTL, which must then be read.
     pub has_field_lifetimes: bool,
 }
 
@@ -241,13 +257,13 @@ impl Database {
     }
 }
 
-/// The number of keys in all of them, if it is known.
+/// The total number of keys in `databases`, if it is known.
 pub(super) fn total_keys(databases: &[Database]) -> Option<u64> {
     databases.iter().try_fold(0, |sum: u64, it| sum.checked_add(it.keys?))
 }
 
-/// What [`Source::read`] finds. A key that exists has a `Begin`, its parts, and then `End` or `Failed`. The events of
-/// different keys are interleaved.
+/// An event of [`Source::read`]. A key that exists produces `Begin`, its parts, and then `End` or `Failed`. If its type
+/// or TTL is unusable, it produces only `Failed`. The events of different keys are interleaved.
 pub(super) enum Event<'a> {
     Begin(&'a Rc<Key>),
     Part(&'a Rc<Key>, &'a Query, Part),
@@ -260,16 +276,17 @@ pub(super) enum Event<'a> {
     },
 }
 
-/// A value that is not read to its end yet.
+/// A value that has not been read completely yet.
 struct Unread {
     key: Rc<Key>,
     reading: Reading,
-    /// Whether it has had its [`Event::Begin`].
+    /// Whether its [`Event::Begin`] was emitted.
     has_begun: bool,
 }
 
 impl Unread {
-    /// Takes the reply to `query`, and returns whether there is more to read.
+    /// Processes the reply to `query`, and passes the resulting events to `visit`. Returns whether there is more to
+    /// read.
     fn accept(
         &mut self,
         query: &Query,
@@ -298,24 +315,26 @@ impl Unread {
 pub(super) struct Source<'a> {
     pub link: Link<'a, SourceDialer<'a>>,
     pub eviction: Eviction,
-    /// Whether it tells the time at which a key expires, and its own time. That is more exact than a time to live.
+    /// Whether the source supports both `PEXPIRETIME` and `TIME`. They are more exact than `PTTL`, whose reply ages in
+    /// transit.
     has_expiry_times: bool,
-    /// How it is asked for the lifetimes of fields.
+    /// Which command reads the TTLs of hash fields.
     field_timing: Timing,
-    /// Whether it answers `HPTTL`.
+    /// Whether the source supports `HPTTL`.
     pub tells_field_lifetimes: bool,
-    /// Whether it answers `MEMORY USAGE`, as far as is known.
+    /// Whether the source supports `MEMORY USAGE`. This is assumed until it refuses the command.
     has_sizes: bool,
     /// The budget for the replies to one pipeline. It is halved when the source cuts the connection, and recovers slowly.
     budget_bytes: usize,
     keys_at_start: Option<u64>,
     /// [`Activity::flushes`] at the last survey; `None` unless the source is followed.
     flushes: Option<u64>,
-    /// Its limit for the names that tracking has not read; `None` unless it is followed.
+    /// The source's output buffer limit for the tracking connection; `None` without `--follow`.
     name_bytes: Option<usize>,
-    /// The number of its replicas at the last look.
+    /// The number of the source's replicas when it was last checked.
     replicas: Option<u64>,
-    /// Whether that number has fallen since this was last reset. After a failover, an old master may show no other sign.
+    /// Whether the number of replicas has dropped since this flag was last cleared. That may be the only sign that a
+    /// failover has replaced this master.
     pub has_lost_replica: bool,
     report: &'a Report,
 }
@@ -323,7 +342,7 @@ pub(super) struct Source<'a> {
 fn max_budget_bytes(eviction: &Eviction) -> usize {
     match eviction.room_bytes {
         Some(room) => MAX_BUDGET_BYTES.min(room / 4).max(PART_BYTES),
-        None if eviction.is_possible => BLIND_BUDGET_BYTES,
+        None if eviction.is_possible => UNKNOWN_ROOM_BUDGET_BYTES,
         None => MAX_BUDGET_BYTES,
     }
 }
@@ -332,7 +351,8 @@ fn replicas(info: &Value) -> Option<u64> {
     info.info("connected_slaves")?.parse().ok()
 }
 
-/// Asks for the hard limit of a subscriber's output buffer. Most hosted sources do not tell, and have the default.
+/// Returns the hard limit of a subscriber's output buffer. Most hosted services refuse `CONFIG GET`, and then Redis'
+/// default is assumed.
 fn subscriber_bytes(link: &mut Link<SourceDialer>, report: &Report) -> Result<usize, Error> {
     const SETTING: &str = "client-output-buffer-limit";
     let reply = link.ask_one(0, &[b"CONFIG", b"GET", SETTING.as_bytes()])?;
@@ -340,28 +360,25 @@ fn subscriber_bytes(link: &mut Link<SourceDialer>, report: &Report) -> Result<us
     let bytes = limits.split(' ').skip_while(|word| *word != "pubsub").nth(1).and_then(|word| word.parse().ok());
     if bytes == Some(0) {
         report.say(&format!(
-            "warning: the source has no limit for subscribers, so an import that stalls can fill its memory. It may then \
-             evict keys or refuse writes. To rule that out, send it CONFIG SET {SETTING} 'pubsub 32mb 8mb 60'"
+            "warning: the source has no output buffer limit for subscribers, so an import that stalls can fill its \
+             memory. It may then evict keys or refuse writes. To rule that out, send it \
+             CONFIG SET {SETTING} 'pubsub 32mb 8mb 60'"
         ));
     }
     Ok(bytes.unwrap_or(SUBSCRIBER_BYTES))
 }
 
 impl<'a> Source<'a> {
-    /// Connects, and checks that the keys can be listed.
-    pub(super) fn open(origin: &'a Origin, patience: Duration, report: &'a Report) -> Result<Source<'a>, Error> {
-        let dialer = SourceDialer {
-            origin,
-            timeout: TIMEOUT.min(patience),
-            has_replied: false,
-            run_id: None,
-            was_master: false,
-        };
-        let mut link = Link::new(dialer, patience, report);
+    /// Connects to the source, finds out which commands it supports, and checks that its keys can be listed. `timeout`
+    /// is how long the source may be unavailable.
+    pub(super) fn open(origin: &'a Origin, timeout: Duration, report: &'a Report) -> Result<Source<'a>, Error> {
+        let dialer =
+            SourceDialer { origin, timeout: TIMEOUT.min(timeout), has_replied: false, run_id: None, was_master: false };
+        let mut link = Link::new(dialer, timeout, report);
         let info = link.ask_one(0, &[b"INFO"])?;
         let eviction = Eviction::new(&info, &link.ask_one(0, &[b"INFO", b"stats"])?);
         if info.info("maxmemory").is_none() {
-            report.say("warning: the source's INFO does not tell its maxmemory. If it is nearly full, it may evict keys or refuse writes");
+            report.say("warning: the source's INFO does not report its maxmemory. If it is nearly full, it may evict keys or refuse writes");
         }
         let name_bytes = origin.is_followed.then(|| subscriber_bytes(&mut link, report)).transpose()?;
         let has_expiry_times = link.retry(|connection| {
@@ -422,7 +439,7 @@ impl<'a> Source<'a> {
         self.link.dialer.selection()
     }
 
-    /// Lists the databases to copy. Any that is left out has no keys.
+    /// Lists the databases to copy. Empty databases may be omitted.
     pub(super) fn databases(&mut self) -> Result<Vec<Database>, Error> {
         let (name, only) = (self.link.dialer.name(), self.link.dialer.origin.selection.database);
         let info = self.link.ask_one(0, &[b"INFO", b"keyspace"])?;
@@ -453,7 +470,7 @@ impl<'a> Source<'a> {
             let mut expiring =
                 counts.filter_map(|it| it.strip_prefix("subexpiry=").or(it.strip_prefix("keys_with_volatile_items=")));
             let has_field_lifetimes = match expiring.next() {
-                // A source that is being written may get its first one at any time.
+                // With `--follow`, a client may set the first field TTL at any time.
                 Some(count) => count != "0" || self.link.dialer.origin.is_followed && self.tells_field_lifetimes,
                 None => !is_unknown && (!is_listed || self.tells_field_lifetimes),
             };
@@ -463,8 +480,8 @@ impl<'a> Source<'a> {
         Ok(databases)
     }
 
-    /// Fails if the source has evicted a key during this run, or if it is followed and has lost keys in another way.
-    /// `database` is one that it lets be selected.
+    /// Fails if the source has evicted a key during this run. With `--follow`, it makes all checks of
+    /// [`survey`](Self::survey). The request is sent in `database`, which the source must allow us to select.
     pub(super) fn check_eviction(&mut self, database: usize) -> Result<(), Error> {
         match self.eviction.count {
             Some(_) if self.flushes.is_some() => self.survey().map(drop),
@@ -473,14 +490,14 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Returns the counters of a source that is being written. Fails if it has lost keys, has become a replica, or would evict
-    /// to reply.
+    /// Reads the counters of a followed source, and updates its room and the budget. Returns `None` if `INFO` lacks the
+    /// counters. Fails if the source has evicted keys, was flushed, has become a replica, or has too little room.
     pub(super) fn survey(&mut self) -> Result<Option<Activity>, Error> {
         let info = self.info()?;
         let Some(activity) = Activity::of(&info).filter(|_| self.eviction.count.is_some()) else { return Ok(None) };
         self.eviction.check(&info)?;
         let before = self.flushes.replace(activity.flushes);
-        // `CONFIG RESETSTAT` lets the count begin again.
+        // `CONFIG RESETSTAT` resets the count to 0, which is not a flush.
         if activity.flushes > 0 && before.is_some_and(|before| before != activity.flushes) {
             return Err(flushed());
         }
@@ -501,7 +518,8 @@ impl<'a> Source<'a> {
         Ok(info)
     }
 
-    /// Fails if any reply would make the source evict, and warns if an import that stalls would harm it.
+    /// Fails if the source is so full that any reply could make it evict. Warns if a stalled import could use up its
+    /// room.
     fn check_room(&self) -> Result<(), Error> {
         self.eviction.check_room(0)?;
         if let Some(warning) = self.eviction.warning(self.name_bytes) {
@@ -518,22 +536,26 @@ impl<'a> Source<'a> {
         Ok(numbers.filter(|number| *number != only).collect())
     }
 
-    /// Like [`check_eviction`](Self::check_eviction). If the source does not count evictions, warns if it has shrunk.
+    /// Like [`check_eviction`](Self::check_eviction). If the source has no eviction counter, warns if it now has fewer
+    /// keys than at the start.
     pub(super) fn check_losses(&mut self) -> Result<(), Error> {
         if self.eviction.count.is_none()
             && let (Some(before), Some(now)) = (self.keys_at_start, total_keys(&self.databases()?))
             && now < before
         {
             self.report.say(&format!(
-                "warning: the source has lost {} during the import, and does not tell whether by expiry or by eviction",
+                "warning: the source has lost {} during the import, and does not report whether they expired or \
+                 were evicted",
                 counted(before - now, "key")
             ));
         }
         self.check_eviction(0)
     }
 
-    /// Reports a finished scan that has listed fewer keys than the database has counted, both before and after it.
-    /// `changed` keys may have come or gone meanwhile, and so may rightly be unlisted.
+    /// Checks a finished scan against the database's key count, and reports it if `SCAN` listed fewer keys than the
+    /// database had both before and after the scan. That happens behind a proxy that scans only one shard.
+    ///
+    /// Up to `changed` keys were created or deleted during the scan, and `SCAN` need not list those.
     pub(super) fn check_scan(&mut self, before: Database, scan: &Scan, changed: u64) -> Result<(), Error> {
         if before.keys <= Some(scan.listed) {
             return Ok(());
@@ -543,7 +565,7 @@ impl<'a> Source<'a> {
         // Each key that was there before and has not changed must be listed.
         match keys.min(before.keys.unwrap_or(0).saturating_sub(changed)).saturating_sub(scan.listed) {
             0 => {}
-            // A replica, or a server whose writes are paused, counts the keys that have expired.
+            // A replica, or a server whose writes are paused, still counts expired keys, but does not list them.
             missing if missing <= after.expiring_keys.min(scan.max_hidden) => {
                 let keys = format!("{} in database {}", counted(missing, "key"), before.number);
                 let doubt = "that its SCAN does not list, and that seem to have expired";
@@ -555,7 +577,7 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Returns those of the keys `names` that `database` has with a type that `is_wanted`.
+    /// Returns the keys among `names` that exist in `database` and whose type satisfies `is_wanted`.
     pub(super) fn existing(
         &mut self,
         database: usize,
@@ -573,7 +595,8 @@ impl<'a> Source<'a> {
         Ok(found)
     }
 
-    /// Reads keys in parts.
+    /// Reads the keys `names` in parts, and passes each [`Event`] to `visit`. Each pipeline reads the next part of as
+    /// many values as the budget allows.
     pub(super) fn read(
         &mut self,
         database: Database,
@@ -606,8 +629,9 @@ impl<'a> Source<'a> {
                     named(database.number, &unread[queries.len() - 1].key.name)
                 ).into());
             }
-            // An evicted value looks like a shorter one. So the replies count only after this check, and if it fails,
-            // half a value must not pass for a copy.
+            // A value that is evicted between two parts looks as if it had ended. So the replies are used only if
+            // nothing was evicted. Otherwise the partly read keys are reported as gone, so that no incomplete copy
+            // remains.
             if !replies.is_empty()
                 && let Err(problem) = self.check_eviction(database.number)
             {
@@ -632,7 +656,7 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Takes the next query of as many of the first values as the budget allows.
+    /// Builds a pipeline with the next query of each value at the front of `unread`, until the budget is used up.
     fn next_pipeline(&self, database: usize, unread: &mut VecDeque<Unread>) -> Result<(Requests, Vec<Query>), Error> {
         let unknown_bytes = if self.eviction.is_possible { usize::MAX } else { PART_BYTES };
         let (mut requests, mut queries, mut bytes) = (Requests::default(), Vec::new(), 0_usize);
@@ -651,16 +675,17 @@ impl<'a> Source<'a> {
         Ok((requests, queries))
     }
 
-    /// The source's room, if reading a collection of `bytes` may use it up, and that would do harm.
+    /// Returns the source's room if reading a collection of `bytes` could use it up, and if that would harm the source.
     fn endangered_room(&self, bytes: usize) -> Option<usize> {
-        // A source that evicts nothing and has no writers comes to no harm.
+        // Running out of room is harmless if the source does not evict and no client writes to it.
         let is_at_risk = self.eviction.is_possible || self.link.dialer.origin.is_followed;
-        // The other half of the room is for the rest of the pipeline, and for a reply's looser packing.
+        // Reserve half of the room for the rest of the pipeline, and because RESP is less compact than the stored
+        // value.
         self.eviction.room_bytes.filter(|room| is_at_risk && bytes > PART_BYTES.max(room / 2))
     }
 
-    /// Shortens the next part of a collection that may exceed the source's room, and returns whether it has. Warns of
-    /// the first one that is known to be so large.
+    /// If a collection may exceed the source's room, limits its next query to a few elements, and returns `true`.
+    /// Prints a warning for the first collection whose measured size is that large.
     fn limit_part(&self, database: usize, key: &Key, reading: &mut Reading) -> bool {
         let bytes = reading.max_collection_bytes().unwrap_or(self.eviction.used_bytes);
         let Some(room) = self.endangered_room(bytes) else { return false };
@@ -674,9 +699,9 @@ impl<'a> Source<'a> {
     fn warn_of_size(&self, topic: &'static str, database: usize, key: &Key, room: usize) {
         self.report.say_once(topic, || {
             format!(
-                "warning: {} may be too large for the {} MiB below the source's maxmemory, so it is read slowly. If \
-                 such a key has very large elements, the source may {} while it is read. To avoid both, raise its \
-                 maxmemory",
+                "warning: {} may be too large for the {} MiB that are free below the source's maxmemory, so it is read \
+                 slowly. If such a key has very large elements, the source may {} while it is read. To avoid both, \
+                 raise its maxmemory",
                 named(database, &key.name),
                 room >> 20,
                 self.eviction.harm()
@@ -684,7 +709,8 @@ impl<'a> Source<'a> {
         });
     }
 
-    /// Measures all elements of the collections whose samples fit into the source's room, if the rest may not.
+    /// Measures collections exactly, with `SAMPLES 0`, where the sampled size fits into the source's room but the
+    /// sample may have missed large elements. A collection with too many elements to measure gets a warning instead.
     fn measure_whole(&mut self, database: usize, keys: &mut [Key]) -> Result<(), Error> {
         let seems_to_fit = |bytes| self.endangered_room(bytes).is_none();
         let Some(room) = self.endangered_room(self.eviction.used_bytes) else { return Ok(()) };
@@ -720,7 +746,7 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Adds the sizes of the values, as far as the source tells them.
+    /// Fills in the sizes of the values, where the source reports them.
     fn measure(&mut self, database: usize, keys: Vec<Key>) -> Result<Vec<Key>, Error> {
         let (mut asked, others): (Vec<_>, _) =
             keys.into_iter().partition(|it| self.has_sizes || it.kind == Kind::String);
@@ -744,7 +770,8 @@ impl<'a> Source<'a> {
         Ok(asked)
     }
 
-    /// Returns the types and lifetimes of the keys that exist.
+    /// Returns the keys that exist, with their types and expiry times. A key whose type is not supported, or that may
+    /// not be read, is passed to `visit` as [`Event::Failed`].
     fn look_up(
         &mut self,
         database: usize,
@@ -767,15 +794,15 @@ impl<'a> Source<'a> {
             Ok(())
         })?;
         let mut keys = Vec::with_capacity(found.len());
-        for (name, kind, lifetime, end_ms) in found {
-            let failure = match (&kind, Kind::parse(kind.bytes()), lifetime.integer()) {
+        for (name, kind, ttl, end_ms) in found {
+            let failure = match (&kind, Kind::parse(kind.bytes()), ttl.integer()) {
                 (Value::Text(kind), ..) if kind == b"none" => continue,
                 (.., Some(-2)) => continue,
                 (_, Some(kind), Some(_)) => {
                     keys.push(Key { name, kind, end_ms, bytes: None, is_measured_whole: false });
                     continue;
                 }
-                (_, Some(_), None) => Failure::of(&lifetime),
+                (_, Some(_), None) => Failure::of(&ttl),
                 (Value::Text(kind), ..) => Failure::Unfit(format!("its type {} is not supported", kind.escape_ascii())),
                 _ => Failure::of(&kind),
             };
@@ -828,7 +855,7 @@ mod tests {
             (40 * MIB, "nil", "!warning"),
             (40 * MIB - 1, "nil", "can take 40 MiB"),
             (40 * MIB, "normal+0+0+0+pubsub+67108864+1+60", "can take 72 MiB"),
-            (40 * MIB, "pubsub+0+1+60", "no limit for subscribers"),
+            (40 * MIB, "pubsub+0+1+60", "no output buffer limit for subscribers"),
         ] {
             let server =
                 Scripted::new(&format!("INFO => maxmemory:{room}; CONFIG => [client-output-buffer-limit {limits}]"));

@@ -1,10 +1,11 @@
-//! Restores keys into a cluster that is in use; no I/O.
+//! Restores keys into a cluster that is in use. No I/O.
 //!
-//! Each value is built under a name of the import's own, and then renamed. So clients see a key whole or not at all, and
-//! `RENAMENX` overwrites nothing, whatever they write meanwhile.
+//! A large value takes several requests, and clients must not see it half written. So each value is built in a
+//! temporary key, which is then renamed. With `--existing keep` the rename is a `RENAMENX`, so it never overwrites a
+//! key, even one that a client has created a moment before.
 //!
-//! Each batch leaves the number of finished keys as a note in the marker. A later run skips these keys, so it does not
-//! undo what clients have done to them.
+//! Each batch stores the number of finished keys as a note in the marker. A later run skips that many keys, so it does
+//! not undo the changes that clients have made to them since.
 
 use std::hash::Hasher;
 
@@ -18,7 +19,7 @@ use crate::server::tools::remote::ErrorReply;
 /// The number of hexadecimal digits in a [`Name`].
 const DIGITS: usize = 16;
 
-/// The name under which values are built. It depends on the source, because several imports can run at the same time.
+/// The name of the temporary key. It includes a hash of the source's name, because several imports can run at once.
 #[derive(Clone, Copy)]
 pub(super) struct Name(pub [u8; MARKER.len() + 1 + DIGITS]);
 
@@ -29,7 +30,7 @@ impl Name {
         Name(format!("{MARKER}:{:0DIGITS$x}", hasher.finish()).as_bytes().try_into().expect("its length is fixed"))
     }
 
-    /// Makes a backup's request change this key instead of its own.
+    /// Rewrites a backup's request so that it writes to the temporary key.
     pub(super) fn redirect<'w>(&'w self, words: &[&'w [u8]]) -> Vec<&'w [u8]> {
         let key = if words[0] == b"XGROUP" { 2 } else { 1 };
         let mut words = words.to_vec();
@@ -50,7 +51,7 @@ pub(super) struct Staging {
     expired: u64,
 }
 
-/// Whether a key belongs to an unfinished import. A backup that was made during one has such keys.
+/// Whether `key` is a marker or a temporary key. A backup contains such keys if it was made during an import.
 pub(super) fn is_internal(key: &[u8]) -> bool {
     match key.strip_prefix(MARKER.as_bytes()) {
         Some([]) => true,
@@ -64,12 +65,13 @@ impl Staging {
         Staging { name: Name::of(source), existing, earlier: 0, finished: 0, restored: 0, kept: 0, expired: 0 }
     }
 
-    /// The request that gives the finished value its name.
+    /// The request that renames the temporary key to `key`.
     pub(super) fn rename<'w>(&'w self, key: &'w [u8]) -> [&'w [u8]; 3] {
         [if self.existing == Existing::Keep { b"RENAMENX" } else { b"RENAME" }, &self.name.0, key]
     }
 
-    /// Counts the reply to such a request. Returns the error, if the target has refused it.
+    /// Counts the outcome of a rename. A missing temporary key means that the value has expired. Returns any other
+    /// error.
     pub(super) fn count(&mut self, database: usize, key: &[u8], reply: Value, report: &Report) -> Option<String> {
         match reply {
             Value::Error(error) if ErrorReply::parse(&error) == ErrorReply::NoSuchKey => self.expired += 1,
@@ -83,19 +85,21 @@ impl Staging {
         None
     }
 
-    /// The note for the next batch. A later run must come to each lost key again.
+    /// The note for the next batch: how many keys a later run may skip. Once a key was not carried over, this run's
+    /// keys do not count, so that a later run retries that key.
     pub(super) fn note(&self, report: &Report) -> Option<String> {
         let finished = if report.losses() > 0 { 0 } else { self.finished };
         (self.finished > 0).then(|| self.earlier.saturating_add(finished).to_string())
     }
 
     pub(super) fn summary(&self) -> String {
-        // The replies to a batch are lost if the connection breaks.
+        // The outcome is unknown for the keys of earlier runs, and for batches whose replies were lost with a
+        // connection.
         let unknown = self.earlier.saturating_add(self.finished) - self.restored - self.kept - self.expired;
         let others = [
             (self.kept, "kept ", " that the target already had"),
             (self.expired, "", " had expired"),
-            (unknown, "had finished ", " more before an interruption"),
+            (unknown, "", " had been processed before an interruption"),
         ];
         let others = others.into_iter().filter(|(keys, ..)| *keys > 0);
         let others = others.map(|(keys, before, after)| format!("; {before}{}{after}", counted(keys, "key")));

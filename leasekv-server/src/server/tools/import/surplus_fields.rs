@@ -1,4 +1,7 @@
-//! Looks for fields of a hash that only the target has.
+//! Looks for hash fields that only the target has.
+//!
+//! Normally the lengths of the two hashes reveal such fields. If fields can expire, the lengths are unreliable. Then
+//! the target's hash is scanned, and each field is looked up at the source with `HPTTL`.
 
 use super::connection::{Requests, Value};
 use super::error::Error;
@@ -12,8 +15,9 @@ const MAX_COUNT: usize = 1_000;
 /// The size that a reply to `HSCAN` should have at most.
 const PAGE_BYTES: usize = 256 << 10;
 
-/// Whether the target's hash `key` in `database` has a field that is not about to expire, and that the source lacks in
-/// `origin`. Without `origin`, the source has none of them. What cannot be read counts as such a field.
+/// Whether the target's hash `key` in `database` has a field that the source lacks in its database `origin`, and that
+/// is not about to expire. If `origin` is `None`, the source counts as having no fields. Also returns `true` if a read
+/// is refused.
 pub(super) fn exist(
     source: &mut Source,
     writer: &mut Writer,
@@ -62,7 +66,8 @@ fn times_left(
     Ok(fields::numbers(&reply, names.len()))
 }
 
-/// Takes keys that only the target has, each with whether it is about to expire. Sets that for a hash whose fields all are.
+/// `keys` are keys that only the target has, each with a flag that says whether it is about to expire. Sets the flag
+/// for each hash whose fields are all about to expire.
 pub(super) fn mark_expiring(
     source: &mut Source,
     writer: &mut Writer,
@@ -72,7 +77,7 @@ pub(super) fn mark_expiring(
     let (mut requests, mut are_hashes) = (Requests::default(), Vec::new());
     keys.iter().for_each(|(name, _)| requests.push(&[b"TYPE", name]));
     writer.settled_target()?.ask(database, &requests, |_, reply, _| {
-        // A key that has no type any more may have been such a hash.
+        // A key that has disappeared meanwhile may have been a hash whose last field expired.
         are_hashes.push(matches!(reply.bytes(), b"hash" | b"none"));
         Ok(())
     })?;

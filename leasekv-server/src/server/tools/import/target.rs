@@ -1,4 +1,4 @@
-//! Finds the leader of the cluster that gets the keys, also after a failover.
+//! Connects to the leader of the target cluster, and finds the new leader after a failover.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,10 +16,10 @@ use crate::server::tools::remote::{ErrorReply, RequestError, Server, TlsFailures
 
 /// The longest wait for a connection or a reply, after which another member is tried.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a new cluster may take to switch to the present log version.
+/// How long a new cluster may take to switch to a log version that the import can use.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) const NO_FIELD_LIFETIMES: &str = "which the target cannot store before it has switched to log version 6: update \
+pub(super) const NO_FIELD_LIFETIMES: &str = "which the target cannot store before it has switched to log version 6: upgrade \
                                              all members, and start them without --hold-version";
 
 /// The cluster that gets the keys.
@@ -62,7 +62,7 @@ pub(super) fn no_permission(error: &str) -> String {
     )
 }
 
-/// Fails if the target has refused a request for lack of a permission. Such a reply says nothing about the target.
+/// Fails if the reply is a permission error, which the caller could otherwise mistake for an empty result.
 pub(super) fn permitted(reply: Value) -> Result<Value, Trouble> {
     match reply {
         Value::Error(error) if ErrorReply::parse(&error) == ErrorReply::NoPermission => {
@@ -73,7 +73,7 @@ pub(super) fn permitted(reply: Value) -> Result<Value, Trouble> {
 }
 
 impl TargetDialer<'_> {
-    /// Whether the target is known to support lifetimes of fields.
+    /// Whether the target is known to support TTLs of fields.
     pub(super) fn has_field_lifetimes(&self) -> bool {
         self.version.is_some_and(LogVersion::has_field_lifetimes)
     }
@@ -87,7 +87,8 @@ impl TargetDialer<'_> {
                 .unwrap_or_else(|| Trouble::Lasting(explained(&error, address).into()))),
             Err(error) => {
                 let problem = format!("the server at {address} cannot be reached: {error}");
-                // Once a leader has replied, the options are right, and a certificate may be being renewed.
+                // A TLS error means wrong options only if no leader has ever replied, and all addresses fail in this
+                // way. Otherwise a certificate may just be being renewed.
                 let is_wrong = matches!(error, RequestError::Tls(_)) && self.version.is_none();
                 Err(match is_wrong && self.tls_failures.add(address, &self.addresses) {
                     true => Trouble::Lasting(problem.into()),
@@ -109,13 +110,14 @@ impl TargetDialer<'_> {
         }
         self.version = log_version(&info);
         if !self.version.is_some_and(LogVersion::has_trials) {
-            let problem = "it has not switched to the present data format: start all members, without --hold-version";
+            let problem = "it has not switched to the current data format: start all members, without --hold-version";
             return Err(match self.held_since.get_or_insert_with(Instant::now).elapsed() < SWITCH_TIMEOUT {
                 true => Trouble::Passing(Cause::NotReady, problem.to_owned()),
                 false => Trouble::Lasting(format!("the target cannot be used: {problem}").into()),
             });
         }
-        // The standalone port refuses this request.
+        // Learn the other members' addresses, for a failover. The standalone port refuses this request, which is
+        // harmless.
         let list = connection.call(&[COMMAND.as_bytes(), b"LIST"])?;
         for other in String::from_utf8_lossy(list.bytes()).split_whitespace().filter_map(read_address) {
             if !self.addresses.contains(&other) && self.addresses.len() < MAX_ADDRESSES {
@@ -142,7 +144,7 @@ impl Dialer for TargetDialer<'_> {
     fn dial(&mut self) -> Result<Connection, Trouble> {
         let connection = self.connect_to_leader(&self.addresses[0].clone());
         match connection {
-            // The leader may be frozen when this connection fails, so ask another member first.
+            // If this connection fails later, the leader may be frozen. So the next attempt starts with another member.
             Ok(_) if self.addresses.len() > 1 => self.addresses.swap(0, 1),
             Err(Trouble::Passing(..)) => self.addresses.rotate_left(1),
             _ => {}
@@ -173,7 +175,7 @@ impl<'a> Target<'a> {
         Link::new(dialer, destination.timeout, report)
     }
 
-    /// Whether the target supports lifetimes of fields by now.
+    /// Whether the target supports field TTLs. If it did not before, asks again, because it may have switched since.
     pub(super) fn check_field_lifetimes(&mut self) -> Result<bool, Error> {
         if !self.dialer.has_field_lifetimes() {
             self.dialer.version = log_version(&self.ask_one(0, &[b"INFO"])?);
@@ -186,7 +188,7 @@ impl<'a> Target<'a> {
         databases.into_iter().try_fold(0, |sum: u64, database| {
             let reply = self.ask_one(database, &[b"DBSIZE"])?;
             let keys =
-                reply.integer().ok_or_else(|| format!("the target does not count its keys: {}", reply.problem()))?;
+                reply.integer().ok_or_else(|| format!("the target does not answer DBSIZE: {}", reply.problem()))?;
             Ok(sum.saturating_add_signed(keys))
         })
     }

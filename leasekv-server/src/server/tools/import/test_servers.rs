@@ -22,7 +22,7 @@ const USUAL_INFO: &str = "leasekv_version:1 log_version:6 role:master run_id:a m
 
 thread_local!(static PRINTED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) });
 
-/// Takes the place of the real one.
+/// Replaces the real stderr in tests.
 pub(super) fn stderr() -> impl Write {
     struct Printed;
     impl Write for Printed {
@@ -117,8 +117,9 @@ impl Scripted {
         server
     }
 
-    /// Adds rules such as `TYPE k => list then none; 3: DBSIZE => :1`, where 3 is a database. The first that fits counts.
-    /// The reply `cut` closes the connection. That to `INFO` is some of its lines, and that to `TIME` the clock's lead in ms.
+    /// Adds rules such as `TYPE k => list then none; 3: DBSIZE => :1`, where 3 is a database. The first match applies.
+    /// The reply `cut` closes the connection. A rule for `INFO` gives some lines of its reply. A rule for `TIME` gives
+    /// the number of milliseconds by which the server's clock is ahead.
     pub(super) fn set(&self, rules: &str) {
         let rules = rules.split(';').filter_map(|rule| rule.split_once("=>")).map(|(start, replies)| {
             (start.trim().to_owned(), replies.split(" then ").map(|it| it.trim().to_owned()).collect())

@@ -17,7 +17,7 @@ const STREAM: &str = "TYPE k => stream; XLEN => :1; XRANGE => [[1-2 [f v]]]; XIN
     XPENDING => [[1-2 c :9000000000000 :3]]; XINFO STREAM => [last-generated-id 5-0 max-deleted-entry-id 4-0 entries-added :7]";
 const EQUAL: &str = "both sides are equal\n";
 
-/// A source that lists the key `k`, and a target that lists none. Both tell the same `value`.
+/// A source that lists the key `k`, and a target that lists no keys. Both reply by the rules in `value`.
 fn sides(value: &str, source: &str, target: &str) -> [Scripted; 2] {
     [format!("{source}; 0: SCAN => [0 [k]]; 0: DBSIZE => :1"), target.to_owned()]
         .map(|rules| Scripted::new(&format!("{rules}; {value}")))
@@ -64,40 +64,40 @@ fn each_difference_is_found() {
     let expiring: &str = &format!("{STRING}; PEXPIRETIME k => :4000000000000");
     for (value, target, expected) in [
         (STRING, "TYPE k => none", "only the source has it"),
-        (STRING, "TYPE k => list", "its type is another"),
-        (STRING, "GETRANGE => w", "its value is another & differ in 1 key & Run the same command again"),
-        (STRING, "PEXPIRETIME => :4000000000000", "its lifetime is another"),
+        (STRING, "TYPE k => list", "the target has a different type"),
+        (STRING, "GETRANGE => w", "the target has a different value & differ in 1 key & Run the same command again"),
+        (STRING, "PEXPIRETIME => :4000000000000", "the target has a different TTL"),
         (STRING, "15: SCAN => [0 [x]]", "\"x\" in database 15: only the target has it"),
         (STRING, "0: SCAN => [0 [k x]]; PTTL => :2001", "\"x\" in database 0: only the target has it & !\"k\""),
         (STRING, "0: SCAN => [0 [x]]; PTTL => :1999", EQUAL),
         (STRING, "0: SCAN => [0 [x leasekv:import]]; PTTL x => :-2", EQUAL),
         (&format!("{STRING}; PEXPIRETIME k => :1"), "TYPE k => none", EQUAL),
         (expiring, "PEXPIRETIME => :4000000001999", EQUAL),
-        (expiring, "PEXPIRETIME => :3999999997999", "its lifetime is another"),
-        (expiring, "PEXPIRETIME => :-1", "its lifetime is another"),
-        (LIST, "LRANGE k => [b a]", "its value is another"),
-        (SET, "SMISMEMBER => [:1 :0]", "its value is another"),
-        (SET, "SCARD => :3", "its value is another"),
+        (expiring, "PEXPIRETIME => :3999999997999", "the target has a different TTL"),
+        (expiring, "PEXPIRETIME => :-1", "the target has a different TTL"),
+        (LIST, "LRANGE k => [b a]", "the target has a different value"),
+        (SET, "SMISMEMBER => [:1 :0]", "the target has a different value"),
+        (SET, "SCARD => :3", "the target has a different value"),
         (SORTED_SET, "ZRANGE => [1 1.50]", EQUAL),
-        (SORTED_SET, "ZRANGE => [1.0 1.5]", "its value is another"),
-        (SORTED_SET, "ZRANGE => [1 1.6]", "its value is another"),
-        (SORTED_SET, "ZRANGE => [1 1.5 2 2]", "its value is another"),
-        (HASH, "HMGET => [v x]", "its value is another"),
-        (HASH, "HPEXPIRETIME => [:-1 :-1]", "the lifetime of a field is another"),
+        (SORTED_SET, "ZRANGE => [1.0 1.5]", "the target has a different value"),
+        (SORTED_SET, "ZRANGE => [1 1.6]", "the target has a different value"),
+        (SORTED_SET, "ZRANGE => [1 1.5 2 2]", "the target has a different value"),
+        (HASH, "HMGET => [v x]", "the target has a different value"),
+        (HASH, "HPEXPIRETIME => [:-1 :-1]", "a field has a different TTL in the target"),
         (HASH, "TYPE k => none; HMGET => [nil nil]", "only the source has it"),
         (
             &format!("{HASH}; HPTTL k => [:-2]"),
             "HLEN => :3; HSCAN => [0 [h]]; HPTTL => [:2001]",
-            "its value is another",
+            "the target has a different value",
         ),
         (&format!("{HASH}; HPTTL k => [:-2]"), "HLEN => :3; HSCAN => [0 [h]]; HPTTL => [:1999]", EQUAL),
         (HASH, "INFO => log_version:5", "not carried over & log version 6 & 0: DEL k>"),
-        (STREAM, "XINFO CONSUMERS => [[name d]]", "its consumer groups are others"),
-        (STREAM, "XPENDING => [[1-2 c :9000000000000 :4]]", "its consumer groups are others"),
-        (STREAM, "XPENDING => [[1-2 d :9000000000000 :3]]", "its consumer groups are others"),
-        (STREAM, "XPENDING => [[1-2 c :0 :3]]", "its consumer groups are others"),
-        (STREAM, "XPENDING => []", "its consumer groups are others"),
-        (STREAM, "XINFO STREAM => [last-generated-id 5-0 entries-added :7]", "its value is another"),
+        (STREAM, "XINFO CONSUMERS => [[name d]]", "the target has different consumer groups"),
+        (STREAM, "XPENDING => [[1-2 c :9000000000000 :4]]", "the target has different consumer groups"),
+        (STREAM, "XPENDING => [[1-2 d :9000000000000 :3]]", "the target has different consumer groups"),
+        (STREAM, "XPENDING => [[1-2 c :0 :3]]", "the target has different consumer groups"),
+        (STREAM, "XPENDING => []", "the target has different consumer groups"),
+        (STREAM, "XINFO STREAM => [last-generated-id 5-0 entries-added :7]", "the target has a different value"),
     ] {
         assert_has(&import(&sides(value, "", target), ""), expected);
     }
@@ -124,8 +124,8 @@ fn a_source_that_may_lack_keys_is_refused() {
         ("INFO => role:slave", "the source is a replica & both sides are equal"),
         ("INFO => role:slave master_link_status:down", "<> & without a link to its master"),
         ("INFO => loading:1 then loading:0", "it is loading its keys & both sides are equal"),
-        ("INFO all => role:slave", "has become a replica & name the present master"),
-        ("TYPE k => -MOVED 1 h:1", "keys are at h:1 & name the present master"),
+        ("INFO all => role:slave", "has become a replica & name the current master"),
+        ("TYPE k => -MOVED 1 h:1", "keys are at h:1 & name the current master"),
         ("PING => -NOAUTH no", "<> & needs a password"),
         ("SCAN => -NOPERM no", "<> & does not list its keys"),
         ("INFO => -NOPERM no; SELECT => -NOPERM no", "<> & does not show which databases"),
@@ -134,7 +134,7 @@ fn a_source_that_may_lack_keys_is_refused() {
         ("INFO => maxmemory:1048576", EQUAL),
         ("INFO => maxmemory:1048575 maxmemory_policy:noeviction", "may then refuse writes & both sides are equal"),
         ("INFO stats => evicted_keys:1 then evicted_keys:3", "<> & has evicted 2 keys & To start again"),
-        ("DBSIZE => :2", "SCAN has left out 1 key & name the present master"),
+        ("DBSIZE => :2", "SCAN has left out 1 key & name the current master"),
         ("DBSIZE => :2; INFO => db0:keys=2,expires=1", "seem to have expired; both sides are equal"),
         ("DBSIZE => :3; INFO => db0:keys=3,expires=1", "SCAN has left out 2 keys"),
         ("DBSIZE => :99; INFO => db0:keys=99,expires=99", "SCAN has left out 98 keys"),
@@ -164,7 +164,7 @@ fn keys_go_to_the_selected_databases_or_are_named() {
         ("TYPE k => ReJSON-RL", "", "", "not carried over: \"k\" in database 0: its type ReJSON-RL & add --exclude"),
         ("TYPE k => -NOPERM no", "", "", "not carried over & 1 key could not be carried over"),
         ("PEXPIRETIME k => :-2", "", "", "<> & both sides are equal"),
-        ("SCAN => [0 [leasekv:import]]; TYPE => string", "", "", "<> & it marks an unfinished import"),
+        ("SCAN => [0 [leasekv:import]]; TYPE => string", "", "", "<> & reserved for the import's marker"),
         ("", "MSET => -ERR no", "", "<0: MSET k v, 0: DEL k> & the target refuses it: ERR no"),
         ("", "MULTI => -OOM no", "", "raise --max-memory"),
         ("", "DBSIZE => -NOPERM no", "", "<> & ~* +@all"),
@@ -247,7 +247,7 @@ fn only_the_same_import_continues_and_it_removes_only_its_own_copies() {
         ("", "1: SCAN => [0 [k]]", "", "<> & not written by the import: \"k\" in database 1 & has 1 key that another"),
         (DELETED, "", "", "<0: DEL k> & the source lacks it"),
         (&format!("{DELETED}; INFO => evicted_keys:1"), "", "", "<> & the target keeps 1 key"),
-        ("INFO => run_id:b", "", "", "neither side has those keys & both sides are equal"),
+        ("INFO => run_id:b", "", "", "are missing on both sides & both sides are equal"),
         ("DBSIZE => :0", "", "", "<> & the source has no keys any more"),
     ] {
         let sides = sides(LIST, "", "LRANGE k => [a] then [a b]");
@@ -323,7 +323,13 @@ fn only_the_same_backup_continues_a_restore() {
         ("", "SET a 1, SET b 3", "", "", "<> & an unfinished import from the backup"),
         ("database=0", TWO, "", "database=1 into=0", "<> & an unfinished import from database 0 of the backup"),
         ("existing=keep", TWO, "", "existing=replace", "<> & an unfinished import from"),
-        ("existing=keep", TWO, "c", "existing=keep", "!SET & restored 0 keys; had finished 2 keys more"),
+        (
+            "existing=keep",
+            TWO,
+            "c",
+            "existing=keep",
+            "!SET & restored 0 keys; 2 keys had been processed before an interruption",
+        ),
     ] {
         // The first run ends when it looks at the marker after its last write.
         let target = Scripted::new("WATCH => OK then OK then -ERR no");

@@ -1,10 +1,18 @@
 //! Collects the names of the keys that change at the source, with `CLIENT TRACKING ON BCAST`.
 //!
-//! A thread reads them all the time, because unread names would fill the source's memory. It asks with `PING`, so it
-//! also notices a dead connection. The names have no database. Changes of consumer groups, `XSETID` and `SWAPDB` send none.
+//! The source pushes an invalidation message for each change, and unread messages would fill its memory. So a dedicated
+//! thread reads them continuously, and keeps the names in a set until the import takes them. The thread sends `PING` in
+//! a loop. That detects a dead connection, and lets [`Tracking::sync`] wait for the messages that are still in transit.
 //!
-//! The source limits the unread bytes only of subscribers. So the connection also subscribes to a channel, and the source
-//! closes it if the import is frozen or cut off.
+//! Whenever names may have been missed, for example after a reconnect or when the set has grown too large, we record a
+//! *gap*. The import must then compare all keys again.
+//!
+//! The messages do not say which database a key is in. Changes to consumer groups, `XSETID` and `SWAPDB` cause no
+//! message at all.
+//!
+//! By default, Redis limits the output buffer of a subscriber, but not that of a normal client. So the connection also
+//! subscribes to a channel. If the import is frozen or partitioned, the source then closes the connection instead of
+//! running out of memory.
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::BuildHasher;
@@ -20,13 +28,13 @@ use crate::server::tools::remote::ErrorReply;
 
 /// The pause between two `PING`s.
 const INTERVAL: Duration = Duration::from_millis(10);
-/// The most memory for names. Beyond it, they are dropped, and there is a gap.
+/// The memory limit for names. When it is exceeded, all names are dropped, and a gap is recorded.
 const MAX_BYTES: usize = 64 << 20;
-/// The memory for a name besides its bytes.
+/// The memory overhead of each name.
 const BYTES_PER_NAME: usize = 64;
-/// The most names of a [`Churn`] that are told apart. Each further one counts as another key.
+/// The maximum number of names that a [`Churn`] remembers. Any other name is counted each time it is reported.
 const MAX_DISTINCT: usize = 100_000;
-/// Nothing is published there.
+/// The channel to which the connection subscribes. Nothing is published on it.
 const CHANNEL: &str = "leasekv:import";
 
 pub(super) type Names = BTreeSet<Vec<u8>>;
@@ -37,7 +45,7 @@ pub(super) fn refusal(source: &str, problem: &str, error: &str) -> String {
     format!("{source} cannot be followed: {problem}. Nothing was imported. Instead, {advice}")
 }
 
-/// Names `rights` only if the source's `error` shows that they can help.
+/// Advises how to proceed. It suggests adding the ACL rules `rights` only if the source's `error` is about permissions.
 fn advice(error: &str, rights: &str) -> String {
     const PLAIN: &str = "stop the writers, and import without --follow";
     match ErrorReply::parse(error) {
@@ -64,7 +72,7 @@ impl Churn {
 #[derive(Default)]
 struct State {
     churn: Churn,
-    /// How often the source has named a selected key.
+    /// How many times the source has reported a selected key.
     sent: u64,
     names: Names,
     bytes: usize,
@@ -87,7 +95,7 @@ impl State {
         }
     }
 
-    /// Takes the contents of a message: a list of names, or null after a flush.
+    /// Processes the payload of an invalidation message: a list of names, or null after a flush.
     fn invalidate(&mut self, contents: Option<Value>, is_selected: impl Fn(&[u8]) -> bool) {
         let Some(Value::List(names)) = contents else {
             self.is_flushed = true;
@@ -101,7 +109,7 @@ impl State {
                     self.add(name);
                 }
                 Value::Text(_) => {}
-                // Only a scan reports such a key.
+                // The name was too long to keep. A full pass will find the key, and report it as not carried over.
                 _ => self.gap = Some("a key with a very long name has changed"),
             }
         }
@@ -112,7 +120,7 @@ impl State {
     }
 }
 
-/// What the thread and the import share.
+/// The state that the tracking thread shares with the main thread.
 #[derive(Default)]
 pub(super) struct Tracking {
     state: Mutex<State>,
@@ -124,11 +132,12 @@ impl Tracking {
         self.state.lock().expect("no thread panics")
     }
 
-    /// The body of the thread. It ends with its [`stopper`](Self::stopper), or if the source is unavailable for `patience`.
-    pub(super) fn collect(&self, source: SourceDialer, patience: Duration) {
+    /// The body of the tracking thread. It returns when the [`stopper`](Self::stopper) is dropped, after a fatal error,
+    /// or when the source has been unavailable for `timeout`.
+    pub(super) fn collect(&self, source: SourceDialer, timeout: Duration) {
         let (report, selection) = (Report::new(), source.selection());
         let dialer = TrackingDialer { source, tracking: self, is_first: true, last_id: None, report: &report };
-        let mut link = Link::new(dialer, patience, &report);
+        let mut link = Link::new(dialer, timeout, &report);
         while !self.state().is_stopped {
             match link.attempt(|connection| self.ping(connection, |name| selection.matches(name))) {
                 Ok(Some(())) => {
@@ -146,7 +155,7 @@ impl Tracking {
         }
     }
 
-    /// Takes the messages that come before the reply to a `PING`.
+    /// Sends `PING`, and processes the push messages that arrive before its reply.
     fn ping(&self, connection: &mut Connection, is_selected: impl Fn(&[u8]) -> bool) -> Result<(), Trouble> {
         let mut reply = connection.call(&[b"PING"])?;
         loop {
@@ -173,10 +182,11 @@ impl Tracking {
         Stopper(self)
     }
 
-    /// Waits until all changes before this call have left their names, or a gap.
+    /// Waits until every change made before this call has been recorded, either by its key's name or as a gap.
     pub(super) fn sync(&self) -> Result<(), Error> {
         let state = self.state();
-        // The first reply may be to an earlier `PING`. The second may overtake the names of the source's same turn.
+        // Wait for three replies. The first may answer a `PING` that was sent before this call. The second may overtake
+        // invalidations, which Redis sends at the end of an event loop iteration.
         let wanted = state.replies + 3;
         drop(self.has_replied.wait_while(state, |it| it.replies < wanted && it.failure.is_none()));
         self.check()
@@ -192,19 +202,21 @@ impl Tracking {
         self.state().is_flushed
     }
 
-    /// Takes all names. A key must be read after its name was taken, so that a later change leaves it again.
+    /// Removes and returns all names. Read a key only after taking its name, so that any later change adds the name
+    /// again.
     pub(super) fn take(&self) -> Names {
         let mut state = self.state();
         state.bytes = 0;
         std::mem::take(&mut state.names)
     }
 
-    /// How often the source has named a selected key so far.
+    /// How many times the source has reported a selected key so far.
     pub(super) fn sent(&self) -> u64 {
         self.state().sent
     }
 
-    /// The most keys that can have changed since [`reset_churn`](Self::reset_churn), unless there is a gap.
+    /// An upper bound on the number of keys that have changed since [`reset_churn`](Self::reset_churn). It is not valid
+    /// after a gap.
     pub(super) fn churn(&self) -> u64 {
         self.state().churn.count
     }
@@ -231,7 +243,7 @@ impl Tracking {
         self.state().names.len()
     }
 
-    /// Whether the names should be taken soon, to avoid a gap.
+    /// Whether the names use a quarter of their memory limit, and should be taken soon to avoid a gap.
     pub(super) fn is_filling(&self) -> bool {
         self.state().bytes > MAX_BYTES / 4
     }
@@ -244,7 +256,7 @@ impl Tracking {
         self.state().gap.is_some()
     }
 
-    /// Returns why names may be missing. All keys must be compared after this call.
+    /// Clears the gap, if there is one, and returns its reason. The caller must then compare all keys.
     pub(super) fn take_gap(&self) -> Option<&'static str> {
         self.state().gap.take()
     }
@@ -254,7 +266,7 @@ struct TrackingDialer<'a> {
     source: SourceDialer<'a>,
     tracking: &'a Tracking,
     is_first: bool,
-    /// The source's ID of the last connection.
+    /// The `CLIENT ID` of the previous connection.
     last_id: Option<i64>,
     report: &'a Report,
 }
@@ -272,15 +284,16 @@ impl TrackingDialer<'_> {
         Err(Trouble::Lasting(problem.into()))
     }
 
-    /// Closes the last connection at the source, which may not know that it is lost.
+    /// Kills the previous connection at the source, which may not have noticed that it is dead and still buffer
+    /// messages for it.
     fn close_last(&self, connection: &mut Connection) -> Result<(), Trouble> {
         let Some(id) = self.last_id.map(|id| id.to_string()) else { return Ok(()) };
-        // In another process, the ID would be that of somebody else's connection.
+        // Without a `run_id` we cannot rule out a restart, after which the ID could belong to another client.
         if self.source.run_id.is_none()
             || connection.call(&[b"CLIENT", b"KILL", b"ID", id.as_bytes()])?.integer().is_none()
         {
             self.report.say(&format!(
-                "warning: the lost connection may still take the source's memory, so that it may evict keys or refuse \
+                "warning: the lost connection may still use memory at the source, which may then evict keys or refuse \
                  writes. To close it, send the source: CLIENT KILL ID {id}"
             ));
         }

@@ -27,8 +27,8 @@ impl fmt::Debug for Url {
 }
 
 impl Url {
-    /// Parses a URL. `password` counts if the URL has none. Without it, a single word before `@` is the password, as
-    /// for `redis-cli`; with it, that word is the user.
+    /// Parses a URL. `password` comes from a file or the environment, and is used if the URL has none. A single word
+    /// before `@` is the user if `password` is given. Otherwise it is the password, as for `redis-cli`.
     ///
     /// # Errors
     ///
@@ -40,7 +40,7 @@ impl Url {
             "rediss" | "valkeys" => true,
             _ => return Err("the source's URL must begin with redis:// or rediss://"),
         };
-        // The last `@` counts, so that most passwords also work without percent-encoding.
+        // Split at the last `@`, so that most passwords also work without percent-encoding.
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         let decoded = |text| percent_decode_str(text).collect::<Vec<u8>>();
         let (user, password) = match login.split_once(':') {

@@ -1,4 +1,16 @@
-//! Decides from the facts of a finish whether both sides are equal. No I/O.
+//! Decides whether an import may declare both sides equal. No I/O.
+//!
+//! Comparing the two sides takes time, so the result is valid only if no client wrote to the source meanwhile. The
+//! caller collects [`Facts`] during the last comparison, and [`decide`] looks for writes in two kinds of evidence:
+//!
+//! - The source's write counter, `rdb_changes_since_last_save`. It covers all keys, selected or not. A save resets it,
+//!   and some servers also count expiries in it.
+//! - With `--follow`, the key names that tracking reports. An expiry also reports a name, so a name counts as a write
+//!   only if its key now differs or still exists.
+//!
+//! For example, suppose that all keys are selected and 60 of them expire during the comparison. If the counter rises by
+//! 61, a client has written. If it does not rise, none has. If it rises by 1 to 60, the counter proves nothing, and the
+//! reported names decide.
 
 use std::fmt;
 
@@ -6,62 +18,67 @@ use super::activity::Activity;
 use super::error::{Error, NextStep};
 use super::report::named;
 
-/// How often a finish may find a difference at a source that counts no writes. Some changes of groups are not counted.
-const MAX_DOUBTS: usize = 3;
+/// The finish is refused once this many attempts have found a difference although the source counted no write. That can
+/// happen because Redis does not count some changes to consumer groups.
+const MAX_UNEXPLAINED_DIFFERENCES: usize = 3;
 
 /// A key with the number of its database at the source.
 pub(super) type Place = (usize, Vec<u8>);
 
-/// What was seen during the last comparison. The default has nothing against equality.
+/// What was observed during the last comparison. The default value means that both sides are equal.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
     pub is_followed: bool,
-    /// The source's counters before and after the comparison, if it tells them.
+    /// The source's counters before and after the comparison, if its `INFO` has them.
     pub counters: Option<[Activity; 2]>,
-    /// Whether patterns leave out keys. The source counts the writes to all keys together.
+    /// Whether `--match` or `--exclude` is given. The write counter then includes writes to keys that are not selected.
     pub has_patterns: bool,
-    /// Whether databases with keys are left out. Tracking sends names without their databases.
+    /// Whether the source has keys in databases that are not selected. Tracking reports names without their database,
+    /// so a name may then belong to a key that is not selected.
     pub has_other_databases: bool,
-    /// How often tracking has named a selected key between the two `counters`.
+    /// How many times tracking reported a selected key between the two `counters`.
     pub sent_names: u64,
     /// Whether tracking may have missed names.
     pub has_gap: bool,
     /// A key that differs again after its copy.
     pub changed: Option<Place>,
-    /// A key that has sent its name, and has not expired.
+    /// A key that tracking has reported and that still exists, so that a write caused the report, and not an expiry.
     pub rewritten: Option<Place>,
     /// Whether the two sides count different numbers of keys.
     pub counts_differ: bool,
     pub differing_library: Option<String>,
-    /// Whether a replica has left the source since the operator was last told so.
+    /// Whether the source has lost a replica since the last such warning to the operator. This can indicate a failover.
     pub has_lost_replica: bool,
-    /// Keys that were not listed, cannot be carried over, or differ for good.
+    /// The error for keys that `SCAN` did not list, that cannot be carried over, or that differ permanently.
     pub flaw: Option<Error>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Done,
-    /// Only for a source that is followed.
+    /// Repeat the last round and decide again. This occurs only with `--follow`.
     Again(Retry),
-    /// An import that follows goes on, and may be told to finish again.
+    /// The import cannot finish now. With `--follow` it keeps running, and the operator can ask it to finish again.
     Refuse(Refusal),
     Fail(Error),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Retry {
-    /// Names are missing, or a save has reset the counter of writes.
+    /// Tracking may have missed names, or a save has reset the write counter.
     NoEvidence,
+    /// A key differs, although the source counted no write.
     Difference,
-    /// All keys must be compared, to find those that only one side has.
+    /// The key counts differ. All keys must be compared, to find those that only one side has.
     Counts,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
     LostReplica,
+    /// Clients still write to the source, for example to this key.
     Written(Option<Place>),
+    /// This key differs again after each copy.
     Unsteady(Place),
     Library(String),
 }
@@ -90,9 +107,9 @@ impl fmt::Display for Refusal {
 enum Writes {
     None,
     Some,
-    /// Only the keys themselves can tell.
+    /// The counters prove nothing, so the keys that tracking has reported must decide.
     Unknown,
-    /// A save has reset the counter, which would tell otherwise.
+    /// A save has reset the write counter. Another attempt may give an answer.
     Hidden,
 }
 
@@ -105,28 +122,33 @@ fn writes(facts: &Facts) -> Writes {
         0 if is_whole => Writes::None,
         // Some servers count an expiry as a write, and others do not. So a smaller rise proves nothing either way.
         _ if is_whole && rise > expiries => Writes::Some,
+        // The counter may include keys that are not selected. But if tracking reported more selected keys than have
+        // expired, one of them was written.
         1.. if !facts.has_other_databases && facts.sent_names > expiries => Writes::Some,
         _ => Writes::Unknown,
     }
 }
 
-/// `retries` are those that this finish has made already.
+/// Returns the verdict for `facts`. `retries` lists the retries that this finish has already made.
 pub(super) fn decide(facts: Facts, retries: &[Retry]) -> Verdict {
-    let (writes, witness) = (writes(&facts), facts.changed.clone().or(facts.rewritten.clone()));
-    let doubts = 1 + retries.iter().filter(|it| **it == Retry::Difference).count();
+    let (writes, written_key) = (writes(&facts), facts.changed.clone().or(facts.rewritten.clone()));
+    let differences = 1 + retries.iter().filter(|retry| **retry == Retry::Difference).count();
     match facts {
         Facts { is_followed: false, flaw: Some(flaw), .. } => Verdict::Fail(flaw),
         Facts { has_lost_replica: true, .. } => Verdict::Refuse(Refusal::LostReplica),
-        _ if writes == Writes::Some || writes == Writes::Unknown && witness.is_some() => {
-            Verdict::Refuse(Refusal::Written(witness))
+        _ if writes == Writes::Some || writes == Writes::Unknown && written_key.is_some() => {
+            Verdict::Refuse(Refusal::Written(written_key))
         }
         _ if facts.has_gap || facts.is_followed && writes == Writes::Hidden => Verdict::Again(Retry::NoEvidence),
-        Facts { changed: Some(_), .. } if doubts < MAX_DOUBTS => Verdict::Again(Retry::Difference),
-        Facts { changed: Some(place), .. } => Verdict::Refuse(Refusal::Unsteady(place)),
+        Facts { changed: Some(_), .. } if differences < MAX_UNEXPLAINED_DIFFERENCES => {
+            Verdict::Again(Retry::Difference)
+        }
+        Facts { changed: Some(key), .. } => Verdict::Refuse(Refusal::Unsteady(key)),
         Facts { flaw: Some(flaw), .. } => Verdict::Fail(flaw),
         Facts { counts_differ: true, .. } if !retries.contains(&Retry::Counts) => Verdict::Again(Retry::Counts),
         Facts { counts_differ: true, .. } => Verdict::Fail(NextStep::NameMaster.after(
-            "the two sides count different numbers of keys, although each key that SCAN lists is equal. A proxy may hide some",
+            "the two sides have different numbers of keys, although all keys that SCAN lists are equal. A proxy may \
+             be hiding some keys",
         )),
         Facts { differing_library: Some(name), .. } => Verdict::Refuse(Refusal::Library(name)),
         _ => Verdict::Done,
@@ -137,7 +159,7 @@ pub(super) fn decide(facts: Facts, retries: &[Retry]) -> Verdict {
 mod tests {
     use super::*;
 
-    /// The facts of a followed source whose counters have risen so.
+    /// The facts for a followed source whose counters have risen by these amounts.
     fn after(writes: i64, expired_keys: i64) -> Facts {
         let counters = Some([Activity::default(), Activity { writes, expired_keys, ..Activity::default() }]);
         Facts { is_followed: true, counters, ..Facts::default() }
@@ -149,7 +171,7 @@ mod tests {
 
     #[test]
     fn expiries_neither_prove_nor_hide_writes() {
-        let written = |place| Verdict::Refuse(Refusal::Written(place));
+        let written = |key| Verdict::Refuse(Refusal::Written(key));
         for (facts, expected) in [
             (after(0, 60), Verdict::Done),
             (Facts { sent_names: 60, ..after(60, 60) }, Verdict::Done),
@@ -184,7 +206,7 @@ mod tests {
                     verdict => assert_eq!(verdict == Verdict::Done, bits == 0, "{facts:?}"),
                 }
             }
-            assert!(facts.has_gap || retries.len() < MAX_DOUBTS, "{facts:?}");
+            assert!(facts.has_gap || retries.len() < MAX_UNEXPLAINED_DIFFERENCES, "{facts:?}");
         }
     }
 

@@ -1,11 +1,20 @@
 //! Applies an import's writes to the target in order, and each exactly once.
 //!
-//! Writes are sent in *batches*. A batch is a transaction that also appends its number to the key [`MARKER`]. It is sent
-//! only while that key is watched and ends with the number of the batch before. So after a broken connection, the marker
-//! tells whether to send a batch again, and a late copy of a batch changes nothing. The last batch deletes the marker.
+//! If the connection breaks before a reply arrives, we do not know whether the write was applied, and repeating an
+//! `RPUSH` or `APPEND` would corrupt the value. So writes are sent in numbered *batches*. A batch is a transaction that
+//! also appends a *mark* to the list [`MARKER`] in the target. The mark has this process's random ID, the batch's
+//! number, and the name of the source. To send batch n, we `WATCH` the marker and read its last element:
 //!
-//! The marker also names the source and [the keys](super::ownership), so that only an import from there can continue,
-//! and only among its own keys. The next batch is filled while the target works on the last one.
+//! - If that is mark n, the batch was already applied, and we skip it.
+//! - If it is mark n - 1, we send the transaction. Should a delayed earlier attempt be applied first, it changes the
+//!   marker, and the `WATCH` aborts this one. The same holds the other way round.
+//! - Anything else means that another import or a client has changed the marker, and the import fails.
+//!
+//! The first batch accepts a missing marker, or any mark from the same source. The last batch deletes the marker. The
+//! next batch is filled while the target executes the previous one.
+//!
+//! The marker also records [which keys were written](super::ownership), and *notes* that one run leaves for the next.
+//! An interrupted import can therefore be continued only from the same source, and recognizes its own keys.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,27 +32,28 @@ use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::tools::remote::ErrorReply;
 
-/// The request for the mark of the last batch.
+/// The request that reads the last mark.
 const LAST_MARK: [&[u8]; 3] = [b"LINDEX", MARKER.as_bytes(), b"-1"];
-/// The first byte of a note, which is the marker's first element. No mark begins with it.
+/// The prefix of a note. Notes are pushed to the front of the marker, so the newest is its first element. No mark
+/// begins with this character.
 const NOTE_TAG: &str = "!";
 /// A batch is sent when it has this size or this many requests.
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_REQUESTS: usize = 20_000;
-/// The same for a target that may be in use. Its other clients wait while a batch runs.
+/// The request limit of a batch if the target may be in use. It is lower because other clients wait while a batch runs.
 const SHORT_BATCH_REQUESTS: usize = 4_000;
 /// A longer request may not fit into a transaction with others.
 const MAX_BATCHED_BYTES: usize = MAX_VALUE_BYTES - 2 * BATCH_BYTES;
-/// The size to which strings and lists of elements are split.
+/// Long strings and collections are split into requests of about this size.
 const REQUEST_BYTES: usize = 512 << 10;
-/// The longest key and string together that share a request with others.
-const MAX_ORDINARY_BYTES: usize = 4 << 10;
+/// The maximum combined length of a key and its string value for sharing an `MSET` with other keys.
+const MAX_MSET_PAIR_BYTES: usize = 4 << 10;
 /// Room for the words of a request that are neither a key nor an element.
 const SPARE_BYTES: usize = 160;
-/// The encoding of the empty word that stands for a time until a batch is sent.
+/// The RESP encoding of the empty argument that is the placeholder for a time, until the batch is sent.
 const NO_TIME: &[u8] = b"$0\r\n\r\n";
 
-/// The length of a request or a word on the wire, without its contents.
+/// The size of the RESP header, such as `$12\r\n`, of an array or a bulk string with this length.
 fn header_bytes(length: usize) -> usize {
     length.checked_ilog10().unwrap_or(0) as usize + 4
 }
@@ -68,23 +78,23 @@ pub(super) enum End<'a> {
 #[derive(Default)]
 struct Batch {
     requests: Requests,
-    /// For each request.
-    notes: Vec<Note>,
+    /// What we need to know about each request, in the same order.
+    notes: Vec<RequestInfo>,
     /// The keys of the requests, one after the other.
     keys: Vec<u8>,
     /// The keys that the requests may create.
     created: Vec<Fingerprint>,
-    /// The database in which the requests end.
+    /// The database that is selected after the last request.
     database: usize,
     is_last: bool,
 }
 
-struct Note {
+struct RequestInfo {
     database: usize,
     /// A range of [`Batch::keys`].
     key: Range<usize>,
-    /// The offset of a word in the request that stands for a time, and that time on the import's clock. Each leader gets
-    /// it in its own time.
+    /// If the request has a time: the byte offset of its placeholder, and the time on the import's clock. The time is
+    /// converted to the leader's clock on each send, because the leader can change.
     time: Option<(usize, i64)>,
     /// Whether the request is a [`Staging::rename`].
     is_rename: bool,
@@ -96,14 +106,14 @@ impl Batch {
         Batch { database: marker_database, ..Batch::default() }
     }
 
-    /// `time` has the index of the empty word that stands for it.
+    /// Adds a request. If it contains a time, `time` has the index of the placeholder in `words`, and the time itself.
     fn push(&mut self, database: usize, key: &[u8], words: &[&[u8]], time: Option<(usize, i64)>) {
         let offset = |index| request_bytes(words) - words[index..].iter().map(|word| word_bytes(word)).sum::<usize>();
         let time = time.map(|(index, ms)| (offset(index), ms));
         self.select(database);
         self.requests.push(words);
         let range = self.keys.len()..self.keys.len() + key.len();
-        self.notes.push(Note { database, key: range, time, is_rename: false });
+        self.notes.push(RequestInfo { database, key: range, time, is_rename: false });
         self.keys.extend(key);
     }
 
@@ -130,7 +140,7 @@ impl Batch {
         bytes
     }
 
-    /// Reads the replies to the transaction, and returns those of its requests.
+    /// Reads the replies to `MULTI`, the queued requests and `EXEC`. Returns the results in the reply to `EXEC`.
     fn receive(&self, connection: &mut Connection) -> Result<Vec<Value>, Trouble> {
         for _ in 0..=self.notes.len() {
             if let Value::Error(error) = connection.reply()? {
@@ -147,6 +157,7 @@ impl Batch {
     }
 }
 
+/// Classifies an error with which the target has refused a whole batch.
 fn refusal(error: &str) -> Trouble {
     let error = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
     Trouble::of(error).unwrap_or_else(|| {
@@ -164,13 +175,13 @@ fn refusal(error: &str) -> Trouble {
 }
 
 fn not_empty(keys: u64, selection: &Selection, is_backup: bool) -> String {
-    let place = selection.database.map_or(String::new(), |_| format!(" in database {}", selection.scope().start));
+    let location = selection.database.map_or(String::new(), |_| format!(" in database {}", selection.scope().start));
     let advice = match is_backup {
-        true => "Say with --existing keep or --existing replace what becomes of keys that both sides have, or fill",
-        false => "You can fill",
+        true => "Use --existing keep or --existing replace to choose what happens to existing keys, or import into",
+        false => "You can import into",
     };
     format!(
-        "the target is not empty: it has {} already{place}. Nothing was imported. {advice} an empty database with \
+        "the target is not empty: it has {} already{location}. Nothing was imported. {advice} an empty database with \
          --database N --into M",
         counted(keys, "key")
     )
@@ -181,7 +192,7 @@ struct Marks {
     /// Distinguishes this process from other imports.
     run: u64,
     source: String,
-    /// The number of the batch that is on its way, or else of the next one.
+    /// The number of the batch in flight, or of the next batch if none is in flight.
     number: u64,
 }
 
@@ -195,7 +206,7 @@ impl Marks {
         Some(rest.split_once(' ').filter(|_| run.len() == 16)?.1)
     }
 
-    /// Sends the present batch. Returns `false` if the target has applied it already.
+    /// Sends the current batch if the marker allows it. Returns `false` if the target has already applied the batch.
     fn send(&self, batch: &Batch, connection: &mut Connection) -> Result<bool, Trouble> {
         if let Some(error) = connection.select(batch.database)? {
             return Err(refusal(&error));
@@ -226,24 +237,26 @@ pub(super) struct Writer<'a> {
     target: Target<'a>,
     marks: Marks,
     filling: Batch,
-    /// The batch whose replies are the next on the connection.
+    /// The batch in flight. Its replies must be read before the connection is used for anything else.
     sent: Option<Batch>,
     is_continuing: bool,
-    /// The position in a source that is a [`Listing`].
+    /// The number of the backup's requests that were started, if the marker records that instead of fingerprints. See
+    /// [`Listing`].
     position: Option<u64>,
     /// Present if a backup is restored into a cluster that may be in use.
     staging: Option<Staging>,
     batch_requests: usize,
-    /// Whether the marker names the keys that are written now, because the target has them.
+    /// Set while the import overwrites keys that it has copied before. The marker already has their fingerprints, so
+    /// none are added.
     pub is_rewriting: bool,
-    /// Present if the source is followed: the keys of refused requests, with their databases and the reasons.
+    /// With `--follow`: the keys for which the target has refused a request, with their databases and the reasons.
     refused: Option<BTreeMap<(usize, Vec<u8>), String>>,
     report: &'a Report,
 }
 
 impl<'a> Writer<'a> {
-    /// Checks that the selected databases are empty, have an unfinished import from `source`, or may have keys. Stores the
-    /// marker.
+    /// Checks that the import may write to the target, and stores the marker. The selected databases must be empty or
+    /// have an unfinished import from `source`, unless `--existing` is given. `listing` is present for a backup.
     pub(super) fn begin(
         destination: &'a Destination,
         source: String,
@@ -288,7 +301,8 @@ impl<'a> Writer<'a> {
         };
         writer.send()?;
         writer.drain()?;
-        // From here on, no batch of an earlier run can change the note.
+        // Read the note only now. Our first batch has changed the marker, so no delayed batch of an earlier run can
+        // still be applied.
         if let Some(mut staging) = writer.staging.take() {
             staging.earlier = writer.note()?.and_then(|note| note.parse().ok()).unwrap_or(0);
             writer.staging = Some(staging);
@@ -296,8 +310,9 @@ impl<'a> Writer<'a> {
         Ok(writer)
     }
 
-    /// Prepares for a source that is being written. A key with a refused request is no longer given up, and the marker keeps
-    /// only the last mark.
+    /// Switches to the mode for `--follow`. A refused request no longer gives up its key, because the key may just have
+    /// changed while it was read; the caller decides, with [`take_refused`](Self::take_refused). Each batch also
+    /// removes the previous mark, so that the marks do not pile up in the marker.
     pub(super) fn follow(&mut self) {
         self.refused = Some(BTreeMap::new());
     }
@@ -310,7 +325,7 @@ impl<'a> Writer<'a> {
         self.staging.as_ref()
     }
 
-    /// With [`Staging`], gives the value that was written for `key` that name.
+    /// With [`Staging`], renames the temporary key to `key`, now that its value is complete.
     pub(super) fn end_key(&mut self, database: usize, key: &[u8]) -> Result<(), Error> {
         let Some(staging) = self.staging.as_mut().filter(|_| !self.report.is_lost(database, key)) else {
             return Ok(());
@@ -321,7 +336,7 @@ impl<'a> Writer<'a> {
         self.send_if_full()
     }
 
-    /// With [`Staging`], deletes the last value of each database, if it was not renamed.
+    /// With [`Staging`], deletes the temporary key in each database, in case its last value was not renamed.
     pub(super) fn end_staging(&mut self, databases: Range<usize>) {
         if let Some(Staging { name, .. }) = &self.staging {
             databases.for_each(|database| self.filling.push(database, &name.0, &[b"DEL", &name.0], None));
@@ -345,7 +360,7 @@ impl<'a> Writer<'a> {
         self.is_continuing
     }
 
-    /// Notes that the following writes belong to the next request of the [`Listing`].
+    /// Records that the following writes belong to the next request of the [`Listing`].
     pub(super) fn advance(&mut self) {
         self.position = self.position.map(|position| position + 1);
     }
@@ -357,7 +372,7 @@ impl<'a> Writer<'a> {
         Ok(String::from_utf8_lossy(first.bytes()).strip_prefix(NOTE_TAG).map(str::to_owned))
     }
 
-    /// Leaves a note for later runs, with the next batch.
+    /// Adds a note for later runs to the marker, as part of the next batch.
     pub(super) fn set_note(&mut self, note: Option<String>) {
         if let Some(note) = note {
             let key = MARKER.as_bytes();
@@ -370,20 +385,22 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Adds fingerprints to the marker, for what is then written outside the batches.
+    /// Adds fingerprints to the marker, and waits until they are stored. Call this before writing something outside the
+    /// batches, such as a library.
     pub(super) fn claim(&mut self, fingerprints: impl Iterator<Item = Fingerprint>) -> Result<(), Error> {
         self.filling.created.extend(fingerprints);
         self.send()?;
         self.settle()
     }
 
-    /// Whether another server shows the last batch, and so belongs to the target.
+    /// Whether the server behind `other` has our last mark, which means that it is part of the target.
     pub(super) fn has_marked(&self, other: &mut Link<impl Dialer>) -> Result<bool, Error> {
         let found = other.ask_one(self.marker_database(), &LAST_MARK)?;
         Ok(found.bytes() == self.marks.text(self.marks.number - 1).as_bytes())
     }
 
-    /// The target, for reading. It may lack the writes since the last [`drain`](Self::drain).
+    /// Waits for the batch in flight, and returns the connection to the target for reading. Writes since the last
+    /// [`drain`](Self::drain) may not have been sent yet.
     pub(super) fn settled_target(&mut self) -> Result<&mut Target<'a>, Error> {
         self.settle().map(|()| &mut self.target)
     }
@@ -403,13 +420,15 @@ impl<'a> Writer<'a> {
         key.len() + SPARE_BYTES <= self.target.dialer.max_request_bytes.min(MAX_BATCHED_BYTES)
     }
 
-    /// The room for elements in a request for `key`. It grows with a huge key, which each request repeats.
+    /// The number of bytes available for elements in one request for `key`. Each request repeats the key, so a huge key
+    /// gets larger requests.
     fn room(&self, key: &[u8]) -> usize {
         let bytes = self.target.dialer.max_request_bytes.min(REQUEST_BYTES.max(4 * key.len()));
         bytes.saturating_sub(key.len() + SPARE_BYTES).max(1)
     }
 
-    /// Takes as many elements of `width` words from the beginning of `words` as one request should have, at least one.
+    /// Splits off from the front of `words` as many elements as fit into one request, but at least one. An element
+    /// consists of `width` words, such as a field and its value.
     pub(super) fn take_some<'w, W: AsRef<[u8]>>(&self, key: &[u8], words: &mut &'w [W], width: usize) -> &'w [W] {
         let (room, mut bytes) = (self.room(key), 0);
         let fitting = words.chunks(width).take_while(|element| {
@@ -443,15 +462,17 @@ impl<'a> Writer<'a> {
         parts.try_for_each(|part| self.write(database, key, &[b"APPEND", key, part]))
     }
 
-    /// Whether a string is short, and is certain to be accepted, so that [`set_all`](Self::set_all) can write it.
+    /// Whether a string may be written with [`set_all`](Self::set_all). It must be short and certain to be accepted,
+    /// because an error from `MSET` could not be attributed to one key.
     pub(super) fn is_ordinary(&self, database: usize, key: &[u8], text: &[u8]) -> bool {
         database < DATABASES
             && key != MARKER.as_bytes()
-            && key.len() + text.len() <= self.room(b"").min(MAX_ORDINARY_BYTES)
+            && key.len() + text.len() <= self.room(b"").min(MAX_MSET_PAIR_BYTES)
             && !self.report.is_lost(database, key)
     }
 
-    /// Sets ordinary strings with `MSET`, which costs the target less than a request for each.
+    /// Writes short strings with `MSET`, which is cheaper for the target than one `SET` each. `pairs` alternates keys
+    /// and values.
     pub(super) fn set_all(&mut self, database: usize, mut pairs: &[Vec<u8>]) -> Result<(), Error> {
         while let Some(first) = pairs.first() {
             let some = self.take_some(b"", &mut pairs, 2).iter().map(Vec::as_slice);
@@ -478,7 +499,7 @@ impl<'a> Writer<'a> {
         self.write_request(database, key, &[words, &[b""]].concat(), Some((words.len(), ms)))
     }
 
-    /// Lets fields of a hash expire, in as many requests as it takes.
+    /// Sets the expiry time of the hash fields `names`, in as many requests as it takes.
     pub(super) fn expire_fields(
         &mut self,
         database: usize,
@@ -490,7 +511,7 @@ impl<'a> Writer<'a> {
             && !self.report.is_lost(database, key)
             && !self.settled_target()?.check_field_lifetimes()?
         {
-            return self.give_up(database, key, &format!("some of its fields have a lifetime, {NO_FIELD_LIFETIMES}"));
+            return self.give_up(database, key, &format!("some of its fields have a TTL, {NO_FIELD_LIFETIMES}"));
         }
         let (word, time) = match end {
             End::Own(ms) => (&b""[..], Some((2, ms))),
@@ -503,12 +524,13 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Whether the target is known to support lifetimes of fields.
+    /// Whether the target is known to support TTLs of fields.
     pub(super) fn has_field_lifetimes(&self) -> bool {
         self.target.dialer.has_field_lifetimes()
     }
 
-    /// `time` is as for [`Batch::push`].
+    /// Adds a request to the batch, or gives up its key if the target could not accept the request. `time` is as for
+    /// [`Batch::push`].
     fn write_request(
         &mut self,
         database: usize,
@@ -526,7 +548,7 @@ impl<'a> Writer<'a> {
         if database >= DATABASES {
             return self.give_up(database, key, &format!("the target has only the databases 0 to {}", DATABASES - 1));
         } else if self.is_marker(database, key) {
-            return self.give_up(database, key, "it marks an unfinished import");
+            return self.give_up(database, key, "its name is reserved for the import's marker");
         } else if !self.fits_key(key) {
             return self.give_up(database, key, "its name is too long for the target's requests");
         } else if bytes > limit || bytes > MAX_BATCHED_BYTES && time.is_some() {
@@ -563,11 +585,12 @@ impl<'a> Writer<'a> {
         match self.target.attempt(|connection| connection.call(words))? {
             Some(Value::Error(error)) => self.give_up(database, key, &format!("the target refuses it: {error}")),
             Some(_) => Ok(()),
-            None => Err("the connection to the target has broken while a very long element was sent".into()),
+            None => Err("the connection to the target broke while a very large element was being sent".into()),
         }
     }
 
-    /// Names a key as not carried over, and removes what the import has written under that name.
+    /// Reports a key as not carried over, and deletes the parts of it that were written. With [`Staging`] nothing is
+    /// deleted, because the parts are in the temporary key, and the real key may belong to a client.
     pub(super) fn give_up(&mut self, database: usize, key: &[u8], reason: &str) -> Result<(), Error> {
         let may_exist = self.may_have(database, key);
         if !self.report.lose(database, key, reason)? || !may_exist || self.staging.is_some() {
@@ -580,7 +603,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Sends the batch that is being filled, once the one before is applied.
+    /// Waits until the previous batch is applied. Then adds the updates of the marker to the current batch, and sends
+    /// it.
     fn send(&mut self) -> Result<(), Error> {
         self.settle()?;
         self.set_note(self.staging.as_ref().and_then(|staging| staging.note(self.report)));
@@ -623,7 +647,7 @@ impl<'a> Writer<'a> {
         self.target.note_progress();
     }
 
-    /// Waits until the batch that was sent is applied.
+    /// Waits until the batch in flight is applied, resending it if necessary. Then handles the errors of its requests.
     fn settle(&mut self) -> Result<(), Error> {
         while let Some(batch) = self.sent.take() {
             let Some(replies) = self.target.attempt(|connection| batch.receive(connection))? else {
@@ -660,7 +684,8 @@ impl<'a> Writer<'a> {
 
     /// Removes the marker.
     pub(super) fn finish(&mut self) -> Result<(), Error> {
-        // The last batch takes a missing marker for its own work. So check first that nobody has emptied the target.
+        // The last batch deletes the marker, so it interprets a missing marker as its own success. An ordinary batch
+        // goes first, to detect whether a client has flushed the target.
         self.send()?;
         self.drain()?;
         self.filling.is_last = true;
