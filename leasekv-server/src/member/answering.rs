@@ -1,5 +1,5 @@
-//! Tells this member's clients what an entry has done: their replies, invalidations for their caches, and data for
-//! their blocked requests.
+//! Serves this member's clients while a log entry is applied: produces their replies, the invalidations for their
+//! client-side caches, and the data for their blocked requests.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -11,35 +11,38 @@ use crate::redis::keyspace::waiting::may_add_entries;
 use crate::redis::marks::{Mark, Place};
 use crate::redis::{Keyspace, Spec};
 
-/// Readers may wait for IDs in the future. Once so many were examined in vain, all wait for the end of the entry.
+/// Limits the work for blocked `XREAD`s in one entry. A reader that waits for an ID far in the future is examined after
+/// each write to its stream, without result. After this many such examinations, all readers wait for the end of the
+/// entry.
 const MAX_EXAMINED_IN_VAIN: usize = 1_000;
 
 /// This member's clients, while one entry is applied.
 pub(super) struct Answering<'m> {
     pub clients: &'m mut Clients,
-    /// The forwarded requests. Marks in the entry show their places.
+    /// The forwarded requests. Marks in the entry show their positions.
     pub origin: &'m mut Origin,
     /// The direct requests that wait for the entry, if this member has proposed it.
     pub proposal: Option<Proposal>,
-    /// The time from which their reads compute remaining TTLs.
+    /// The log's current time, from which the direct reads compute remaining TTLs.
     pub now_ms: u64,
     /// Whether this member has caught up with a leader since its start.
     pub has_caught_up: bool,
     pub readers: Readers,
 }
 
-/// Decides where in an entry blocked `XREAD`s are answered.
+/// Decides at which points in an entry blocked `XREAD`s are answered. As in Redis, that happens between two requests,
+/// and never in the middle of a transaction or a script.
 #[derive(Default)]
 pub(super) struct Readers {
     /// Whether the marks so far show that the next write is a request by itself, and no part of a transaction or a script.
     is_between_requests: bool,
-    /// Whether a write may have added to a stream since they were last examined.
+    /// Whether a write may have added to a stream since the readers were last examined.
     may_have_data: bool,
     examined_in_vain: usize,
 }
 
 impl Readers {
-    /// Call this between two requests.
+    /// Answers the blocked readers that have data. Call this only between two requests.
     fn serve(&mut self, clients: &mut Clients, keyspace: &mut Keyspace) {
         if self.examined_in_vain < MAX_EXAMINED_IN_VAIN && std::mem::take(&mut self.may_have_data) {
             self.examined_in_vain += clients.serve_readers(keyspace);
@@ -56,7 +59,8 @@ impl Audience for Answering<'_> {
 
     /// Runs and answers the direct requests, unless a trial has done that: their writes, and the reads between them.
     fn run_first<'r>(&'r mut self, keyspace: &mut Keyspace, writes: &'r [u8]) -> usize {
-        // A pop that joins its queue in this entry has come too late for those elements.
+        // Handle expired elements first. A pop that starts to wait during this entry arrived after they expired, and
+        // must not be affected by them.
         self.clients.note_expired(keyspace);
         let Some(proposal) = self.proposal.as_ref().filter(|proposal| proposal.tried.is_none()) else {
             return 0;
@@ -73,6 +77,7 @@ impl Audience for Answering<'_> {
         let mut number = 0;
         run_each(keyspace, next, |keyspace, spec, args, request| {
             number += 1;
+            // A read cannot be paused if its connection has a later write in this entry, which would overtake it.
             if self.clients.must_pause(request, args) && last_writes.get(&request.connection) < Some(&number) {
                 return self.clients.paused.push((*request).clone(), args);
             }
@@ -104,7 +109,8 @@ impl Audience for Answering<'_> {
         match self.proposal.take() {
             Some(proposal) => proposal.tried.into_iter().for_each(|tried| self.clients.answer_tried(tried)),
             // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their messages, which
-            // may predate the current subscriptions. Its last process has also counted the expired keys.
+            // may predate the current subscriptions. Do not count the expired keys either, because the previous process
+            // has already counted them.
             None if !self.has_caught_up => {
                 keyspace.channels().drop_old_messages();
                 keyspace.forget_expired_keys();

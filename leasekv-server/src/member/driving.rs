@@ -1,4 +1,5 @@
-//! What the driver passes between a member and its links and disk, before and after each turn.
+//! The methods by which the driver connects a member to the network and the disk. It passes in messages and events
+//! before each turn, and takes out messages and disk writes after it.
 
 use log::info;
 
@@ -21,6 +22,7 @@ impl Member {
         if self.divergence.is_some() {
             return;
         }
+        // A lower bound for when the message was sent. Without probes, assume that it had no delay.
         let echoed =
             if forwarding::has_probes(&self.core) { self.forwarding.health.echoed(message.term) } else { Some(now) };
         self.freshness.note_message(now, &message, echoed, &self.core.consensus);
@@ -28,8 +30,8 @@ impl Member {
         self.core.consensus.receive(now, from, message);
         if let Some(last) = self.core.consensus.incoming_snapshot().filter(|last| Some(*last) != incoming) {
             info!(
-                "receiving a snapshot through index {} from member {from}. Until it is complete, it takes memory beside the \
-                 present keys",
+                "receiving a snapshot through index {} from member {from}. Until it is complete, it takes memory in \
+                 addition to the current keys",
                 last.index
             );
         }
@@ -38,14 +40,16 @@ impl Member {
     /// Handles a message about forwarded requests.
     pub fn receive_forwarded(&mut self, now: Time, from: Id, message: forwarding::Message) {
         self.core.set_clock(now);
-        // A leader that has committed nothing yet names an entry of a term whose time it does not have.
+        // Use the time only if the leader has committed an entry in its own term. Otherwise `commit` names an earlier
+        // term, and the time would be attributed to that term's leader.
         if let forwarding::Message::Answer { commit, at_ms, .. } = message
             && commit.term == self.core.consensus.term()
             && self.core.consensus.leader() == Some(from)
         {
             self.core.log_time.note_answer(commit.term, at_ms, self.core.now());
         }
-        // A learner could keep the only voter from ever finishing. It sends its requests again after the restart.
+        // A sole voter that is shutting down takes no more forwarded requests, or a busy learner could keep it from
+        // ever finishing. The learner resends its requests after the restart.
         let serves_origins = !self.succession.is_stopping_alone(&self.core);
         self.forwarding.receive(from, message, serves_origins, &self.core, &mut self.clients);
     }
@@ -55,18 +59,20 @@ impl Member {
         self.core.progress.note_peer_busy();
     }
 
-    /// Records that the input which had arrived by `time` is passed in before the next [turn](Self::advance_timed).
+    /// Records that all input which had arrived by `time` is passed in before the next [turn](Self::advance_timed).
+    /// Later input may still be unread, so silence after `time` does not count against a peer.
     pub fn note_input_read(&mut self, time: Time) {
         self.freshness.note_reading(time);
         self.core.consensus.note_input_read(time);
     }
 
-    /// Records that the messages of a long turn have left only by `now`.
+    /// Records that the last turn was long, and that its messages were not sent until `now`. The followers' time to
+    /// respond starts then.
     pub fn note_sent_late(&mut self, now: Time) {
         self.core.consensus.note_sent_late(now);
     }
 
-    /// Records that the process has stood still for [`LONG_FREEZE`](forwarding::LONG_FREEZE) or more.
+    /// Records that the process was frozen for [`LONG_FREEZE`](forwarding::LONG_FREEZE) or more.
     pub(crate) fn note_long_freeze(&mut self) {
         self.forwarding.note_long_freeze();
     }
@@ -77,7 +83,8 @@ impl Member {
         self.note_peer_busy();
     }
 
-    /// Records that `bytes` from `peer` are at hand, of which the last `partial` ones are an incomplete frame.
+    /// Records that the receive buffer for `peer` holds `bytes`, of which the last `partial` ones are an incomplete
+    /// frame.
     pub(crate) fn note_bytes(&mut self, peer: Id, bytes: usize, partial: usize) {
         self.forwarding.health.note_bytes(peer, bytes, partial);
     }
@@ -85,7 +92,7 @@ impl Member {
     /// Records that `peer` has begun to use a new connection.
     pub(crate) fn note_peer_connected(&mut self, peer: Id) {
         self.forwarding.note_peer_connected(peer, &self.core);
-        // Entries have also waited for this direction, which carries the responses.
+        // This connection carries the peer's acknowledgements, so old entries may have been waiting for it too.
         self.proposer.note_link_opened();
     }
 
@@ -139,7 +146,8 @@ impl Member {
         self.allow_version(peers.version());
     }
 
-    /// Asks the leader for the news that [`copies_elsewhere`](Self::copies_elsewhere) needs at other members.
+    /// Asks the leader how much of the log each member has stored. A follower needs that for
+    /// [`copies_elsewhere`](Self::copies_elsewhere).
     pub fn ask_for_copies(&mut self) {
         self.forwarding.ask_for_copies(&self.core);
     }
@@ -149,13 +157,14 @@ impl Member {
         self.core.consensus.drain_outbox()
     }
 
-    /// Takes the messages about forwarded requests, with their receivers. Send them behind those of
+    /// Takes the messages about forwarded requests, with their receivers. Send them after those of
     /// [`take_messages`](Self::take_messages). Any of them may be lost.
     pub fn take_forwarded(&mut self) -> std::vec::Drain<'_, (Id, forwarding::Message)> {
         self.forwarding.take_messages()
     }
 
-    /// Whether this member has skipped entries by a snapshot since the last call, and with them maybe published messages.
+    /// Whether a snapshot has made this member skip entries since the last call. Its subscribers may then have missed
+    /// published messages.
     pub fn take_skipped(&mut self) -> bool {
         self.forwarding.take_skipped()
     }

@@ -1,4 +1,5 @@
-//! The messages between a member that serves clients and the leader. They are sent only from log version 5 on.
+//! The messages that members exchange in addition to Raft's, mainly for [forwarding](super::forwarding) requests to the
+//! leader. They are sent only from log version 5 on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,33 +15,35 @@ use crate::redis::rights::{MAX_LINE_BYTES, Requester, Rights};
 use leasekv::consensus::{Index, LogId, Term, bytes};
 use leasekv::id::Id;
 
-/// More than a jumbo frame.
+/// The size of a padded probe or echo. It exceeds a jumbo frame, so it needs full-size packets with any usual MTU.
 const PADDING_BYTES: usize = 16 << 10;
 
 /// A message about forwarded requests. Any of them may be lost, but a link does not reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// To the leader: requests for the log. From the leader: no requests, but what it has found out by trying some.
+    /// To the leader: requests for the log. A parcel without requests carries one of several other messages, such as a
+    /// health report.
     Parcel(Parcel),
-    /// To the leader: the sender has sent so many requests in this run.
+    /// To the leader: the sender has sent `sent` requests in this run. The leader responds if some are missing.
     Probe { run: u64, sent: u64 },
     /// From the leader, after a probe: the requests of this run from number `from` on have not arrived.
     Resend { run: u64, from: u64 },
-    /// To the leader: what must the sender apply before it runs the reads that have a lower serial number?
+    /// To the leader: a ReadIndex request for all the sender's reads that have a lower serial number.
     Question { serial: u64 },
-    /// From the leader, once it is sure that it still led when asked: its commit index, and the time by which keys expire.
+    /// From the leader: the ReadIndex response, sent once it has confirmed that it still led when the request arrived.
+    /// Contains its commit index, and its current time for key expiry.
     Answer { serial: u64, commit: LogId, at_ms: u64 },
     /// From the leader: this entry is committed.
     Committed(LogId),
-    /// To all members: a client of the sender is blocked.
+    /// To all members: a client of the sender is blocked in a pop.
     Claim { position: u64, claim: Claim },
-    /// To all members: that client waits no longer.
+    /// To all members: the client of the claim at `position` is no longer blocked.
     Release { position: u64 },
-    /// To all members: numbers of subscribers at the sender. A whole list replaces all earlier numbers.
+    /// To all members: the sender's subscriber counts. With `is_whole`, they replace all its earlier counts.
     Subscribers { is_whole: bool, counts: Vec<(usize, Topic)> },
-    /// From the leader: how long it has taken to try requests, each named by its run and its number.
+    /// From the leader: how long requests took in their trials. Each is identified by its run and its number.
     Durations(Vec<(u64, u64, Duration)>),
-    /// To the leader: how much of the log do the members have?
+    /// To the leader: asks how much of the log each member has stored.
     Survey,
     /// From the leader: the last committed entry that each member has on its disk.
     Copies(Vec<(Id, Index)>),
@@ -58,26 +61,31 @@ pub struct Parcel {
     /// The encoded arguments of the writes.
     #[serde(with = "bytes")]
     pub(super) writes: Vec<u8>,
-    /// It follows the message in its frame, where release 0.3.0 ignores it.
+    /// Optional extra data. It is encoded after the message, in the same frame, where release 0.3.0 ignores it.
     #[serde(skip)]
     pub(crate) appendix: Option<Appendix>,
 }
 
-/// What a [`Parcel`] means. [`Message`] is public and cannot grow, so newer messages travel as parcels without requests,
-/// which earlier releases ignore.
+/// The decoded meaning of a [`Parcel`].
+///
+/// [`Message`] is a public enum, so adding a variant would be a breaking change. Newer messages are therefore encoded
+/// as parcels without requests, which earlier releases ignore. In such a parcel, `first` selects the kind of message,
+/// and `run` holds its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
     /// To the leader: requests for the log.
     Requests(Parcel),
     /// From the leader: the answer to [`Appendix::Tracked`].
     Accesses(Vec<(u64, u64, Accesses)>),
-    /// To the other followers: the sender serves its clients. See [`health`](super::health).
+    /// To the other followers: a health report, which says that the sender is serving its clients. `has_queue` means
+    /// that it sees queueing delay on its link to the leader. See [`health`](super::health).
     Testimony { has_queue: bool },
-    /// To the leader: a probe that needs large packets.
+    /// To the leader: a probe that is padded, so that it needs full-size packets.
     PaddedProbe { number: u64 },
-    /// From the leader: the answer, which is as large.
+    /// From the leader: the echo of such a probe, with the same padding.
     PaddedEcho { number: u64 },
-    /// On a new link: the log's time if the parcel's term had not ended. See `forwarding/freezes.rs`.
+    /// On a new link: the log time that the leader of the parcel's term would have now, if that term had not ended. See
+    /// `forwarding/freezes.rs`.
     FormerTime { ms: u64 },
 }
 
@@ -106,14 +114,16 @@ impl Meaning {
     }
 }
 
-/// What an origin and the leader tell each other for the sake of clients with caches, and of restricted users.
+/// Extra data in a parcel, for client-side caching and for users with restricted rights.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Appendix {
     /// To the leader: the ascending numbers of the parcel's requests whose replies may be cached.
     Tracked(Vec<u64>),
-    /// From the leader: the keys that the scripts of such requests have used. Each is named by its run and its number.
+    /// From the leader: the keys that the scripts of such requests have used. Each request is identified by its run and
+    /// its number.
     Accesses(Vec<(u64, u64, Accesses)>),
-    /// To the leader, from log version 8 on: the same as `Tracked`, and the rights of scripts.
+    /// To the leader, from log version 8 on: the same numbers as in `Tracked`, and the rights under which scripts must
+    /// run.
     Restricted(Vec<u64>, Restrictions),
 }
 
@@ -126,13 +136,14 @@ impl Appendix {
     }
 }
 
-/// The rights of each restricted user with scripts in a parcel, and the number and the [label](Requester::label) of each
-/// such request.
+/// The rights under which the scripts in a parcel must run. Each distinct set of rights is listed once, with the number
+/// and the [label](Requester::label) of each request to which it applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Restrictions(Vec<(Rights, Vec<(u64, String)>)>);
 
 impl Restrictions {
-    /// Returns about how many bytes the parcel may have grown.
+    /// Adds the request `number` if its user is restricted. Returns an estimate of the bytes that this adds to the
+    /// parcel.
     pub(super) fn add(&mut self, number: u64, requester: &Requester) -> usize {
         let Requester { label, rights: Some(rights) } = requester else {
             return 0;
@@ -157,7 +168,7 @@ impl Restrictions {
 /// A request in a parcel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Item {
-    /// It only needs a place in the log.
+    /// A request that only needs a position in the log, such as a read. Its arguments are not sent.
     Place,
     Resp2Write,
     Resp3Write,
@@ -171,7 +182,7 @@ impl Item {
         }
     }
 
-    /// The protocol of a write's reply; `None` for a place.
+    /// The protocol of a write's reply; `None` if the request is not a write.
     pub(super) fn protocol(self) -> Option<Protocol> {
         match self {
             Item::Place => None,

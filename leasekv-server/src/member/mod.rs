@@ -18,21 +18,21 @@
 //! | --- | --- |
 //! | [`options`] | timeouts and limits, with their reasons |
 //! | [`peers`] | what is known about the other members: their versions, their directories, and whether they have data |
-//! | `log` | the log, the keys that it gives, and when they may be read |
-//! | `clients` | requests that wait, replies, blocked clients, and caches |
+//! | `log` | the log, the keyspace that results from applying it, and when that may be read |
+//! | `clients` | waiting requests, replies, blocked clients, and client-side caching |
 //! | `message` | the messages between members, besides those of Raft |
 //! | `health` | decides whether a follower's link to its leader is too poor to serve clients |
 //! | [`forwarding`] | serves clients at any member, and across a change of the leader |
 //! | `proposing` | how the leader turns requests into log entries |
 //! | `cluster` | changes of the members and of the leader |
-//! | `answering` | tells the clients what an applied entry has done |
-//! | `state` | the [`Member`] itself, and its start. The modules below have its methods |
-//! | `view` | what the driver can ask |
-//! | `serving` | takes requests, and gives out replies |
-//! | `steering` | takes an operator's commands |
-//! | `driving` | takes and gives messages, and writes for the disk |
-//! | `turn` | the phases of a turn. **Begin here** |
-//! | `released` | what remains only because it was released |
+//! | `answering` | sends replies and invalidations to clients while an entry is applied |
+//! | `state` | the [`Member`] itself, and its constructor. The modules below contain its methods |
+//! | `view` | read-only queries for the driver |
+//! | `serving` | accepts and routes requests, and returns replies |
+//! | `steering` | handles an operator's commands |
+//! | `driving` | exchanges network messages and disk writes with the driver |
+//! | `turn` | the phases of a *turn*, which is one iteration of the event loop. **Begin here** |
+//! | `released` | deprecated items, kept for compatibility with earlier releases |
 
 mod answering;
 mod clients;

@@ -7,8 +7,8 @@ use crate::redis::keyspace::outcome::PART_BYTES;
 use leasekv::consensus::options::{Limits as LogLimits, Timing};
 use leasekv::consensus::{self, Storage};
 
-/// After this much work on requests, a member begins no further one in the same entry, or in the same iteration of the
-/// event loop.
+/// The time budget for running requests. Once it is used up, a member starts no further request in the same entry, or
+/// in the same iteration of the event loop.
 pub(super) const WORK_PER_TURN: Duration = Duration::from_millis(50);
 
 /// Roughly how many bytes of committed requests are applied per iteration of the event loop. The limit keeps a large
@@ -33,14 +33,15 @@ pub struct Options {
     pub max_in_flight: usize,
     /// The size at which an entry takes no further requests, and the size of the parts of an outcome.
     pub entry_bytes: usize,
-    /// Like `max_in_flight`, for entries that are full or have waited long enough. Four times as many small ones may be
-    /// in flight.
+    /// The higher limit for entries in flight that applies if the next entry is full or has waited long enough. If the
+    /// entries are small, up to four times as many may be in flight.
     pub max_full_in_flight: usize,
     /// The limit on buffered bytes: requests queued for the next log entry, plus pending replies. While it is exceeded,
     /// [`has_room`](super::Member::has_room) returns `false`, and the server does not read from clients.
     pub max_gathered_bytes: usize,
-    /// The most bytes of replies in one iteration of the event loop. Beyond it, a client that is due a long reply, or
-    /// several, is disconnected. The server admits requests by an estimate of their replies, which can be far too low.
+    /// The most bytes of replies in one iteration of the event loop. Beyond this limit, a client that would get a long
+    /// reply, or several replies, is disconnected. The limit is needed because the server admits requests by an
+    /// estimate of their replies' size, which can be far too low.
     pub max_reply_bytes: usize,
     /// The maximum number of requests that may wait for a leader. If more arrive, the oldest request is refused.
     pub max_held_requests: usize,

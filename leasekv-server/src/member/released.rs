@@ -1,4 +1,4 @@
-//! What remains only because it was released.
+//! Deprecated items. They are kept because earlier releases made them public.
 
 #![allow(deprecated)]
 

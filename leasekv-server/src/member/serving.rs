@@ -1,4 +1,8 @@
-//! Takes the clients' requests, sends each on its way, and gives out the replies.
+//! Accepts the clients' requests, routes each one, and returns the replies to the driver.
+//!
+//! A request takes one of two *paths*. On the *direct* path, only the leader serves it, and a follower redirects the
+//! client. On the *forwarded* path, which the standalone port uses, the client's member passes it to the leader.
+//! [`Member::decide`] has the routing rules, including those that make reads linearizable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,27 +24,30 @@ use crate::redis::{Error, unpack};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
-/// What happens to a request next.
+/// How a request is routed.
 enum Way {
-    /// It never runs, because its connection has been closed.
+    /// Discard the request, because its connection has been closed.
     Drop,
-    /// It waits behind the paused reads of its connection.
+    /// Queue the request behind the paused reads of its connection. Those wait until the client has received its
+    /// earlier replies.
     Pause,
-    /// It reads the leader's keys now, and is linearizable.
+    /// Run the read now on the leader. It is linearizable.
     Read,
-    /// It reads this member's keys now, which are recent enough for `READONLY`.
+    /// Run the read now on this member's data, which is recent enough for `READONLY`.
     ReadStale,
-    /// It gets `LOADING`, because this member's keys are too old even for `READONLY`.
+    /// Reply with `LOADING`, because this member's data is too old even for `READONLY`.
     RefuseStale,
-    /// This member passes it to the leader, on behalf of a client of the standalone port.
+    /// Forward the request to the leader, on behalf of a client of the standalone port.
     Forward,
-    /// It is dispatched again once it, or the read before it, is confirmed.
+    /// Wait until the leadership is confirmed for this request, or for an earlier read of its connection, normally by a
+    /// round of heartbeats. Then route the request again.
     AwaitRound,
-    /// It runs with the next log entry. With `needs_later_time`, that entry is proposed even if it has no writes.
+    /// Run the request with the next log entry. With `needs_later_time`, that entry is proposed even if it has no
+    /// writes.
     JoinEntry { needs_later_time: bool },
-    /// Its client is sent to this leader.
+    /// Redirect the client to this leader.
     Redirect(Id),
-    /// It waits for a working leader.
+    /// Hold the request until there is a working leader.
     Hold,
 }
 
@@ -78,7 +85,8 @@ impl Member {
         self.dispatch(request, args, true);
     }
 
-    /// Decides whether a new blocking pop [only checks](Submitted::only_checks).
+    /// Decides whether a new blocking pop runs as a write at once, or first [only checks](Submitted::only_checks) its
+    /// arguments and keys, and then queues behind older pops.
     fn admit_pop(&mut self, request: &mut Submitted, args: &[&[u8]]) {
         let (keyspace, version) = (self.core.keyspace(), self.core.version());
         let Some(wait) = keyspace.blocking_pop(request.spec, args).filter(|_| version.has_trials()) else {
@@ -88,7 +96,8 @@ impl Member {
             // Checking first costs a second round trip. If the client gives up during that one, the element is lost.
             SkipCheck::Always
         } else if self.clients.has_waiting(request.connection) || self.defers_pops() {
-            // It may follow its own client's push. And a late member would not wake it for elements that it finds.
+            // The pop may be pipelined after a push from the same client. Or this member is deferring pops because its
+            // link is slow, and would not wake this one even if the check found elements.
             SkipCheck::IfOldest
         } else {
             SkipCheck::Never
@@ -98,6 +107,7 @@ impl Member {
         }
         let (path, _) = self.clients.path(request, version);
         (request.only_checks, request.is_readonly) = (true, false);
+        // An `XREADGROUP` must create its consumer even if it only checks, so submit a write that does just that.
         if let Some(poll) = empty_poll(request.spec, args).filter(|_| version.has_polling_consumers()) {
             let connection = if path == RequestPath::Forwarded { NOBODY } else { NOBODY_DIRECT };
             let Submitted { protocol, spec, arrived_at, .. } = *request;
@@ -105,7 +115,7 @@ impl Member {
         }
     }
 
-    /// Records that the read which was just submitted has arrived at its socket `delay` before `now`.
+    /// Records that the read which was just submitted had reached its socket `delay` before `now`.
     pub(crate) fn note_read_late(&mut self, connection: ConnectionId, delay: Duration, now: Time) {
         let now_ms = self.core.log_time.us_at(now) / 1_000;
         self.forwarding.origin.note_read_late(connection, delay, now_ms);
@@ -116,7 +126,7 @@ impl Member {
         self.dispatch(request, args, false);
     }
 
-    /// Sends a request on the way that [`decide`](Self::decide) chooses.
+    /// Routes a request as [`decide`](Self::decide) chooses.
     fn dispatch(&mut self, request: Submitted, args: &[&[u8]], is_new: bool) {
         let way = self.decide(&request, args, is_new);
         let Member { core, clients, requests, .. } = self;
@@ -142,17 +152,17 @@ impl Member {
         }
     }
 
-    /// Chooses the way of a request.
+    /// Chooses how a request is routed. `is_new` is `false` if the request has already waited.
     ///
     /// A read must see every write that was acknowledged before it arrived. So it runs at once only if:
     /// 1. no earlier request of its connection is waiting;
-    /// 2. the lease, or a round sent since its arrival, confirms that this member leads;
-    /// 3. all committed entries are applied, and the turn has time left;
-    /// 4. its result does not depend on the time since the last entry, as that of an expired key does.
+    /// 2. the lease, or a round of heartbeats sent since its arrival, confirms that this member leads;
+    /// 3. all committed entries are applied, and the turn's time budget is not used up;
+    /// 4. its result does not depend on the time since the last entry, as it would if a key had expired since then.
     ///
-    /// Otherwise it waits, or goes to the leader. Only a `READONLY` connection may read a follower's older keys.
+    /// Otherwise it waits, or goes to the leader. Only a `READONLY` connection may read a follower's older data.
     fn decide(&self, request: &Submitted, args: &[&[u8]], is_new: bool) -> Way {
-        // The closing has dropped earlier requests of this connection, so no later one may run.
+        // Closing the connection has dropped its earlier requests, so no later one may run.
         if self.clients.replies.is_closed(request.connection) {
             return Way::Drop;
         }
@@ -166,7 +176,8 @@ impl Member {
         let as_leader = if !is_next_read || is_logged || request.follows_poll() {
             Way::JoinEntry { needs_later_time: false }
         } else if !is_confirmed(request.arrived_at, core) || is_new && core.is_behind() {
-            // A new read also waits until this turn has applied what is committed. If that is not all, it joins an entry.
+            // A new read also waits until this turn has applied the committed entries. If the turn cannot apply them
+            // all, the read then joins the next entry.
             Way::AwaitRound
         } else if !self.reads.may_run(core) {
             Way::JoinEntry { needs_later_time: false }
@@ -202,7 +213,8 @@ impl Member {
         });
     }
 
-    /// Dispatches the unconfirmed requests again once the first of them may go on.
+    /// Routes the requests that wait for a confirmation of the leadership again, once the first of them need not wait
+    /// any longer.
     pub(super) fn resume_confirmed(&mut self) {
         if self.requests.has_confirmed(&self.core) {
             let (all, departed) = self.requests.take_unconfirmed(&mut self.clients);
@@ -214,7 +226,7 @@ impl Member {
         }
     }
 
-    /// Lets reads be paused from now on. The driver must [`resume`](Self::resume) them.
+    /// Allows a read to be paused while too many replies are unsent. The driver must then [`resume`](Self::resume) it.
     pub(crate) fn allow_pauses(&mut self) {
         let options = &self.core.options;
         self.clients.paused.max_turn_bytes = Some((options.max_reply_bytes / 2).min(4 * REPLY_BYTES_PER_TURN.get()));
@@ -294,18 +306,18 @@ impl Member {
         self.requests.sort_held();
     }
 
-    /// Makes this member serve `connection` itself, whoever leads, until its client
+    /// Makes this member serve `connection` itself, whichever member leads, until its client
     /// [disconnects](Self::note_client_disconnected).
     ///
-    /// The driver must [submit](Self::submit) requests only while the member is [`Open`](super::forwarding::Availability::Open). After a
-    /// [costly](crate::redis::Spec::is_costly) read, it must hold back the connection's later requests until that one has
-    /// run, except further costly reads.
+    /// The driver must [submit](Self::submit) requests only while the member is
+    /// [`Open`](super::forwarding::Availability::Open). After an [expensive](crate::redis::Spec::is_costly) read, it
+    /// must hold back the connection's later requests until that read has run. Only further expensive reads are exempt.
     pub fn open_standalone(&mut self, connection: ConnectionId) {
         self.clients.open_standalone(connection);
         self.keyspace().channels().changed.get_or_insert_default();
     }
 
-    /// Begins, changes or ends the tracking of a client. The table of all tracked keys may take `max_bytes`.
+    /// Starts, changes or stops `CLIENT TRACKING` for a client. The table of all tracked keys may take `max_bytes`.
     pub(crate) fn track(&mut self, connection: ConnectionId, mode: Option<Mode>, max_bytes: usize) {
         self.clients.tracking.max_bytes = max_bytes;
         self.clients.tracking.set_mode(connection, mode, self.core.keyspace_mut());
@@ -316,7 +328,8 @@ impl Member {
         self.clients.unblock(connection);
     }
 
-    /// Ends a client's blocking request with `error`. One that is under way gets its data instead, if it finds any.
+    /// Ends a client's blocking request with `error`. If the request is already running and finds data, the client gets
+    /// that data instead.
     pub(crate) fn refuse_blocking(&mut self, connection: ConnectionId, error: Error) {
         self.clients.blocked.refusals.insert(connection, error);
         self.clients.unblock(connection);
@@ -338,7 +351,7 @@ impl Member {
         self.clients.replies.drain_all(give);
     }
 
-    /// Takes the calls of scripts that monitors are to see.
+    /// Takes the commands that scripts have called, for the `MONITOR` clients that should see them.
     pub(crate) fn take_calls(&mut self) -> Vec<(Viewers, Calls)> {
         std::mem::take(&mut self.clients.tracking.calls)
     }

@@ -1,4 +1,4 @@
-//! The components of a [`Member`], its start, and its settings.
+//! The [`Member`] type: its components, its constructor, and its settings.
 
 use std::collections::BTreeMap;
 
@@ -48,13 +48,15 @@ pub struct Member {
     pub(super) freshness: Freshness,
     pub(super) pacing: Pacing,
     pub(super) lost_leader: Option<LostLeader>,
-    /// The commit index that the directory had at the start. Raft's own begins at the snapshot again.
+    /// The commit index that was stored in the data directory at startup. Raft's own commit index restarts at the
+    /// snapshot, so it can be lower.
     pub(super) stored_commit: Index,
-    /// The leader whose log has [diverged](super::log::divergence) from this member's, and where.
+    /// The leader whose log has [diverged](super::log::divergence) from this member's, and an index at which they
+    /// differ.
     pub(super) divergence: Option<(Id, Index)>,
     /// The maximum memory for the keyspace in bytes; `None` if there is no limit.
     pub max_memory: Option<usize>,
-    /// Is told about each entry that is applied.
+    /// An observer that is notified of each entry that is applied.
     pub observer: Option<Box<dyn ApplyObserver>>,
 }
 
@@ -95,6 +97,7 @@ impl Member {
         };
         consensus.rely_on_links();
         let voters = consensus.members();
+        // Only a sole voter, or a voter of a new cluster, can assume that it has missed no writes.
         let may_be_behind = !voters.is_voter(id) || consensus.has_log() && !voters.is_sole_voter();
         Ok(Member {
             clients: Clients::new(options.max_reply_bytes),
@@ -117,7 +120,7 @@ impl Member {
         })
     }
 
-    /// Sets the disk space that requests may use, given the present keyspace.
+    /// Sets the disk space that requests may use. Growth of the keyspace after this call is deducted from it.
     pub fn set_disk_room(&mut self, room: DiskRoom) {
         self.space.set_disk_room(room, self.core.keyspace());
     }
@@ -128,7 +131,7 @@ impl Member {
         self.core.keyspace_mut().set_limits(limits);
     }
 
-    /// Sets whether the scripts that this member runs as the leader may flush.
+    /// Sets whether `FLUSHALL` and `FLUSHDB` are refused in the scripts that this member runs as the leader.
     pub(crate) fn refuse_flushes(&mut self, is_refused: bool) {
         self.core.keyspace_mut().refuse_flushes(is_refused);
     }

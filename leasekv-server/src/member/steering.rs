@@ -1,4 +1,4 @@
-//! What an operator can ask of a member: changes of the members and the leader, a shutdown, and checkpoints.
+//! The operator's commands to a member: membership changes, leadership transfers, shutdown, and checkpoints.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ impl Member {
     /// The transfer is still in progress, or was refused. The error says why.
     pub fn transfer_to(&mut self, to: Id, peers: &Peers) -> Result<(), GoalError> {
         if successors_despite_backlog(peers, &self.core).any(|(id, _)| id == to) {
-            // If another voter is elected, it gets the repeated request.
+            // If a voter other than `to` is elected, the operator's command repeats its request to that voter.
             self.succession.leave_backlog(to, &mut self.core);
             self.update_leadership();
             return Err(GoalError::Waiting("the leader has a backlog of writes to commit".to_owned()));
@@ -77,7 +77,8 @@ impl Member {
         commit_wait(&self.core, now)
     }
 
-    /// Whether this former leader's links must be closed, so that the others elect one of themselves.
+    /// Whether this member has stepped down because of a backlog. The driver must then keep its links closed, so that
+    /// the other members elect a new leader among themselves.
     pub(crate) fn is_withdrawn(&self) -> bool {
         self.succession.is_withdrawn()
     }
@@ -89,15 +90,16 @@ impl Member {
     }
 
     /// Begins an orderly shutdown. A leader first answers the requests that it has already logged, and then hands over
-    /// the leadership. The only voter has no successor, so it answers all that were submitted, and has no
-    /// [room](Self::has_room) for more.
+    /// the leadership. A sole voter has no successor, so it answers all requests that were submitted, and reports that
+    /// it has no [room](Self::has_room) for more.
     pub fn resign(&mut self, now: Time) {
         self.core.set_clock(now);
         self.succession.begin_shutdown(now);
     }
 
-    /// Asks all members to keep their keys at one log index. Returns `false` unless this member leads, and the log has
-    /// version 5 or later. The request is lost if the leader changes, or if another one follows before it is logged.
+    /// Asks all members to keep a copy of their keys as of the same log index, so that the copies can be compared.
+    /// Returns `false` unless this member leads, and the log has version 5 or later. The request is lost if the leader
+    /// changes, or if another request follows before this one is logged.
     pub fn request_checkpoint(&mut self, id: u64) -> bool {
         self.proposer.request_checkpoint(id, &self.core)
     }

@@ -1,4 +1,8 @@
-//! A member's turn: what it does with the inputs since the last one, and with the time that has passed.
+//! A member's *turn*: one iteration of the event loop, in which it processes the inputs and the time that has passed
+//! since the previous turn.
+//!
+//! [`Member::advance_timed`] lists the phases, and the reasons for their order. [`Member::deadline`] computes when the
+//! next turn is needed if no input arrives.
 
 use std::time::Duration;
 
@@ -18,31 +22,33 @@ impl Member {
     /// `clock` is read again after work that can take long. With the earlier time, a new entry would look overdue as
     /// soon as it is sent. `wall_ms` is the system clock's Unix time in milliseconds, which may be wrong or jump.
     pub fn advance_timed(&mut self, clock: impl Fn() -> Time, wall_ms: u64) {
-        // Time comes first: it may end a lease or a term, and all else depends on who leads.
+        // Advance the time first: it may end a lease or a term, and everything else depends on who leads.
         self.tick(clock(), wall_ms);
-        // Then the keys, because waiting reads, blocked requests and trials need all that is committed.
+        // Then apply entries, because waiting reads, blocked requests and trials must see everything that is committed.
         let has_applied = self.catch_up(&clock);
-        // A request that is woken or forwarded now can still join this turn's entry.
+        // Resume requests before proposing, so that one that is woken or forwarded now can still join this turn's
+        // entry.
         self.resume_requests();
         self.lead(has_applied, &clock);
-        // Messages come last, so that one to each member covers the whole turn.
+        // Prepare messages last, so that one message to each member covers the whole turn.
         self.flush(&clock);
         self.assert_invariants();
     }
 
-    /// Lets time pass: for elections and leases, for the budget of reads, and for the expiry of keys.
+    /// Advances the clocks for elections, leases and key expiry, and resets the time budget for reads.
     fn tick(&mut self, now: Time, wall_ms: u64) {
         let Member { core, lost_leader, reads, .. } = self;
         core.set_clock(now);
         *lost_leader = lost_leader.and_then(|it| it.advance(&mut core.consensus));
         core.consensus.advance(core.now());
+        // If reads used up the last turn, the delay was this member's own work. Restart the commit timeouts.
         if reads.begin_turn() {
             core.progress.note(core.now());
         }
         core.update_log_time(wall_ms);
     }
 
-    /// Brings the keys up to date with what is committed. Returns whether they have moved on in the log.
+    /// Installs a received snapshot, and applies committed entries. Returns whether the applied index has advanced.
     fn catch_up(&mut self, clock: &impl Fn() -> Time) -> bool {
         // The driver may have assigned to the public field.
         if self.max_memory != self.keyspace().limits().max_memory {
@@ -58,35 +64,37 @@ impl Member {
         // A deposed leader gives up its proposals before it applies the entries that may have replaced them.
         self.update_leadership();
         self.forwarding.begin_turn(has_skipped, &mut self.core, &mut self.clients);
-        // After a long read, clients were not heard in this turn. An `XREAD` with `$` must come before later entries.
+        // If a long read used up the last turn, no client requests were admitted for this one. A follower then applies
+        // nothing, because an unread `XREAD` with `$` must be admitted before later entries are applied.
         if self.core.consensus.is_leader() || !self.forwarding.has_filled_last_turn() {
             self.apply_committed(clock);
         }
         let has_applied = self.core.applied() != before;
         if has_applied && self.awaits_trial() {
-            // The last outcome must not take memory beside the next trial's.
+            // Free the last outcome now, so that it is not in memory at the same time as the next trial's.
             self.core.compact();
         }
         has_applied
     }
 
-    /// Goes on with the requests that have waited: for data, a round, the leader or an entry. Only those that must
-    /// still wait can time out.
+    /// Continues the requests that were waiting for data, a round of heartbeats, the leader or an entry. Timeouts are
+    /// handled afterwards, so that only requests which still have to wait can time out.
     fn resume_requests(&mut self) {
         let ready = self.clients.take_ready(&self.core, self.defers_pops());
         self.wake(ready);
         self.resume_confirmed();
         self.forwarding.advance(&mut self.core, &mut self.clients, &mut self.reads);
         self.handle_timeouts();
-        // A campaign that meets a later term ends with a whole election timeout, although the requests still wait.
+        // A candidate that learns of a later term falls back to a full election timeout. If requests are still waiting
+        // for a leader, shorten that timeout again.
         let Core { consensus, hurried_in, .. } = &self.core;
         if self.requests.awaits_leader() && consensus.leader().is_none() && *hurried_in < consensus.term() {
             self.core.hurry_election();
         }
     }
 
-    /// The leader's work. A hand-over begins before the proposals, because it needs a last entry. It asks the successor
-    /// after them, because that must have the whole log.
+    /// Does the leader's work. A hand-over must begin before entries are proposed, because it needs one last entry. The
+    /// successor is asked to take over after that, because it must have the whole log.
     fn lead(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
         self.succession.continue_failover(self.configurator.handover_timeout(&self.core), &self.core);
         self.configurator.maintain(&mut self.core);
@@ -102,7 +110,8 @@ impl Member {
         if let Some(arrived_at) = self.requests.latest_unconfirmed() {
             self.core.consensus.request_round(arrived_at);
         }
-        // A read or this member's own question may have the time of the turn, and a round must have a later one.
+        // A round confirms only reads that arrived strictly before it. A read, or this member's own ReadIndex request,
+        // may carry this turn's time, so read the clock again.
         if self.awaits_round() {
             self.core.set_clock(clock());
         }
@@ -123,7 +132,8 @@ impl Member {
         let (mut bytes, mut work, mut has_undone_pops) = (0, Duration::ZERO, false);
         while core.is_behind() && bytes < APPLIED_AT_ONCE.get() && work < WORK_PER_TURN {
             let (entry, version, now_ms) = (core.next_to_apply(), core.version(), core.log_ms());
-            // A leader's own entries are new, also before the turn of its first commit has ended.
+            // `has_caught_up` means that the entry is not a replay. That always holds for a leader's entries of its own
+            // term, even in the turn of its first commit, before `freshness` is updated.
             let has_caught_up = has_caught_up || core.leadership.term() == Some(entry.term);
             let (proposal, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
             origin.fix_stream_starts(core);
@@ -136,10 +146,11 @@ impl Member {
             }
             core.set_clock(clock());
             work = core.now().since(started);
-            // The followers apply the same entries after the leader, and may be slower.
+            // The followers apply the same entries after the leader, and may be slower. Postpone the commit timeouts.
             core.progress.note(core.now() + 2 * work);
         }
-        // Clients of the cluster port must now wait at the new leader.
+        // Pops that this member served in a trial were not committed, so they are blocked again. Route those of the
+        // cluster port again, because their clients must now wait at the new leader.
         if has_undone_pops {
             let direct = self.clients.take_blocked_direct(self.core.version());
             self.wake(direct);
@@ -150,7 +161,7 @@ impl Member {
         self.requests.latest_unconfirmed().is_some() || self.forwarding.inbox.has_questions()
     }
 
-    /// Whether the next entry has a costly request.
+    /// Whether the next entry has an expensive request.
     fn awaits_trial(&self) -> bool {
         let Member { core, requests, forwarding: Forwarding { inbox, .. }, .. } = self;
         let (.., forwarded) = inbox.plan(0, core.options.entry_bytes);
@@ -173,7 +184,7 @@ impl Member {
     /// Creates log entries from the queued requests, until too many entries are in flight. An entry may also be created
     /// without requests: to renew the lease, to log the current time, or to upgrade the log format.
     ///
-    /// `has_applied` says that this turn has applied entries. Their replies must leave before a slow trial begins.
+    /// `has_applied` means that this turn has applied entries. Their replies must be sent before a slow trial begins.
     fn propose(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
         let last = self.core.last_index();
         loop {
@@ -183,8 +194,9 @@ impl Member {
             } = self;
             let is_slow = inbox.is_slow_turn(!requests.gathered().is_empty());
             agenda.may_try &= !(has_applied && is_slow);
-            // Earlier requests must get their replies before slow ones run. And this turn's entries must leave first,
-            // because any trial may turn out to be slow.
+            // Do not run a trial on top of the entries in flight in two cases. If it is known to be slow, their replies
+            // should be sent first. If this turn has created entries, those should be sent first, because any trial may
+            // turn out to be slow.
             agenda.redo_at.take_if(|_| is_slow || core.last_index() > last);
             match proposer.next_step(agenda, core, requests, inbox, space) {
                 Step::AppendPart => requests.propose_part(|it| core.propose(it)),
@@ -227,7 +239,7 @@ impl Member {
                 && self.forwarding.is_linked
                 && !self.defers_pops(),
             next_entry_at,
-            // If commits are quick, waiting for them costs less than repeating entries.
+            // If commits are fast, waiting for the entries in flight costs less than redoing them.
             redo_at: next_entry_at.map(|_| self.proposer.rests_until),
         }
     }

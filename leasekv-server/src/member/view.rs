@@ -1,4 +1,4 @@
-//! What the driver can ask a member. Nothing here changes it.
+//! Read-only queries of a member's state, for the driver.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ impl Member {
         self.core.id()
     }
 
-    /// All of Raft's state, for reports. The usual questions have methods of their own.
+    /// The whole Raft state, for status reports. The common queries have their own methods.
     pub fn consensus(&self) -> &Consensus<Batch> {
         &self.core.consensus
     }
@@ -149,10 +149,11 @@ impl Member {
         self.can_resume() && !self.succession.is_stopping_alone(&self.core)
     }
 
-    /// Whether there is room for paused reads. A member that stops still answers those.
+    /// Whether there is memory and time to resume paused reads. Unlike new requests, these are still served during a
+    /// shutdown.
     pub(crate) fn can_resume(&self) -> bool {
-        // Pending replies count towards the limit too, because a short request may have a long reply.
-        // All waiting requests may have to be held, so stay below that limit.
+        // Pending replies count towards the limit too, because a short request may have a long reply. If the leader
+        // fails, all waiting requests may have to be held, so their number stays well below `max_held_requests`.
         let Member { core: Core { options, .. }, clients, requests, forwarding, .. } = self;
         self.waiting_for_log() + requests.held() < options.max_held_requests / 4 * 3
             && requests.bytes() + forwarding.origin.bytes() + clients.replies.bytes() + clients.served.bytes()
@@ -217,8 +218,9 @@ impl Member {
     /// Checks a request against the limits for memory and disk space. If this returns an error, the request must not be
     /// passed to [`submit`](Self::submit).
     ///
-    /// Only the leader enforces the limits. Reads always pass. So do writes that delete or expire keys, because they
-    /// free space. Where the log [has trials](Self::has_trials), those decide nearly all cases.
+    /// Reads always pass. So do writes that delete or expire keys, because they free space. If the log version [has
+    /// trials](Self::has_trials), the leader's trial decides nearly all cases, and this check only refuses writes when
+    /// the disks are known to be full. In older versions, only the leader checks the limits.
     pub(crate) fn refusal_at(&self, port: Port, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
         let is_leader = self.core.leadership.term().is_some();
         match self.has_trials() {
@@ -235,7 +237,7 @@ impl Member {
         self.clients.blocked.has_changes()
     }
 
-    /// Names an index of the blocked clients that is wrong, if there is one.
+    /// Returns the name of an inconsistent index among those of the blocked clients, if there is one.
     #[cfg(test)]
     pub(crate) fn blocked_inconsistency(&self) -> Option<&'static str> {
         let mut found = None;
@@ -244,7 +246,7 @@ impl Member {
         found
     }
 
-    /// The blocking requests that are under way, and how many of those a trial has served.
+    /// The number of blocking requests that are running, and the number of pops that a trial has served.
     #[cfg(test)]
     pub(crate) fn running_blocked(&self) -> (usize, usize) {
         (self.clients.blocked.underway(), self.clients.served.len())
@@ -262,7 +264,7 @@ impl Member {
         self.clients.blocked.is_queued(connection)
     }
 
-    /// The connections whose blocked pop is in the uncommitted entry of a push.
+    /// The connections whose blocked pop was served in the trial of a push, and waits for that entry to commit.
     pub(crate) fn served_connections(&self) -> BTreeSet<ConnectionId> {
         self.clients.served.connections()
     }
@@ -291,17 +293,20 @@ impl Member {
         self.freshness.is_readable(self.consensus(), now)
     }
 
-    /// The leader, if this voter's link to it is too poor to serve clients, while the other members serve theirs.
+    /// Returns the leader's ID if this voter is degraded: its link to the leader is too poor to serve clients, while
+    /// the other members serve theirs.
     pub(crate) fn sick_link(&self) -> Option<Id> {
         self.forwarding.health.sick_link()
     }
 
-    /// Whether a round trip to the leader takes so long that a client with this blocking `timeout` may not wait for a second one.
+    /// Whether a round trip to the leader takes so long that a client with this blocking `timeout` might give up during
+    /// a second round trip.
     pub(crate) fn has_slow_link(&self, timeout: Duration) -> bool {
         !timeout.is_zero() && self.forwarding.health.is_slow(timeout / 2, self.term(), self.core.now())
     }
 
-    /// Whether blocked pops must stay blocked. If this member closed its port before their replies, the elements would be lost.
+    /// Whether blocked pops must not be woken, because this member may soon be degraded. If it closed its port before
+    /// their replies were sent, the popped elements would be lost.
     pub(crate) fn defers_pops(&self) -> bool {
         self.forwarding.health.is_late(self.term(), self.core.now()) && !makes(Mistake::WakesWhileLate)
     }
@@ -316,17 +321,17 @@ impl Member {
         self.freshness.is_behind_after_snapshot()
     }
 
-    /// The cluster's Unix time at `now`, in microseconds. Each call returns a later one.
+    /// The cluster's Unix time at `now`, in microseconds. Each call returns a later time than the previous one.
     pub(crate) fn take_unix_us(&self, now: Time) -> u64 {
         self.core.take_unix_us(now)
     }
 
-    /// What this member tells a peer that connects about the time by which keys expire.
+    /// This member's report of the log's time, by which keys expire. It is sent to a peer that connects.
     pub(crate) fn time_report(&self, now: Time) -> TimeReport {
         self.core.log_time.report(now, &self.core.consensus, self.core.applied(), self.keyspace().clock())
     }
 
-    /// Whether the log has a version in which the leader tries requests before it logs them.
+    /// Whether the log has a version in which the leader can run requests in a trial before it logs them.
     pub fn has_trials(&self) -> bool {
         self.core.has_trials()
     }
@@ -368,8 +373,8 @@ impl Member {
         self.configurator.health(id, peers, &self.core)
     }
 
-    /// The number of other members that are known to have the committed entry `index` on their disks. Beyond a quorum,
-    /// only those count that are `reachable`.
+    /// The number of other members that are known to have the committed entry `index` on their disks. The copies that a
+    /// commit implies always count. Further members count only if they are `reachable`.
     pub fn copies_elsewhere(&self, index: Index, reachable: impl Fn(Id) -> bool) -> usize {
         self.forwarding.copies.elsewhere(index, reachable, &self.core)
     }

@@ -1,9 +1,13 @@
-//! Measures the commit latency, and chooses the pace of entries and a duration for the leader's lease to match.
+//! Measures the leader's commit latency. Two settings are derived from it: how often the leader creates log entries,
+//! and the duration of its lease.
 //!
-//! The duration is a trade-off:
+//! The lease duration is a trade-off:
 //! - A long lease prolongs outages. After a leader fails, nothing can be committed until its lease expires.
 //! - A short lease may expire before it can serve any reads. A lease is counted from the creation of a log entry, but
 //!   becomes usable only when that entry commits.
+//!
+//! So the leader picks the shortest of three durations that covers four average commits. With durations of 80, 160 and
+//! 350 ms, a latency of 21 ms gives a lease of 160 ms.
 
 use std::time::Duration;
 
@@ -16,10 +20,11 @@ const OUTLIER_MARGIN: Duration = Duration::from_millis(80);
 const COMMITS_PER_LEASE: u32 = 4;
 /// The smoothing of the moving average: a new sample has the weight `1 / SMOOTHING`.
 const SMOOTHING: u32 = 16;
-/// The most entries that [`CommitLatency::next_entry_at`] spreads over the time of a commit, and their least interval.
+/// The most entries that [`CommitLatency::next_entry_at`] spreads over the duration of one commit.
 const ENTRIES_PER_COMMIT: u32 = 16;
+/// The minimum interval between those entries.
 const MIN_ENTRY_INTERVAL: Duration = Duration::from_micros(500);
-/// Quicker commits mostly wait for the processor, so that more entries would slow them down.
+/// Commits that are at least this fast are mostly limited by the CPU, so more entries would only slow them down.
 const QUICK_COMMIT: Duration = Duration::from_millis(2);
 /// A commit that takes this long is counted for the metrics.
 const SLOW_COMMIT: Duration = Duration::from_secs(1);
@@ -28,7 +33,8 @@ const SLOW_COMMIT: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct CommitLatency {
     pub commit_time: Duration,
-    /// The number of slow samples. One stall causes at most two, however many entries wait.
+    /// The number of samples that took at least [`SLOW_COMMIT`]. Only one entry is timed at once, so one stall adds at
+    /// most two, however many entries wait.
     pub slow_commits: u64,
     /// The entry whose commit is being timed, and the time of its creation.
     timed: Option<(Index, Time)>,
@@ -59,10 +65,12 @@ impl CommitLatency {
         }
     }
 
-    /// From when a leader may add an entry to those in flight; `None` if commits are quick.
+    /// The earliest time at which the leader may create another entry without waiting for those in flight. `None` if
+    /// commits are so fast that it should wait for them.
     ///
-    /// Entries leave at even intervals, whether commits wait for disks or for the network. Each disk then finds nearly
-    /// all requests when it begins its next sync. The rule looks at no disk, so a slow one cannot hold back the others.
+    /// Entries are sent at even intervals, whether the latency comes from the disks or from the network. So when a
+    /// member begins its next sync, it has already received nearly all requests. The interval does not depend on the
+    /// state of any single disk, so one slow disk cannot hold back the others.
     pub(super) fn next_entry_at(&self, consensus: &Consensus<Batch>) -> Option<Time> {
         #[cfg(test)]
         if PACES_ONLY_IDLE_DISKS.get() {
@@ -87,7 +95,7 @@ impl CommitLatency {
 
 #[cfg(test)]
 thread_local! {
-    /// Whether the leaders in this thread follow the rule of 0.6.0, for comparison.
+    /// Whether the leaders in this thread pace their entries as release 0.6.0 did. Tests compare the two rules.
     pub(crate) static PACES_ONLY_IDLE_DISKS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 

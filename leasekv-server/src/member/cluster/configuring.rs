@@ -18,12 +18,14 @@ use leasekv::id::Id;
 /// How long an idle leader keeps probing its followers after a request has had to wait for them.
 const PROBING: Duration = Duration::from_secs(10);
 
+/// The leader's state for changing the configuration, and for judging the health of its followers.
 #[derive(Debug)]
 pub(crate) struct Configurator {
     /// Fallback addresses for members that the Raft configuration does not list. They come from the cluster's initial
     /// member list, or were announced by peers.
     addresses: BTreeMap<Id, String>,
     commit_latency: CommitLatency,
+    /// Until when an idle leader appends entries just to see which followers respond.
     probes_until: Time,
 }
 
@@ -32,6 +34,7 @@ impl Configurator {
         Configurator { addresses, commit_latency: CommitLatency::default(), probes_until: Time::ZERO }
     }
 
+    /// Takes the next step towards `goal`. Once the goal is reached, returns the ID of the member that it concerns.
     pub(crate) fn pursue(
         &mut self,
         goal: &Goal,
@@ -59,10 +62,11 @@ impl Configurator {
             // The log format is too old for membership changes, so upgrade it. Do not wait for all members to confirm
             // that they support the new format: a dead member would block its own replacement.
             format.require(LogVersion::MEMBERSHIP);
-            return waiting("the cluster switches to the present data format");
+            return waiting("the cluster is switching to the current data format");
         };
-        // A lost member makes a removal fail for good. A missing link alone is no proof: a new leader may not have
-        // opened it yet.
+        // A removal is refused, not retried, if too many of the remaining voters are lost. So for a removal, a member
+        // counts as lost only if it has also stopped responding. A missing link alone proves nothing: a new leader may
+        // not have opened it yet.
         let is_silent = |id| core.consensus.is_silent(id, self.health_timeout(core));
         let health = |id| match self.health(id, peers, core) {
             Health::Lost if matches!(goal, Goal::Remove(_)) && !is_silent(id) => Health::Behind,
@@ -70,6 +74,7 @@ impl Configurator {
         };
         match goal.step(present, health) {
             Ok(Step::Reached(id)) => Ok(id),
+            // A leader does not remove itself. It hands over, and its successor gets the repeated request.
             Ok(Step::Configure(next)) if next.removed.contains(&core.id()) => {
                 succession.begin_removal(self.handover_timeout(core), core.now());
                 waiting(HANDING_OVER)
@@ -85,6 +90,8 @@ impl Configurator {
         }
     }
 
+    /// Changes the address of a learner, but only while the leader cannot reach it at the old one. Returns `Ok` once
+    /// the configuration has the new address.
     pub(crate) fn move_learner(&self, id: Id, address: &str, peers: &Peers, core: &mut Core) -> Result<(), GoalError> {
         let present = core.consensus.log().configuration();
         let Some(present) = present.filter(|_| may_configure(core)) else {
@@ -103,7 +110,7 @@ impl Configurator {
         Err(GoalError::Waiting(format!("member {id} has another address")))
     }
 
-    /// Chooses the voter that is fittest to take over from this leader.
+    /// Chooses a voter to take over from this leader. Prefers one whose log is up to date.
     pub(crate) fn choose_successor(&self, peers: &Peers, core: &Core) -> Result<Id, GoalError> {
         let voters = core.consensus.members().other_voters();
         let with_health = |health| voters.iter().copied().find(|id| self.health(*id, peers, core) == health);
@@ -111,6 +118,7 @@ impl Configurator {
         chosen.ok_or_else(|| GoalError::Refused("no other member with a vote responds".to_owned()))
     }
 
+    /// Checks that the member `id` could take over from this leader now.
     pub(crate) fn check_successor(
         &mut self,
         id: Id,
@@ -141,8 +149,8 @@ impl Configurator {
         proposer.needs_entry = true;
     }
 
-    /// Appends further entries while the log is idle. Otherwise, the answers to the first would be too old by the time
-    /// that a distant operator asks again.
+    /// Keeps appending entries while probing is active and the log is idle. With only one entry, the followers'
+    /// acknowledgements could be too old by the time that an operator with a slow connection repeats the request.
     pub(crate) fn continue_probing(&self, core: &Core, proposer: &mut Proposer) {
         let (log, now) = (core.consensus.log(), core.now());
         if now < self.probes_until && core.is_leading() && log.commit_index() == log.last_index() {
@@ -174,6 +182,8 @@ impl Configurator {
         2 * self.health_timeout(core)
     }
 
+    /// The condition of the member `id`, as the leader sees it. A follower is current if the last entry that it has
+    /// acknowledged is younger than the health timeout.
     pub(crate) fn health(&self, id: Id, peers: &Peers, core: &Core) -> Health {
         let (consensus, log) = (&core.consensus, core.consensus.log());
         let is_recent = |index| {

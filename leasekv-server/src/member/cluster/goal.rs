@@ -74,8 +74,8 @@ pub(super) enum Step {
 }
 
 impl Goal {
-    /// The goal of the member `id` at `address` that asks for a vote: it replaces a lost member with that address, or
-    /// else is added.
+    /// The goal for the member `id` at `address`, which asks to become a voter. It replaces a lost member that has the
+    /// same address. If no other member has that address, it is simply added.
     pub(crate) fn of_claim(
         id: Id,
         address: &str,
@@ -129,6 +129,7 @@ impl Goal {
         })
     }
 
+    /// If `present` fulfils this goal, returns the ID for [`Step::Reached`].
     fn reached(&self, present: &Configuration) -> Option<Id> {
         let is_removed = |id| present.removed.contains(&id);
         match *self {
@@ -145,6 +146,7 @@ impl Goal {
         }
     }
 
+    /// Chooses the next single change. The caller checks that the resulting configuration has a working majority.
     fn change(&self, present: &Configuration, health: impl Fn(Id) -> Health) -> Result<Change, GoalError> {
         let promote = |id| {
             let change = Change::Promote(id);
@@ -204,15 +206,16 @@ impl Goal {
     }
 }
 
-/// The ticket of a member that has got its vote to replace `old`. Its own ticket has served its purpose by then.
+/// The ticket that marks a member as promoted in order to replace `old`. It overwrites the member's join ticket, which
+/// is no longer needed by then.
 fn replacement_ticket(old: Id) -> u64 {
     u64::MAX - u64::from(old.0)
 }
 
-/// Whether the voter `new` has got its vote to replace `old`, which is still a member.
+/// Whether a replacement is half done: `new` was promoted in order to replace `old`, which is not removed yet.
 ///
-/// `member add` and earlier releases leave no record of that. Their sign is an even number of voters, of which `new` is
-/// the latest.
+/// Normally the ticket of `new` shows that. But `member add` and earlier releases do not set such a ticket. So an even
+/// number of voters also counts as a half-done replacement, if `new` has the highest ID of the voters that joined.
 fn is_half_replaced(present: &Configuration, old: Id, new: Id) -> bool {
     let has_joined = |id: &Id| present.seats[id].ticket.is_some();
     present.seats[&new].ticket == Some(replacement_ticket(old))

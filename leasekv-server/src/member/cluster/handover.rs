@@ -1,9 +1,17 @@
-//! Hands the leadership to another member: for a shutdown, for the leader's removal, because of its disk, or at an
-//! operator's request.
+//! Hands the leadership to another member: for a shutdown, for the leader's removal, because the leader's disk does not
+//! work, or at an operator's request.
 //!
-//! A successor needs the whole log, which a leader with a narrow link may take minutes to send. At an operator's
-//! request, such a leader *withdraws*: it steps down and closes its links, so that the others elect as after a crash.
-//! With open links, its queued appends would postpone the election, and its longer log would win it.
+//! A hand-over is Raft's leadership transfer, with some preparation:
+//!
+//! 1. The leader stops proposing new requests, and answers those that are already in its log.
+//! 2. It logs the current time, so that its successor does not expire keys late.
+//! 3. It asks a voter that has the whole log to start an election, and gives up its lease. It repeats this until it is
+//!    replaced, or the hand-over times out.
+//!
+//! A leader with a low-bandwidth link may need minutes to send the whole log. If an operator asks such a leader to hand
+//! over, it *withdraws* instead: it steps down and closes its links, so that the others hold an election as after a
+//! crash. If the links stayed open, its queued appends would delay that election, and it would then win because it has
+//! the longest log.
 
 use std::time::Duration;
 
@@ -19,18 +27,21 @@ use leasekv::id::Id;
 
 /// The retry interval for a leadership transfer. On fast disks, a near successor is usually elected within this time.
 const RETRY_INTERVAL: Duration = Duration::from_millis(30);
-/// A successor that was asked gets more time to store its vote and to ask for this member's: this many times as long as
-/// it has taken to acknowledge the last entry.
+/// After asking a successor, the leader also waits for this many round trips before it retries. The successor needs
+/// that time to store its own vote and to request this member's. The age of the last entry serves as the estimate of a
+/// round trip.
 const ROUND_TRIPS_TO_WAIT: u32 = 3;
-/// How long a leader that was asked to hand over to any voter does so again whenever it is elected itself.
+/// For this long after a request to hand over to any voter, the member hands over again if it is re-elected.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The least time between two hand-overs because of the disk. Each one that fails is a pause for clients.
+/// The minimum time between two hand-overs because of the disk. Each failed attempt makes clients wait.
 const BROKEN_DISK_INTERVAL: Duration = Duration::from_secs(10);
-/// Fewer uncommitted bytes are no backlog: they wait for the followers, not for the link.
+/// The minimum size of uncommitted entries that counts as a backlog. If fewer bytes are slow to commit, the cause is
+/// the followers and not the leader's bandwidth.
 const MIN_BACKLOG_BYTES: usize = 16 << 10;
 /// How long a leader with a backlog tries to commit it, before it withdraws.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
-/// How long such a hand-over outlasts the operator's last request. The operator may use the narrow link, too.
+/// A hand-over with a backlog is cancelled if the operator's command does not repeat its request for this long. The
+/// time is generous, because that request may have to cross the slow link too.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// A withdrawal ends after this time even if the others have elected nobody.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,14 +53,17 @@ pub(crate) fn commit_wait(core: &Core, now: Time) -> Duration {
     since.map_or(Duration::ZERO, |since| now.since(since))
 }
 
-/// The voters for which this leader would withdraw, each with its match index. There are none unless its commits take
-/// longer than the disks explain, and the others can do without it.
+/// If this leader has a backlog and may withdraw, returns the linked voters that could succeed it, each with its match
+/// index. Otherwise returns none.
+///
+/// A leader may withdraw if its commits take longer than disk syncs can explain, and the others form a majority without
+/// it.
 pub(crate) fn successors_despite_backlog(peers: &Peers, core: &Core) -> impl Iterator<Item = (Id, Index)> {
     let consensus = &core.consensus;
     let limit = consensus.options().timing.quorum_doubt + 3 * consensus.sync_time();
     let uncommitted = consensus.log().entries_from(consensus.log().commit_index().next());
     let bytes: usize = uncommitted.filter_map(|entry| entry.command()).map(|batch| batch.requests.len()).sum();
-    // A new leader's oldest entries may have waited under its predecessor.
+    // Require a commit in this term, because a new leader's oldest entries may have waited under its predecessor.
     let has_backlog = consensus.is_up_to_date() && commit_wait(core, core.now()) >= limit && bytes >= MIN_BACKLOG_BYTES;
     // Followers answer heartbeats while they sync, so a recent answer shows that the link has no queue.
     let may_withdraw = has_backlog && !consensus.has_confirmed(core.now() - limit) && peers.are_others_a_majority();
@@ -61,11 +75,11 @@ pub(crate) fn successors_despite_backlog(peers: &Peers, core: &Core) -> impl Ite
 /// Why this member gives up the leadership. While it does, new writes wait for the next leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Handover {
-    /// It does not end, because the process does.
+    /// The process is shutting down. This hand-over has no timeout, and ends when the process exits.
     Shutdown,
     /// The leader is being removed. At `ends_at` it steps down even if no other member has taken over.
     Removal { ends_at: Time },
-    /// An operator has asked for it, and the member stays.
+    /// The leadership moves, but the member stays in the cluster: at an operator's request, or because of its disk.
     Transfer {
         ends_at: Time,
         /// The successor; `None` if any voter will do.
@@ -81,6 +95,7 @@ impl Handover {
         }
     }
 
+    /// Extends the timeout to at least `until`.
     fn prolong(&mut self, until: Time) {
         if let Handover::Removal { ends_at } | Handover::Transfer { ends_at, .. } = self {
             *ends_at = until.max(*ends_at);
@@ -88,7 +103,8 @@ impl Handover {
     }
 }
 
-/// A request to hand over to any voter, which no operator's command repeats.
+/// A pending request to hand over to any voter. No operator's command repeats such a request, so the member itself
+/// retries it if it is re-elected.
 #[derive(Clone, Copy, Debug)]
 struct Failover {
     /// The term of the last attempt.
@@ -96,16 +112,19 @@ struct Failover {
     until: Time,
 }
 
+/// The state of this member's hand-over, if there is one.
 #[derive(Debug, Default)]
 pub(crate) struct Succession {
     handover: Option<Handover>,
-    /// When the hand-over has begun.
+    /// When the current hand-over began.
     began_at: Time,
-    /// Until when the last voter that was asked to take over has time for that. Asking costs the leader its lease.
+    /// Until when the leader waits for the voter that it last asked to take over. `None` if it has asked nobody in this
+    /// hand-over, and so has not given up its lease.
     asked_until: Option<Time>,
     failover: Option<Failover>,
-    /// When this member has last begun to hand over because of its disk; `None` while the disk works.
+    /// When this member last began a hand-over because of its disk; `None` while the disk works.
     left_disk_at: Option<Time>,
+    /// When the current withdrawal times out; `None` if this member has not withdrawn.
     withdrawn_until: Option<Time>,
 }
 
@@ -147,7 +166,8 @@ impl Succession {
         }
     }
 
-    /// Takes the next step to replace a leader that has [a backlog](successors_despite_backlog).
+    /// Handles a request to replace a leader that has [a backlog](successors_despite_backlog). The leader first tries a
+    /// normal transfer. If the request is still being repeated after [`DRAIN_TIME`], it withdraws.
     pub(crate) fn leave_backlog(&mut self, to: Id, core: &mut Core) {
         let now = core.now();
         self.begin_transfer(Some(to), REQUEST_TIMEOUT, core);
@@ -166,7 +186,7 @@ impl Succession {
         self.withdrawn_until.is_some()
     }
 
-    /// Hands over if this leader's disk does not work, as soon as the others can do without it.
+    /// Begins a hand-over if this leader's disk does not work, and the other voters form a majority without it.
     pub(crate) fn leave_broken_disk(&mut self, peers: &Peers, timeout: Duration, core: &Core) {
         let now = core.now();
         if peers.disk(core.id()) == DiskState::Works {
@@ -181,7 +201,8 @@ impl Succession {
         }
     }
 
-    /// Hands over again if the successor has lost its election to this member, as it does while its links are opening.
+    /// Hands over again if this member was re-elected in place of its successor. That can happen while the successor's
+    /// links are still opening.
     pub(crate) fn continue_failover(&mut self, timeout: Duration, core: &Core) {
         let consensus = &core.consensus;
         let has_successor = consensus.leader().is_some() && !consensus.is_leader();
@@ -191,6 +212,7 @@ impl Succession {
         }
     }
 
+    /// Checks that this member is in a position to begin a leadership transfer.
     pub(crate) fn check_transfer(&self, core: &Core) -> Result<(), GoalError> {
         let consensus = &core.consensus;
         if consensus.members().is_sole_voter() {
@@ -210,7 +232,7 @@ impl Succession {
         self.withdrawn_until.take_if(|until| *until <= now || core.consensus.leader().is_some());
         let is_over = |it: &mut Handover| it.ends_at().is_some_and(|at| at <= now || !core.consensus.is_leader());
         match self.handover.take_if(is_over) {
-            // A leader that has asked nobody to take over still has its lease, and can go on.
+            // A leader that has not asked anybody to take over still has its lease, so it can simply keep leading.
             Some(Handover::Transfer { .. }) if self.asked_until.is_none() => {}
             Some(_) => core.consensus.step_down(),
             None => {}
@@ -227,6 +249,7 @@ impl Succession {
             let log = core.consensus.log();
             let round_trip = log.held_since(log.last_index()).map_or(Duration::ZERO, |at| now.since(at));
             let until = now + RETRY_INTERVAL + ROUND_TRIPS_TO_WAIT * round_trip;
+            // Only the first attempt extends the timeout. Otherwise the retries could go on forever.
             if let (None, Some(handover)) = (self.asked_until.replace(until), &mut self.handover) {
                 handover.prolong(until);
             }
@@ -246,7 +269,8 @@ impl Succession {
     /// time as the last entry's timestamp plus the time since that entry arrived. If the entry was already old when it
     /// arrived, the estimate would be too low, and keys would expire late.
     ///
-    /// It does so only once. A distant successor would never have the last entry if each attempt logged another.
+    /// The time is logged only once per hand-over. If each attempt added an entry, a successor with a long round trip
+    /// would never have the whole log.
     pub(crate) fn must_inform_successor(&self, core: &Core) -> bool {
         let (consensus, log) = (&core.consensus, core.consensus.log());
         self.is_resigning()
@@ -254,6 +278,7 @@ impl Succession {
             && log.held_since(log.last_index()) < Some(self.began_at)
     }
 
+    /// When the hand-over needs the next turn, for a retry or for its timeout.
     pub(crate) fn deadline(&self, core: &Core, requests: &Requests) -> Option<Time> {
         let now = core.now();
         let retry_at = self.asked_until.filter(|at| *at > now).unwrap_or(now + RETRY_INTERVAL);

@@ -1,7 +1,9 @@
-//! Tells a crash of the leader from a reset of its connection.
+//! Distinguishes a crash of the leader from a reset of its connection.
 //!
-//! A crash breaks the connections in both directions, and new ones are refused. So a follower that loses the leader's
-//! connection looks at its own link to the leader before it starts an election.
+//! Each pair of members has two connections, one in each direction. When the connection from the leader breaks, an
+//! early election shortens the outage if the leader has crashed, but is disruptive if it has not. A crash also breaks
+//! the follower's own connection to the leader, and attempts to reconnect fail. So the follower starts an early
+//! election only if its own connection is down too.
 
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use leasekv::id::Id;
 /// How long an attempt to reach the leader may stay unanswered, after the leader's connection has broken.
 const RECONNECT_TIME: Duration = Duration::from_millis(50);
 
-/// A leader whose connection has broken, and that has not been heard since.
+/// A leader whose connection to this member has broken, and from which no message has arrived since.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LostLeader {
     pub id: Id,
@@ -32,7 +34,8 @@ impl LostLeader {
         }
     }
 
-    /// Hastens the election if the leader has failed. Returns `None` once the matter is settled, either way.
+    /// Brings the election forward if the leader has failed. Returns `None` once there is nothing more to watch: the
+    /// leader has failed, has sent a message again, or is no longer the leader.
     pub(crate) fn advance(self, consensus: &mut Consensus<Batch>) -> Option<LostLeader> {
         if consensus.leader() != Some(self.id) || consensus.heard_at(self.id) > Some(self.since) {
             return None;

@@ -1,11 +1,11 @@
-//! Who belongs to the cluster, and who leads it: what a member does about these beyond Raft.
+//! Membership changes and leadership changes: the policies that a member adds on top of Raft.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | [`goal`] | goals such as replacing a member, and the next change that each one needs |
-//! | `lost_leader` | tells a crash of the leader from a reset of its connection |
+//! | `lost_leader` | distinguishes a crash of the leader from a reset of its connection |
 //! | `handover` | moves the leadership to another member |
-//! | `commit_latency` | measures commit latency, to choose the pace of entries and the lease duration |
+//! | `commit_latency` | measures commit latency, to choose the interval between entries and the lease duration |
 //! | `configuring` | the leader's changes of members, addresses and lease |
 
 mod commit_latency;

@@ -1,4 +1,15 @@
-//! Decides whether a member takes clients at its standalone port, and when it gives up on them.
+//! Decides whether a member's standalone port accepts clients, and when it closes their connections.
+//!
+//! A short outage, such as an election, should be invisible to clients, so their requests just wait. In a long outage,
+//! they are better off at another member, and a closed connection makes them or their load balancer move there. So the
+//! port closes:
+//!
+//! - after five seconds in a row in which the member has no leader or cannot serve;
+//! - at once, if the member is [degraded](crate::member::health) or has resumed after a long [freeze](super::freezes);
+//! - if the member is a follower and the log version is too old for forwarding.
+//!
+//! A closed port opens again only when none of this holds, and the member's data is fresh. If the member has a leader
+//! but a request waits too long for a commit, only the connections with unanswered requests are closed.
 
 use std::time::Duration;
 
@@ -7,35 +18,36 @@ use leasekv::consensus::Time;
 
 /// How long a member keeps its clients without a leader. An election takes far less.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a follower's first clients wait for the switch to log version 5, which a new cluster makes at once.
+/// How long the first clients of a follower that has just started wait for log version 5, which forwarding needs. A new
+/// cluster switches to that version at once.
 const OLD_VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a member does with connections to its standalone port.
+/// The state of a member's standalone port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Availability {
     Open,
-    /// It accepts connections, but their requests must stay unread for now.
+    /// The port accepts connections, but their requests must stay unread for now.
     Starting,
-    /// It refuses connections, so that clients or their balancer choose another member.
+    /// The port refuses connections, so that clients or their load balancer choose another member.
     Closed,
 }
 
-/// What a member knows in one turn.
+/// The facts about this member that decide the port's state in one turn.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Situation {
-    /// It leads and reaches a majority, or is linked to its leader.
+    /// The member leads and reaches a majority, or is linked to its leader.
     pub has_leader: bool,
-    /// Its keys are recent.
+    /// The member's data is recent enough to open a closed port.
     pub is_fresh: bool,
-    /// It can serve clients, given a leader.
+    /// The member can serve clients, provided that it has a leader.
     pub is_able: bool,
-    /// It follows, and has not switched to log version 5.
+    /// The member is a follower and cannot forward, because the log has not switched to version 5.
     pub is_held_back: bool,
     /// A request has waited too long for a commit.
     pub is_stuck: bool,
-    /// See [`health`](crate::member::health).
+    /// The member is degraded. See [`health`](crate::member::health).
     pub is_sick: bool,
-    /// See [`freezes`](super::freezes).
+    /// The member has just resumed after a long freeze. See [`freezes`](super::freezes).
     pub has_thawed: bool,
 }
 
@@ -46,12 +58,15 @@ pub(super) enum Closing {
     Unanswered,
 }
 
+/// The state of the standalone port, with the timers that close it.
 #[derive(Debug)]
 pub(crate) struct Patience {
     pub(super) availability: Availability,
     last_turn: Time,
+    /// For how long in a row the member has had no leader, or has been unable to serve.
     unable_for: Duration,
-    /// `None` once the port has been open or closed. The switch may then be far off, so clients do not wait for it.
+    /// For how long in a row this follower has waited for log version 5. `None` once the port has been open or closed.
+    /// The cluster is then not new, and the switch may be a long way off, so clients do not wait for it.
     held_back_for: Option<Duration>,
 }
 
@@ -60,8 +75,9 @@ impl Patience {
         Patience { availability, last_turn: now, unable_for: Duration::ZERO, held_back_for: Some(Duration::ZERO) }
     }
 
-    /// Takes note of a turn.
+    /// Updates the port's state in a turn. Returns which connections must be closed, if any.
     pub(super) fn update(&mut self, now: Time, seen: Situation) -> Option<Closing> {
+        // Cap the step: if this process was paused or busy, that time says nothing about the leader.
         let step = now.since(std::mem::replace(&mut self.last_turn, now)).min(LONGEST_STEP);
         let waited = self.held_back_for.filter(|_| self.availability == Availability::Starting);
         self.held_back_for = waited.map(|time| if seen.is_held_back { time + step } else { Duration::ZERO });

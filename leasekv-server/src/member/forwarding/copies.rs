@@ -1,15 +1,17 @@
-//! Tells how many members have a committed entry on their disks. Only the leader knows that, so the others ask it.
+//! Counts how many members have a committed entry on their disks. Only the leader knows that, so the others ask it.
 
 use crate::member::log::Core;
 use crate::member::message::Message;
 use leasekv::consensus::Index;
 use leasekv::id::Id;
 
-/// The last answer to a [`Message::Survey`].
+/// The leader's last response to a [`Message::Survey`]: for each member, the last committed entry on its disk.
 #[derive(Debug, Default)]
 pub(crate) struct Copies(pub(super) Vec<(Id, Index)>);
 
 impl Copies {
+    /// The number of other members that are known to have the committed entry `index` on their disks. This is the
+    /// number of `reachable` members that are reported to have it, but at least the number that its commit implies.
     pub(crate) fn elsewhere(&self, index: Index, reachable: impl Fn(Id) -> bool, core: &Core) -> usize {
         let (members, log) = (core.consensus.members(), core.consensus.log());
         let counts = |(id, stored): &(Id, Index)| *stored >= index && members.is_peer(*id) && reachable(*id);
@@ -17,13 +19,14 @@ impl Copies {
             true => core.consensus.match_indices().filter(counts).count(),
             false => self.0.iter().copied().filter(counts).count(),
         };
-        // During a change of the voters, the entry may have been committed by a smaller quorum.
+        // A committed entry is on a quorum of disks. That is not relied on during a change of the voters, because the
+        // entry may have been committed by a smaller quorum.
         let is_settled = log.configuration_index() <= log.commit_index() && !members.voters().is_empty();
         let promised = if is_settled { members.quorum() - usize::from(members.is_voter(core.id())) } else { 0 };
         reported.max(promised)
     }
 
-    /// The leader's answer to a survey. Entries that are not committed are left out, because others may replace them.
+    /// The leader's response to a survey. Uncommitted entries are left out, because a later leader may replace them.
     pub(super) fn report(core: &Core) -> Message {
         let log = core.consensus.log();
         let all = core.consensus.match_indices().chain([(core.id(), log.durable_index())]);

@@ -1,18 +1,46 @@
-//! Notices that this member has stood still for so long that its clients may have given up, and written newer values
-//! elsewhere. Their old writes must then never run.
+//! Detects that this member was *frozen* for several seconds: its process was stopped, or its virtual machine paused.
 //!
-//! If the member's clock has kept running, the driver reports the freeze. If the clock has stood still too, the log's
-//! time has gained on it. So the member tracks the *offset* between the two: a leader knows it, and a follower asks.
+//! # Problem
 //!
-//! A delayed message proves only that the offset is at least some value, and a round trip that it is in some range.
-//! The estimate moves no further than such a proof demands. So no delay, however long, looks like a freeze.
+//! A client sends `SET k 1` to a frozen member, times out, and then writes `SET k 2` through another member. When the
+//! first member resumes, `SET k 1` is still in its socket. Running it would overwrite the newer value. So after a long
+//! freeze, a member must close its standalone connections without running their requests.
 //!
-//! An election can set the log's time back, which would hide as much of a freeze. So each member also keeps its last
-//! estimate of the former term, and sends that term's time first on each new link.
+//! If the member's clock kept running, the driver sees the gap and reports the freeze. This module covers the other
+//! case, in which the clock was paused too, so that only the other members can tell that time has passed.
 //!
-//! The proof arrives before an old write can take effect. The other members have closed the silent links after four
-//! seconds at most, and a new link carries no request before the leader has told the time. A former leader cannot commit
-//! its entries, and gets its peers' [`TimeReport`]s before their votes.
+//! # Method
+//!
+//! Let `offset = the leader's log time - our clock`. It is nearly constant, but jumps up when our clock is paused. A
+//! leader knows the offset directly. A follower estimates it, by asking the leader for its time twice a second. If a
+//! message carries the log time `T`, and arrives at our time `R`:
+//!
+//! ```text
+//! offset >= T - R     for any message, however long it was delayed
+//! offset <= T - S     if it also answers a request that we sent at our time S
+//! ```
+//!
+//! After each round trip, we clamp the estimate into that range. We report a freeze if the lower bound exceeds the
+//! previous estimate by 4.2 s or more. For example, with an estimate of 100 s, a message with `T` = 157 s that arrives
+//! at `R` = 51 s proves an offset of at least 106 s. So our clock has lost 6 s.
+//!
+//! An election can set the log time back, which would hide that much of a freeze from a member that missed the
+//! election. So each member also keeps its last estimate from the previous term. Its first message on a new link is the
+//! time that the previous leader would have now.
+//!
+//! # Why it is correct
+//!
+//! Network delay cannot cause a false alarm. It only widens the range, so it neither raises the lower bound nor pushes
+//! the estimate below the true offset. Clock drift, or a forward jump of the log time, can cause one. The cost is only
+//! that clients have to reconnect.
+//!
+//! The freeze is detected before an old write can take effect:
+//!
+//! - The other members close a silent link after four seconds at most, so the resumed member needs new links.
+//! - A follower forwards no request on a new link until the leader has answered a request for the time that was made
+//!   after the link opened.
+//! - A former leader cannot commit its entries without being elected again, and it receives its peers' [`TimeReport`]s
+//!   before their votes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,14 +51,17 @@ use crate::member::peers::handshake::TimeReport;
 use leasekv::consensus::{Term, Time};
 use leasekv::id::Id;
 
-/// The manual promises that four seconds close nobody, and that six close all.
+/// The shortest gap in this member's own clock readings that counts as a long freeze. The manual promises that a freeze
+/// of four seconds closes no connection, and that one of six seconds closes all.
 pub(crate) const LONG_FREEZE: Duration = Duration::from_secs(5);
-/// The same for the gain of the log's time. That never overstates a freeze, but delays make it too low.
+/// The smallest increase of the offset that counts as a long freeze. It is less than [`LONG_FREEZE`], because network
+/// delay makes the measured increase too small, and never too large.
 const LONG_GAIN_MS: i128 = 4_200;
-/// How often a follower asks for the time. Pauses with no answer between them count as one.
+/// How often a follower asks the leader for its time. Several pauses with no response between them add up, and count as
+/// one freeze.
 const QUESTION_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The log's time minus this member's, in milliseconds.
+/// The log's time minus this member's clock, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Offset(i128);
 
@@ -48,8 +79,10 @@ impl Offset {
     }
 }
 
-/// The log's time falls back at an election, and when its leader is paused. So readings from before `term` or `since`
-/// prove nothing.
+/// An estimate of the offset, made in `term` at this member's time `since`.
+///
+/// The offset can also decrease: at an election, and when the leader is paused. So a reading from an earlier term, or
+/// from before `since`, can exceed this estimate without any freeze of this member, and must be ignored.
 #[derive(Clone, Copy, Debug)]
 struct Estimate {
     offset: Offset,
@@ -59,30 +92,36 @@ struct Estimate {
 
 #[derive(Debug, Default)]
 pub(super) struct Freezes {
-    /// Whether a long freeze was noticed since the end of the last turn.
+    /// Whether a long freeze was detected since the end of the last turn.
     pub has_thawed: bool,
     estimate: Option<Estimate>,
-    /// Whether a leader has told its time. Until then, `estimate` is at best a guess by the wall clocks.
+    /// Whether `estimate` is based on the time of an established leader. Until then, it is at best a guess from wall
+    /// clocks.
     pub knows_time: bool,
     /// The last estimate of an earlier term.
     former: Option<Estimate>,
-    /// The serial number of the oldest unanswered question for the time, and when it was asked.
+    /// The serial number of the oldest unanswered request for the time, and when that request was sent.
     asked: Option<(u64, Time)>,
+    /// When the next request for the time is due.
     ask_at: Time,
-    /// The peers with new links, each with the first question since then, until that is answered.
+    /// The peers whose links are new, and may not carry client requests yet. The value is the serial number of the
+    /// first request for the time since the link opened. The response to that request removes the peer.
     new_links: BTreeMap<Id, Option<u64>>,
 }
 
 impl Freezes {
+    /// Updates the estimate from what this member knows locally. Call this in each turn.
     pub(super) fn note_turn(&mut self, core: &Core) {
         let consensus = &core.consensus;
-        // A leader and a new cluster's member accept connections before they know the time.
+        // A leader, and a member of a new cluster, accept connections before the log's time is established. They start
+        // with a guess, so that they can detect a freeze in that period too.
         if !self.knows_time && (consensus.is_leader() || !consensus.has_log() && self.estimate.is_none()) {
             self.guess(if consensus.is_leader() { consensus.term() } else { Term(0) }, core.log_ms(), core.now());
         }
         if !is_time_settled(core) {
             self.hurry();
         } else if consensus.is_leader() {
+            // The leader reads its own log time, which is like a round trip without delay.
             self.note_round_trip(consensus.term(), core.log_ms(), core.now(), core.now());
             self.new_links.retain(|peer, _| consensus.members().is_peer(*peer));
         }
@@ -97,22 +136,25 @@ impl Freezes {
         self.hurry();
     }
 
-    /// Makes the next question due at once.
+    /// Makes the next request for the time due at once.
     pub(super) fn hurry(&mut self) {
         self.ask_at = Time::ZERO;
     }
 
-    /// Whether it is known that the requests for `leader` are not from before a long freeze.
+    /// Whether client requests may be forwarded to `leader`, because they cannot be left over from before a long
+    /// freeze.
     pub(super) fn may_send_to(&self, leader: Id, core: &Core) -> bool {
         !self.must_close(core) && !self.new_links.contains_key(&leader)
     }
 
-    /// The last term before the present one, and the time that its leader would have `now`.
+    /// The last earlier term for which this member has an estimate, and the log time that its leader would have at
+    /// `now`.
     pub(super) fn former_time(&self, now: Time) -> Option<(Term, u64)> {
         let former = self.former?;
         Some((former.term, former.offset.log_ms(now)?))
     }
 
+    /// Uses the times that peers have reported in their handshakes.
     pub(super) fn note_reports(&mut self, peers: &Peers) {
         peers.wall_clocks_of_empty().for_each(|(unix_ms, at)| self.note_founder(unix_ms, at));
         for (report, at) in peers.time_reports() {
@@ -122,24 +164,29 @@ impl Freezes {
         }
     }
 
-    /// A new cluster's time begins at the wall clock of its first leader, which may be any peer without a log.
+    /// Raises a new cluster's initial guess to match a peer's wall clock. The log's time starts at the wall clock of
+    /// the first leader, which may be any peer without a log. A guess that is too low would look like a freeze.
     fn note_founder(&mut self, unix_ms: u64, at: Time) {
         if let Some(Estimate { offset, term: Term(0), .. }) = &mut self.estimate {
             *offset = Offset::between(unix_ms, at).max(*offset);
         }
     }
 
-    /// Takes a time that has arrived `at`, with any delay. A smaller gain is ignored, or a member that lags could make
-    /// one long freeze look like two short ones.
+    /// Handles a log time that arrived at `at` with an unknown delay, and so gives only a lower bound for the offset.
+    ///
+    /// The estimate changes only if that bound proves a long freeze. If smaller increases were accepted, a report from
+    /// a peer whose time lags could split one long freeze into two short steps, and neither would be detected.
     pub(super) fn note_time(&mut self, term: Term, log_ms: u64, at: Time) {
         let offset = Offset::between(log_ms, at);
         if self.estimate.is_some_and(|old| term >= old.term && at >= old.since && offset.is_far_above(old.offset)) {
-            // An answer from before the freeze may still wait in a socket.
+            // Forget the pending request too. Its response may be from before the freeze, and would lower the estimate
+            // again.
             (self.has_thawed, self.estimate, self.asked) = (true, Some(Estimate { offset, term, since: at }), None);
         }
     }
 
-    /// A sole voter keeps its clients, because nothing can have been written without it.
+    /// Whether the standalone connections must be closed because of a freeze. A sole voter keeps its clients, because
+    /// nothing can have been written while it was frozen.
     pub(super) fn must_close(&self, core: &Core) -> bool {
         self.has_thawed && !core.consensus.members().is_sole_voter()
     }
@@ -154,7 +201,8 @@ impl Freezes {
         self.ask_at = now + QUESTION_INTERVAL;
     }
 
-    /// The answer to any later question counts too, because a leader answers only the latest one.
+    /// Handles the leader's response to the request `serial`. It also counts as the response to all earlier requests,
+    /// because a leader answers only the latest of those that are waiting.
     pub(super) fn note_answer(&mut self, serial: u64, term: Term, log_ms: u64, now: Time) {
         self.new_links.retain(|_, first| first.is_none_or(|first| first > serial));
         match self.asked.take_if(|(asked, _)| *asked <= serial) {
@@ -163,7 +211,8 @@ impl Freezes {
         }
     }
 
-    /// Records that the leader of `term` had the time `log_ms` at some moment between `since` and `now`.
+    /// Records that the leader of `term` had the time `log_ms` at some moment between `since` and `now`. Checks for a
+    /// freeze, and clamps the estimate into the range that this allows.
     fn note_round_trip(&mut self, term: Term, log_ms: u64, since: Time, now: Time) {
         let (least, most) = (Offset::between(log_ms, now), Offset::between(log_ms, since));
         let old = self.estimate.unwrap_or(Estimate { offset: most, term, since });
@@ -174,12 +223,14 @@ impl Freezes {
         if self.knows_time && term > old.term {
             self.former = Some(old);
         }
+        // Start with the upper bound, because an estimate that is too low could later look like a freeze.
         let offset = if self.knows_time { old.offset.clamp(least, most) } else { most };
         (self.estimate, self.knows_time) = (Some(Estimate { offset, term, since }), true);
     }
 }
 
-/// Whether the present leader has committed an entry. Until then, its successor may well go on from a later time.
+/// Whether the log's time is established, because the current leader has committed an entry. Before that, the leader
+/// may be replaced by one that continues from a later time, and that jump would look like a freeze.
 pub(super) fn is_time_settled(core: &Core) -> bool {
     core.version().has_forwarding() && core.last_committed().term == core.consensus.term()
 }
@@ -194,7 +245,7 @@ mod tests {
         Time::ZERO + Duration::from_secs(second)
     }
 
-    /// These take times in seconds, and return whether a freeze is noticed.
+    /// These helpers take times in seconds, and return whether a freeze is detected.
     impl Freezes {
         fn answered(&mut self, asked: u64, arrived: u64, log: u64) -> bool {
             self.note_question(asked, at(asked));
@@ -229,7 +280,7 @@ mod tests {
         }
     }
 
-    /// If a round trip takes longer than the interval, no answer is ever to the latest question.
+    /// If a round trip takes longer than the interval between requests, no response is ever for the latest request.
     #[test]
     fn further_questions_do_not_prolong_the_wait_of_a_new_link() {
         let mut it = Freezes::default();

@@ -1,8 +1,14 @@
-//! The leader's side of forwarding: the parcels that wait for the log, and the members that wait for news.
+//! The leader's side of [forwarding](super): queues the origins' parcels, and chooses those for the next log entry.
 //!
-//! The origins take turns with each other, and with the leader's requests on the direct path. One whose requests have
-//! taken all the time of a trial counts as *slow*, until it has a quick turn. Slow ones share no entry with the others,
-//! and the two kinds alternate. So a request of the others waits for one long script, however many are queued.
+//! The choice must be fair, so that one member's clients cannot starve the others. Each origin has its own queue, and
+//! the queues are served round-robin. The leader also has *direct* requests, from the clients of its cluster port. If
+//! an entry has no room for both direct requests and parcels, the two alternate.
+//!
+//! Round-robin alone is not enough with long scripts, because a quick request would wait for one script from each
+//! origin. So an origin counts as *slow* once its requests have taken [`WORK_PER_TURN`] in one trial, and until they
+//! next take less. The direct requests are classified in the same way. Slow and quick sources never share an entry, and
+//! entries alternate between the two classes. A quick request therefore waits for one long script, however many are
+//! queued.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -34,22 +40,23 @@ use leasekv::id::Id;
 
 /// While the waiting parcels have more bytes than this, further ones are dropped. Their origins send them again.
 const MAX_BYTES: Budget = Budget { usual: 128 << 20, least: 4 << 10 };
-/// The most bytes of [`Accesses`] that the origins are told after one trial.
+/// The most bytes of [`Accesses`] that are reported to the origins after one trial.
 const MAX_ACCESS_BYTES: Budget = Budget { usual: 4 << 20, least: 64 };
 
 /// An accepted parcel, or the part of it that is not in the log yet.
 #[derive(Debug)]
 struct Accepted {
+    /// The ticket of the first request that is not in the log yet.
     next: Ticket,
     items: VecDeque<Item>,
     writes: Vec<u8>,
-    /// The length of the writes that are in the log.
+    /// How many bytes at the start of `writes` are already in the log.
     logged: usize,
     /// The load of the whole parcel.
     load: Load,
     /// As in [`Appendix::Tracked`].
     tracked: Vec<u64>,
-    /// The restricted senders of scripts, by the numbers of their requests.
+    /// The users with restricted rights who have sent scripts, by the numbers of their requests.
     requesters: BTreeMap<u64, Requester>,
 }
 
@@ -67,7 +74,7 @@ pub(crate) struct Inbox {
     pub(super) term: Option<Term>,
     /// The number of accepted requests in each run.
     accepted: BTreeMap<u64, u64>,
-    /// In the order of their next turns.
+    /// The origins' queues, in round-robin order.
     queues: VecDeque<Queue>,
     bytes: usize,
     /// The slow origins.
@@ -77,21 +84,21 @@ pub(crate) struct Inbox {
     /// Whether the last entry had slow requests.
     was_slow: bool,
     pub(super) questions: Questions,
-    /// The commit index that the other members have been told.
+    /// The last commit index that was sent to the other members.
     announced: Index,
-    /// Whether the parcels had the last entry that had no room for both them and the leader's other requests.
+    /// Whether the last entry contained parcels. If so, the direct requests go first when there is no room for both.
     had_turn: bool,
-    /// Whether a slow origin has had a turn since the last slow requests on the direct path.
+    /// Whether a slow origin has been served since the last entry with slow direct requests.
     had_slow_turn: bool,
     /// The contents of the next [`Message::Durations`](crate::member::message::Message::Durations) for each member.
     pub(super) durations: BTreeMap<Id, Vec<(u64, u64, Duration)>>,
     /// The contents of the next [`Appendix::Accesses`] for each member.
     pub(super) accesses: BTreeMap<Id, Vec<(u64, u64, Accesses)>>,
-    /// The size of those that the present trial has added.
+    /// The size of the accesses that the current trial has added to `accesses`.
     access_bytes: usize,
-    /// This member's ID, while its own origin needs the calls of scripts.
+    /// This member's ID, while its own origin needs a record of the commands that scripts call.
     pub(super) observed: Option<Id>,
-    /// Those calls, until the end of the turn.
+    /// The commands that were recorded for this member's origin. They are passed to it at the end of the turn.
     pub(super) calls: Vec<(Ticket, Calls)>,
 }
 
@@ -143,8 +150,8 @@ impl Inbox {
         }
     }
 
-    /// Drops the requests that are not in the log yet, of the origins that may have ended. They count as lost on the
-    /// way, so an origin that lives is asked for them after its next probe.
+    /// Drops the requests that are not in the log yet, for each origin that may have crashed. They count as lost in
+    /// transit, so an origin that is still alive is asked to resend them after its next probe.
     pub(crate) fn drop_parcels(&mut self, may_have_ended: impl Fn(Id) -> bool) {
         for queue in self.queues.iter().filter(|queue| may_have_ended(queue.from)) {
             for parcel in queue.parcels.iter().rev() {
@@ -155,12 +162,14 @@ impl Inbox {
         self.queues.retain(|queue| !may_have_ended(queue.from));
     }
 
-    /// Returns whether this member leads, and has not told the others of this commit index yet.
+    /// Records `commit` as announced. Returns `true` if this member leads, and has yet to send that index to the
+    /// others.
     pub(super) fn announce(&mut self, commit: Index) -> bool {
         self.term.is_some() && std::mem::replace(&mut self.announced, commit) < commit
     }
 
-    /// Whether the next entry is for slow requests. `has_own` says that some wait on the direct path.
+    /// Whether the next entry is for slow requests. It is if some are waiting, unless the last entry was slow too and
+    /// quick requests are waiting. `has_own` means that direct requests are waiting.
     pub(crate) fn is_slow_turn(&self, has_own: bool) -> bool {
         let is_waiting =
             |is_slow| self.queues_of(is_slow).next().is_some() || has_own && self.is_direct_slow == is_slow;
@@ -172,11 +181,14 @@ impl Inbox {
         self.queues.iter().filter(move |queue| self.slow.contains(&queue.from) == is_slow)
     }
 
-    /// Decides what the next entry holds, if the leader's other requests take `own_bytes`. Returns whether it holds
-    /// those, and the number and the load of its parcels. If there is no room for both kinds, they take turns.
+    /// Decides what the next entry contains. `own_bytes` is the size of the waiting direct requests.
+    ///
+    /// Returns whether the entry contains the direct requests, the number of parcels in it, and the load of those
+    /// parcels. If there is no room for both direct requests and parcels, they alternate.
     pub(crate) fn plan(&self, own_bytes: usize, entry_bytes: usize) -> (bool, usize, Load) {
         let is_slow = self.is_slow_turn(own_bytes > 0);
         let mut parcels = self.queues_of(is_slow).flat_map(|queue| &queue.parcels).peekable();
+        // Whether the direct requests may go now: no parcel waits, the parcels went last, or both fit and are quick.
         let is_due = parcels.peek().is_none_or(|next| match is_slow {
             true => self.had_slow_turn,
             false => self.had_turn || own_bytes + next.load.bytes <= entry_bytes,
@@ -184,6 +196,7 @@ impl Inbox {
         let has_own = own_bytes == 0 || self.is_direct_slow == is_slow && is_due;
         let taken = if has_own { own_bytes } else { 0 };
         let (mut count, mut load) = (0, Load::default());
+        // Slow direct requests get an entry to themselves. An otherwise empty entry takes one parcel of any size.
         for parcel in parcels.take_while(|_| taken == 0 || !is_slow) {
             if taken + load.bytes + parcel.load.bytes > entry_bytes && (taken > 0 || count > 0) {
                 break;
@@ -204,13 +217,14 @@ impl Inbox {
         parcels.take(count).map(|parcel| &parcel.writes[parcel.logged..])
     }
 
-    /// Takes the queue whose turn it is, among the slow origins or the others.
+    /// Removes and returns the next queue in round-robin order, among the slow origins or among the quick ones.
     fn take_queue(&mut self, is_slow: bool) -> Queue {
         let position = self.queues.iter().position(|queue| self.slow.contains(&queue.from) == is_slow);
         position.and_then(|at| self.queues.remove(at)).expect("the parcels were counted")
     }
 
-    /// Ends an origin's turn, in which its requests have taken the time `work`.
+    /// Moves an origin's queue to the end of the round-robin order. `work` is the time that its requests have just
+    /// taken, which decides whether the origin counts as slow.
     fn put_back(&mut self, queue: Queue, work: Duration) {
         if work >= WORK_PER_TURN {
             self.slow.insert(queue.from);
@@ -223,10 +237,11 @@ impl Inbox {
         }
     }
 
-    /// Appends the `count` parcels of the [plan](Self::plan) to the writes of an entry.
+    /// Appends the `count` parcels of the [plan](Self::plan) to the writes of an entry that needs no trial.
     pub(crate) fn pack(&mut self, mut count: usize, to: &mut Vec<u8>) {
         let is_slow = self.has_slow_parcels_next();
-        // If slow requests were due, this is the turn of those on the direct path, and they need no trial any more.
+        // An entry without parcels holds only direct requests. They needed no trial, so they no longer count as slow.
+        // The exception is an empty entry right after a slow one, which says nothing about them.
         self.is_direct_slow &= count > 0 || self.was_slow && to.is_empty();
         self.note_entry(count, is_slow);
         while count > 0 {
@@ -241,17 +256,18 @@ impl Inbox {
         }
     }
 
-    /// Records that an entry is created with `count` parcels, which may be those of slow origins.
+    /// Records that an entry with `count` parcels is being created. `is_slow` means that they are from slow origins.
     fn note_entry(&mut self, count: usize, is_slow: bool) {
         (self.had_turn, self.was_slow) = (count > 0, false);
         self.had_slow_turn |= is_slow && count > 0;
     }
 
-    /// Runs the requests of the `count` parcels of the [plan](Self::plan) in a trial, until its outcome has
-    /// `entry_bytes`, or they have taken [`WORK_PER_TURN`].
+    /// Runs the requests in the `count` parcels of the [plan](Self::plan) in a trial. Stops early when the trial's
+    /// outcome reaches `entry_bytes`, or the requests have taken [`WORK_PER_TURN`].
     ///
-    /// - `own_work`: the time that the leader's other requests have taken in this trial; `None` if it has none.
-    /// - `work`: reads the time since this call.
+    /// - `own_work`: the time that direct requests have taken in this trial; `None` if it has none. If they have used
+    ///   up the time, no parcel is run.
+    /// - `work`: returns the time since this call began.
     pub(crate) fn try_parcels(
         &mut self,
         mut count: usize,
@@ -325,7 +341,8 @@ impl Inbox {
         parcel.logged = parcel.writes.len() - rest.len();
     }
 
-    /// Tells an origin which keys a request has used. If there are too many, the origin assumes that it has read all.
+    /// Queues a report to an origin of the keys that a request has used. The report is dropped if it exceeds the limit.
+    /// The origin then assumes that the request has read all keys.
     fn report_accesses(&mut self, to: Id, ticket: Ticket, accesses: Accesses) {
         let bytes = self.access_bytes + accesses.bytes();
         if bytes <= MAX_ACCESS_BYTES.get() {
@@ -352,7 +369,8 @@ fn measure(items: &[Item], mut writes: &[u8]) -> Option<Load> {
     writes.is_empty().then_some(load)
 }
 
-/// The command of a forwarded write; `None` if no client's request looks like this. Does not look into a transaction.
+/// The command of a forwarded write; `None` if an origin would never forward such a request. Does not check the
+/// commands inside a transaction.
 fn spec_of(args: &[&[u8]]) -> Option<&'static Spec> {
     let args = split_prefix(args).1;
     let found = find(args[0]);

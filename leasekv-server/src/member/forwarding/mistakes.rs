@@ -13,7 +13,7 @@ pub(crate) enum Mistake {
     AcceptGaps,
     /// An origin sends a script's rights only the first time.
     RightsOnlyOnce,
-    /// A member counts as well as long as it hears from others, however late.
+    /// A member counts as healthy as long as it receives messages from the others, however late they are.
     TrustsSignsOfLife,
     /// A member wakes blocked pops although it may be about to close their connections.
     WakesWhileLate,

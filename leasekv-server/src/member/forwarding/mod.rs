@@ -1,31 +1,45 @@
-//! Lets any member serve clients, and hides a change of the leader from them.
+//! Lets any member serve clients, by forwarding their requests to the leader. A change of the leader is hidden from the
+//! clients.
 //!
-//! The member that has the client is the request's *origin*. It numbers its writes, and sends them to the leader in
-//! *parcels*. The leader logs them behind [marks](crate::redis::marks). The origin answers when it applies them, so a
-//! reply does not depend on the leader's survival. The leader is the origin of its own such clients.
+//! The difficulty is that a forwarded write must run exactly once, although messages can be lost and the leader can
+//! fail before it responds.
+//!
+//! # Writes
+//!
+//! The member to which the client is connected is the request's *origin*. It numbers its writes, and sends them to the
+//! leader in batches called *parcels*. A *run* is a sequence of such numbers, which has a random ID and belongs to one
+//! term. The leader logs the writes after [marks](crate::redis::marks) that name their run and number. The origin
+//! recognizes its writes by these marks when it applies the log, and replies then. So the reply does not depend on the
+//! leader staying alive. The leader is itself the origin for the clients of its standalone port.
 //!
 //! A write is never logged twice, for two reasons:
 //!
-//! - A leader accepts only parcels of its own term, and of those only the next one of each *run* of numbers.
-//! - An origin begins a new run with its unanswered writes only when it has applied an entry of a later term. Terms
-//!   never decrease along the log, so that entry is a *fence*: what has not been applied before it will never commit.
+//! - A leader accepts only parcels of its own term, and only if they continue their run without a gap or an overlap. So
+//!   within a term, the origin can safely resend a parcel.
+//! - An origin resends its unanswered writes in a new run only after it has applied an entry of a later term. Terms
+//!   never decrease along the log, so that entry is a *fence*: a write of the old run that was not applied before it
+//!   will never commit.
 //!
-//! When an origin's link breaks, the leader drops those of its requests that are not in the log, and expects their numbers
-//! again. So nobody waits for the scripts of a member that has ended.
+//! When an origin's link breaks, the leader drops that origin's requests that are not in the log yet, so that other
+//! clients do not wait behind the scripts of a member that has crashed. If the origin is alive, it resends them.
 //!
-//! For reads, the origin asks the leader for its commit index, and runs them when it has applied that index. A read
-//! behind a write of its connection gets a place in the log instead.
+//! # Reads
+//!
+//! Reads use Raft's ReadIndex protocol. The origin sends a ReadIndex request ([`Message::Question`]). The leader
+//! confirms that it still leads, and responds with its commit index ([`Message::Answer`]). The origin runs the read
+//! once it has applied that index. A read that follows an unanswered write of the same connection is instead numbered
+//! like a write, and runs at its own position in the log.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `mistakes` | deliberate bugs, which the simulation must find |
 //! | `origin` | the requests of this member's clients |
-//! | `questions` | the questions that wait until the leader may tell its commit index |
+//! | `questions` | the ReadIndex requests that wait until the leader has confirmed its leadership |
 //! | `inbox` | the requests that the leader has received |
-//! | `subscribers` | tells the other members how many clients are subscribed here |
-//! | `copies` | tells how many members have an entry on their disks |
-//! | `freezes` | notices that this member has stood still for long |
-//! | `availability` | decides when a member takes clients, and when it gives up on them |
+//! | `subscribers` | sends this member's Pub/Sub subscriber counts to the other members |
+//! | `copies` | counts how many members have an entry on their disks |
+//! | `freezes` | detects that this member's process or machine was paused for a long time |
+//! | `availability` | decides when the standalone port accepts clients, and when it closes their connections |
 //! | this one | connects the others, and takes part in the turns of a [`Member`](super::Member) |
 
 mod availability;
@@ -63,10 +77,11 @@ pub(crate) use mistakes::MISTAKE;
 pub(crate) use mistakes::{Mistake, makes};
 pub(super) use origin::Origin;
 
-/// How often an origin sends a probe, and repeats an unanswered question.
+/// How often an origin sends a probe to detect lost parcels, and repeats an unanswered ReadIndex request.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
-/// A flag in the serial number of a question that no read waits for, and that therefore needs no round or lease. Releases
-/// up to 0.9.0 answer it like any other.
+/// A flag in the serial number of a ReadIndex request that only asks for the leader's time. No read waits for the
+/// response, so the leader need not confirm its leadership first. Releases up to 0.9.0 ignore the flag, and confirm it
+/// anyway.
 const ONLY_TIME: u64 = 1 << 63;
 
 /// Whether followers probe the [`health`](super::health) of their links.
@@ -79,27 +94,30 @@ pub(super) struct Forwarding {
     pub origin: Origin,
     pub inbox: Inbox,
     pub health: Health,
+    /// Whether the standalone port is open, and the timers that close it.
     patience: Patience,
     freezes: Freezes,
     informed: subscribers::Informed,
     outbox: Vec<(Id, Message)>,
-    /// The last entry that a leader has reported as committed.
+    /// The last entry that a leader has reported as committed, in a message of this module.
     reported: LogId,
     /// The term whose leader got the last probe.
     probed: Term,
+    /// When the origin's next probe is due.
     probe_at: Time,
-    /// Whether this member has the links that it needs to its leader, or as the leader.
+    /// Whether this member is connected well enough to serve clients: to its leader, or as the leader to a majority.
     pub is_linked: bool,
     /// Whether a snapshot has been installed since the driver last asked.
     has_skipped: bool,
-    /// The connection whose queued costly read has used up the last turn. No request is admitted after such a turn, so
-    /// costly reads skip one.
+    /// The connection whose expensive read used up the time budget of the last turn. No new request is admitted after
+    /// such a turn. So the next turn runs no expensive reads, which lets other clients in.
     turn_filled_by: Option<ConnectionId>,
     pub copies: Copies,
 }
 
 impl Forwarding {
-    /// `may_be_behind` says that the cluster may have gone on without this member for any length of time.
+    /// `may_be_behind` means that the cluster may have run without this member for any length of time. The standalone
+    /// port then stays closed until the member has caught up.
     pub(super) fn new(id: Id, seed: u64, may_be_behind: bool, now: Time) -> Forwarding {
         Forwarding {
             origin: Origin::new(id, seed),
@@ -123,31 +141,34 @@ impl Forwarding {
     pub(super) fn note_link_opened(&mut self, peer: Id, now: Time) {
         self.informed.note_link_opened(peer);
         self.health.note_break(peer);
-        // The peer may have restarted, before its last connection was seen to break.
+        // The peer may have restarted without this member noticing that the old connection broke.
         self.inbox.drop_parcels(|origin| origin == peer);
         self.probe_at = Time::ZERO;
         self.freezes.note_link_opened(peer);
         if let Some((term, ms)) = self.freezes.former_time(now) {
-            // This must arrive before an answer that is still waiting here.
+            // Send this first. The peer must be able to detect a freeze before it gets a ReadIndex response that is
+            // still in the outbox, because that response lets it forward requests again.
             self.outbox.insert(0, (peer, Meaning::FormerTime { ms }.encode(term)));
         }
     }
 
-    /// Other messages are repeated until they are answered, or may be lost.
+    /// Records that `message` could not be sent. Only subscriber counts need repair. All other messages are either
+    /// repeated until they are answered, or are safe to lose.
     pub(super) fn note_dropped(&mut self, peer: Id, message: &Message) {
         if matches!(message, Message::Subscribers { .. }) {
             self.informed.note_dropped(peer);
         }
     }
 
-    /// `peer` may have restarted unnoticed. If it still has subscribers, it sends their list on the new connection.
+    /// Records a new connection from `peer`. The peer may have restarted unnoticed, so its subscriber counts are
+    /// dropped. If it still has subscribers, it sends their list on the new connection.
     pub(super) fn note_peer_connected(&mut self, peer: Id, core: &Core) {
         self.freezes.hurry();
         self.health.note_break(peer);
         core.keyspace().channels().elsewhere.remove(&peer.0);
     }
 
-    /// Drops the requests, claims and subscribers of `peer`, which may have ended.
+    /// Drops the health report, requests, claims and subscriber counts of `peer`, which may have crashed.
     pub(super) fn note_peer_disconnected(&mut self, peer: Id, core: &Core, clients: &mut Clients) {
         self.health.forget_testimony(peer);
         clients.blocked.claims.remove_all(|member| member == peer);
@@ -172,7 +193,7 @@ impl Forwarding {
         std::mem::take(&mut self.has_skipped)
     }
 
-    /// Whether a costly read has taken all the time of the last turn.
+    /// Whether an expensive read used up the time budget of the last turn.
     pub(super) fn has_filled_last_turn(&self) -> bool {
         self.turn_filled_by.is_some()
     }
@@ -181,7 +202,8 @@ impl Forwarding {
         self.patience.availability
     }
 
-    /// Only a leader takes the messages of origins, and only if it `serves_origins`.
+    /// Handles a message from the member `from`. Requests from origins are ignored unless this member leads, and
+    /// `serves_origins` is set.
     pub(super) fn receive(
         &mut self,
         from: Id,
@@ -213,6 +235,7 @@ impl Forwarding {
                 }
             }
             Message::Resend { run, from: number } => {
+                // This message also serves as the echo of a health probe, whose number is in `run`.
                 health.note_echo(from, run, core.now());
                 origin.resend(run, number);
             }
@@ -241,6 +264,7 @@ impl Forwarding {
         }
     }
 
+    /// Sends a message. One to this member itself is handled at once.
     fn send(&mut self, to: Id, message: Message, core: &Core, clients: &mut Clients) {
         match to == core.id() {
             true => self.receive(to, message, true, core, clients),
@@ -248,7 +272,8 @@ impl Forwarding {
         }
     }
 
-    /// Drops what was received for an earlier term. The origins send it again behind their fence.
+    /// Empties the inbox if the term in which this member leads has changed. The origins resend their requests once
+    /// they have applied an entry of a later term.
     fn update_inbox(&mut self, core: &Core) {
         let term = core.consensus.is_leader().then(|| core.consensus.term());
         if makes(Mistake::NoTermCheck) {
@@ -263,6 +288,7 @@ impl Forwarding {
         clients.has_standalone() || self.origin.len() > 0
     }
 
+    /// Drops the state of members that have left the cluster, and recomputes `is_linked`.
     pub(super) fn update_links(&mut self, peers: &Peers, core: &Core, freshness: &Freshness) {
         core.keyspace().channels().elsewhere.retain(|member, _| peers.knows(Id(*member)));
         self.inbox.drop_parcels(|origin| origin != core.id() && !peers.knows(origin));
@@ -271,7 +297,8 @@ impl Forwarding {
         self.is_linked = match core.consensus.leader() {
             None => false,
             Some(leader) if leader == core.id() && makes(Mistake::TrustsSignsOfLife) => peers.reaches_majority(),
-            // A leader that nobody can reach never learns that it was replaced.
+            // Require links in both directions. A leader that can send but not receive would never learn that it was
+            // replaced.
             Some(leader) if leader == core.id() => {
                 core.consensus.members().is_quorum(|id| id == leader || peers.is_linked(id))
             }
@@ -295,7 +322,8 @@ impl Forwarding {
 
     /// The part of a turn between applying and proposing.
     pub(super) fn advance(&mut self, core: &mut Core, clients: &mut Clients, reads: &mut Reads) {
-        // The leader must know of a subscription before it tries a later request of the same client that publishes.
+        // Send subscriber counts first. If a client subscribes and then publishes, the leader must count that
+        // subscription when it runs the publishing request in a trial.
         let peers = if core.version().has_forwarding() { core.consensus.members().peers() } else { &[] };
         self.informed.inform(core.now(), peers, &mut core.keyspace().channels(), &mut self.outbox);
         self.update_inbox(core);
@@ -312,13 +340,14 @@ impl Forwarding {
                 self.turn_filled_by = (!reads.has_time()).then_some(connection);
             }
         }
-        // A read may have added a barrier.
+        // A read that found an expired key may have queued a barrier, which must be sent too.
         self.send_requests(core, clients);
         self.ask_for_time(core);
         self.origin.end_turn();
         self.inbox.observed = self.origin.needs_calls().then(|| core.id());
     }
 
+    /// Sends the leader the origin's new parcels, and any probe or ReadIndex request that is due.
     fn send_requests(&mut self, core: &mut Core, clients: &mut Clients) {
         if !self.is_in_use(clients) || !core.version().has_forwarding() {
             return self.origin.free_spare_buffers();
@@ -353,7 +382,9 @@ impl Forwarding {
         }
     }
 
-    /// A follower asks even without clients, because some may connect while it is frozen. Heartbeats give it the turns.
+    /// Periodically asks the leader for its time, in order to detect [`freezes`]. A follower does so even without
+    /// clients, because clients can connect while it is frozen. No timer is needed, because heartbeats cause enough
+    /// turns.
     fn ask_for_time(&mut self, core: &Core) {
         let is_due = self.is_linked && self.freezes.is_question_due(core.now()) && is_time_settled(core);
         if let Some(leader) = core.consensus.leader().filter(|id| is_due && *id != core.id()) {
@@ -364,7 +395,8 @@ impl Forwarding {
         }
     }
 
-    /// Answers the origins' questions as far as this leader may, and requests a round for the others.
+    /// Responds to the ReadIndex requests for which this member's leadership is confirmed, and requests a round of
+    /// heartbeats to confirm it for the others.
     fn answer_questions(&mut self, core: &mut Core, clients: &mut Clients, reads: &mut Reads) {
         let answerable = self.inbox.questions.take_answerable(|arrived_at| is_confirmed(arrived_at, core));
         if let Some(latest) = self.inbox.questions.latest_arrival() {
@@ -381,7 +413,7 @@ impl Forwarding {
         self.send(member, answer, core, clients);
     }
 
-    /// The last part of a turn.
+    /// The last part of a turn: queues the remaining messages, and updates the health check and the standalone port.
     pub(super) fn end_turn(
         &mut self,
         core: &Core,
@@ -393,7 +425,8 @@ impl Forwarding {
         for (member, durations) in std::mem::take(&mut self.inbox.durations) {
             self.send(member, Message::Durations(durations), core, clients);
         }
-        // These arrive before the news that their entry is committed, unless they are lost.
+        // Send the accessed keys before `Message::Committed`, so that the origin has them when it applies their entry,
+        // unless they are lost.
         for (member, accesses) in std::mem::take(&mut self.inbox.accesses) {
             self.send(member, Meaning::Accesses(accesses).encode(core.consensus.term()), core, clients);
         }
@@ -428,6 +461,7 @@ impl Forwarding {
         self.health.update(turn, &mut self.outbox);
     }
 
+    /// Opens or closes the standalone port, and closes the connections that this member can no longer serve.
     fn update_availability(
         &mut self,
         core: &Core,
@@ -441,7 +475,8 @@ impl Forwarding {
         let has_timed_out = |arrived_at| core.progress.has_timed_out(arrived_at, core.options.commit_timeout);
         let has_caught_up = freshness.has_caught_up();
         let is_fresh = freshness.is_fresh(&core.consensus, now);
-        // The leader sends only so many entries that a follower has not stored.
+        // A follower whose disk does not work stops getting entries, because the leader limits how many unacknowledged
+        // entries it sends. Its data then becomes stale.
         let is_left_behind = core.disk != DiskState::Works && !core.consensus.is_leader() && !is_fresh;
         let awaits_time = has_switched && !core.consensus.is_leader() && !self.freezes.knows_time;
         let seen = Situation {
@@ -464,7 +499,7 @@ impl Forwarding {
         match closing {
             _ if !self.is_in_use(clients) => {}
             Closing::All if seen.has_thawed => {
-                warn!("closing the standalone connections: this member has stood still for too long")
+                warn!("closing the standalone connections: this member was frozen for too long")
             }
             Closing::All if seen.is_sick => {
                 warn!("closing the standalone connections: the link to the leader is too poor")
@@ -474,9 +509,12 @@ impl Forwarding {
                 warn!("closing the standalone connections: this member is not up to date")
             }
             Closing::All => warn!("closing the standalone connections: this member has had no leader for too long"),
-            Closing::Unanswered => warn!("closing the standalone connections that wait: nothing is committed"),
+            Closing::Unanswered => {
+                warn!("closing the standalone connections with waiting requests: commits have stalled")
+            }
         }
-        // The driver closes a served client's connection after its reply.
+        // Skip the clients whose blocked pop is already in an uncommitted entry, or their elements could be lost. The
+        // driver closes those connections after their replies.
         let served = clients.served.connections();
         let others = clients.standalone().filter(|it| closing == Closing::All && !served.contains(it));
         let connections = self.origin.busy().chain(others).collect();

@@ -1,4 +1,18 @@
-//! The side of the member that has the client: its queue of requests for the log, and its reads.
+//! The origin's side of [forwarding](super): holds the requests of this member's standalone clients until they are
+//! answered.
+//!
+//! A request waits in one of three queues:
+//!
+//! - `queue` has the requests that need a position in the log: writes, and reads that must run after a pending write.
+//!   They are sent to the leader in order, and the log contains them in the same order. So each mark of the current run
+//!   refers to the front of this queue, and [`Origin::intercept`] answers the request when it applies the mark.
+//! - `reads` has the other reads. Each waits for a *read index* from the leader, and runs once that index is applied.
+//! - The third queue has expensive reads that are ready to run. They run between entries, within a time budget.
+//!
+//! For example, a client pipelines `GET a`, `SET a 1` and `GET a`. The first `GET` goes into `reads`, and the other two
+//! requests go into `queue`. If the `SET` is about to be applied before the read index has arrived, the first `GET`
+//! runs right before it. That is linearizable: the `SET` was logged after the `GET` arrived, so all writes that were
+//! acknowledged before the `GET` are earlier in the log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -31,32 +45,36 @@ const MAX_SPARE_BYTES: usize = 512;
 /// While the requests take more bytes than this, the [`Accesses`] that the leader reports are dropped.
 const MAX_BYTES_WITH_ACCESSES: Budget = Budget { usual: 64 << 20, least: 64 };
 
-/// How much later than estimated a request may have arrived: the system counts in ticks, and a follower's time lags.
+/// How much later than estimated a request may have arrived. The kernel measures the delay in coarse ticks, and a
+/// follower's estimate of the log's time lags behind the leader's.
 const ARRIVAL_MARGIN: Duration = Duration::from_millis(50);
 
-/// What happens at a request's place in the log.
+/// What the origin does when it reaches a request's position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Write,
     Read,
-    /// A blocking request whose client had gone before the request could be sent. It times out, and pops nothing.
+    /// A blocking request whose client disconnected before the request could be sent. It times out, and pops nothing.
     Abandoned,
-    /// Nothing. It only lets earlier reads run, at an entry with a new timestamp.
+    /// Nothing. A barrier only makes the leader log an entry with a new timestamp, which earlier reads need in order to
+    /// see that a key has expired.
     Barrier,
 }
 
+/// A request that is not answered yet.
 #[derive(Debug)]
 struct Pending {
     request: Submitted,
     args: Vec<u8>,
     role: Role,
-    /// Counts this process's requests in the order of their arrival.
+    /// The request's number among all requests of this process, in the order of their arrival.
     serial: u64,
-    /// For a read outside the log: the index to apply before it, and the time at which it runs.
+    /// For a read outside the log, the leader's ReadIndex response: the index to apply before the read, and the log's
+    /// time in milliseconds at which the read runs.
     point: Option<(Index, u64)>,
-    /// How long the leader has taken to try the request, if it has told.
+    /// How long the request took in the leader's trial, if the leader has reported that.
     took: Option<Duration>,
-    /// What its scripts have done in the trial, if this member has recorded that, or has been told.
+    /// What the request's scripts did in the trial, as recorded by this member or reported by the leader.
     scripts: Option<Box<Scripts>>,
 }
 
@@ -84,7 +102,7 @@ struct Run {
     term: Term,
     /// The number of the first request in the queue.
     first: u64,
-    /// How many requests in the queue need not be sent now. It falls if the leader reports a loss.
+    /// How many requests at the front of the queue count as sent. It decreases if the leader reports a lost parcel.
     sent: usize,
     /// How many requests in the queue have ever been sent, and so may be in the log.
     exposed: usize,
@@ -92,33 +110,40 @@ struct Run {
 
 #[derive(Debug)]
 pub(crate) struct Origin {
-    /// The requests that need a place in the log, in that order: writes, and reads behind them on their connection.
+    /// The requests that need a position in the log, in log order: writes, and reads that must run after one of them.
     queue: VecDeque<Pending>,
-    /// `None` while nothing in the queue can be in the log.
+    /// The current run. `None` if a new run must begin, in which all queued requests are sent again.
     run: Option<Run>,
-    /// The other reads, oldest first. Each runs at its point, or at the place of a later request if that comes first.
+    /// The other reads, oldest first. Each runs when its read index is applied, or right before a later request from
+    /// `queue` is applied, whichever comes first.
     reads: VecDeque<Pending>,
-    /// The serial numbers of the `XREAD`s among them whose `$` is not resolved. If one has reached this member late, also
-    /// the timestamp after which entries are surely later than it.
+    /// The serial numbers of the `XREAD`s in `reads` whose `$` is not resolved yet. If such a request waited in its
+    /// socket, the second value is an upper bound on its arrival, in the log's time. An entry with a later timestamp
+    /// was certainly created after the request arrived.
     stream_reads: VecDeque<(u64, Option<u64>)>,
-    /// The costly reads that may run now. They are kept out of the entries, whose work must be bounded.
+    /// The expensive reads that are ready to run. They do not run while an entry is applied, because the work for one
+    /// entry must be bounded.
     costly: VecDeque<Pending>,
     /// The keys from which woken requests in the queue will pop, each with the last such request's serial number.
     popping: BTreeMap<KeyId, u64>,
     bytes: usize,
     /// Empty buffers for the words of requests. The allocator is slow if a thousand small ones are freed together.
     spare: Vec<Vec<u8>>,
-    /// Serial numbers begin at random, so that an answer for an earlier process fits no question of this one.
+    /// The first serial number of this process. It is random, so that a ReadIndex response meant for an earlier process
+    /// is not mistaken for a current one.
     first_serial: u64,
     next_serial: u64,
-    /// The serial number in the last question.
+    /// The serial number in the last ReadIndex request. That request covers all reads with lower numbers.
     asked: u64,
     /// The requests with a lower serial number have been queued for more than one turn.
     old_below: u64,
-    /// No request from this serial number on needs the calls of its scripts.
+    /// Only requests with a lower serial number may need a record of the commands that their scripts call, for
+    /// `MONITOR` or client-side caching.
     observed_below: u64,
+    /// Generates the IDs of runs.
     random: SipHasher13,
-    /// The number of requests at the front of the queue whose place is being applied.
+    /// While an entry is applied: how many of the requests that the last mark announced are still to run. They are at
+    /// the front of the queue.
     placed: u64,
     /// Whether the outcome of the first request in the queue is being applied.
     is_in_outcome: bool,
@@ -154,7 +179,7 @@ impl Origin {
         self.queue.len() + self.reads.len() + self.costly.len()
     }
 
-    /// When the oldest request that is next in its queue arrived.
+    /// When the oldest request at the front of the three queues arrived.
     pub(super) fn first_arrival(&self) -> Option<Time> {
         [&self.queue, &self.reads, &self.costly].into_iter().filter_map(|it| Some(it.front()?.request.arrived_at)).min()
     }
@@ -163,6 +188,8 @@ impl Origin {
         self.bytes
     }
 
+    /// Whether a read uses a key from which a woken request in the queue will pop. The read must then run after that
+    /// pop.
     fn awaits_pop(&self, read: &Submitted, args: &[&[u8]], keyspace: &Keyspace) -> bool {
         !self.popping.is_empty() && keyspace.key_ids(read.spec, args).any(|key| self.popping.contains_key(&key))
     }
@@ -172,6 +199,7 @@ impl Origin {
         self.popping.extend(keys.map(|key| (key, self.next_serial)));
     }
 
+    /// Adds a client's request to `queue` or `reads`.
     pub(crate) fn add(&mut self, request: Submitted, args: &[&[u8]], keyspace: &Keyspace, clients: &mut Clients) {
         let role = if needs_leader(&request) { Role::Write } else { Role::Read };
         let needs_place = role == Role::Write || request.follows_poll() || self.awaits_pop(&request, args, keyspace);
@@ -198,12 +226,13 @@ impl Origin {
         Pending { request, args, role, serial: self.next_serial - 1, point: None, took: None, scripts: None }
     }
 
-    /// Begins a new run if `term` is a later one, and no request of the last run can still commit. That is so once an
-    /// entry of a later term has been applied, because terms never decrease along the log.
+    /// Begins a new run if there is none, or if `term` is later than the run's and none of the run's requests can still
+    /// commit. They cannot if none was sent, or once an entry of a later term has been applied, because terms never
+    /// decrease along the log.
     pub(super) fn follow_term(&mut self, term: Term, applied_term: Term) {
         self.run.take_if(|run| run.term < term && (run.exposed == 0 || run.term < applied_term));
         if self.run.is_none() {
-            // Another leader will try the requests again.
+            // The requests will get a new trial, so drop what was recorded in the last one.
             for pending in &mut self.queue {
                 self.bytes -= pending.bytes() - pending.args.len();
                 pending.scripts = None;
@@ -213,8 +242,8 @@ impl Origin {
         }
     }
 
-    /// Returns the next parcel for the leader of `term`, of about `max_bytes`. `is_waiting` tells whether the client of
-    /// a blocking request is still there.
+    /// Returns the next parcel for the leader of `term`, of about `max_bytes`. `is_waiting` returns whether the client
+    /// of a blocking request is still connected.
     pub(super) fn next_parcel(
         &mut self,
         term: Term,
@@ -227,7 +256,9 @@ impl Origin {
         let (mut tracked, mut restrictions) = (Vec::new(), Restrictions::default());
         for pending in self.queue.range_mut(run.sent..) {
             let request = &pending.request;
-            // A client may close its sending side right after the request, so the first attempt counts all the same.
+            // A blocking request is abandoned only if it has waited for more than a turn and was never sent. A client
+            // may close its sending side right after the request, and still expect the reply. And a request that was
+            // sent before may already be in the log.
             let is_late = pending.serial < self.old_below && run.sent >= run.exposed;
             let is_abandoned = || may_wait(request.spec, &pending.args()) && !is_waiting(request.connection);
             if pending.role == Role::Write && is_late && is_abandoned() {
@@ -269,7 +300,7 @@ impl Origin {
         }
     }
 
-    /// Ends a turn of the event loop.
+    /// Ends a turn of the event loop, and drops the bookkeeping for requests that have been answered.
     pub(super) fn end_turn(&mut self) {
         self.old_below = self.next_serial;
         let oldest = self.queue.front().map_or(self.next_serial, |first| first.serial);
@@ -286,14 +317,14 @@ impl Origin {
         }
     }
 
-    /// Makes the requests from number `from` on be sent again.
+    /// Marks the requests of the run `id` as unsent, starting with number `from`, so that they are sent again.
     pub(super) fn resend(&mut self, id: u64, from: u64) {
         if let Some(run) = self.run.as_mut().filter(|run| run.id == id) {
             run.sent = run.sent.min(usize::try_from(from.saturating_sub(run.first)).unwrap_or(usize::MAX));
         }
     }
 
-    /// Records how long the leader has taken to try requests, each named by its run and its number.
+    /// Records how long requests took in the leader's trials. Each request is identified by its run and its number.
     pub(super) fn note_durations(&mut self, durations: &[(u64, u64, Duration)]) {
         for &(run, number, took) in durations {
             if let Some(pending) = self.queued(Ticket { run, number }) {
@@ -302,7 +333,7 @@ impl Origin {
         }
     }
 
-    /// Whether a request in the queue may need the calls of its scripts.
+    /// Whether a request in the queue may need a record of the commands that its scripts call.
     pub(super) fn needs_calls(&self) -> bool {
         self.queue.front().is_some_and(|first| first.serial < self.observed_below)
     }
@@ -331,26 +362,28 @@ impl Origin {
         self.queue.get_mut(usize::try_from(position).ok()?)
     }
 
-    /// Returns a question if reads have arrived since the last one. With `repeats`, also if that one is unanswered.
+    /// Returns a ReadIndex request if reads have arrived since the last one. With `repeats`, also returns one if the
+    /// last request is still unanswered.
     pub(super) fn question(&mut self, repeats: bool) -> Option<Message> {
         self.reads.back().filter(|last| last.point.is_none() && (repeats || last.serial >= self.asked))?;
         self.asked = self.next_serial;
         Some(Message::Question { serial: self.asked })
     }
 
-    /// Returns the serial number for an extra question, which is higher than all earlier ones. Also returns whether
-    /// reads wait for its answer.
+    /// Returns the serial number for an additional ReadIndex request, which asks for the leader's time. The number is
+    /// higher than all earlier ones. Also returns whether any reads wait for the response.
     pub(super) fn extra_question(&mut self) -> (u64, bool) {
         self.next_serial += 1;
         (self.next_serial, self.question(true).is_some())
     }
 
-    /// Whether a serial number is of this process.
+    /// Whether this process has issued `serial`, and not an earlier process of the same member.
     pub(super) fn has_issued(&self, serial: u64) -> bool {
         (self.first_serial..=self.next_serial).contains(&serial)
     }
 
-    /// Gives a point to the reads that had arrived when the question `serial` was asked.
+    /// Handles a ReadIndex response: assigns the read index to the reads that arrived before the request `serial` was
+    /// sent.
     pub(super) fn note_answer(&mut self, serial: u64, index: Index, at_ms: u64) {
         if (self.first_serial..=self.asked).contains(&serial) {
             let answered = self.reads.partition_point(|read| read.point.is_some());
@@ -360,7 +393,8 @@ impl Origin {
         }
     }
 
-    /// Records that the last read, if it is of `connection`, has arrived `delay` before the log's time was `now_ms`.
+    /// Records that the last read, if it is an `XREAD` with `$` from `connection`, reached its socket `delay` ago.
+    /// `now_ms` is the log's current time.
     pub(crate) fn note_read_late(&mut self, connection: ConnectionId, delay: Duration, now_ms: u64) {
         let last = self.reads.back().filter(|last| last.request.connection == connection).map(|last| last.serial);
         if let Some((_, limit_ms)) = self.stream_reads.back_mut().filter(|(serial, _)| Some(*serial) == last)
@@ -370,8 +404,11 @@ impl Origin {
         }
     }
 
-    /// Replaces `$` by the stream's last ID in each `XREAD` that has arrived before the next entry was committed.
-    /// Otherwise a member that applies many entries at once would skip what they add.
+    /// Resolves `$` to the stream's last ID in waiting `XREAD`s. Call this before applying each entry.
+    ///
+    /// A request is resolved once its read index is applied, or if the next entry was certainly created after the
+    /// request arrived. If `$` were resolved only when the read runs, a member that applies many entries at once would
+    /// skip the stream entries that they add.
     pub(crate) fn fix_stream_starts(&mut self, core: &Core) {
         while let Some(&(serial, limit_ms)) = self.stream_reads.front() {
             if let Ok(position) = self.reads.binary_search_by_key(&serial, |read| read.serial) {
@@ -391,7 +428,10 @@ impl Origin {
         }
     }
 
-    /// Runs the reads whose point has been applied. One that would miss the expiry of a key waits for a new entry.
+    /// Runs the reads whose read index has been applied.
+    ///
+    /// Only log entries expire keys. So if a key of a read has expired since the last entry, the read waits for a later
+    /// request in `queue`, and runs at that request's entry. If there is no such request, a barrier is queued.
     pub(super) fn run_reads(&mut self, applied: Index, keyspace: &Keyspace, clients: &mut Clients) {
         let mut count = 0;
         while let Some(read) = self.reads.front()
@@ -421,19 +461,19 @@ impl Origin {
         }
     }
 
-    /// The connection whose costly read runs next.
+    /// The connection whose expensive read runs next.
     pub(super) fn next_costly_reader(&self) -> Option<ConnectionId> {
         self.costly.front().map(|read| read.request.connection)
     }
 
-    /// Runs the next costly read, if there is one.
+    /// Runs the next expensive read, if there is one.
     pub(super) fn run_costly_read(&mut self, keyspace: &Keyspace, clients: &mut Clients) {
         if let Some(read) = self.costly.pop_front() {
             self.read(&read, keyspace, clients);
         }
     }
 
-    /// Moves a connection's costly reads behind those of the others.
+    /// Moves a connection's expensive reads behind those of the other connections.
     pub(super) fn postpone_costly_reads(&mut self, connection: ConnectionId) {
         self.costly.make_contiguous().sort_by_key(|read| read.request.connection == connection);
     }
@@ -460,14 +500,21 @@ impl Origin {
         }
     }
 
-    /// Stops counting a request. Returns whether its client is still connected.
+    /// Removes a request from the byte count and from its connection's count of pending requests. Returns whether its
+    /// client is still connected.
     fn finish(&mut self, pending: &Pending, clients: &mut Clients) -> bool {
         self.bytes -= pending.bytes();
         clients.finish_forwarded(pending.request.connection, needs_leader(&pending.request))
     }
 
-    /// Looks at a write in the entry that is being applied. Returns `true` if it was a mark, or a request of this
-    /// member, which is then run and answered. Otherwise the caller must run it.
+    /// Examines a write in the entry that is being applied. Returns `true` if it is a mark, or a request of this
+    /// member, which is then run and answered here. Otherwise the caller must run it.
+    ///
+    /// This member's requests appear in the log in one of two forms:
+    ///
+    /// - `Mark::Place` with a count above 0, followed by the writes among that many requests. The origin runs these
+    ///   requests itself, including the reads between them, and so computes their replies.
+    /// - `Mark::Place` with a count of 0, the outcome of one request's trial, and `Mark::Reply` with its reply.
     pub(crate) fn intercept(
         &mut self,
         keyspace: &mut Keyspace,
@@ -521,6 +568,7 @@ impl Origin {
                 self.recycle(write);
             }
         }
+        // Reads, barriers and abandoned requests are not written to the log. Handle those that come next.
         while self.placed > 0 && self.queue.front().is_some_and(|next| next.role != Role::Write) {
             self.placed -= 1;
             let next = self.take_first(keyspace, clients);
@@ -533,21 +581,23 @@ impl Origin {
         true
     }
 
-    /// Whether `ticket` is that of the first request in the queue. Any other of this run shows a fault of the leader.
+    /// Whether `ticket` belongs to the first request in the queue. Any other ticket of the current run means that the
+    /// leader has a bug. The connections with writes that may be in the log are then closed.
     fn is_next(&mut self, ticket: Ticket, count: u64, clients: &mut Clients) -> bool {
         let Some(run) = self.run.filter(|run| run.id == ticket.run) else {
             return false;
         };
         let is_next = ticket.number == run.first && count.max(1) <= run.exposed as u64;
         if !is_next {
-            error!("the log has this member's request {} where {} is due", ticket.number, run.first);
+            error!("the log contains this member's request {}, but request {} was expected", ticket.number, run.first);
             self.close_writers(clients);
         }
         is_next
     }
 
-    /// Runs the reads that arrived before the first request in the queue. That request got its place after they had
-    /// arrived, so they see all earlier writes there. And they must not see the request itself.
+    /// Runs the reads that arrived before the first request in the queue, even if they have no read index yet. That
+    /// request was logged after they arrived, so they see all writes that were acknowledged before them. They cannot
+    /// wait any longer, because they must not see the effect of the request itself.
     fn run_earlier_reads(&mut self, keyspace: &Keyspace, clients: &mut Clients) {
         let serial = self.queue.front().map_or(0, |first| first.serial);
         while let Some(read) = self.reads.pop_front_if(|read| read.serial < serial) {
@@ -564,8 +614,8 @@ impl Origin {
         first
     }
 
-    /// Closes the connections that have a write which may be in the log, because its reply can no longer be found. The
-    /// other requests go on in a new run.
+    /// Closes the connections with a write that may be in the log, but whose reply can no longer be determined, as
+    /// after a snapshot has replaced the log. The other requests continue in a new run.
     pub(super) fn close_writers(&mut self, clients: &mut Clients) {
         let exposed = self.queue.iter().take(self.run.map_or(0, |run| run.exposed));
         let writers = exposed.filter(|pending| pending.role == Role::Write).map(|write| write.request.connection);
@@ -589,7 +639,7 @@ impl Origin {
         self.forget_run();
     }
 
-    /// Makes all queued requests be sent as new ones.
+    /// Ends the run, so that all queued requests are sent again in a new one.
     pub(super) fn forget_run(&mut self) {
         (self.run, self.placed, self.is_in_outcome) = (None, 0, false);
     }

@@ -1,11 +1,13 @@
-//! The origins' questions that wait at the leader until they are [confirmed](crate::member::log::is_confirmed).
+//! The origins' ReadIndex requests, which wait at the leader until its leadership is
+//! [confirmed](crate::member::log::is_confirmed) for the time of their arrival.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
-/// The most questions of one member. A further one replaces the latest, whose reads then wait for it.
+/// The most waiting requests of one member. A further request replaces the latest one, whose reads then wait for the
+/// response to the new request.
 const MAX_QUESTIONS: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -14,12 +16,13 @@ struct Question {
     arrived_at: Time,
 }
 
-/// The unanswered questions of one term, each member's oldest first.
+/// The unanswered ReadIndex requests of one term. Each member's requests are in the order of their arrival.
 #[derive(Debug, Default)]
 pub(super) struct Questions(BTreeMap<Id, VecDeque<Question>>);
 
 impl Questions {
-    /// Adds a question. The waits of earlier ones go on, and a repetition does not begin a new one.
+    /// Adds a request. A repetition of the latest request is ignored, so that it keeps its original arrival time.
+    /// Earlier requests keep theirs too; otherwise a steady stream of requests could delay the response forever.
     pub(super) fn add(&mut self, from: Id, serial: u64, arrived_at: Time) {
         let waiting = self.0.entry(from).or_default();
         if waiting.back().is_none_or(|latest| latest.serial != serial) {
@@ -28,7 +31,8 @@ impl Questions {
         }
     }
 
-    /// Removes the questions that may be answered, and returns each member's latest one, whose answer covers the others.
+    /// Removes the requests that may be answered. Returns only the latest of these for each member, because the
+    /// response to it also covers the earlier ones.
     pub(super) fn take_answerable(&mut self, is_confirmed: impl Fn(Time) -> bool) -> Vec<(Id, u64)> {
         let mut answerable = Vec::new();
         self.0.retain(|member, waiting| {

@@ -1,8 +1,13 @@
-//! Tells the other members how many clients are subscribed here, so that their standalone ports can count them.
+//! Sends this member's Pub/Sub subscriber counts to the other members. Their standalone ports need them to count the
+//! subscribers of the whole cluster, for example in the reply to `PUBLISH`.
 //!
-//! The numbers are not in the log. Changes are sent at once, and unchanged subscriptions cause no traffic. The whole list
-//! is sent on a new link, after a dropped message, and in place of too many changes. Lists and changes are limited in
-//! size, so that subscribers cannot fill the links or the others' memory.
+//! The counts are not in the log. Instead, each peer gets a full list once, and then each change as it happens, so
+//! unchanged subscriptions cause no traffic. A change contains the new count of a *topic* (a channel or a pattern). A
+//! peer gets a new full list when it may have missed a change, because its link is new or a message was dropped.
+//!
+//! Lists and changes are limited in size, so that subscribers can neither saturate the links nor fill the peers'
+//! memory. If there are too many changes, they are not sent, and a *review*, which runs once a second, sends a new list
+//! instead. A list that is too long is truncated, and the peers then count too few subscribers.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -13,27 +18,30 @@ use crate::redis::channels::{Channels, MAX_CHANGED, Topic};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
-/// The most bytes of a list, and of the changes between two reviews. A list replaces further changes.
+/// The most bytes of a list, and of the changes between two reviews. Further changes are dropped, and the next review
+/// sends a new list.
 const MAX_BYTES: usize = 4 << 20;
-/// More changes than these at once are replaced by the list if that has fewer topics, as after a mass unsubscribe.
+/// If one turn has more changes than this, and the full list is shorter than the changes, the list is sent instead.
+/// That happens after a mass unsubscribe.
 const FEW_CHANGES: usize = 500;
-/// The memory of a topic besides its name.
+/// The memory that a topic takes in addition to its name.
 const OVERHEAD_BYTES: usize = 64;
-// An incomplete set of changes must count as too large.
+// `Channels` records at most `MAX_CHANGED` changes. A set that was cut off there must exceed `MAX_BYTES`, so that a
+// full list replaces it.
 const _: () = assert!(MAX_CHANGED * OVERHEAD_BYTES > MAX_BYTES);
-/// How often a member checks who needs a new list.
+/// How often a member checks which peers need a new list.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the other members have been told.
+/// What this member has sent to its peers.
 #[derive(Debug, Default)]
 pub(super) struct Informed {
-    /// The members that have been sent a list on their present link.
+    /// The peers that have been sent a list on their current link.
     members: BTreeSet<Id>,
-    /// Those of them that have missed a message since.
+    /// The peers that have missed a message since their list.
     outdated: BTreeSet<Id>,
-    /// Whether a list has had no room for all topics.
+    /// Whether a list was truncated, because not all topics fitted.
     is_truncated: bool,
-    /// The topics that the members may hold besides those of their list.
+    /// The topics that were sent as changes, and that the peers may therefore store in addition to their list.
     added: BTreeSet<Topic>,
     review_at: Time,
     /// The size of the changes since the last review.
@@ -44,7 +52,7 @@ fn bytes(topic: &Topic) -> usize {
     topic.name().len() + OVERHEAD_BYTES
 }
 
-/// Returns the topics that fit into a list, and whether those are all.
+/// Returns the topics that fit into a list, and whether all topics fit.
 fn list(channels: &Channels) -> (Vec<Topic>, bool) {
     let mut total = 0;
     let first = Vec::from_iter(channels.topics().take_while(|topic| {
@@ -99,7 +107,8 @@ impl Informed {
         }
     }
 
-    /// Forgets the members that need a new list.
+    /// Removes the peers that need a new list from `members`, so that they are sent one. All need one if changes were
+    /// dropped, if the added topics take too much memory, or if a truncated list would now be complete.
     fn review(&mut self, channels: &Channels) {
         let all_need_one = match take(&mut self.changed_bytes) {
             0 => false,

@@ -1,13 +1,44 @@
-//! Decides whether a voting follower is *sick*: it then closes its standalone port, and fails `/ready`.
+//! Detects that a voting follower's link to the leader is too poor to serve clients. Such a follower is *degraded*: it
+//! closes its standalone port and fails `/ready`, so that its clients move to another member.
 //!
-//! 1. The leader echoes its [`probes`]. An echo is *overdue* after 5 s, and answers all earlier probes.
-//! 2. It becomes sick once echoes have stayed overdue for 5 s more. Only time counts in which it is connected to the
-//!    leader, and the leader has a majority with the *witnesses*: other voters that report that they serve their clients.
-//! 3. Load is an excuse: the link delivers 83 kB/s, or the witnesses report queues, too. Requests ahead of a probe add their
-//!    time at that rate to its 5 s. There is no excuse after five reconnects without an echo (a stall of 2 s causes one).
-//! 4. While it is sick, and from a stall's reconnect until the next echo, it sends only one probe a second, padded to 16 KiB.
-//! 5. It recovers after 5 s in which its keys are fresh (it has caught up) and its last echoed probe is under 3 s old.
-//!    It also does when it is needed: it is elected, or that majority has been missing for 20 s.
+//! # Problem
+//!
+//! A link with heavy packet loss, little bandwidth or a wrong MTU can still carry heartbeats. Raft then sees no fault,
+//! while forwarded requests hang. But a slow link is not always a reason to close the port. If the cause is load or a
+//! busy leader, the clients would find the same delay at the next member, which would close its port too.
+//!
+//! # Method
+//!
+//! The follower sends [`probes`], and the leader echoes them. A follower whose echoes are prompt and whose data is
+//! fresh says so to the other followers, in a *health report*. The senders of recent reports are the *healthy peers*.
+//!
+//! Delay that load explains is not counted. A load of `n` bytes gets an *allowance* of `n / (83 kB/s)`:
+//!
+//! ```text
+//! overdue  =  age of the oldest unanswered probe  >=  5 s + allowance(requests queued ahead of that probe)
+//! ```
+//!
+//! 1. A healthy follower becomes *suspect* when an echo is overdue. It is healthy again as soon as none is overdue, or
+//!    when the bytes received since it became suspect amount to an allowance of 5 s.
+//! 2. A suspect follower becomes degraded after another 5 s. That timer runs only while the follower is connected to
+//!    the leader, and the leader and the healthy peers form a majority. Peers that report queueing delay themselves do
+//!    not count here, because the leader's own link may be saturated.
+//! 3. After five reconnects without an echo, load no longer explains anything: the allowance is zero, and peers with
+//!    queueing delay count too. A saturated link stays connected, whereas a stall of 2 s causes a reconnect.
+//! 4. With a wrong MTU, small probes get through although requests do not. So a follower that is degraded, or has
+//!    reconnected after a stall and had no echo since, sends only one probe a second, padded to 16 KiB.
+//! 5. A degraded follower recovers after 5 s in which its data was fresh and its last echoed probe was under 3 s old.
+//!    It also recovers when the cluster needs it: when it is elected, or when the majority of step 2 has been missing
+//!    for 20 s.
+//!
+//! For example, take a follower that stays connected, but gets no more echoes and little other data. With no requests
+//! queued, it is suspect after 5 s and degraded after 10 s. With 830 kB queued, each step comes 10 s later.
+//!
+//! # Why it is safe
+//!
+//! A follower becomes degraded only while a majority without it is serving clients, so its clients have somewhere to
+//! go. A fault that delays all members, such as a stalled leader, stops the health reports. They expire within 1.5 s +
+//! 3 s, which is before any echo is overdue, so such a fault degrades no member.
 
 mod probes;
 #[cfg(test)]
@@ -23,44 +54,56 @@ use leasekv::consensus::{Members, Term, Time};
 use leasekv::id::Id;
 use probes::Link;
 
-/// An echo is *late* after this long. A stalled connection takes longer to be replaced.
+/// An echo is *late* after this long. This is less than the 2 s after which a stalled connection is replaced.
 const LATE_AFTER: Duration = Duration::from_millis(1_500);
+/// An echo is *overdue* after this long, plus the allowance for load.
 const OVERDUE_AFTER: Duration = Duration::from_secs(5);
-/// How long echoes must stay overdue.
+/// How long echoes must stay overdue before the follower is degraded.
 const SICK_AFTER: Duration = Duration::from_secs(5);
-/// A link that is at least this fast (83 kB/s) is only loaded, however long its queue is.
+/// The allowance per byte of load, which equals 83 kB/s. A link that is at least this fast counts as busy and not as
+/// faulty, however long its queue is.
 const TIME_PER_BYTE: Duration = Duration::from_micros(12);
-/// From this many reconnects without an echo on, load is no excuse. Two resets of both connections do not suffice.
+/// After this many reconnects without an echo, there is no allowance for load. Resetting both connections twice gives
+/// only four.
 const MAX_RECONNECTS: u8 = 5;
+/// How long a degraded follower must meet the conditions for recovery without interruption.
 const RECOVERY_TIME: Duration = Duration::from_secs(5);
-/// It allows for the pause between padded probes, and for their round trip on a slow link.
+/// For recovery, the last echoed probe must be younger than this. The value covers the interval between padded probes,
+/// and their round trip on a slow link.
 const RECOVERY_ECHO_AGE: Duration = Duration::from_secs(3);
-/// How long a member stays sick without witnesses. A poor network loses their messages, too.
+/// How long a follower stays degraded while it has too few healthy peers. It does not recover at once, because a poor
+/// network also loses their health reports.
 const SICK_WITHOUT_WITNESSES: Duration = Duration::from_secs(20);
-/// How long a member is [late](Health::is_late) at most. One that is not sick by then may serve slowly for good.
+/// How long a follower counts as [late](Health::is_late) at most. If it is not degraded by then, it may stay slow
+/// indefinitely, and its blocked clients must not wait forever.
 const MAX_LATE: Duration = Duration::from_secs(15);
 
-/// A member is *well* while its keys are fresh, and its last echoed probe is younger than this.
+/// A follower is *well* while its data is fresh, and its last echoed probe is younger than this. Only then does it send
+/// health reports.
 const WELL_ECHO_AGE: Duration = Duration::from_millis(1_500);
-/// A member is no witness while a request of its clients has waited this long.
+/// A follower sends no health reports while a request of its clients has been waiting for this long.
 const WITNESS_REQUEST_AGE: Duration = Duration::from_secs(5);
-/// A witness reports a queue if its echoes take this much longer than the quickest one, on average.
+/// A health report indicates queueing delay if the average round trip exceeds the shortest one by more than this.
 const WITNESS_QUEUE_TIME: Duration = Duration::from_millis(50);
+/// How often a follower sends health reports.
 const TESTIMONY_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a received health report stays valid.
 const TESTIMONY_LIFETIME: Duration = Duration::from_secs(3);
-// If the leader stops, no witness may be left when echoes become overdue.
+// If the leader stops, all health reports must have expired by the time that echoes become overdue.
 const _: () = assert!(WELL_ECHO_AGE.as_millis() + TESTIMONY_LIFETIME.as_millis() < OVERDUE_AFTER.as_millis());
 
-/// What a follower knows in one turn.
+/// The inputs of the health check in one turn of the event loop.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Turn<'a> {
     pub now: Time,
     pub members: &'a Members,
+    /// Whether this member's data is recent, because it keeps up with the leader's log.
     pub is_fresh: bool,
-    /// It takes clients, and its disk works.
+    /// Whether this member's standalone port is open, and its disk works.
     pub is_serving: bool,
-    /// The size of its unanswered requests, and the age of the oldest.
+    /// The total size of the unanswered requests of this member's standalone clients.
     pub request_bytes: usize,
+    /// The age of the oldest of those requests.
     pub request_age: Duration,
 }
 
@@ -68,24 +111,29 @@ pub(super) struct Turn<'a> {
 enum State {
     #[default]
     Healthy,
-    /// Echoes are overdue. The link had received `bytes_before` when that began.
+    /// An echo is overdue. `overdue_for` is the time counted towards degradation so far. `bytes_before` is the link's
+    /// `received_bytes` at the moment when this state began.
     Suspect { overdue_for: Duration, bytes_before: u64 },
-    /// The times are the last at which it failed the conditions for recovery, and at which it had witnesses.
+    /// The follower is degraded. `failed_at` is the last time at which it did not meet the conditions for recovery. The
+    /// other field is the last time at which the leader and the healthy peers formed a majority.
     Sick { failed_at: Time, witnessed_at: Time },
 }
 
-/// Whether the leader and the witnesses are a majority without this voter.
+/// Whether the leader and the healthy peers form a majority without this voter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Witnesses {
+    /// They do not, or this member is not a voter.
     #[default]
     TooFew,
-    /// Only with some that report a queue. The leader's link may be full, and TCP can share that very unevenly.
+    /// They do, but only if peers that report queueing delay are counted. The leader's link may then be saturated, and
+    /// TCP can share its bandwidth very unevenly.
     Loaded,
+    /// They do.
     Enough,
 }
 
 impl State {
-    /// The state after a turn that comes `step` after the last.
+    /// Returns the state after a turn. `step` is the time since the previous turn.
     fn next(self, link: &Link, witnesses: Witnesses, is_fresh: bool, step: Duration, now: Time) -> State {
         match self {
             State::Sick { failed_at, witnessed_at } => {
@@ -96,12 +144,15 @@ impl State {
                     false => State::Sick { failed_at, witnessed_at },
                 }
             }
-            // After a pause of this process, the echoes may just be unread.
+            // A long step means that this process was paused, so the echoes may simply be waiting unread in a socket.
             _ if step > LONGEST_STEP || !has_waited(link, OVERDUE_AFTER, now) => State::Healthy,
             State::Healthy => State::Suspect { overdue_for: Duration::ZERO, bytes_before: link.received_bytes },
+            // The link has delivered so much data that it is busy, not faulty.
             State::Suspect { bytes_before, .. } if excused(link, link.received_bytes - bytes_before) >= SICK_AFTER => {
                 State::Healthy
             }
+            // Pause the timer: the clients may have no better member, or this is a partition. A partition closes the
+            // port anyway, and the port should open again as soon as the partition heals.
             State::Suspect { .. } if witnesses != Witnesses::Enough || !link.is_open => self,
             State::Suspect { overdue_for, bytes_before } if overdue_for + step < SICK_AFTER => {
                 State::Suspect { overdue_for: overdue_for + step, bytes_before }
@@ -115,31 +166,33 @@ fn keeps_breaking(link: &Link) -> bool {
     link.reconnects >= MAX_RECONNECTS
 }
 
-/// The delay that a load of `bytes` excuses.
+/// The allowance for a load of `bytes`: how much delay that load explains.
 fn excused(link: &Link, bytes: u64) -> Duration {
     if keeps_breaking(link) { Duration::ZERO } else { TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX) }
 }
 
-/// Whether a probe has waited `time` longer for its echo than the requests ahead of it excuse.
+/// Whether the oldest unanswered probe has waited for `time`, plus the allowance for the requests ahead of it.
 fn has_waited(link: &Link, time: Duration, now: Time) -> bool {
     link.oldest_unanswered().is_some_and(|probe| now.since(probe.sent_at) >= time + excused(link, probe.bytes_ahead))
 }
 
-/// A witness's last report.
+/// The last health report from a peer.
 #[derive(Debug)]
 struct Testimony {
     at: Time,
     has_queue: bool,
 }
 
+/// This member's health check.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     seed: u64,
     state: State,
-    /// The link to the last known leader; `None` if that is this member.
+    /// The link to the last known leader; `None` if this member was the last leader, or has known none.
     link: Option<Link>,
     testimonies: BTreeMap<Id, Testimony>,
     witnesses: Witnesses,
+    /// When this member's next health report is due.
     testify_at: Time,
     last_turn: Time,
     /// When this member was last well, and how many bytes the link had received by then.
@@ -151,19 +204,21 @@ impl Health {
         Health { seed, ..Health::default() }
     }
 
-    /// The leader, if this member is sick.
+    /// Returns the leader's ID if this member is degraded.
     pub(crate) fn sick_link(&self) -> Option<Id> {
         self.link.as_ref().filter(|_| matches!(self.state, State::Sick { .. })).map(|link| link.leader)
     }
 
-    /// Whether a round trip takes at least `limit`, or an echo is late for whatever reason.
+    /// Whether the last round trip took at least `limit`, or a probe has waited that long beyond its allowance. `limit`
+    /// is capped at [`LATE_AFTER`]. The health of the peers does not matter here.
     pub(crate) fn is_slow(&self, limit: Duration, term: Term, now: Time) -> bool {
         let limit = limit.min(LATE_AFTER);
         self.link_in(term).is_some_and(|link| link.round_trip >= limit || has_waited(link, limit, now))
     }
 
-    /// Whether this voter may be about to become sick: it has witnesses, and an echo is late without an excuse. It then
-    /// wakes no blocked pop, whose element would be lost with the connection.
+    /// Whether this voter may soon be degraded: it has enough healthy peers, and an echo is late by more than load
+    /// explains. The member then wakes no blocked pop, because the popped element would be lost if the connection were
+    /// closed before the reply.
     pub(crate) fn is_late(&self, term: Term, now: Time) -> bool {
         let (well_at, bytes_before) = self.last_well;
         self.link_in(term).is_some_and(|link| {
@@ -173,16 +228,19 @@ impl Health {
         })
     }
 
-    /// A time before which the leader of `term` has sent nothing that is still to arrive; `None` before its first echo.
+    /// When this member sent the last probe that the leader of `term` has echoed; `None` before the first echo. Links
+    /// preserve order, so the leader has sent all messages that are still to arrive after that time.
     pub(crate) fn echoed(&self, term: Term) -> Option<Time> {
         self.link_in(term)?.echoed
     }
 
+    /// Records that this member is the leader, which is never degraded.
     pub(super) fn lead(&mut self) {
         (self.link, self.state) = (None, State::Healthy);
     }
 
-    /// A sick member stays so under a new leader, because the fault may be at its own end.
+    /// Starts new measurements if `term` is new. A degraded member stays degraded under a new leader, because the fault
+    /// may be at its own end of the link.
     pub(super) fn follow(&mut self, leader: Id, term: Term, now: Time) {
         if self.link_in(term).is_none() {
             (self.link, self.last_well) = (Some(Link::new(leader, term, self.seed)), (now, 0));
@@ -193,6 +251,7 @@ impl Health {
         self.link.as_ref().filter(|link| link.term == term)
     }
 
+    /// Calls `note` with the link if `peer` is the leader. Links to other peers are not measured.
     fn measure(&mut self, peer: Id, note: impl FnMut(&mut Link)) {
         self.link.iter_mut().filter(|link| link.leader == peer).for_each(note);
     }
@@ -224,7 +283,8 @@ impl Health {
         self.testimonies.remove(&from);
     }
 
-    /// Takes note of a turn, and sends what is due. Heartbeats and pings cause enough turns.
+    /// Updates the state, and sends any probe or health report that is due. Call this in each turn. No timer is needed,
+    /// because heartbeats and pings cause enough turns.
     pub(super) fn update(&mut self, turn: Turn<'_>, outbox: &mut Vec<(Id, Message)>) {
         let Turn { now, members, .. } = turn;
         let step = now.since(replace(&mut self.last_turn, now));
@@ -235,8 +295,8 @@ impl Health {
         self.witnesses = count_witnesses(&self.testimonies, members, link);
         self.state = self.state.next(link, self.witnesses, turn.is_fresh, step, now);
 
-        // With a wrong MTU, small probes pass on each new connection. Padding stalls such a link, so it is used only
-        // while the cluster can do without this member.
+        // With a wrong MTU, small probes get through on each new connection, and would hide the fault. A padded probe
+        // stalls such a link, so padding is used only while the cluster has a majority without this member.
         let has_stalled =
             link.reconnects > 0 && link.oldest_unanswered().is_some_and(|probe| now.since(probe.sent_at) >= LATE_AFTER);
         let is_padded =

@@ -1,7 +1,8 @@
-//! Measures a follower's link to its leader. [`health`](super) draws the conclusions.
+//! Measures a follower's link to its leader. The [`health`](super) module decides what the measurements mean.
 //!
-//! The follower sends probes, and the leader echoes them. Both queue behind requests and entries, but wait for no disk
-//! and no quorum.
+//! The follower sends numbered probes, and the leader echoes them. Probes and echoes share the connections with
+//! requests and log entries, so they see the same queueing delay. They do not wait for a disk or a quorum, so a slow
+//! disk does not look like a poor link.
 
 use std::collections::VecDeque;
 use std::mem::replace;
@@ -12,8 +13,10 @@ use leasekv::consensus::{Term, Time};
 use leasekv::id::Id;
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// The pause after a padded probe. It has no small probes, because their echoes would hide that the padded ones are lost.
+/// The interval after a padded probe. No small probes are sent during it, because their echoes would hide that the
+/// padded probes are being lost.
 const PADDED_INTERVAL: Duration = Duration::from_secs(1);
+/// The most unanswered probes that are remembered. Further probes are still sent.
 const MAX_UNANSWERED: usize = 1_024;
 /// Longer round trips count as this long, so that one stall does not inflate the average for long.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(1_500);
@@ -25,7 +28,7 @@ pub(super) struct Probe {
     pub bytes_ahead: u64,
 }
 
-/// The measurements of one term.
+/// The measurements of the link to the leader of one term.
 #[derive(Debug)]
 pub(super) struct Link {
     pub leader: Id,
@@ -34,11 +37,11 @@ pub(super) struct Link {
     pub is_open: bool,
     /// When the last echoed probe was sent.
     pub echoed: Option<Time>,
-    /// How long its round trip took.
+    /// The round-trip time of the last echo.
     pub round_trip: Duration,
-    /// A moving average of what the round trips take beyond the shortest.
+    /// The queueing delay: a moving average of how much the round trips exceed the shortest one.
     pub queue_time: Duration,
-    /// The new connections in either direction since the last echo.
+    /// The number of new connections, in either direction, since the last echo.
     pub reconnects: u8,
     pub received_bytes: u64,
     /// The bytes of an incomplete frame that are already counted.
@@ -46,7 +49,8 @@ pub(super) struct Link {
     shortest_round_trip: Duration,
     unanswered: VecDeque<Probe>,
     probe_at: Time,
-    /// A probe's number is this plus its time in milliseconds, so that an echo for an earlier process fits none.
+    /// A probe's number is this random value plus the send time in milliseconds. So an echo reveals when its probe was
+    /// sent, and an echo meant for an earlier process of this member is not mistaken for a current one.
     seed: u64,
 }
 
@@ -69,7 +73,8 @@ impl Link {
         }
     }
 
-    /// An echo also answers all earlier probes, which may have been lost.
+    /// The oldest probe that still waits for an echo. An echo also counts for all earlier probes, which may have been
+    /// lost.
     pub(super) fn oldest_unanswered(&self) -> Option<Probe> {
         self.unanswered.front().copied()
     }
@@ -79,7 +84,8 @@ impl Link {
         self.echoed.is_some_and(|at| now.since(at) < age)
     }
 
-    /// Records that `bytes` are at hand. The last `partial` ones will be reported again.
+    /// Records that the receive buffer holds `bytes`. The last `partial` bytes are an incomplete frame. They stay in
+    /// the buffer and are included in the next call again, but are counted only once.
     pub(super) fn note_bytes(&mut self, bytes: usize, partial: usize) {
         self.received_bytes += bytes.saturating_sub(replace(&mut self.partial_bytes, partial)) as u64;
     }
@@ -112,7 +118,8 @@ impl Link {
             self.probe_at = now + PADDED_INTERVAL;
             outbox.push((self.leader, Meaning::PaddedProbe { number }.encode(self.term)));
         }
-        // Every release answers a probe of an unknown run with `Resend`.
+        // This message serves as the small probe. It claims that one request was sent in a run that the leader does not
+        // know. Every release answers that with `Resend` for the same run, which serves as the echo.
         outbox.push((self.leader, Message::Probe { run: number, sent: 1 }));
     }
 }

@@ -1,10 +1,10 @@
-//! How the leader turns the requests of both paths into log entries.
+//! How the leader turns direct and forwarded requests into log entries.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `space` | decides whether writes have room in memory and on the disks |
 //! | `serving` | serves blocked clients right after the write that makes their key ready |
-//! | `trying` | runs scripts and other costly requests before they are logged |
+//! | `trying` | runs scripts and other expensive requests in a trial before they are logged |
 //! | `proposer` | decides when the leader creates a log entry, and what it holds |
 
 mod proposer;

@@ -1,4 +1,17 @@
-//! Creates log entries from the clients' requests that were gathered since the last entry.
+//! Decides when the leader creates a log entry, and fills it with the requests gathered since the last one.
+//!
+//! Each entry costs messages and a disk sync, so requests should share entries, but should not wait long for that. An
+//! entry is *in flight* from its creation until it is applied. With fewer than [`Options::max_in_flight`] entries in
+//! flight, a new one is created at once. Beyond that, requests accumulate until their entry is full, or is due by
+//! [`Agenda::next_entry_at`]. [`has_room_after`] sets the upper limit for entries in flight.
+//!
+//! Most writes are logged as they are. Some first need a *trial*, in which the leader runs them, records their effects,
+//! and undoes them: expensive requests such as scripts, writes that may exceed a memory or disk limit, and writes that
+//! may wake a blocked pop. The log then gets the recorded writes, the *outcome*. A large outcome is split into *parts*,
+//! one per entry. A trial must see all earlier writes, so it either waits until the entries in flight are applied, or
+//! *redoes* them first.
+//!
+//! The leader also creates entries without requests: to renew its lease, to expire keys, and to log the current time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,37 +30,43 @@ use leasekv::consensus::{Index, Time};
 /// The minimum interval between log entries that only make keys expire. An idle leader appends such entries because
 /// keys expire by the timestamps in the log, not by each member's clock.
 const EXPIRY_INTERVAL_MS: u64 = 100;
-/// The interval between log entries that only tell the time to a peer that may have restarted.
+/// The interval between log entries that only carry the current time to a peer that may have restarted.
 const TIMESTAMP_INTERVAL_MS: u64 = 1_000;
-/// The age from which an entry's timestamp misleads a member that receives it.
+/// If the last entry's timestamp is at least this old when the entry is sent, another entry follows it. The receiver
+/// would otherwise take the old timestamp for the current time.
 const OLD_ENTRY_MS: u64 = 200;
 /// How many small entries may be in flight in place of a full one.
 const SMALL_PER_FULL: usize = 4;
-/// After a trial, the next one waits for the entries in flight for this many times the trial's duration. So repeating
-/// those entries takes only a part of a busy leader's time, and a slow command is rarely repeated.
+/// After a trial that took the time `t`, no trial redoes the entries in flight for this many times `t`. So a busy
+/// leader spends only a part of its time on redoing entries, and rarely runs a slow command twice.
 const REST_PER_WORK: u32 = 2;
 
-/// What the member's other components have to say about the next entry.
+/// The inputs from the member's other components that decide whether and when the next entry is created.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Agenda {
     pub upgrade: Upgrade,
     /// Whether the next leader needs an entry with the current time.
     pub must_inform_successor: bool,
-    /// Whether the lease needs an entry: for clients that are reading, or to show that an idle leader has a quorum.
+    /// Whether an entry is needed to renew the lease: for clients that are reading, or to check that an idle leader
+    /// still has a quorum.
     pub must_renew: bool,
     /// Whether confirmed reads may run without an entry.
     pub may_read: bool,
-    /// Whether the driver has taken any long replies, so that a trial may add more.
+    /// Whether a trial may run. It may not while too many bytes of replies wait for the driver, because it would add
+    /// more.
     pub may_try: bool,
     /// Whether this member has blocked pops, and may [serve](super::serving) them.
     pub may_serve: bool,
-    /// From when an entry need not wait for those in flight.
+    /// The earliest time at which an entry need not wait for those in flight; `None` if it always has to.
     pub next_entry_at: Option<Time>,
-    /// From when a trial may run on top of the entries in flight; `None` if it must wait for them.
+    /// The earliest time at which a trial may redo the entries in flight; `None` if it must wait until they are
+    /// applied.
     pub redo_at: Option<Time>,
 }
 
 impl Agenda {
+    /// Whether this member may create an entry now. A leader that doubts its quorum or is handing over may only log the
+    /// time for its successor. No entry may come between the parts of an outcome.
     fn may_propose(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
         let may_lead_on = match core.leadership {
             Leadership::Leading(_) => self.upgrade != Upgrade::Awaited,
@@ -57,7 +76,8 @@ impl Agenda {
         may_lead_on && requests.unfinished().is_none() && self.may_close_entry(core, requests, inbox)
     }
 
-    /// An entry waits for more requests only if enough others are in flight, and then until it is due or full.
+    /// Whether the next entry may stop waiting for more requests. It may if few entries are in flight. Otherwise it
+    /// must be due or full, and there must be room for another entry in flight.
     fn may_close_entry(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
         let in_flight = requests.proposed().len();
         let is_full =
@@ -79,12 +99,12 @@ impl Agenda {
 
     /// Whether the leader has something to propose without further input.
     pub(crate) fn is_urgent(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
-        // Requests are left over if long reads have used up the last turn.
+        // Requests are left over if long reads used up the time budget of the last turn.
         let has_leftovers = has_queued(requests, inbox) && core.has_applied_all();
         (matches!(self.upgrade, Upgrade::Due(_)) || has_leftovers) && self.may_propose(core, requests, inbox)
     }
 
-    /// The time at which queued requests get their entry, if that lies ahead.
+    /// The next future time at which the queued requests may get their entry, if there is one.
     pub(crate) fn next_entry_wakeup(self, core: &Core, requests: &Requests, inbox: &Inbox) -> Option<Time> {
         let next = [self.next_entry_at, self.redo_at].into_iter().flatten().filter(|at| *at > core.now()).min();
         next.filter(|_| core.is_leading() && has_queued(requests, inbox))
@@ -93,7 +113,8 @@ impl Agenda {
     /// The time at which this leader must wake up and create an entry to expire keys. `None` if no key has a TTL, this
     /// member is not the leader, requests are waiting, or a log format upgrade is pending.
     pub(crate) fn next_expiry_wakeup(self, core: &Core, requests: &Requests, inbox: &Inbox) -> Option<Time> {
-        // Queued requests may wait for their trial. No entry can pass them, and theirs will have the time.
+        // Queued requests may be waiting for their trial. No entry can overtake them, and their own entry will carry
+        // the current time, so no wakeup is needed.
         let is_idle = !requests.has_proposed() && !has_queued(requests, inbox);
         let at_ms =
             next_timestamp_ms(core).filter(|_| core.is_leading() && self.upgrade != Upgrade::Awaited && is_idle)?;
@@ -104,12 +125,13 @@ impl Agenda {
 /// What the leader does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// It appends the next part of a large outcome.
+    /// Append the next part of a large outcome.
     AppendPart,
-    /// It appends one proposal, or an entry without any.
+    /// Append an entry, with or without requests.
     Append,
-    /// It serves the queued requests, which are all reads.
+    /// Serve the queued requests without an entry. They are all reads.
     Read,
+    /// Do nothing more in this turn.
     Rest,
 }
 
@@ -121,9 +143,10 @@ pub(crate) struct Proposer {
     pub needs_entry: bool,
     /// The number of a checkpoint that this leader has to log.
     checkpoint_wanted: Option<u64>,
-    /// Whether a link has opened since the last turn, or the leadership has changed.
+    /// Whether entries with old timestamps may be sent now, because a link has opened or the leadership has changed
+    /// since the last turn.
     may_send_old_entries: bool,
-    /// The end of the [rest](REST_PER_WORK) after the last trial.
+    /// The earliest time at which a trial may redo entries again. See [`REST_PER_WORK`].
     pub rests_until: Time,
 }
 
@@ -170,7 +193,7 @@ impl Proposer {
         if changes_something {
             Step::Append
         } else if requests.has_proposed() {
-            // The reads may be behind writes of their connections.
+            // The reads may have to follow writes of their connections that are still in flight.
             Step::Rest
         } else if has_reads && !agenda.may_read {
             Step::Append
@@ -240,7 +263,8 @@ impl Proposer {
         true
     }
 
-    /// Appends an entry with the current time if old ones are being sent. The log ended at `last` before this turn's steps.
+    /// Appends an entry with the current time if entries with old timestamps are being sent. `last` is the last log
+    /// index before this turn's steps.
     pub(crate) fn end_turn(&mut self, last: Index, core: &mut Core, requests: &mut Requests) {
         let is_sending = std::mem::take(&mut self.may_send_old_entries) || core.last_index() > last;
         if is_sending && must_follow_old_entries(core, requests) {
@@ -252,7 +276,10 @@ impl Proposer {
     }
 }
 
-/// Whether the first `count` entries in flight leave room for another one.
+/// Whether another entry may be created after the first `count` entries in flight.
+///
+/// Up to `max_full_in_flight` entries of any size may be in flight. Up to [`SMALL_PER_FULL`] times as many are allowed
+/// while their total size is below that of `max_full_in_flight - 1` full entries, which leaves room for a full one.
 fn has_room_after(count: usize, core: &Core, requests: &Requests) -> bool {
     let Options { max_full_in_flight, entry_bytes, .. } = core.options;
     let batches = requests.proposed().take(count).filter_map(|id| core.consensus.log().entry(id.index)?.command());
@@ -268,9 +295,12 @@ pub(crate) fn has_queued(requests: &Requests, inbox: &Inbox) -> bool {
     !requests.gathered().is_empty() || !inbox.is_empty()
 }
 
-/// Whether entries that have waited for a link, a trial or earlier parts must be followed by one with the current
-/// time, even if this leader doubts its quorum. A peer cannot tell their age. If it were elected, keys would expire
-/// late, and a member that is paused with its clock would underestimate that pause.
+/// Whether the leader must append an entry with the current time, because its last entry has an old timestamp and some
+/// peer has yet to acknowledge it. That happens when entries have waited for a link, for a trial, or for earlier parts.
+///
+/// A peer cannot tell how old an entry is, so its estimate of the time would be too low. If it were elected, keys would
+/// expire late. If it had been frozen along with its clock, it would underestimate the freeze. So the entry is appended
+/// even if this leader doubts its quorum.
 fn must_follow_old_entries(core: &Core, requests: &Requests) -> bool {
     let log = core.consensus.log();
     let may_append = core.leadership.term().is_some()
@@ -300,7 +330,7 @@ fn must_log_time(core: &Core) -> bool {
 fn next_timestamp_ms(core: &Core) -> Option<u64> {
     let keyspace = core.keyspace();
     let next_end_ms = keyspace.next_expiry_ms()?;
-    // The last entry has left expired keys, because one entry removes only so many.
+    // Expired keys remain after the last entry, because one entry removes only a limited number.
     if next_end_ms <= keyspace.time_ms() {
         return Some(next_end_ms);
     }

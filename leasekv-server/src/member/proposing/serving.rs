@@ -1,9 +1,12 @@
-//! What a leader does for blocked clients when it makes an entry.
+//! Serves blocked clients while the leader creates an entry.
 //!
-//! Redis serves a blocked client right after the request that makes its key ready. So a write to the key of a pop that
-//! is blocked at the leader gets a trial, and the pop follows it there. The leader never pops for another member's
-//! client, because that member may have failed. It only marks where requests end, so that each member can answer its
-//! own `XREAD`s between them.
+//! Redis serves a blocked client right after the request that makes its key ready, before any other request can take
+//! the element. To match that, a write to a key on which a pop is blocked at the leader runs in a trial, and the pop
+//! runs right after it in the same trial. Both then commit together.
+//!
+//! The leader never pops for a client of another member, because that member may have failed, and the element would be
+//! lost. It only marks in the entry where requests end, so that each member can answer its own blocked `XREAD`s between
+//! two requests.
 
 use std::collections::VecDeque;
 
@@ -17,7 +20,7 @@ use crate::redis::marks::Place;
 use crate::redis::{Keyspace, Reply, pack, unpack};
 use leasekv::consensus::{Term, Time};
 
-/// Whether any of these `writes`, none of which is costly, may make the key of a blocked pop ready.
+/// Whether any of these `writes` may make the key of a blocked pop ready. They must not include an expensive request.
 pub(super) fn may_serve_pops(writes: &[u8], blocked: &Blocked, keyspace: &Keyspace) -> bool {
     any_write(writes, |spec, args| keyspace.may_fill(spec, args, |key| blocked.has_pop_at(key)))
 }
@@ -72,8 +75,8 @@ pub(super) fn serve_pops(
     }
 }
 
-/// Puts a mark before the writes of an untried proposal, if an `XREAD` may have to be answered between them. Returns the
-/// mark's length.
+/// Puts a mark before the writes of a proposal that gets no trial, if a blocked `XREAD` may have to be answered between
+/// them. That is so if any request but the last may add to a stream. Returns the mark's length in bytes.
 pub(super) fn mark_requests(proposal: &mut Proposal) -> usize {
     let mut mark = Vec::new();
     if proposal.requests.split_last().is_some_and(|(_, earlier)| earlier.iter().any(|it| may_add_entries(it.spec))) {

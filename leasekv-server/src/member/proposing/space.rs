@@ -1,4 +1,9 @@
 //! Decides whether writes have room in memory and on the disks.
+//!
+//! The exact growth that a write causes is known only after it has run. So the leader first checks an estimate, which
+//! includes the entries in flight. If that clearly fits, the write is logged as it is. Otherwise it runs in a trial,
+//! which measures the growth and refuses the write if necessary. Old log versions have no trials, and refuse writes by
+//! the estimate alone.
 
 use crate::member::clients::{Load, Requests};
 use crate::member::log::Core;
@@ -9,7 +14,7 @@ use crate::redis::{DiskRoom, Error, Keyspace, Kind, Spec};
 
 #[derive(Debug)]
 pub(crate) struct Space {
-    /// Whether writes must be refused because too many members are short of disk space.
+    /// Whether writes must be refused because too many members are low on disk space.
     pub lacks_disk: bool,
     /// The disk space that requests may use, and the keyspace's size when that was measured.
     measured_room: (DiskRoom, usize),
@@ -26,13 +31,14 @@ impl Space {
         self.measured_room = (room, keyspace.bytes());
     }
 
-    /// The disk space that requests may still use.
+    /// The disk space that requests may still use: the last measurement, minus twice the keyspace's growth since then.
+    /// New data counts twice, because it is stored in both the log and a snapshot.
     pub(crate) fn disk_room(&self, keyspace: &Keyspace) -> DiskRoom {
         let (room, bytes) = self.measured_room;
         room.without(2 * keyspace.bytes().saturating_sub(bytes))
     }
 
-    /// Whether requests may enter the log only after a trial: one is costly, or the writes may find no space.
+    /// Whether requests may enter the log only after a trial: one of them is expensive, or their writes may not fit.
     pub(crate) fn needs_trial(&self, load: Load, core: &Core, requests: &Requests) -> bool {
         let keyspace = core.keyspace();
         let may_lack_space = || {
@@ -44,9 +50,9 @@ impl Space {
         core.has_trials() && (load.is_costly || load.growth > 0 && may_lack_space())
     }
 
-    /// The error for a request that need not even be tried.
+    /// Returns an error if the request can be refused without a trial, because it may add data and the disks are full.
     pub(crate) fn refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
-        // `ONCE` passes, because a repeated request must get its first reply.
+        // `ONCE` is not refused here, because a retry must get the reply of the first attempt.
         (self.lacks_disk && spec.op != Op::Once && spec.may_add(args)).then_some(Error::DISK_FULL)
     }
 

@@ -1,4 +1,4 @@
-//! Tests of when a leader makes an entry. None of its entries commits.
+//! Tests of when a leader creates an entry. The tests deliver no messages, so none of these entries commits.
 
 use std::time::Duration;
 
@@ -50,6 +50,9 @@ fn write_of(bytes: usize) -> String {
 
 #[test]
 fn two_entries_are_in_flight_or_eight_full_ones_or_32_small_ones_that_are_due() {
+    // A full entry has 100 bytes here. Beyond eight entries, another one is allowed only while those in flight have
+    // less than (8 - 1) * 100 = 700 bytes. Entries of 50 bytes reach that with 14. With 49 bytes, 14 entries have only
+    // 686 bytes, so a 15th follows.
     for (bytes, due_in_us, in_flight) in
         [(99, None, 2), (10, Some(1), 2), (100, None, 8), (10, Some(0), 32), (50, Some(0), 14), (49, Some(0), 15)]
     {

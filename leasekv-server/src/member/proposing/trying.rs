@@ -15,7 +15,7 @@ use crate::redis::keyspace::can_redo;
 use crate::redis::keyspace::trial::Trial;
 use crate::redis::marks::Place;
 
-/// The most bytes of entries in flight that a trial runs before its own requests.
+/// The most bytes of entries in flight that a trial may redo before it runs its own requests.
 const MAX_REDONE_BYTES: Budget = Budget { usual: 64 << 10, least: 1 << 10 };
 
 /// Where the requests of an entry come from.
@@ -25,8 +25,9 @@ pub(crate) struct Sources<'m> {
     pub inbox: &'m mut Inbox,
 }
 
-/// Whether a trial can run on top of the entries that are not applied. They must be short, whole, of this leader's term,
-/// and in the present format.
+/// Whether a trial can redo the entries that are not applied yet, instead of waiting for them. They must be small and
+/// from this leader's term. None may be a configuration, a part of an outcome, a switch of the log version, or a write
+/// that cannot be undone.
 pub(super) fn can_redo_unapplied(core: &Core) -> bool {
     let entries = || core.consensus.log().entries_from(core.applied().next());
     let is_plain = |batch: &Batch| batch.part().is_none() && batch.version().is_none() && can_redo(batch.writes());
@@ -36,12 +37,16 @@ pub(super) fn can_redo_unapplied(core: &Core) -> bool {
         && batches().all(is_plain)
 }
 
-/// Tries the requests of `proposal` until one entry has had enough work. The others go back to the front of the queue.
-/// Then does the same with the next `parcels` in the inbox.
-/// Returns the entries with the outcome. `first` is an entry without requests, which has their time. With `may_serve`,
-/// each request is followed by the blocked pops that it makes ready.
+/// Runs the requests of `proposal` in a trial, and then those of the next `parcels` parcels in the inbox. Returns the
+/// entries that contain the outcome.
 ///
-/// All earlier entries must be applied, unless [`can_redo_unapplied`].
+/// The trial stops at an entry's limits for size and time. The remaining requests of `proposal` go back to the front of
+/// the queue.
+///
+/// - `first`: an entry without requests, which provides the timestamp and the records for the outcome.
+/// - `may_serve`: whether each request is followed by the blocked pops that it makes ready.
+///
+/// All earlier entries must be applied, unless [`can_redo_unapplied`] holds.
 pub(super) fn try_proposal(
     proposal: &mut Proposal,
     parcels: usize,
@@ -87,6 +92,7 @@ pub(super) fn try_proposal(
                 let (calls, writes) = (trial.keyspace().take_calls(), start..trial.outcome_bytes());
                 tried.observed.push(Tried::new(request.clone(), &args, tried.replies.last(), calls, writes));
             }
+            // A blocking request that has found no data must wait, so its reply is withheld.
             if request.spec.may_block()
                 && let Some(wait) = trial.keyspace().blocking_request(request.spec, &args)
             {
