@@ -1,15 +1,52 @@
 //! Decides when blocking requests, such as a `BLPOP` on an empty list, wait and run.
 //!
-//! Such a request is a *waiter* from its arrival to its reply, at the member to which its client is connected. Waiters
-//! are not replicated. A connection has at most one, because the server holds back its later requests. A *pop* takes
-//! the data that it gets; a *reader* (`XREAD`) leaves it.
+//! # The problem
 //!
-//! A pop runs only if there is an element for it and for each older one: those in the *queue* at its key, those on
-//! their way, and the [claims](super::claims) of other members. Otherwise it *makes way*, and waits in the queue.
+//! Redis serves blocked clients in the order of their arrival, right after the write that gives them data. Here a pop
+//! is a write, which must commit in the Raft log, and several members may have blocked clients. Between the decision to
+//! run a pop and its result, the list still shows the element. If every pop that saw an element ran, new clients would
+//! overtake those that have waited, and one push would cause a log write for each blocked client.
+//!
+//! # Terms
+//!
+//! - A *waiter* is a blocking request, from its arrival to its reply. It exists only at the member to which its client
+//!   is connected, and is not replicated. A connection has at most one, because the server holds back its later
+//!   requests.
+//! - A *pop* is a waiter that consumes data, such as `BLPOP` or `XREADGROUP`. A *reader* (`XREAD`) leaves the data in
+//!   place.
+//! - A *queue* holds the waiters at one key that compete for the same elements, in the order of their arrival.
+//! - A *trial* is the leader's tentative run of requests before it logs the resulting writes.
+//!
+//! # The method
+//!
+//! A pop runs only if its keys have an element for it and for every older pop:
+//!
+//! ```text
+//! supply > older queued pops + older pops that are running + older claims of other members
+//! ```
+//!
+//! The *supply* is the number of such requests that the keys could satisfy now. A [claim](super::claims) is another
+//! member's announcement of a blocked pop. For example, if A, B and C are blocked on a list and two elements are
+//! pushed, A and B run, and C stays queued. If D arrives before their pops are applied, it sees two elements but three
+//! older pops. So D *makes way*: it joins the queue behind C, although the list is not empty. Whenever a key changes,
+//! or a running pop ends, the queues at that key are examined again.
+//!
+//! A new pop without an element first runs as a read that *only checks* its arguments and the types of its keys. So it
+//! gets its errors at once, as in Redis, but cannot take an older pop's element.
+//!
+//! The rule has two exceptions, in which a pop may overtake older ones. A new pop may [skip the check](SkipCheck). And
+//! a pop that has only made way runs once before it times out, because a null reply would wrongly say that its keys
+//! were empty.
+//!
+//! # Why it is correct
+//!
+//! This module only chooses when a request runs. The pop itself is an ordinary replicated write, so the order of the
+//! log decides who gets an element, and no element is delivered twice. If the count above was too optimistic, the pop
+//! finds nothing. Its null reply is then withheld, and it returns to its old position in the queue.
 //!
 //! # States
 //!
-//! A waiter is in one [`State`]. A `BLPOP` usually takes one of these ways:
+//! A waiter is in one [`State`]. A `BLPOP` usually goes through one of these sequences:
 //!
 //! ```text
 //! the list has an element:      Arrived → Running → reply
@@ -17,10 +54,12 @@
 //! it is empty, at a follower:   Arrived → Checking → Queued → Woken → reply
 //! ```
 //!
-//! The leader [serves](super::served) its own pops in the entry of the push. A follower wakes its pops once it has
-//! applied the push, and forwards them for a second entry. The leader also wakes those that its trial has left.
+//! The leader [serves](super::served) its own blocked pops in the trial of the push, so that the push and the pop share
+//! one log entry. A follower wakes its pops once it has applied the push, and forwards them to the leader, which takes
+//! a second entry. The leader does the same for pops that it has not served in the trial.
 //!
-//! These are all transitions. `Checking`, `Running`, `Woken` and `AwaitingCommit` are *under way*.
+//! The table lists all transitions. A waiter is *under way* while it waits for the result of a run, that is, in
+//! `Checking`, `Running`, `Woken` and `AwaitingCommit`.
 //!
 //! | from | to | when | function |
 //! | --- | --- | --- | --- |
@@ -29,18 +68,23 @@
 //! | `Arrived` | `Checking` | it is any other pop | `admit` |
 //! | `Arrived`, under way | `Queued` | it has run and got nothing, or a later leader has replaced its served pop | `note_run` |
 //! | `Arrived`, under way | ends | it has run and got data or an error, or its served pop has committed | `note_run` |
-//! | `Queued` | `Queued` | it is no longer new, or sees its keys empty | `take_ready` |
+//! | `Queued` | `Queued` | it is examined for the first time, or finds its keys empty | `take_ready` |
 //! | `Queued` | `AwaitingCommit` | only at the leader: a trial has an element or an error for a pop | `take_pop` |
-//! | `Queued` | `Woken` | the applied entries have data for it, or its time is up while it makes way | `take_ready` |
+//! | `Queued` | `Woken` | the applied entries have data for it, or its timeout ends while it makes way | `take_ready` |
 //! | `Queued` | `Woken` | the entry that is being applied has data for a reader | `take_readers` |
 //! | `Queued` | `Woken` | only the leader serves its client, and the leadership changes | `take_all` |
 //! | `Queued` | ends | its stream or consumer group is gone | `take_ready` |
-//! | `Queued` | ends | its time is up | `take_timed_out` |
-//! | under way | `Arrived` | it is paused, refused or redirected instead of running | `note_unrun` |
-//! | any | ends | its client leaves or loses its rights, or its element expires | `cancel` |
+//! | `Queued` | ends | its timeout ends | `take_timed_out` |
+//! | under way | `Arrived` | it is paused, refused or redirected instead of running | `note_not_run` |
+//! | any | ends | its client disconnects or loses permission, or its element expires | `cancel` |
 //!
-//! Readers are not admitted, and nor are pops while the log's version has no trials: they first run as `Arrived`.
-//! A request that is refused, redirected or malformed stays until its connection closes or sends the next blocking one.
+//! `Arrived` is the state of every waiter that is in no queue and has no element reserved. That covers three cases:
+//!
+//! - The request is new. Readers skip `admit`, and so do pops while the log version has no trials. They stay `Arrived`
+//!   during their first run.
+//! - The request is [paused](super::paused) until its client has read earlier replies. It runs later in this state.
+//! - The request was refused, redirected or malformed, and already has its error. The leftover waiter has no effect,
+//!   and is removed when its connection closes or sends the next blocking request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +100,7 @@ use crate::redis::{Error, Group, Keyspace, Spec};
 use leasekv::consensus::{Index, Time};
 
 /// Whether a request may have to wait for data. `XREAD` and `XREADGROUP` do so only with the option `BLOCK`. `args` may
-/// have the prefix of a database.
+/// begin with a database prefix.
 pub(crate) fn may_wait(spec: &Spec, args: &[&[u8]]) -> bool {
     let has_option = || XreadArgs::parse(split_prefix(args).1).is_ok_and(|reading| reading.timeout.is_some());
     spec.may_block() && (spec.properties.group != Group::Stream || has_option())
@@ -71,51 +115,62 @@ pub(crate) enum Admission {
     Check,
 }
 
-/// When a new pop goes through the log although this member has no element for it.
+/// Whether a new pop goes through the log even if this member sees no element for it. The caller chooses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SkipCheck {
+    /// The usual case: without an element, the pop only checks.
     Never,
+    /// Skip the check if no older pop waits for the same keys. This is for a pop that may follow its own client's
+    /// unapplied push, and for a member that is deferring its pops and so would not wake this one.
     IfOldest,
+    /// The link to the leader is so slow that the client may give up before a second round trip ends. The element would
+    /// then be popped and lost.
     Always,
 }
 
-/// The findings of one look at the changed keys.
+/// The result of one pass over the queues at the changed keys.
 #[derive(Default)]
 struct Wakeups {
     /// The waiters to wake, each with its [narrowed](Supply::narrowed) arguments.
     ready: BTreeMap<Position, Option<Vec<u8>>>,
     failed: BTreeMap<Position, Error>,
-    /// The other examined waiters, which may come up again under another key.
+    /// The examined waiters that stay queued. Their supply is cached, because they may be examined again under another
+    /// key.
     waiting: BTreeMap<Position, Supply>,
 }
 
 /// Which state of the keys is examined.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum View {
+    /// The state after the applied entries.
     Applied,
-    /// It includes the entries in flight. A pop changes it at once, so only one is chosen at a time.
+    /// The state inside a trial, which includes the entries that are logged but not applied. A chosen pop runs
+    /// immediately and changes this state, so only one is chosen at a time.
     Trial,
 }
 
 /// The first pop of a queue that gets nothing.
 struct Unserved {
     position: Position,
-    /// Whether it leaves an element to another member's client.
+    /// Whether it gets nothing only because an element is left for an older client of another member.
     has_yielded: bool,
 }
 
-/// This member's waiters, and what is still to be examined for them.
+/// This member's waiters, and the keys whose queues must be examined again.
 #[derive(Debug, Default)]
 pub(crate) struct Blocked {
     waiters: Waiters,
     pub claims: Claims,
-    /// The errors for cancelled requests, which get them unless they are under way and find data.
+    /// For each request that was cancelled with an error, that error. A request that is already under way and finds
+    /// data gets the data instead, so that the popped element is not lost.
     pub refusals: BTreeMap<ConnectionId, Error>,
-    /// How often a leader has put all gathered and forwarded requests into the log.
-    loggings: u64,
+    /// A counter that advances each time that this member, as the leader, has put all pending requests into the log. A
+    /// pop records the value at its admission. Once the counter is higher, the pop is known to be in the log; see
+    /// [`is_logged`](Self::is_logged).
+    log_epoch: u64,
     /// The keys that may have changed. Their queues must be examined again.
     changed: BTreeSet<KeyId>,
-    /// The changed keys whose pops are examined only when pops are no longer deferred.
+    /// The keys that changed while pops were deferred. Their queues of pops are examined when the deferral ends.
     deferred: BTreeSet<KeyId>,
     /// The waiters that have joined their queues since the keys were last examined. Some may have left again.
     newcomers: Vec<Position>,
@@ -137,7 +192,7 @@ impl Blocked {
         self.waiters.position_of(connection).is_some_and(|position| self.waiters[position].state.is_queued())
     }
 
-    /// Makes a new blocking request the youngest waiter.
+    /// Registers a new blocking request as the youngest waiter, and removes any leftover waiter of its connection.
     pub(crate) fn arrive(&mut self, request: &Submitted, applied: Index) {
         self.refusals.remove(&request.connection);
         if let Some(earlier) = self.waiters.position_of(request.connection) {
@@ -146,7 +201,8 @@ impl Blocked {
         self.waiters.add(request.clone(), self.claims.since(applied));
     }
 
-    /// Decides how the pop that has just arrived begins.
+    /// Decides whether the pop that has just arrived goes through the log or only checks. It goes through the log if
+    /// the supply exceeds the number of older pops, or if `skip_check` says so.
     pub(crate) fn admit(
         &mut self,
         request: &Submitted,
@@ -173,7 +229,7 @@ impl Blocked {
             SkipCheck::Always => true,
         };
         if has_element || skips_check {
-            self.waiters.set_state(position, State::Running { admitted_in: has_element.then_some(self.loggings) });
+            self.waiters.set_state(position, State::Running { admission_epoch: has_element.then_some(self.log_epoch) });
             Admission::Run
         } else {
             self.waiters.set_state(position, State::Checking);
@@ -181,20 +237,22 @@ impl Blocked {
         }
     }
 
-    /// Records that all running pops are in the log, so that a later trial sees what they have taken.
+    /// Records that the leader has put all pending requests into the log, including the pops admitted so far. Later
+    /// trials see the keys without the elements that these pops take.
     pub(crate) fn note_all_logged(&mut self) {
-        self.loggings += 1;
+        self.log_epoch += 1;
     }
 
-    /// Handles the reply to a command such as `BLPOP`. If the command found no data and has not been
-    /// cancelled, queues it and returns `true`.
+    /// Handles the result of running a blocking request. If the request found no data and has not been cancelled,
+    /// queues it and returns `true`. The caller must then withhold the reply.
     pub(crate) fn note_run(&mut self, request: &Submitted, wait: BlockingRequest, reply: Shape) -> bool {
         let Some(position) = self.waiters.position_of(request.connection) else {
             return false;
         };
         let state = self.waiters[position].state;
-        // A key of another type is an error only when the request arrives. Later it is just a key without data,
-        // unless it is the destination of a move, or was the stream of a consumer group.
+        // As in Redis, a key of the wrong type is an error when the request arrives. For a request that has already
+        // waited, it only means that there is no data yet. The exceptions are moves such as `BLMOVE`, whose destination
+        // may have the wrong type, and `XREADGROUP`, whose stream has been replaced.
         let has_waited = matches!(state, State::Woken | State::AwaitingCommit);
         let ignores_types = has_waited && !has_destination(request.spec) && wait.group.is_empty();
         let is_empty = reply == Shape::Null || ignores_types && reply == Shape::WrongType;
@@ -202,20 +260,23 @@ impl Blocked {
             self.end(position);
             return false;
         }
-        // In other states it knows its keys, and this run may have had only some of them.
+        // In any other state, the waiter already has its full list of keys. Keep that list, because this run may have
+        // used a narrowed one.
         if state == State::Arrived {
             self.waiters.set_wait(position, wait);
         }
         let waiter =
             self.waiters.set_state(position, State::Queued { has_seen_empty: !request.only_checks, is_new: true });
-        // The keys may have data: the request has only checked, or later requests of its entry have added some.
+        // The keys may have data even so: the request may only have checked, or a later request in the same log entry
+        // may have pushed.
         self.changed.extend(&waiter.wait.keys);
         self.newcomers.push(position);
         true
     }
 
-    /// Records that a connection's request does not run, at least for now. Its element goes to the next waiter.
-    pub(super) fn note_unrun(&mut self, connection: ConnectionId) {
+    /// Records that a connection's request was paused, refused or redirected instead of running. The element that was
+    /// reserved for it goes to the next waiter.
+    pub(super) fn note_not_run(&mut self, connection: ConnectionId) {
         if let Some(position) = self.waiters.position_of(connection)
             && self.waiters[position].state.is_underway()
         {
@@ -224,7 +285,8 @@ impl Blocked {
         }
     }
 
-    /// Ends a connection's waiter. Returns its request if that was queued. Any other gets the reply of its run.
+    /// Ends a connection's waiter. If it was queued, returns its request, which the caller must answer. A request in
+    /// any other state gets the reply from its run.
     pub(crate) fn cancel(&mut self, connection: ConnectionId) -> Option<Submitted> {
         let waiter = self.end(self.waiters.position_of(connection)?);
         waiter.state.is_queued().then_some(waiter.request)
@@ -236,15 +298,16 @@ impl Blocked {
         Some(self.end(position).request)
     }
 
-    /// The time at which the next request times out, or stops leaving an element to another member.
+    /// The next time at which a request times out, or this member stops leaving an element for another member's client.
     pub(crate) fn next_timeout(&self) -> Option<Time> {
         let first = self.waiters.deadlines().next().map(|(deadline, _)| deadline);
         first.into_iter().chain(self.claims.deadline()).min()
     }
 
-    /// Wakes all queued waiters but those of the connections that `stays` selects, oldest first.
+    /// Wakes all queued waiters, oldest first, except those for whose connection `stays` returns `true`.
     pub(crate) fn take_all(&mut self, stays: impl Fn(ConnectionId) -> bool) -> Vec<Packed> {
-        let leaving = self.waiters.iter().filter(|(_, it)| it.state.is_queued() && !stays(it.request.connection));
+        let leaving =
+            self.waiters.iter().filter(|(_, waiter)| waiter.state.is_queued() && !stays(waiter.request.connection));
         self.wake(leaving.map(|(position, _)| (position, None)).collect())
     }
 
@@ -252,7 +315,7 @@ impl Blocked {
         ready.into_iter().map(|(position, narrowed)| self.dequeue(position, State::Woken, narrowed)).collect()
     }
 
-    /// Returns a queued request for another run. `narrowed` replaces its arguments for this one run.
+    /// Takes a request out of its queues so that it can run again. `narrowed` replaces its arguments for this one run.
     fn dequeue(&mut self, position: Position, next: State, narrowed: Option<Vec<u8>>) -> Packed {
         let Waiter { request, wait, .. } = self.waiters.set_state(position, next);
         (request.clone(), narrowed.unwrap_or_else(|| wait.request.clone()))
@@ -261,7 +324,7 @@ impl Blocked {
     fn end(&mut self, position: Position) -> Waiter {
         self.claims.release(position);
         let waiter = self.waiters.remove(position);
-        // What it has left in its keys goes to the next ones.
+        // It may not have taken the element that was reserved for it, so the next waiters must be examined.
         if waiter.state.is_underway() {
             self.note_changes(waiter.wait.keys.iter().copied().map(Some));
         }
@@ -269,7 +332,7 @@ impl Blocked {
     }
 }
 
-/// Who gets the data.
+/// Deciding which waiters get the data.
 impl Blocked {
     pub(crate) fn has_pops(&self) -> bool {
         self.waiters.queued_pops() > 0
@@ -292,7 +355,7 @@ impl Blocked {
         }
     }
 
-    /// Those of `keys` that have queues, in the same order. A `None` stands for all keys.
+    /// Returns those of `keys` at which a waiter is queued, in the same order. A `None` stands for all keys.
     pub(crate) fn awaited(&self, keys: impl Iterator<Item = Option<KeyId>>) -> Vec<KeyId> {
         let mut awaited = Vec::new();
         for key in keys {
@@ -314,9 +377,11 @@ impl Blocked {
     ///
     /// Also fails requests that have become invalid, such as an `XREADGROUP` whose consumer group was deleted.
     ///
-    /// With `defers_pops`, pops stay queued. Those with a timeout still time out, or run if they have only made way.
+    /// `defers_pops` is set while the leader's responses are overdue. This member may then disconnect its clients soon,
+    /// and an element popped for one of them would be lost. So pops stay queued. A pop with a timeout still times out,
+    /// or runs if it has only made way.
     ///
-    /// `may_claim` tells the connections whose requests are announced to the other members.
+    /// `may_claim` returns `true` for the connections whose pops are announced to the other members.
     pub(crate) fn take_ready(
         &mut self,
         keyspace: &Keyspace,
@@ -332,8 +397,9 @@ impl Blocked {
             self.changed.append(&mut self.deferred);
         }
         let mut wakeups = self.examine_changed(keyspace, now, defers_pops, &may_claim);
-        // A timeout would claim that the keys were empty. So a pop that has never found them empty runs first.
-        // Over a late link it runs at once, because a reply long after the timeout may find its client gone.
+        // The null reply of a timeout means that the keys were empty. A pop that has only made way has never seen them
+        // empty, so it runs instead of timing out. While pops are deferred, it runs without waiting for its deadline:
+        // over a slow link, the reply would otherwise come long after the timeout, when the client may be gone.
         let is_due = |deadline| deadline <= now || defers_pops && deadline != Time::NEVER;
         for (_, position) in self.waiters.deadlines().take_while(|(deadline, _)| is_due(*deadline)) {
             let waiter = &self.waiters[position];
@@ -350,7 +416,7 @@ impl Blocked {
         self.wake(wakeups.ready)
     }
 
-    /// Lets the newcomers time out from now on, and announces the pops among them.
+    /// Starts to enforce the timeouts of newly queued waiters, and announces the pops among them to the other members.
     fn settle_newcomers(&mut self, keyspace: &Keyspace, now: Time, may_claim: impl Fn(ConnectionId) -> bool) {
         for position in std::mem::take(&mut self.newcomers) {
             let Some(waiter) = self.waiters.get(position) else { continue };
@@ -372,11 +438,12 @@ impl Blocked {
         may_claim: impl Fn(ConnectionId) -> bool,
     ) -> Wakeups {
         let mut wakeups = Wakeups::default();
-        // A pop comes up under each of its keys, and `has_empty_keys` visits all of them. Once is enough.
+        // A pop is queued under each of its keys, and `has_empty_keys` reads all of them. So check each pop only once.
         let mut visited = BTreeSet::new();
         for key in std::mem::take(&mut self.changed) {
             let mut left_for = None;
             for queue in Vec::from_iter(self.waiters.queues(key)) {
+                // A pop that was making way may time out normally once it has seen its keys empty.
                 while let Some(first) = self.waiters.first_making_way(key, queue)
                     && visited.insert(first)
                     && self.waiters[first].has_empty_keys(keyspace)
@@ -392,21 +459,26 @@ impl Blocked {
                 };
                 let oldest = self.claims.rivals(key, queue.consumer_group).next().filter(|_| unserved.has_yielded);
                 left_for = left_for.into_iter().chain(oldest).min();
-                // Its first claim may have been lost or dropped.
+                // Announce the pop again, because its earlier claim may have been lost or dropped.
                 let Waiter { request, wait, since, .. } = &self.waiters[unserved.position];
                 if may_claim(request.connection) {
                     self.claims.claim(unserved.position, *since, wait, now);
                 }
             }
-            self.claims.honour(key, left_for, now);
+            self.claims.note_yielding(key, left_for, now);
         }
         wakeups
     }
 
     /// The number of readers that are queued at `keys`.
     pub(crate) fn count_readers(&self, keys: &[KeyId]) -> usize {
-        let at =
-            |key| self.waiters.queues(key).filter(|it| !it.pops).flat_map(|it| self.waiters.queued(key, it)).count();
+        let at = |key| {
+            self.waiters
+                .queues(key)
+                .filter(|queue| !queue.pops)
+                .flat_map(|queue| self.waiters.queued(key, queue))
+                .count()
+        };
         keys.iter().copied().map(at).sum()
     }
 
@@ -426,8 +498,8 @@ impl Blocked {
         self.waiters.queues(key).filter(|queue| queue.pops).collect()
     }
 
-    /// Takes the pop from a queue whose turn it is in a trial, with its error if it must fail. The caller must run it at
-    /// once, and add it to [`Served`](super::served::Served).
+    /// During a trial, takes the oldest pop of `queue` that gets an element or must fail, with its error in the second
+    /// case. The caller must run it immediately, and add it to [`Served`](super::served::Served).
     pub(crate) fn take_pop(
         &mut self,
         key: KeyId,
@@ -435,7 +507,8 @@ impl Blocked {
         keyspace: &Keyspace,
     ) -> Option<(Packed, Option<Error>)> {
         let mut wakeups = Wakeups::default();
-        // An element in a pop's other key goes by the queue there. A stream that is gone ends the wait.
+        // Skip a missing list or sorted set. A pop may have an element in another of its keys, but the queue at that
+        // key decides who gets it. A missing stream is examined, because it makes `XREADGROUP` fail.
         if queue.kind == Group::Stream || keyspace.has_key(key) {
             self.examine(key, queue, View::Trial, keyspace, &mut wakeups);
         }
@@ -446,8 +519,11 @@ impl Blocked {
         Some((self.dequeue(position, State::AwaitingCommit, narrowed), None))
     }
 
-    /// Adds the waiters of one queue that get data or fail to `wakeups`. Pops are examined only up to the first one that
-    /// gets nothing, so a push costs the same however many wait.
+    /// Walks one queue from its oldest waiter, and adds those that get data or fail to `wakeups`. This applies the rule
+    /// in the module's documentation.
+    ///
+    /// In a queue of pops, the walk ends at the first one that gets nothing, which is returned. So the cost of a push
+    /// does not depend on the number of blocked pops.
     fn examine(
         &self,
         key: KeyId,
@@ -457,20 +533,22 @@ impl Blocked {
         wakeups: &mut Wakeups,
     ) -> Option<Unserved> {
         let mut rivals = self.claims.rivals(key, queue.consumer_group).peekable();
-        // In a trial, a pop that is in the log has taken its element already.
+        // A trial already shows the effect of the pops in the log. Reserving elements for them would count them twice.
         let has_popped = |position| view == View::Trial && self.is_logged(position);
         let mut reserving = self.waiters.reserving(key, queue).filter(|position| !has_popped(*position)).peekable();
-        // So many elements go to older pops: `taken` at this member, and `left` for the others.
+        // `taken` counts the elements that go to older pops at this member, and `left` those left for other members.
         let (mut taken, mut left, mut without_data) = (0, 0, None);
         for position in self.waiters.queued(key, queue) {
             if view == View::Trial && wakeups.ready.len() + wakeups.failed.len() > 0 {
                 break;
             }
             let waiter = &self.waiters[position];
-            // Skip a request that was decided under another of its keys, or equals one that has just found no data.
+            // Skip a waiter that was already decided under another of its keys, and a reader whose arguments equal
+            // those of the last reader that found no data.
             let is_woken = wakeups.ready.contains_key(&position);
             if is_woken || wakeups.failed.contains_key(&position) || without_data == Some(&waiter.wait.request) {
-                // It may pop from this key. If it does not, the key is examined again when it ends.
+                // A woken pop may take its element from this key. If it takes another, this key is examined again when
+                // the pop ends.
                 taken += usize::from(is_woken && queue.pops);
                 continue;
             }
@@ -502,12 +580,14 @@ impl Blocked {
         None
     }
 
-    /// Whether a waiter is a new pop that had an element, and has been put into the log since.
+    /// Whether a waiter is a new pop that had an element at its admission, and has been put into the log since. A pop
+    /// that was admitted without an element never counts: it may have found nothing, and so keeps its reservation.
     fn is_logged(&self, position: Position) -> bool {
-        matches!(self.waiters[position].state, State::Running { admitted_in: Some(then) } if then < self.loggings)
+        let state = self.waiters[position].state;
+        matches!(state, State::Running { admission_epoch: Some(epoch) } if epoch < self.log_epoch)
     }
 
-    /// The connections of the oldest `count` pops that have waited for a value of this `kind` at `key`.
+    /// The connections of the oldest `count` pops, queued or woken, that wait for a value of type `kind` at `key`.
     pub(super) fn oldest_pops(&self, key: KeyId, kind: Group, count: usize) -> Vec<ConnectionId> {
         let queue = Queue { kind, consumer_group: group_id(b""), pops: true };
         let woken = self.waiters.reserving(key, queue).filter(|position| self.waiters[*position].state == State::Woken);

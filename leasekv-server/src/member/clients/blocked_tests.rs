@@ -54,7 +54,7 @@ impl Scene {
         assert_eq!(self.clients.blocked.inconsistency(&self.clients.served), None);
     }
 
-    /// Begins an entry, so much later.
+    /// Advances the time, and begins a log entry.
     fn pass_ms(&mut self, ms: u64) {
         self.now = self.now + Duration::from_millis(ms);
         let mut clock = self.keyspace.clock();
@@ -160,7 +160,7 @@ impl Scene {
         self.clients.blocked.claims.news.drain(..).map(|(_, claim)| claim).collect()
     }
 
-    /// Hears that a client of member 2 has sent this request.
+    /// Receives member 2's claim for a client that has sent this request.
     fn hear_claim(&mut self, line: &str) {
         let claim = Scene::with_blocked(&[line]).take_news().remove(0).expect("a claim");
         self.clients.blocked.claims.add((Id(2), 1), claim);
@@ -430,7 +430,7 @@ mod claims {
         scene.write("rpush jobs a");
         assert_eq!(scene.wake(), [1]);
         scene.dispatched.clear();
-        scene.clients.blocked.note_unrun(ConnectionId(1));
+        scene.clients.blocked.note_not_run(ConnectionId(1));
         scene.block(1, "blpop other 0");
         assert!(matches!(scene.take_news()[..], [Some(_), None, Some(_)]));
     }

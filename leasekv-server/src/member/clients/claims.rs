@@ -1,9 +1,18 @@
-//! Lets clients that are blocked at different members take turns.
+//! Serves clients that are blocked at different members roughly in the order of their arrival.
 //!
-//! Each member wakes its own blocked clients, so those at the leader would get every element. To prevent that, a member
-//! announces its blocked clients. The others then leave an element for it, if their own clients came later.
+//! Each member wakes its own blocked clients. The leader sees a push first, so its clients would get every element, and
+//! workers at the followers would starve.
 //!
-//! Claims only affect who is woken first. If one is lost or outdated, the price is a race or a short delay.
+//! To prevent that, a member announces each blocked pop to the others. This *claim* has the pop's keys and the [logical
+//! time](Claims::since) of its arrival. Before a member wakes one of its own pops, it leaves one element for each older
+//! claim on the key. For example, if A blocks at a follower and then B at the leader, the leader leaves the next
+//! element in the list. The follower applies the push, runs A's pop, and releases the claim.
+//!
+//! If the element is not taken within [`YIELD_TIMEOUT`], the claiming member may have failed, so its claims on that key
+//! are dropped.
+//!
+//! Claims only affect who is woken first; the log decides who gets an element. A lost claim lets a younger client win,
+//! and an outdated one causes a short delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,8 +25,9 @@ use leasekv::consensus::{Index, Time};
 use leasekv::id::Id;
 
 /// How long an element is left for another member's client. After that, the member's claims on the key are dropped.
-const PATIENCE: Duration = Duration::from_millis(200);
-/// The most keys in the other members' claims. Beyond it, all claims are dropped.
+/// This is also the shortest interval at which a claim is announced again.
+const YIELD_TIMEOUT: Duration = Duration::from_millis(200);
+/// The limit on the total number of keys in the other members' claims. Beyond it, all those claims are dropped.
 const MAX_KEYS: usize = 100_000;
 
 /// A client that waits to pop from one of these keys.
@@ -30,9 +40,9 @@ pub struct Claim {
     group: Vec<u8>,
 }
 
-/// A member, and a position in its queue of blocked requests.
+/// Identifies a blocked request in the cluster: its member, and its sequence number there.
 type Claimant = (Id, u64);
-/// A claimant, behind the index since which it waits.
+/// Another member's blocked request. The logical time of its arrival comes first, so that the oldest sorts first.
 type Rival = (Index, Claimant);
 const OLDEST: Rival = (Index::ZERO, (Id(0), 0));
 
@@ -43,9 +53,9 @@ pub(crate) fn group_id(name: &[u8]) -> GroupId {
     SipHasher13::new().hash(name)
 }
 
-/// Another member's [`Claim`], as it is kept.
+/// Another member's [`Claim`], with the name of the consumer group replaced by its hash.
 #[derive(Debug, PartialEq, Eq)]
-struct Standing {
+struct StoredClaim {
     since: Index,
     keys: Vec<KeyId>,
     group: GroupId,
@@ -55,12 +65,13 @@ struct Standing {
 pub(crate) struct Claims {
     /// When each of this member's claims was last announced, by its position.
     own: BTreeMap<u64, Time>,
-    /// What all other members are to be told: a position with its claim, or with `None` if that is released.
+    /// The updates that must be sent to all other members: a request's position with its claim, or with `None` to
+    /// release the claim.
     pub news: Vec<(u64, Option<Claim>)>,
-    others: BTreeMap<Claimant, Standing>,
+    others: BTreeMap<Claimant, StoredClaim>,
     by_key: BTreeSet<(KeyId, GroupId, Rival)>,
-    /// The keys of which an element is being left: for whom, and until when.
-    honoured: BTreeMap<KeyId, (Rival, Time)>,
+    /// The keys in which an element is being left for another member's client, with that client and the deadline.
+    yielding: BTreeMap<KeyId, (Rival, Time)>,
     /// The keys of dropped claims. The requests that are blocked on them must be checked again.
     pub freed: Vec<KeyId>,
     /// The lowest [`since`](Self::since) for a new request.
@@ -68,16 +79,17 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
-    /// The age of a request that arrives now: the `applied` index, but later than all claims that this member has heard of.
-    /// So an idle log, or a member that lags, does not let a new request pass an older one.
+    /// Returns the logical time for a request that arrives now. It works like a Lamport clock: it is at least the
+    /// `applied` index, never decreases, and is higher than that of every claim received so far. The applied index
+    /// alone would not order the requests while the log is idle, and would favour a member that lags.
     pub(crate) fn since(&mut self, applied: Index) -> Index {
         self.earliest = self.earliest.max(applied);
         self.earliest
     }
 
-    /// Announces a blocked request that has found no data, unless that was just done.
+    /// Announces a blocked request, unless it was announced within the last [`YIELD_TIMEOUT`].
     pub(crate) fn claim(&mut self, position: u64, since: Index, wait: &BlockingRequest, now: Time) {
-        if self.own.get(&position).is_none_or(|at| now.since(*at) >= PATIENCE) {
+        if self.own.get(&position).is_none_or(|at| now.since(*at) >= YIELD_TIMEOUT) {
             self.own.insert(position, now);
             let claim = Claim { since, keys: wait.keys.clone(), group: wait.group.clone() };
             self.news.push((position, Some(claim)));
@@ -97,22 +109,23 @@ impl Claims {
         self.own.keys().copied()
     }
 
+    /// Records a claim that another member has announced.
     pub(crate) fn add(&mut self, claimant: Claimant, claim: Claim) {
         self.earliest = self.earliest.max(Index(claim.since.0.saturating_add(1)));
-        let standing = Standing { since: claim.since, keys: claim.keys, group: group_id(&claim.group) };
-        if self.others.get(&claimant) == Some(&standing) {
+        let stored = StoredClaim { since: claim.since, keys: claim.keys, group: group_id(&claim.group) };
+        if self.others.get(&claimant) == Some(&stored) {
             return;
         }
         self.remove(claimant);
         if self.by_key.len() > MAX_KEYS {
             self.remove_all(|_| true);
         }
-        self.by_key.extend(standing.keys.iter().map(|key| (*key, standing.group, (standing.since, claimant))));
-        self.others.insert(claimant, standing);
+        self.by_key.extend(stored.keys.iter().map(|key| (*key, stored.group, (stored.since, claimant))));
+        self.others.insert(claimant, stored);
     }
 
     pub(crate) fn remove(&mut self, claimant: Claimant) {
-        let Some(Standing { since, keys, group }) = self.others.remove(&claimant) else {
+        let Some(StoredClaim { since, keys, group }) = self.others.remove(&claimant) else {
             return;
         };
         for key in keys {
@@ -121,41 +134,43 @@ impl Claims {
         }
     }
 
-    /// Drops the claims of the members that `is_meant` selects.
-    pub(crate) fn remove_all(&mut self, is_meant: impl Fn(Id) -> bool) {
-        let meant: Vec<Claimant> = self.others.keys().copied().filter(|(id, _)| is_meant(*id)).collect();
-        meant.into_iter().for_each(|claimant| self.remove(claimant));
+    /// Drops the claims of the members that `is_selected` selects.
+    pub(crate) fn remove_all(&mut self, is_selected: impl Fn(Id) -> bool) {
+        let selected: Vec<Claimant> = self.others.keys().copied().filter(|(id, _)| is_selected(*id)).collect();
+        selected.into_iter().for_each(|claimant| self.remove(claimant));
     }
 
     /// The other members' clients that wait for `key` in a consumer group, the oldest first.
     pub(crate) fn rivals(&self, key: KeyId, group: GroupId) -> impl Iterator<Item = Rival> {
         let later = self.by_key.range((key, group, OLDEST)..);
-        later.take_while(move |it| (it.0, it.1) == (key, group)).map(|(.., rival)| *rival)
+        later.take_while(move |entry| (entry.0, entry.1) == (key, group)).map(|(.., rival)| *rival)
     }
 
-    /// Records the oldest rival for which an element of `key` is being left, or that there is none.
-    pub(crate) fn honour(&mut self, key: KeyId, rival: Option<Rival>, now: Time) {
+    /// Records that an element of `key` is being left for `rival`, the oldest such client, or for nobody. The timeout
+    /// restarts only when the rival changes.
+    pub(crate) fn note_yielding(&mut self, key: KeyId, rival: Option<Rival>, now: Time) {
         match rival {
-            None => _ = self.honoured.remove(&key),
-            Some(rival) if self.honoured.get(&key).is_some_and(|(known, _)| *known == rival) => {}
-            Some(rival) => _ = self.honoured.insert(key, (rival, now + PATIENCE)),
+            None => _ = self.yielding.remove(&key),
+            Some(rival) if self.yielding.get(&key).is_some_and(|(known, _)| *known == rival) => {}
+            Some(rival) => _ = self.yielding.insert(key, (rival, now + YIELD_TIMEOUT)),
         }
     }
 
-    /// If a client has not come for its element, drops all claims of its member on that key.
+    /// Handles the elements that were left for another member's client and not taken in time: drops all claims of that
+    /// member on the key.
     pub(crate) fn drop_overdue(&mut self, now: Time) {
-        let overdue = Vec::from_iter(self.honoured.extract_if(.., |_, (_, at)| *at <= now));
+        let overdue = Vec::from_iter(self.yielding.extract_if(.., |_, (_, at)| *at <= now));
         for (key, ((_, late), _)) in overdue {
             if self.others.contains_key(&late) {
-                let on_key = self.by_key.range((key, 0, OLDEST)..).take_while(|it| it.0 == key);
-                let meant = on_key.map(|(.., (_, claimant))| *claimant).filter(|(member, _)| *member == late.0);
-                Vec::from_iter(meant).into_iter().for_each(|claimant| self.remove(claimant));
+                let on_key = self.by_key.range((key, 0, OLDEST)..).take_while(|entry| entry.0 == key);
+                let selected = on_key.map(|(.., (_, claimant))| *claimant).filter(|(member, _)| *member == late.0);
+                Vec::from_iter(selected).into_iter().for_each(|claimant| self.remove(claimant));
             }
         }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.honoured.values().map(|(_, at)| *at).min()
+        self.yielding.values().map(|(_, at)| *at).min()
     }
 }
 

@@ -1,8 +1,15 @@
-//! The clients of both ports: their unanswered requests in numbers, their blocked requests, and their replies.
+//! The per-connection state of a member's clients, and the code that runs their requests and buffers the replies.
 //!
-//! A request takes one of two paths. On the *direct* one (`direct.rs`), only the leader serves it. It is held while
-//! there is no leader, a follower redirects it, and a deposed leader closes its connection if it may still commit. A
-//! [*forwarded*](crate::member::forwarding) request outlasts all that, but needs marks that old versions of the log cannot hold.
+//! A request takes one of two paths:
+//!
+//! - On the *direct* path (`direct.rs`), only the leader serves it. The request is held while there is no leader, and a
+//!   follower redirects it. A deposed leader closes the connection if the request may still commit.
+//! - On the [*forwarded*](crate::member::forwarding) path, the client's member passes the request to the leader, and
+//!   the client does not notice a failover. Clients of the standalone port use this path, unless the log version is too
+//!   old to support it.
+//!
+//! A connection's requests must run in order. So this module counts each connection's unanswered requests on each path,
+//! which shows whether a new request has to wait behind earlier ones.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -34,9 +41,9 @@ struct Client {
     port: Port,
     direct: u32,
     forwarded: u32,
-    /// How many of the forwarded ones wait for a place in the log.
+    /// How many of the forwarded requests must run at a particular position in the log, and have not reached it yet.
     queued: u32,
-    /// How many of the forwarded ones the leader runs.
+    /// How many of the forwarded requests the leader has to run.
     writes: u32,
 }
 
@@ -54,7 +61,7 @@ impl Table {
         if connection == NOBODY { Client { port: Port::Standalone, ..client } } else { client }
     }
 
-    /// Spares a lookup while only `--listen` has clients.
+    /// A quick test that avoids the hash lookup while the standalone port has no clients.
     fn may_be_standalone(&self, connection: ConnectionId) -> bool {
         self.standalone > 0 || connection == NOBODY
     }
@@ -111,7 +118,7 @@ impl Clients {
         self.blocked.cancel(connection);
         self.blocked.refusals.remove(&connection);
         let client = self.table.entries.remove(&connection);
-        self.table.standalone -= usize::from(client.is_some_and(|it| it.port == Port::Standalone));
+        self.table.standalone -= usize::from(client.is_some_and(|client| client.port == Port::Standalone));
         !self.paused.take(connection).is_empty() || client.is_some()
     }
 
@@ -122,8 +129,11 @@ impl Clients {
         }
     }
 
-    /// Returns the path of a request, and whether it is a read that need not wait for earlier ones of its connection.
-    /// After the switch to forwarding, a request must not pass those that have taken the direct path.
+    /// Returns the path of a request, and whether the request is a read with no unanswered request before it on its
+    /// connection.
+    ///
+    /// When an upgrade of the log version enables forwarding, a connection stays on the direct path until its requests
+    /// there are answered. Otherwise a forwarded request could overtake them.
     pub(crate) fn path(&self, request: &Submitted, version: LogVersion) -> (RequestPath, bool) {
         if request.is_write() && !self.table.may_be_standalone(request.connection) {
             return (RequestPath::Direct, false);
@@ -147,7 +157,7 @@ impl Clients {
     }
 
     pub(crate) fn add_direct(&mut self, connection: ConnectionId) {
-        debug_assert!(!self.replies.is_closed(connection), "no request waits behind those that a closing has dropped");
+        debug_assert!(!self.replies.is_closed(connection), "a closed connection must not get new waiting requests");
         self.table.entries.entry(connection).or_default().direct += 1;
     }
 
@@ -164,19 +174,20 @@ impl Clients {
         }
     }
 
-    /// Counts a forwarded request. Returns whether it needs a place in the log: by itself, or behind an earlier one.
-    pub(crate) fn add_forwarded(&mut self, connection: ConnectionId, is_write: bool, needs_place: bool) -> bool {
+    /// Counts a forwarded request. Returns whether it must run at a position in the log, either because of
+    /// `needs_log_position` or because it follows such a request on its connection.
+    pub(crate) fn add_forwarded(&mut self, connection: ConnectionId, is_write: bool, needs_log_position: bool) -> bool {
         let Some(client) = self.table.standalone_mut(connection) else {
-            return needs_place;
+            return needs_log_position;
         };
-        let is_queued = needs_place || client.queued > 0;
+        let is_queued = needs_log_position || client.queued > 0;
         client.forwarded += 1;
         client.writes += u32::from(is_write);
         client.queued += u32::from(is_queued);
         is_queued
     }
 
-    /// Records that a forwarded request has reached its place in the log.
+    /// Records that the log has been applied up to the position of a forwarded request.
     pub(crate) fn note_placed(&mut self, connection: ConnectionId) {
         if let Some(client) = self.table.standalone_mut(connection) {
             client.queued -= 1;
@@ -193,7 +204,8 @@ impl Clients {
         true
     }
 
-    /// Whether a read that is about to run is to be paused. It cannot be if a later request of its connection would pass it.
+    /// Whether a read that is about to run must be paused. It is never paused while its connection has unanswered
+    /// direct requests or forwarded writes, because those would run before it although they came later.
     #[inline]
     pub(crate) fn must_pause(&self, read: &Submitted, args: &[&[u8]]) -> bool {
         self.paused.is_due(read, args, self.replies.bytes())
@@ -205,8 +217,8 @@ impl Clients {
         self.paused.connections().filter(|connection| self.table.get(*connection).forwarded == 0)
     }
 
-    /// Runs a request by calling `command`, records its time, and replies. A blocking request such as `BLPOP` that has
-    /// found nothing waits for data instead.
+    /// Runs a request by calling `command`, records its duration, and buffers the reply. A blocking request such as
+    /// `BLPOP` that has found nothing waits for data instead.
     pub(crate) fn run<K: Deref<Target = Keyspace>>(
         &mut self,
         request: &Submitted,
@@ -257,8 +269,8 @@ impl Clients {
         }
     }
 
-    /// Answers the [served](super::served) clients whose fate is known, now that the entry `applied` is. Returns
-    /// whether any pop has not committed.
+    /// Call this after applying the entry `applied`. Answers the [served](super::served) pops that have committed, and
+    /// queues those again whose entry was replaced. Returns whether any was replaced.
     pub(crate) fn settle_served(&mut self, applied: LogId, keyspace: &Keyspace) -> bool {
         let mut is_any_undone = false;
         while let Some((pop, has_committed)) = self.served.take_settled(applied) {
@@ -273,7 +285,8 @@ impl Clients {
         is_any_undone
     }
 
-    /// Closes the connections of the served clients that `is_lost` selects, because their pops may commit unnoticed.
+    /// Closes the connections of the served pops that `is_lost` selects. Such a pop may have committed or may still
+    /// commit, so no reply would be safe.
     pub(crate) fn close_served(&mut self, is_lost: impl Fn(&Submitted) -> bool) {
         for connection in self.served.give_up(is_lost) {
             self.remove(connection);
@@ -283,8 +296,8 @@ impl Clients {
         }
     }
 
-    /// Answers the blocked `XREAD`s that have data. Call this while an entry is applied, but only between two requests.
-    /// Returns how many were examined in vain.
+    /// Answers the blocked `XREAD`s that have data. Call this while an entry is applied, but only between two requests,
+    /// so that no reader sees half of a transaction. Returns how many readers were examined and stay blocked.
     pub(crate) fn serve_readers(&mut self, keyspace: &mut Keyspace) -> usize {
         if !self.blocked.has_readers() {
             return 0;
@@ -314,6 +327,8 @@ impl Clients {
         }
     }
 
+    /// If the reply that was just added says that there is no data, withdraws it and queues the request. A request that
+    /// was cancelled with an error gets that error instead of null.
     fn block_if_null(&mut self, request: &Submitted, wait: BlockingRequest) {
         self.replies.withhold(|reply| self.blocked.note_run(request, wait, Shape::of(reply)));
         if let Some(error) = self.blocked.refusals.remove(&request.connection)
@@ -345,40 +360,45 @@ impl Clients {
     }
 
     pub(crate) fn refuse(&mut self, request: &Submitted, error: &Error) {
-        self.note_unrun(request);
+        self.note_not_run(request);
         self.replies.add(request.connection, request.protocol, |reply| reply.error(error));
     }
 
-    /// Sends a client to the leader. One at the standalone port can only be disconnected.
+    /// Redirects a client to the leader. A client of the standalone port does not expect redirects, so it is
+    /// disconnected instead.
     pub(crate) fn redirect(&mut self, request: &Submitted, moved: &Error) {
-        self.note_unrun(request);
+        self.note_not_run(request);
         match self.table.is_standalone(request.connection) {
             true => self.replies.close(request.connection),
             false => self.replies.redirect(request.connection, request.protocol, moved),
         }
     }
 
-    fn note_unrun(&mut self, request: &Submitted) {
+    fn note_not_run(&mut self, request: &Submitted) {
         if request.spec.may_block() {
-            self.blocked.note_unrun(request.connection);
+            self.blocked.note_not_run(request.connection);
         }
     }
 
-    /// Tells caches and blocked requests what an entry has changed. Its requests must have their replies.
+    /// Reports the keys that an entry has changed to client tracking and to the blocked requests. Call this after the
+    /// entry's requests have got their replies.
     pub(crate) fn note_entry(&mut self, keyspace: &mut Keyspace) {
         self.tracking.end_entry(keyspace, &mut self.replies, &self.served);
         self.blocked.note_changes(keyspace.changed_keys());
     }
 
-    /// Ends the waits for elements that have just expired. In Redis, these clients would have got them. After the reply of
-    /// a timeout, their libraries try again.
+    /// Times out the blocked pops that were due to get the elements of a list or sorted set that has just expired.
+    /// Redis would have served them at the push, before the expiry. After the null reply, their client libraries send
+    /// the request again.
     pub(crate) fn note_expired(&mut self, keyspace: &mut Keyspace) {
         for (key, kind, elements) in keyspace.take_expired_queues() {
             self.blocked.oldest_pops(key, kind, elements).into_iter().for_each(|connection| self.unblock(connection));
         }
     }
 
-    /// Tells caches and blocked requests that a snapshot has replaced all keys.
+    /// Handles a snapshot that has replaced all keys: invalidates all client caches, and marks all keys as changed for
+    /// the blocked requests. The snapshot does not show whether the served pops have committed, so their connections
+    /// are closed.
     pub(crate) fn note_snapshot(&mut self, keyspace: &mut Keyspace) {
         self.close_served(|_| true);
         self.blocked.note_changes([None].into_iter());
@@ -390,17 +410,17 @@ impl Clients {
         self.paused.end_turn();
     }
 
-    /// Removes and returns the blocked requests for which data has arrived. Forwarded ones take turns with those at
-    /// other members.
+    /// Removes and returns the blocked requests for which data has arrived. Pops on the forwarded path are announced to
+    /// the other members, so that all are served in the order of their arrival.
     pub(crate) fn take_ready(&mut self, core: &Core, defers_pops: bool) -> Vec<Packed> {
-        // No element is kept for a client that does not read its replies.
-        self.paused.connections().for_each(|connection| self.blocked.note_unrun(connection));
-        let may_claim = |it| core.version().has_forwarding() && self.table.is_standalone(it);
+        // Do not reserve an element for a client that is not reading its replies.
+        self.paused.connections().for_each(|connection| self.blocked.note_not_run(connection));
+        let may_claim = |connection| core.version().has_forwarding() && self.table.is_standalone(connection);
         self.blocked.take_ready(core.keyspace(), &mut self.replies, core.now(), defers_pops, may_claim)
     }
 
     /// Removes and returns the blocked requests that only the leader serves.
     pub(crate) fn take_blocked_direct(&mut self, version: LogVersion) -> Vec<Packed> {
-        self.blocked.take_all(|it| version.has_forwarding() && self.table.is_standalone(it))
+        self.blocked.take_all(|connection| version.has_forwarding() && self.table.is_standalone(connection))
     }
 }

@@ -1,8 +1,10 @@
 //! The unanswered requests on the direct path, on which only the leader serves clients.
 //!
-//! The leader batches many requests into one log entry. An unanswered request is in one of five states:
+//! The leader batches many requests into one log entry; such a batch is a *proposal*. An unanswered request is in one
+//! of five states:
 //!
-//! - *unconfirmed*: it is a read that waits for a round because the leader has no lease, or follows one on its connection.
+//! - *unconfirmed*: it is a read that waits for a *round* of heartbeats to confirm the leadership, because the leader has
+//!   no lease. Later requests of the same connection wait in this state too.
 //! - *gathered*: its proposal is not in the log yet.
 //! - *proposed*: its proposal is in the log, but has not been applied yet.
 //! - *held*: it waits until a leader is available.
@@ -13,8 +15,9 @@
 //! A deposed leader cannot know whether its proposed writes will commit, so it can report neither success nor failure.
 //! It disconnects the clients that sent those writes, and drops their gathered and held requests.
 //!
-//! No request runs behind one that was dropped without a refusal. A client that has disconnected can get no refusal, so
-//! its requests are not retried, and all behind one that times out are dropped with it.
+//! A connection's requests must not run with an unreported gap: if one is dropped without an error reply, no later one
+//! may run. A client that has disconnected cannot get an error. So its requests are not retried after a leader change,
+//! and if one of them times out, all later ones are dropped too.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
@@ -38,7 +41,7 @@ use leasekv::consensus::{LogId, Time};
 struct InFlight {
     /// The last of the proposal's entries that is in the log.
     last: LogId,
-    /// The further parts of a large outcome.
+    /// The proposal's remaining entries. There are some only if a trial's writes were too large for one entry.
     unsent: VecDeque<Batch>,
     proposal: Proposal,
 }
@@ -57,7 +60,7 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    /// The bytes of memory needed for the replies of trials and for the requests that are not in the log yet.
+    /// The memory, in bytes, of the requests that are not in the log yet, and of the replies that trials have prepared.
     pub(crate) fn bytes(&self) -> usize {
         let tried = (self.in_flight()).filter_map(|proposal| proposal.tried.as_ref());
         self.gathered.iter().map(Proposal::bytes).sum::<usize>()
@@ -67,16 +70,17 @@ impl Requests {
     }
 
     fn in_flight(&self) -> impl Iterator<Item = &Proposal> {
-        self.proposed.iter().map(|it| &it.proposal)
+        self.proposed.iter().map(|in_flight| &in_flight.proposal)
     }
 
     /// The size of the writes that are not in the log yet, plus the padding that all pending `SETRANGE` commands can add.
     pub(crate) fn unlogged_bytes(&self) -> usize {
         let proposals = self.in_flight().chain(&self.gathered);
-        proposals.map(|it| it.writes.len() + it.gap_bytes).sum::<usize>() + self.unconfirmed.write_bytes()
+        proposals.map(|proposal| proposal.writes.len() + proposal.gap_bytes).sum::<usize>()
+            + self.unconfirmed.write_bytes()
     }
 
-    /// The most memory that the proposed writes add to the keys, in bytes.
+    /// An upper bound on the memory that the proposed writes add to the keyspace, in bytes.
     pub(crate) fn proposed_growth(&self) -> usize {
         self.in_flight().map(|proposal| proposal.growth).sum()
     }
@@ -94,7 +98,7 @@ impl Requests {
 
     /// The last entry of each proposal that is logged and not applied yet.
     pub(crate) fn proposed(&self) -> impl ExactSizeIterator<Item = LogId> + DoubleEndedIterator {
-        self.proposed.iter().map(|it| it.last)
+        self.proposed.iter().map(|in_flight| in_flight.last)
     }
 
     /// Whether an entry that this member has proposed in the current term is not applied yet.
@@ -102,29 +106,31 @@ impl Requests {
         !self.proposed.is_empty()
     }
 
-    /// Whether a request has to wait behind a read that waits for a round. One without a client may end the watches of
-    /// any connection, so it passes none.
+    /// Whether a request must queue behind the unconfirmed reads, because its connection has a request among them. A
+    /// request that the server itself has made always must: it may end the `WATCH` of any connection.
     pub(crate) fn is_behind_unconfirmed(&self, request: &Submitted) -> bool {
         self.unconfirmed.first().is_some() && (!request.has_client() || self.unconfirmed.has(request.connection))
     }
 
-    /// The time after which a round must be sent, if any request waits for one.
+    /// The arrival time of the latest unconfirmed request. Only a round that is sent after this time confirms them all.
     pub(crate) fn latest_unconfirmed(&self) -> Option<Time> {
         self.unconfirmed.latest_arrival()
     }
 
-    /// Queues a read until a round has confirmed it, or a request behind such a read.
+    /// Queues a read that must wait for a round, or a request that follows such a read.
     pub(crate) fn await_round(&mut self, request: Submitted, args: &[&[u8]], clients: &mut Clients) {
         clients.add_direct(request.connection);
         self.unconfirmed.push(packed(request, args));
     }
 
-    /// Whether the first unconfirmed request need not wait any more.
+    /// Whether the first unconfirmed request can go on: it is a read that is now confirmed, or a write, which needs no
+    /// confirmation.
     pub(crate) fn has_confirmed(&self, core: &Core) -> bool {
         self.unconfirmed.first().is_some_and(|first| first.is_write() || is_confirmed(first.arrived_at, core))
     }
 
-    /// Also returns the connections that have ended. They must be removed again once the requests are dispatched.
+    /// Removes and returns all unconfirmed requests, and the connections among theirs whose clients have disconnected.
+    /// Dispatching a request can register its connection again, so the caller must remove those connections afterwards.
     pub(crate) fn take_unconfirmed(&mut self, clients: &mut Clients) -> (VecDeque<Packed>, BTreeSet<ConnectionId>) {
         let all = self.unconfirmed.take_all();
         let requests = all.iter().map(|(request, _)| request);
@@ -161,7 +167,7 @@ impl Requests {
         }
     }
 
-    /// Removes and returns all requests that are not proposed yet, except held ones.
+    /// Removes and returns all gathered requests.
     pub(crate) fn take_gathered(&mut self, clients: &mut Clients) -> VecDeque<Proposal> {
         let proposals = take(&mut self.gathered);
         clients.finish_direct(proposals.iter().flat_map(|proposal| &proposal.requests));
@@ -189,7 +195,8 @@ impl Requests {
             let mut request = request.clone();
             match is_too_new(&request, &args) {
                 true => {
-                    // A transaction that is too new for the log format never runs. Keep only the command for its error.
+                    // A transaction that is too new for the log format never runs. Keep only the offending command,
+                    // which produces the error.
                     let args = split_prefix(&args).1;
                     let newer = match request.spec.op {
                         Op::Exec => commands(args).find(|(spec, args)| spec.check_version(args, version).is_err()),
@@ -214,13 +221,13 @@ impl Requests {
         self.proposed.push_back(InFlight { last: entry, unsent, proposal });
     }
 
-    /// The last proposed entry of an outcome that has further parts; `None` if there is no such outcome.
+    /// If the newest proposal needs several entries, and some are not in the log yet, returns its last entry that is.
     pub(crate) fn unfinished(&self) -> Option<LogId> {
-        let newest = self.proposed.back().filter(|it| !it.unsent.is_empty())?;
+        let newest = self.proposed.back().filter(|in_flight| !in_flight.unsent.is_empty())?;
         Some(newest.last)
     }
 
-    /// Lets `propose` append the next part of the [unfinished](Self::unfinished) outcome.
+    /// Calls `propose` to append the next entry of the [unfinished](Self::unfinished) proposal.
     pub(crate) fn propose_part(&mut self, propose: impl FnOnce(Batch) -> LogId) {
         let newest = self.proposed.back_mut().expect("an outcome is unfinished");
         newest.last = propose(newest.unsent.pop_front().expect("the proposal has an unsent part"));
@@ -269,10 +276,10 @@ impl Requests {
         let mut all = Vec::new();
         if is_deposed {
             let proposed = take(&mut self.proposed);
-            let requests = proposed.iter().flat_map(|it| &it.proposal.requests);
+            let requests = proposed.iter().flat_map(|in_flight| &in_flight.proposal.requests);
             let writes = requests.filter(|request| request.is_write());
             let writers: BTreeSet<ConnectionId> = writes.map(|write| write.connection).collect();
-            let reads = proposed.iter().flat_map(|it| it.proposal.each_read());
+            let reads = proposed.iter().flat_map(|in_flight| in_flight.proposal.each_read());
             let reads = reads.filter(|(read, _)| !writers.contains(&read.connection));
             all.extend(reads.map(|(read, args)| packed(read.clone(), &args)));
             self.close(&writers, clients);
@@ -301,7 +308,7 @@ impl Requests {
             if is_late(proposal) {
                 // Drop the timed-out requests. Their entry stays in the log, and may still commit.
                 let growth = proposal.growth;
-                lost.extend(take(proposal).requests.iter().map(|it| it.connection));
+                lost.extend(take(proposal).requests.iter().map(|request| request.connection));
                 proposal.growth = growth;
             }
         }
@@ -333,7 +340,8 @@ impl Requests {
         [proposed, unconfirmed, held].into_iter().flatten().min()
     }
 
-    /// Refuses requests that have timed out. A departed client loses its later requests instead.
+    /// Refuses requests that have timed out. If a request's client has disconnected, drops that client's later requests
+    /// instead, so that they do not run after a gap.
     fn refuse_late(&mut self, late: &[Submitted], clients: &mut Clients) {
         let departed = departed(late.iter(), clients);
         if !departed.is_empty() {
@@ -371,7 +379,7 @@ impl Requests {
         for proposal in &mut self.gathered {
             let all = take(proposal);
             let kept = all.each(&all.writes);
-            for (request, args) in kept.filter(|(it, _)| !connections.contains(&it.connection)) {
+            for (request, args) in kept.filter(|(request, _)| !connections.contains(&request.connection)) {
                 proposal.add(request.clone(), &args);
             }
         }
@@ -387,6 +395,7 @@ fn is_orphan(request: &Submitted, clients: &Clients) -> bool {
     request.has_client() && !clients.has_direct(request.connection)
 }
 
+/// The connections of those `requests` whose clients have disconnected.
 fn departed<'r>(requests: impl Iterator<Item = &'r Submitted>, clients: &Clients) -> BTreeSet<ConnectionId> {
     requests.filter(|request| is_orphan(request, clients)).map(|request| request.connection).collect()
 }

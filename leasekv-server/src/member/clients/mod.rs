@@ -1,19 +1,20 @@
-//! A member's clients: their requests while they wait, their replies, and their caches.
+//! The state that a member keeps for its clients: requests that wait, replies that the driver has not taken yet, and
+//! the keys that clients cache.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `request` | a request, and the connection that it came from |
 //! | `replies` | replies and invalidations that the driver has not taken yet |
-//! | `served` | pops that the leader has run in a trial, until their entry is applied |
-//! | `tracking` | tells clients with caches which keys have changed |
-//! | `claims` | lets blocked clients at different members take turns |
+//! | `served` | blocked pops that the leader has run in a trial, and whose replies wait for the commit |
+//! | `tracking` | `CLIENT TRACKING`: sends invalidations to clients that cache keys |
+//! | `claims` | keeps the order of arrival among clients that are blocked at different members |
 //! | `waiters` | the blocking requests, with their states and queues |
-//! | `blocked` | decides when they wait and run |
+//! | `blocked` | decides when blocking requests wait and run |
 //! | `paused` | reads that wait until their client has taken earlier replies |
 //! | `proposal` | the requests that share a log entry |
 //! | `connections` | the connections of both ports, and the paths of their requests |
-//! | `unconfirmed` | reads that wait for a round, and the requests behind them |
-//! | `direct` | the direct path: requests that wait for the log, a round or a leader |
+//! | `unconfirmed` | reads that wait for a quorum to confirm the leader, and the later requests of their connections |
+//! | `direct` | requests that only the leader serves, while they wait for a commit, a quorum or a leader |
 
 mod blocked;
 #[cfg(test)]

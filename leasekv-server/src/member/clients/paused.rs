@@ -1,8 +1,14 @@
-//! The reads that wait until their client has taken earlier replies.
+//! Pauses a connection's reads until its client has taken earlier replies.
 //!
-//! The driver admits requests by estimates of their replies, which can be far too low. So a read that is about to run is
-//! *paused* if its connection has produced enough bytes. It has had no effect, and is later dispatched like a new one.
-//! To keep their order, all later requests of the connection join it, and the driver submits no further ones.
+//! A short pipeline of reads, such as many `GET`s of a large value, can produce more reply data than fits into memory.
+//! The driver limits the requests that it submits by estimating their replies, but an estimate can be far too low.
+//!
+//! So a read that is about to run is *paused* if its connection, or all connections together, have produced too many
+//! bytes of replies in this turn of the event loop. It is also paused if the driver has no room for the connection's
+//! replies.
+//!
+//! A paused read has had no effect, so it can later be dispatched like a new request. To keep the order, all later
+//! requests of the connection are queued behind it, and the driver submits no further ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +19,15 @@ use crate::budget::Budget;
 /// The bytes of replies that a connection gets in one turn before its reads are paused.
 pub(crate) const REPLY_BYTES_PER_TURN: Budget = Budget { usual: 16 << 20, least: 512 };
 
-/// Each connection's limit on unanswered requests bounds their number.
+/// The paused requests. Their number is bounded by each connection's limit on unanswered requests.
 #[derive(Debug, Default)]
 pub(crate) struct Paused {
-    /// With this many bytes of replies in a turn, all reads are paused. `None` if the driver resumes none.
+    /// Once a turn has produced this many bytes of replies, the reads of all connections are paused. `None` turns
+    /// pausing off, for a driver that does not resume paused reads.
     pub max_turn_bytes: Option<usize>,
     queues: BTreeMap<ConnectionId, Vec<Packed>>,
-    /// The bytes of each connection's replies in this turn. An ordinary turn has too few to be counted.
+    /// The bytes of each connection's replies in this turn. Counting begins only when all replies together reach a
+    /// sixteenth of [`REPLY_BYTES_PER_TURN`], so an ordinary turn pays nothing for it.
     produced: BTreeMap<ConnectionId, usize>,
     /// The connections for whose replies the driver has no more room.
     full: BTreeSet<ConnectionId>,
@@ -40,15 +48,16 @@ impl Paused {
         self.queues.values().map(Vec::len).sum()
     }
 
-    /// Whether a read is to be paused, with `turn_bytes` of replies so far. A blocking one may have others behind it.
+    /// Whether a read must be paused, given that this turn has produced `turn_bytes` of replies. A blocking read is
+    /// exempt from the limits, and is paused only behind another paused request of its connection.
     #[inline]
     pub(crate) fn is_due(&self, read: &Submitted, args: &[&[u8]], turn_bytes: usize) -> bool {
-        let has_enough = |max_turn_bytes| {
+        let is_over_limit = |max_turn_bytes| {
             turn_bytes >= max_turn_bytes
                 || self.full.contains(&read.connection)
                 || self.produced.get(&read.connection).is_some_and(|bytes| *bytes >= REPLY_BYTES_PER_TURN.get())
         };
-        self.has(read.connection) || self.max_turn_bytes.is_some_and(has_enough) && !may_wait(read.spec, args)
+        self.has(read.connection) || self.max_turn_bytes.is_some_and(is_over_limit) && !may_wait(read.spec, args)
     }
 
     pub(crate) fn push(&mut self, request: Submitted, args: &[&[u8]]) {

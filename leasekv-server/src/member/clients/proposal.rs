@@ -1,4 +1,8 @@
-//! A proposal: the requests that share one log entry, or one outcome of several entries.
+//! A *proposal* is a batch of client requests that the leader puts into one log entry.
+//!
+//! Only the writes are stored in the entry. The reads wait for it, so that each request runs in the order of its
+//! arrival. The leader may instead run the requests first, in a *trial*, and log the resulting writes. A large result
+//! takes several entries.
 
 use std::ops::Range;
 
@@ -9,13 +13,13 @@ use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::waiting::BlockingRequest;
 use crate::redis::{Args, Spec, pack, unpack};
 
-/// An upper bound on the memory that one word of a write takes as a key or an element, besides its own bytes.
+/// An upper bound on the memory overhead of storing one argument of a write as a key or an element.
 const BYTES_PER_WORD: usize = 128;
 
-/// What writes ask of the log and the keys.
+/// The cost of some writes in log space and memory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Load {
-    /// Their size, with the padding that they ask for.
+    /// The encoded size of the writes, plus the padding that `SETRANGE` may add.
     pub bytes: usize,
     /// As in [`Proposal::growth`].
     pub growth: usize,
@@ -23,7 +27,7 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// The load of one write, whose encoding has `packed_bytes`.
+    /// The load of one write whose encoding is `packed_bytes` long.
     pub(crate) fn of_write(spec: &Spec, args: &[&[u8]], packed_bytes: usize) -> Load {
         Load::of_padded_write(spec, args, packed_bytes + padding_bytes(spec, args))
     }
@@ -48,27 +52,30 @@ pub(crate) struct Proposal {
     pub requests: Vec<Submitted>,
     /// The encoded arguments of all write requests. They are dropped when the entry is proposed.
     pub writes: Vec<u8>,
-    /// Where they are among the entry's writes. A mark may precede them there, and forwarded requests may follow.
+    /// The byte range of this proposal's writes in the log entry. A [mark](crate::redis::marks) may precede them, and
+    /// requests that other members have forwarded may follow.
     pub logged: Range<usize>,
     /// The arguments of all read requests, encoded one after the other.
     reads: Vec<u8>,
     /// The most padding, in bytes, that this proposal's `SETRANGE` commands can add by writing past the end of a value.
     pub gap_bytes: usize,
-    /// The most memory that the writes add to the keys, in bytes. It does not cover costly requests before their trial.
+    /// An upper bound on the memory that the writes add to the keyspace, in bytes. The growth from an expensive
+    /// request, such as a script, is unknown until its trial, and so is not included before that.
     pub growth: usize,
-    /// Whether a request is [costly](crate::redis::Spec::is_costly).
+    /// Whether any of the requests is [expensive](crate::redis::Spec::is_costly).
     pub is_costly: bool,
-    /// The replies, if a trial has run the requests. They are sent once the outcome is applied.
+    /// The replies, if the requests have run in a trial. They are sent once the trial's writes are committed and
+    /// applied.
     pub tried: Option<TriedReplies>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct TriedReplies {
     pub replies: Replies,
-    /// The blocking requests, each with the reply that it gets unless it has to wait. A connection sends nothing behind
-    /// such a request, so these can be handled last.
+    /// The blocking requests, each with the reply that it gets unless it has to wait for data. A blocking request is
+    /// always the last submitted one of its connection, so these replies can follow all the others.
     pub blocking: Vec<(Submitted, BlockingRequest, Vec<u8>)>,
-    /// The requests that are tracked or monitored.
+    /// The requests that matter to `CLIENT TRACKING` or `MONITOR`.
     pub observed: Vec<Tried>,
 }
 
@@ -77,7 +84,7 @@ impl Proposal {
         self.requests.is_empty()
     }
 
-    /// The size of the requests, with the padding that they ask for.
+    /// The encoded size of the requests, plus the padding that `SETRANGE` may add.
     pub(crate) fn bytes(&self) -> usize {
         self.writes.len() + self.reads.len() + self.gap_bytes
     }

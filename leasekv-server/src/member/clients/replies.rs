@@ -1,4 +1,8 @@
 //! Replies to clients, buffered until the server's event loop takes them.
+//!
+//! Short replies share one buffer, which saves an allocation for each. A long reply gets its own buffer, which the
+//! event loop takes over without a copy. Redirects, cache invalidations and instructions to close a connection go into
+//! the same sequence, so that each client sees everything in order.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -13,14 +17,14 @@ use crate::redis::{Error, Protocol, Reply};
 pub const SHORT_REPLY_BYTES: usize = 16 << 10;
 /// A reply of this many bytes gets a buffer of its own, so that it can be passed on without a copy.
 const LONG_REPLY_BYTES: Budget = Budget { usual: 32 << 10, least: 8 };
-/// The capacity that stays after a burst of replies or invalidations.
+/// The capacity that the buffers keep after a burst of replies or invalidations. The rest is freed.
 const KEPT_SLOTS: usize = 1 << 16;
 const KEPT_BYTES: usize = 1 << 20;
 
 /// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outgoing<'a> {
-    /// The encoded reply. A long one comes with its buffer.
+    /// The encoded reply. A long one is owned, so the receiver can keep it without a copy.
     Reply(Cow<'a, [u8]>),
     /// The encoded error for a request that was not run, because another member leads.
     Redirect(&'a [u8]),
@@ -38,12 +42,13 @@ pub(crate) enum Invalidation {
     All,
 }
 
-/// Something for a client. [`Outgoing`] is public and exhaustive, so it cannot gain a variant.
+/// An outcome or another event for a client. This is a separate type because [`Outgoing`] is public and exhaustive, and
+/// so cannot gain a variant.
 #[derive(Debug)]
 pub(crate) enum Delivery<'a> {
     Outcome(Outgoing<'a>),
     Invalidation(Invalidation),
-    /// The next outcome closes the connection because its replies have found no room.
+    /// Announces that the next outcome closes the connection because the memory limit for replies was exceeded.
     Flooded,
 }
 
@@ -64,7 +69,7 @@ pub(crate) struct Replies {
     /// All replies but the long ones, one after the other.
     shared: Vec<u8>,
     long_bytes: usize,
-    /// The connections that are to be closed because their replies found no room.
+    /// The connections that must be closed because the memory limit for replies was exceeded.
     flooded: BTreeSet<ConnectionId>,
     closed: BTreeSet<ConnectionId>,
 }
@@ -78,7 +83,8 @@ impl Replies {
         if length < LONG_REPLY_BYTES.get() {
             return self.slots.push((to, Slot::Reply(length)));
         }
-        // Copy the shorter part, but do not hand out a buffer that is mostly unused.
+        // The shared buffer now holds the earlier replies and this long one. Copy out whichever part is shorter, and
+        // leave the buffer to the other. But if the long reply would get a mostly unused buffer, copy it anyway.
         let long = match start > length || self.shared.capacity() > 4 * length {
             true => {
                 let long = self.shared[start..].to_vec();
@@ -94,8 +100,9 @@ impl Replies {
         self.slots.push((to, Slot::LongReply(long)));
     }
 
-    /// Like [`add`](Self::add), but closes the connection instead if the replies take more than `max_bytes` already. A
-    /// single short reply is still added.
+    /// Like [`add`](Self::add), but closes the connection instead if the buffered replies already exceed `max_bytes`. A
+    /// short reply is still added, unless the previous item was for the same connection. So a client that sends one
+    /// small request at a time is not disconnected because of other clients' replies.
     pub(crate) fn add_within(
         &mut self,
         max_bytes: usize,
@@ -129,7 +136,7 @@ impl Replies {
         self.slots.push((to, Slot::Invalidation(invalidation)));
     }
 
-    /// The reply that was just added; empty if something else was.
+    /// The reply that was just added. Empty if the last item is not a reply.
     pub(crate) fn last(&self) -> &[u8] {
         match self.slots.last() {
             Some(&(_, Slot::Reply(length))) => &self.shared[self.shared.len() - length..],
@@ -181,7 +188,7 @@ impl Replies {
         self.closed.insert(connection);
     }
 
-    /// Whether a connection is to be closed, and the driver does not know that yet.
+    /// Whether an instruction to close `connection` is buffered, which the driver has not taken yet.
     #[inline]
     pub(crate) fn is_closed(&self, connection: ConnectionId) -> bool {
         !self.closed.is_empty() && self.closed.contains(&connection)

@@ -11,7 +11,8 @@ use leasekv::consensus::Time;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// The connection for a request that the server makes for a standalone client, and whose reply is dropped.
+/// A placeholder connection for a request that the server itself makes on behalf of a client of the standalone port.
+/// The reply is dropped.
 pub const NOBODY: ConnectionId = ConnectionId(u64::MAX);
 /// Like [`NOBODY`], for a request that is not forwarded.
 pub(crate) const NOBODY_DIRECT: ConnectionId = ConnectionId(0);
@@ -19,10 +20,10 @@ pub(crate) const NOBODY_DIRECT: ConnectionId = ConnectionId(0);
 /// The port at which a client has connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Port {
-    /// Its clients follow the leader.
+    /// The `--listen` port. Its clients are redirected to the leader.
     #[default]
     Listen,
-    /// Its clients stay at this member, and never see a redirect.
+    /// The standalone port. Its clients stay at this member, and never see a redirect.
     Standalone,
 }
 
@@ -41,7 +42,7 @@ pub struct Request {
     pub arrived_at: Time,
 }
 
-/// The monitors that may see a client's requests.
+/// Which `MONITOR` clients may see a client's requests. An operator's requests are shown only to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Viewers {
     All,
@@ -51,11 +52,11 @@ pub(crate) enum Viewers {
 /// What the driver wants to know about a request, besides its reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Interest {
-    /// Whether its client tracks keys.
+    /// Whether the request's client has `CLIENT TRACKING` on.
     pub(crate) is_of_tracker: bool,
-    /// Whether its client may cache the reply.
+    /// Whether the client may cache the reply, so that the keys which the request reads must be tracked.
     pub(crate) tracks_reads: bool,
-    /// The monitors that are to see the calls of its scripts.
+    /// The `MONITOR` clients that must see the commands which the request's scripts call.
     pub(crate) shows_calls: Option<Viewers>,
 }
 
@@ -79,9 +80,11 @@ pub(crate) struct Submitted {
     pub spec: &'static Spec,
     pub arrived_at: Time,
     pub interest: Interest,
-    /// `None` unless it is a client's request with a script.
+    /// The client's identity, for checking the permissions of the commands that a script calls. `None` unless this is a
+    /// client's request with a script.
     pub requester: Option<Arc<Requester>>,
-    /// Whether it is a blocking pop that runs as a read: it checks its arguments and keys, and then joins the queue.
+    /// Whether this is a blocking pop for which there is no element, and which therefore runs as a read. It only checks
+    /// its arguments and the types of its keys, and then joins the queue of blocked requests.
     pub only_checks: bool,
 }
 
@@ -91,7 +94,7 @@ impl Submitted {
         Submitted { connection, protocol, is_readonly, spec, arrived_at, interest, requester, only_checks: false }
     }
 
-    /// Runs this read, with the rights of its client.
+    /// Runs this read, with the permissions of its client.
     #[inline]
     pub(crate) fn read(&self, args: &[&[u8]], keyspace: &Keyspace, now_ms: u64, reply: &mut Reply<'_>) {
         match self.only_checks {
@@ -100,8 +103,9 @@ impl Submitted {
         }
     }
 
-    /// Whether it is an `XREADGROUP` that only checks. It takes its place in the log behind the write that creates its
-    /// consumer, so that the consumer exists when the client gets a reply.
+    /// Whether this is an `XREADGROUP` that only checks. In Redis, the command creates its consumer even if it finds no
+    /// data, so the server sends a separate write for that, the *poll*. The check is ordered behind the poll in the
+    /// log, so that the consumer exists when the client gets a reply.
     pub(crate) fn follows_poll(&self) -> bool {
         self.only_checks && self.spec.properties.group == Group::Stream
     }
@@ -118,6 +122,7 @@ impl Submitted {
         }
     }
 
+    /// Whether a client has sent the request, rather than the server itself.
     pub(crate) fn has_client(&self) -> bool {
         !matches!(self.connection, NOBODY_DIRECT | NOBODY)
     }

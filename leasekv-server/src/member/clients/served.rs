@@ -1,10 +1,15 @@
-//! Blocked clients that a leader has served in a trial, right after the write that made their key ready.
+//! Holds the replies to blocked pops that the leader has *served*, until their log entry commits.
 //!
-//! The pop is in that write's log entry, and its reply waits here. If the entry commits, the client gets the reply. If
-//! a later leader replaces the entry, the pop has never happened, and the client goes back to its place in the queue.
+//! The leader may run writes tentatively, in a *trial*, and then log the result, the *outcome*. If a push in a trial
+//! gives a blocked client its element, the leader runs that client's pop right after the push, as Redis does. The push
+//! and the pop then commit together, but the reply must wait for that commit:
 //!
-//! Closing the connection before then could lose the element. So it stays open when a leader without a majority
-//! disconnects its other clients, for up to [`SERVED_TIMEOUT`].
+//! - If the entry commits, the client gets the reply.
+//! - If a later leader replaces the entry, the pop never happened, and the client returns to its position in the queue.
+//!
+//! If the connection were closed while the result is unknown, the pop could still commit, and the element would be
+//! lost. So when a leader without a majority disconnects its other clients, this connection stays open, for up to
+//! [`SERVED_TIMEOUT`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -15,21 +20,23 @@ use crate::redis::keyspace::waiting::has_destination;
 use crate::redis::unpack;
 use leasekv::consensus::{Index, LogId, Term, Time};
 
-/// How long a served client waits while nothing is committed. After that, it is better off at another member.
+/// How long a served client waits while nothing is committed. After that, its connection is closed, so that it can try
+/// another member.
 pub(crate) const SERVED_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(crate) struct Pop {
-    /// Its time of arrival is that of the trial.
+    /// The request, with `arrived_at` set to the time of the trial.
     pub request: Submitted,
     pub args: Vec<u8>,
     pub reply: Vec<u8>,
 }
 
-/// The pops whose entries are not applied, in the order of the log.
+/// The served pops whose entries are not applied yet, in log order.
 #[derive(Debug, Default)]
 pub(crate) struct Served {
-    /// Each with the term and the last entry of its outcome; `None` until that entry is in the log.
+    /// Each pop with the term of its trial, and the index of the last entry of that trial's outcome. A large outcome
+    /// takes several entries, and the index is `None` until the last one is in the log.
     pops: VecDeque<(Pop, Term, Option<Index>)>,
     bytes: usize,
 }
@@ -71,17 +78,19 @@ impl Served {
         self.pops.push_back((pop, term, None));
     }
 
-    /// Records that the outcome of the last trial is complete with the entry `last`.
+    /// Records that `last` is the final entry of the latest trial's outcome.
     pub(crate) fn note_logged(&mut self, last: LogId) {
         let unlogged = self.pops.iter_mut().rev().take_while(|(_, term, index)| *term == last.term && index.is_none());
         unlogged.for_each(|(.., index)| *index = Some(last.index));
     }
 
-    /// Removes a pop whose fate is known once the entry `applied` is. Also returns whether it has committed.
+    /// Removes the oldest pop if applying the entry `applied` has decided its result. Also returns whether the pop has
+    /// committed, which is so only if `applied` is its own entry.
     pub(super) fn take_settled(&mut self, applied: LogId) -> Option<(Pop, bool)> {
-        // Terms never decrease along the log, so no entry of an earlier term can follow.
+        // Terms never decrease along the log. So once an entry of a later term is applied, the pop's entry can no
+        // longer commit, whatever its index.
         let (pop, term, index) = (self.pops)
-            .pop_front_if(|(_, term, index)| *term < applied.term || index.is_some_and(|it| it <= applied.index))?;
+            .pop_front_if(|(_, term, index)| *term < applied.term || index.is_some_and(|last| last <= applied.index))?;
         self.bytes -= pop.reply.len();
         Some((pop, (term, index) == (applied.term, Some(applied.index))))
     }
@@ -110,7 +119,7 @@ mod tests {
         LogId { term: Term(term), index: Index(index) }
     }
 
-    /// Adds a pop of term 2, whose reply has ten bytes. It was tried at the second `client`.
+    /// Adds a pop of term 2, whose reply has ten bytes. The time of its trial, in seconds, equals `client`.
     fn add(served: &mut Served, client: u64, line: &str) {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let arrived_at = Time::from_epoch(Duration::from_secs(client));

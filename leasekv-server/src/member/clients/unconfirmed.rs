@@ -1,4 +1,7 @@
-//! The reads on the direct path that wait for a round, with the later requests of their connections.
+//! The queue of reads that wait until a quorum has confirmed that this member still leads.
+//!
+//! A leader without a lease gets that confirmation from a *round* of heartbeats, as in Raft's ReadIndex. Later requests
+//! of the same connections, also writes, wait in this queue too, so that they keep their order.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -14,7 +17,7 @@ pub(super) struct Unconfirmed {
     /// The connections that have had a request here since the queue was last empty.
     connections: BTreeSet<ConnectionId>,
     bytes: usize,
-    /// The size of the writes, with the padding that they ask for.
+    /// The size of the writes, plus the padding that `SETRANGE` may add.
     write_bytes: usize,
     latest_arrival: Option<Time>,
 }
@@ -41,7 +44,7 @@ impl Unconfirmed {
         self.latest_arrival
     }
 
-    /// Whether the next request of `connection` must be added here, to keep its place.
+    /// Whether the next request of `connection` must join this queue, so that it does not overtake an earlier one.
     pub(super) fn has(&self, connection: ConnectionId) -> bool {
         self.connections.contains(&connection)
     }

@@ -1,6 +1,11 @@
-//! The table of waiters: each one's [`State`], and the indexes that follow from it.
+//! The table of *waiters*: the blocking requests of this member's clients, such as `BLPOP`, from arrival to reply.
 //!
-//! Only [`Waiters::set_state`] changes either. [`blocked`](super::blocked) decides when, and lists the transitions.
+//! Each waiter has a [`State`]. Several indexes find waiters by key or by deadline, and the state alone determines
+//! which indexes contain a waiter. Only [`Waiters::set_state`] changes a state, and it updates those indexes in the
+//! same step, so they cannot disagree.
+//!
+//! [`blocked`](super::blocked) decides when a state changes, and lists the transitions. A *pop* is a waiter that
+//! consumes an element; a *reader* (`XREAD`) does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -12,30 +17,37 @@ use crate::redis::keyspace::waiting::{BlockingRequest, KeyId};
 use crate::redis::{Error, Group, Keyspace, Kind, Spec, unpack};
 use leasekv::consensus::{Index, Time};
 
-/// A waiter's place in all of its queues, which it keeps until it ends. Earlier requests have lower numbers.
+/// A waiter's sequence number, which orders it in all of its queues and never changes. Earlier requests have lower
+/// numbers.
 pub(super) type Position = u64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// It has only its position: it is in no queue, and no element is reserved for it.
+    /// The waiter is in no queue, and no element is reserved for it. It is new, or paused, or left over from a request
+    /// that was refused, redirected or malformed.
     Arrived,
-    /// A new pop for which there is no element. It is on its way [as a read](Submitted::only_checks).
+    /// A new pop for which there is no element. It runs [as a read](Submitted::only_checks), which only checks its
+    /// arguments and the types of its keys.
     Checking,
-    /// A new pop that is on its way through the log.
+    /// A new pop that is going through the log as a write.
     Running {
-        /// If there was an element for it: how often all requests had been logged when it came.
-        admitted_in: Option<u64>,
+        /// The value of the counter `log_epoch` of [`Blocked`](super::blocked::Blocked) when the pop was admitted. Once
+        /// that counter is higher, the pop is in the log. `None` if there was no element for the pop.
+        admission_epoch: Option<u64>,
     },
-    /// It waits in the queue at each of its keys.
+    /// The waiter is in the queue at each of its keys.
     Queued {
-        /// Whether it has found its keys empty. Otherwise it only makes way for older pops, and must not reply null.
+        /// Whether it has ever found its keys empty. If not, it only *makes way*: it waits because older pops get the
+        /// elements. It must not time out with a null reply while its keys have data.
         has_seen_empty: bool,
-        /// Whether it has joined since the keys were last examined. It cannot time out before they are.
+        /// Whether it has joined its queues since the keys were last examined. It cannot time out until they are
+        /// examined, because they may have data for it.
         is_new: bool,
     },
-    /// It has left its queues to run again. A pop is on its way through the log.
+    /// The waiter has left its queues to run again. If it is a pop, it is going through the log.
     Woken,
-    /// The leader has run the pop in a trial. Its reply is in [`Served`](super::served::Served).
+    /// The leader has run the pop in a trial, together with the push. The reply waits in
+    /// [`Served`](super::served::Served) until their entry commits.
     AwaitingCommit,
 }
 
@@ -57,7 +69,7 @@ impl State {
         matches!(self, State::Checking | State::Running { .. } | State::Woken)
     }
 
-    /// Whether it waits for the result of a run.
+    /// Whether the waiter has been sent to run, and the result is not known yet.
     pub(super) fn is_underway(self) -> bool {
         self.reserves_element() || self == State::AwaitingCommit
     }
@@ -74,10 +86,10 @@ impl State {
 /// Names one of the queues at a key. The waiters in one queue compete for the same elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Queue {
-    /// The type of value that they wait for, as the group of their commands.
+    /// The type of value that the waiters need, given as the command group: list, sorted set or stream.
     pub(super) kind: Group,
     pub(super) consumer_group: GroupId,
-    /// `false` for `XREAD`, which leaves the data to the others.
+    /// Whether the waiters consume the data. `false` for `XREAD`.
     pub(super) pops: bool,
 }
 
@@ -89,30 +101,33 @@ impl Queue {
         Queue { kind: spec.properties.group, consumer_group: group_id(&wait.group), pops: spec.kind == Kind::Write }
     }
 
-    fn places_at(self, key: KeyId) -> RangeInclusive<Place> {
+    fn slots_at(self, key: KeyId) -> RangeInclusive<QueueSlot> {
         (key, self, 0)..=(key, self, Position::MAX)
     }
 }
 
-type Place = (KeyId, Queue, Position);
+/// A waiter's entry in one queue. In a sorted set of these, each queue is a contiguous range, oldest waiter first.
+type QueueSlot = (KeyId, Queue, Position);
 
 /// A blocking request, from its arrival to its reply.
 #[derive(Debug)]
 pub(super) struct Waiter {
     pub state: State,
     pub request: Submitted,
-    /// It has no keys until the request is admitted as a pop, or has run once.
+    /// What the request waits for. The list of keys is empty until the request is admitted as a pop, or has run once.
     pub wait: BlockingRequest,
     pub queue: Queue,
-    /// It tells the request's age to other members: see [`Claims::since`](super::claims::Claims::since).
+    /// The logical time of the request's arrival, which members can compare: see
+    /// [`Claims::since`](super::claims::Claims::since).
     pub since: Index,
 }
 
-/// What the keys have for a waiter.
+/// The data that is available to a waiter in its keys.
 pub(super) struct Supply {
-    /// How many such requests could be served now.
+    /// An upper bound on the number of requests like this one that could be served now.
     pub count: usize,
-    /// The arguments for its next run, if those [differ](Keyspace::narrowed) from its own.
+    /// The arguments for the waiter's next run, if [`Keyspace::narrowed`] has dropped keys of the wrong type or
+    /// reordered the keys.
     pub narrowed: Option<Vec<u8>>,
 }
 
@@ -121,7 +136,7 @@ impl Waiter {
         if self.wait.timeout.is_zero() { Time::NEVER } else { self.request.arrived_at + self.wait.timeout }
     }
 
-    fn places(&self, position: Position) -> impl Iterator<Item = Place> {
+    fn slots(&self, position: Position) -> impl Iterator<Item = QueueSlot> {
         self.wait.keys.iter().map(move |key| (*key, self.queue, position))
     }
 
@@ -140,16 +155,16 @@ impl Waiter {
 
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
-    /// They are boxed, because a B-tree moves its values whenever the oldest one leaves.
+    /// The waiters are boxed, because a B-tree shifts its values whenever the oldest one is removed.
     all: BTreeMap<Position, Box<Waiter>>,
     last_position: Position,
     by_connection: BTreeMap<ConnectionId, Position>,
     /// The queues of all keys.
-    queued: BTreeSet<Place>,
+    queued: BTreeSet<QueueSlot>,
     queued_pops: usize,
     queued_readers: usize,
-    /// The part of `queued` that has not seen its keys empty.
-    making_way: BTreeSet<Place>,
+    /// The entries of `queued` whose waiters have not seen their keys empty.
+    making_way: BTreeSet<QueueSlot>,
     by_deadline: BTreeSet<(Time, Position)>,
     /// The pops that [reserve an element](State::reserves_element). No set is empty.
     reserving: BTreeMap<(KeyId, Queue), BTreeSet<Position>>,
@@ -183,18 +198,18 @@ impl Waiters {
         (waiter.queue, waiter.wait) = (Queue::of(waiter.request.spec, &wait), wait);
     }
 
-    /// Changes a waiter's state, and each index that has the waiters of only one of the two states.
+    /// Changes a waiter's state, and adds it to or removes it from the indexes accordingly.
     pub(super) fn set_state(&mut self, position: Position, new: State) -> &Waiter {
         let waiter = self.all.get_mut(&position).expect("the waiter exists");
         let old = std::mem::replace(&mut waiter.state, new);
         assert!(old.may_become(new), "a waiter cannot go from {old:?} to {new:?}");
         if old.is_queued() != new.is_queued() {
-            waiter.places(position).for_each(|place| include(&mut self.queued, place, new.is_queued()));
+            waiter.slots(position).for_each(|slot| include(&mut self.queued, slot, new.is_queued()));
             let count = if waiter.queue.pops { &mut self.queued_pops } else { &mut self.queued_readers };
             *count = if new.is_queued() { *count + 1 } else { *count - 1 };
         }
         if old.is_making_way() != new.is_making_way() {
-            waiter.places(position).for_each(|place| include(&mut self.making_way, place, new.is_making_way()));
+            waiter.slots(position).for_each(|slot| include(&mut self.making_way, slot, new.is_making_way()));
         }
         if old.may_time_out() != new.may_time_out() {
             include(&mut self.by_deadline, (waiter.deadline(), position), new.may_time_out());
@@ -247,26 +262,26 @@ impl Waiters {
         self.queued_readers
     }
 
-    /// The keys that have queues, each once for every waiter.
+    /// The keys at which waiters are queued. A key is repeated for each of its waiters.
     pub(super) fn keys(&self) -> impl Iterator<Item = KeyId> {
         self.queued.iter().map(|(key, ..)| *key)
     }
 
     /// The queues at `key` that are not empty.
     pub(super) fn queues(&self, key: KeyId) -> impl Iterator<Item = Queue> {
-        let first_from = move |start| self.queued.range(start..).next().filter(|it| it.0 == key).map(|it| it.1);
+        let first_from = move |start| self.queued.range(start..).next().filter(|slot| slot.0 == key).map(|slot| slot.1);
         std::iter::successors(first_from((key, Queue::FIRST, 0)), move |queue| first_from((key, *queue, Position::MAX)))
     }
 
     pub(super) fn queued(&self, key: KeyId, queue: Queue) -> impl Iterator<Item = Position> {
-        self.queued.range(queue.places_at(key)).map(|(.., position)| *position)
+        self.queued.range(queue.slots_at(key)).map(|(.., position)| *position)
     }
 
     pub(super) fn first_making_way(&self, key: KeyId, queue: Queue) -> Option<Position> {
-        self.making_way.range(queue.places_at(key)).next().map(|(.., position)| *position)
+        self.making_way.range(queue.slots_at(key)).next().map(|(.., position)| *position)
     }
 
-    /// The pops outside a queue that reserve one of its elements.
+    /// The pops that are not in the queue at the moment, but for which an element of `key` is reserved.
     pub(super) fn reserving(&self, key: KeyId, queue: Queue) -> impl ExactSizeIterator<Item = Position> {
         self.reserving.get(&(key, queue)).map(BTreeSet::iter).unwrap_or_default().copied()
     }
@@ -279,21 +294,21 @@ impl Waiters {
     /// Names an index that disagrees with the waiters' states, if there is one.
     #[cfg(test)]
     pub(super) fn inconsistency(&self) -> Option<&'static str> {
-        let those = |is_meant: fn(State) -> bool| self.iter().filter(move |(_, it)| is_meant(it.state));
-        let places = |is_meant| BTreeSet::from_iter(those(is_meant).flat_map(|(at, it)| it.places(at)));
-        let count = |pops| those(State::is_queued).filter(|(_, it)| it.queue.pops == pops).count();
-        let deadlines = those(State::may_time_out).map(|(at, it)| (it.deadline(), at));
+        let in_state = |is_selected: fn(State) -> bool| self.iter().filter(move |(_, it)| is_selected(it.state));
+        let slots = |is_selected| BTreeSet::from_iter(in_state(is_selected).flat_map(|(at, it)| it.slots(at)));
+        let count = |pops| in_state(State::is_queued).filter(|(_, it)| it.queue.pops == pops).count();
+        let deadlines = in_state(State::may_time_out).map(|(at, it)| (it.deadline(), at));
         let reserving =
             self.reserving.iter().flat_map(|(&(key, queue), all)| all.iter().map(move |at| (key, queue, *at)));
         let is_found = |(at, it): (_, &Waiter)| self.position_of(it.request.connection) == Some(at);
         let checks = [
             (self.by_connection.len() == self.all.len() && self.iter().all(is_found), "by_connection"),
-            (self.queued == places(State::is_queued), "queued"),
+            (self.queued == slots(State::is_queued), "queued"),
             (self.queued_pops == count(true), "queued_pops"),
             (self.queued_readers == count(false), "queued_readers"),
-            (self.making_way == places(State::is_making_way), "making_way"),
+            (self.making_way == slots(State::is_making_way), "making_way"),
             (self.by_deadline == deadlines.collect(), "by_deadline"),
-            (reserving.eq(places(State::reserves_element).into_iter().filter(|(_, queue, _)| queue.pops)), "reserving"),
+            (reserving.eq(slots(State::reserves_element).into_iter().filter(|(_, queue, _)| queue.pops)), "reserving"),
             (!self.reserving.values().any(BTreeSet::is_empty), "reserving"),
         ];
         checks.into_iter().find(|(holds, _)| !holds).map(|(_, name)| name)

@@ -1,8 +1,8 @@
-//! Decides whether this member accepts a caller's handshake.
+//! Decides whether this member accepts the handshake on an incoming connection.
 //!
-//! The answer concerns that connection alone. Closing a rejected one changes nothing that is known
-//! about the peer. An accepted handshake may be a late one, too, so the peer's earlier connection stays until the new
-//! one is used.
+//! The network can delay a handshake, so it may arrive after a newer one from the same peer. The decision therefore
+//! applies only to the connection that carried it. Closing a rejected connection does not mark the peer as
+//! disconnected. And after a handshake is accepted, the peer's earlier connection stays open until the new one is used.
 //!
 //! A member that restarts with an empty or outdated directory has forgotten votes and log entries, so it is rejected:
 //!
@@ -32,7 +32,8 @@ impl Peers {
         let is_other = from != self.members.own_id() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
         self.knows(from)
-            || handshake.is_some_and(|it| self.removed.contains(&from) || is_other && has_room && it.address.is_some())
+            || handshake
+                .is_some_and(|sent| self.removed.contains(&from) || is_other && has_room && sent.address.is_some())
     }
 
     /// Accepts or rejects a peer's handshake, and returns the answer to send.
@@ -44,24 +45,27 @@ impl Peers {
         match (refusal, self.peers.get_mut(&from)) {
             (None, _) => self.accept(from, handshake),
             (Some(_), None) => {}
-            // A record would shut the peer out when its working connection ends.
+            // Do not record the rejection of a delayed handshake. The peer would count as rejected as soon as its
+            // working connection ended.
             (Some(_), Some(peer)) if is_overtaken && peer.is_connected => {}
             (Some(_), Some(peer)) => {
                 peer.rejected = refusal;
-                if peer.answer.is_unproven && peer.shut_out() == Some(Refusal::Stranger) {
+                // The peer has turned out to belong to another cluster, so its earlier rejection of this member is
+                // void.
+                if peer.answer.is_unproven && peer.active_rejection() == Some(Refusal::Stranger) {
                     peer.answer.refusal = None;
                 }
             }
         }
         if refusal != Some(Refusal::Removed) {
-            self.note_log(handshake.is_some_and(|it| it.state.has_log));
+            self.note_log(handshake.is_some_and(|sent| sent.state.has_log));
         }
         (handshake.is_some() || refusal.is_some()).then(|| HandshakeResponse { refusal, lineage: Some(self.lineage()) })
     }
 
     /// Returns the reason to refuse a member; `None` if it is accepted.
     fn refusal_reason(&self, from: Id, handshake: Option<&Handshake>) -> Option<Refusal> {
-        let relation = handshake.map_or(Relation::Unknown, |it| self.relation(from, &it.caller_lineage()));
+        let relation = handshake.map_or(Relation::Unknown, |sent| self.relation(from, &sent.caller_lineage()));
         let is_foreign = match relation {
             Relation::Strangers => return Some(Refusal::Stranger),
             Relation::Forked => !self.is_single(),
@@ -69,24 +73,27 @@ impl Peers {
             Relation::Unknown => self.committed_id.is_some() && !self.may_lag(from, handshake),
             Relation::SameCluster => false,
         };
-        let lost = handshake.and_then(|it| self.lost_data(from, it));
+        let lost = handshake.and_then(|sent| self.lost_data(from, sent));
         lost.or(is_foreign.then_some(Refusal::Stranger))
     }
 
-    /// Whether this server's log names no other member. It may be an older copy from before its cluster grew, with an ID
-    /// of its own by now. So it must listen to those who know its directory.
+    /// Whether this server's log names no other member. Its directory may be an old copy from before its cluster grew,
+    /// and may have committed a cluster ID of its own since. So it does not treat a [forked](Relation::Forked) peer as
+    /// a stranger: that peer's rejection is how it learns that it is outdated.
     pub(super) fn is_single(&self) -> bool {
         self.members.is_sole_voter() && self.members.peers().is_empty()
     }
 
     /// Whether a sender without this cluster's committed ID may be a member that has not received it yet.
     fn may_lag(&self, from: Id, handshake: Option<&Handshake>) -> bool {
-        // An earlier release cannot read a log with an ID.
-        let Some(handshake) = handshake.filter(|it| it.lineage.is_some()) else {
+        // A release that sends no lineage cannot read a log with a cluster ID, so it cannot be a member.
+        let Some(handshake) = handshake.filter(|sent| sent.lineage.is_some()) else {
             return false;
         };
-        let has_stamp = self.peers.get(&from).is_some_and(|it| it.directory.stamp.is_some());
+        let has_stamp = self.peers.get(&from).is_some_and(|peer| peer.directory.stamp.is_some());
         let is_behind = self.members.is_peer(from) && handshake.log.term <= self.log.term;
+        // The sender is plausible if it is empty, if it has taken part here before, or if it is in the configuration
+        // and its term is not ahead of this member's.
         !handshake.state.has_log || has_stamp || is_behind
     }
 
@@ -97,7 +104,7 @@ impl Peers {
         if !self.state.has_log && !handshake.state.has_log {
             return None;
         }
-        let lacks_stamp = peer.directory.stamp.is_some_and(|it| !handshake.history.includes(&it));
+        let lacks_stamp = peer.directory.stamp.is_some_and(|stamp| !handshake.history.includes(&stamp));
         // The peer has lost data if its log lacks entries that it has acknowledged. The exception is a peer that has
         // seen a later term: a new leader may have truncated its log.
         let lacks_entries = handshake.log.term <= peer.directory.acknowledged.term
@@ -108,9 +115,11 @@ impl Peers {
         })
     }
 
-    /// Whether a handshake lacks data only compared with what the same process has reported on another connection.
+    /// Whether a handshake is rejected for lost data, but comes from the same process that has since reported a newer
+    /// state on another connection.
     ///
-    /// Its sender has usually given up on it. It is still rejected, because a machine may be rolled back with its memory.
+    /// Usually the network has delayed such a handshake, and its sender has already abandoned the connection. It is
+    /// rejected anyway, because a virtual machine that was rolled back together with its memory looks the same.
     pub(crate) fn is_overtaken(&self, from: Id, handshake: &Handshake) -> bool {
         let stamps = self.peers.get(&from).and_then(|peer| peer.directory.stamp).zip(handshake.history.stamp());
         stamps.is_some_and(|(known, sent)| known.is_of_same_start(&sent))
@@ -128,14 +137,15 @@ impl Peers {
         let peer = self.peers.entry(from).or_default();
         (peer.rejected, peer.stranger_called_at) = (None, None);
         let was_connected = std::mem::replace(&mut peer.is_connected, true);
-        let process = handshake.map_or_else(Process::default, |it| Process {
-            start: it.history.stamp(),
-            address: it.address.clone(),
-            version: Some(it.version),
-            has_lineage: it.lineage.is_some(),
+        let process = handshake.map_or_else(Process::default, |sent| Process {
+            start: sent.history.stamp(),
+            address: sent.address.clone(),
+            version: Some(sent.version),
+            has_lineage: sent.lineage.is_some(),
         });
-        if was_connected && process.start.is_some_and(|it| peer.process.has_sent(&it)) {
-            // The handshake may be a late one. If it is not, a status update follows.
+        if was_connected && process.start.is_some_and(|stamp| peer.process.has_sent(&stamp)) {
+            // The same process is already connected, so this handshake may be a delayed one with an outdated status.
+            // Ignore that status. If the handshake is current, a status update follows it.
             peer.process.address = process.address.or(peer.process.address.take());
             return;
         }
@@ -144,7 +154,8 @@ impl Peers {
         (peer.state, peer.disk) = (handshake.map(|it| it.state), DiskState::Works);
         let origin = handshake.and_then(|it| it.history.origin());
         if origin.is_some() && origin != peer.directory.origin {
-            // An accepted peer has another directory only if it was emptied before there was a log.
+            // A peer with a different directory is accepted only if it lost the old one before there was a log. The
+            // stamp of the old directory no longer applies.
             if peer.directory.origin.is_some() {
                 peer.directory.stamp = None;
                 let is_new_cluster = !self.state.has_log && peer.state.is_some_and(|it| !it.has_log);

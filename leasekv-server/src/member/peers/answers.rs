@@ -1,4 +1,8 @@
-//! This member's own handshake, and what its peers answer. A stranger's answers count for nothing.
+//! Builds this member's handshake, and handles the peers' responses to it.
+//!
+//! A peer's rejection takes this member out of Raft. But a rejection by a *stranger*, a member of another cluster with
+//! the same member IDs, must not do that, or a wrong address could stop a healthy cluster. So a stranger's response
+//! only fails the connection.
 
 use super::former;
 use super::handshake::{Handshake, HandshakeResponse, Refusal};
@@ -30,8 +34,8 @@ impl Peers {
         let refusal = answer.and_then(|answer| answer.refusal);
         let theirs = answer.and_then(|answer| answer.lineage.as_ref());
         let relation = theirs.map(|theirs| self.relation(from, theirs));
-        // A new member gets its first entries before the one with the cluster's ID. In between, it is a stranger to a
-        // peer that has not heard of it yet.
+        // A joining member receives its first log entries before the entry with the cluster's ID. During that time, a
+        // peer that does not know about the new member yet rejects it as a stranger. A retry will succeed.
         let is_joining = !self.members.is_voter(self.members.own_id());
         self.peer(from).answer.is_refusal_temporary = refusal == Some(Refusal::Stranger)
             && (relation == Some(Relation::SameCluster) || relation == Some(Relation::Unknown) && is_joining);
@@ -39,7 +43,9 @@ impl Peers {
             Some(Relation::Strangers) => true,
             Some(Relation::Forked) => !self.is_single(),
             Some(Relation::SameCluster | Relation::Unknown) => false,
-            None => self.committed_id.is_some() || self.peer(from).shut_out() == Some(Refusal::Stranger),
+            // The peer's release sends no lineage. It cannot read a log with a cluster ID, so it is a stranger if this
+            // cluster has one, or if its own handshake has shown that.
+            None => self.committed_id.is_some() || self.peer(from).active_rejection() == Some(Refusal::Stranger),
         };
         let peer = self.peer(from);
         peer.answer.is_from_stranger = is_stranger || refusal == Some(Refusal::Stranger);
@@ -60,14 +66,15 @@ impl Peers {
         Ok(())
     }
 
-    /// Records that a peer has refused the connection without answering the handshake. That is temporary for a new member
-    /// without a configuration: peers do not know it while its removal is uncommitted, and it must learn the outcome.
+    /// Records that a peer has refused the connection without responding to the handshake, because it does not know this
+    /// member. If this is a new member without a configuration, the refusal counts as temporary. Peers do not know such
+    /// a member while its removal is uncommitted, and it must retry to learn whether the removal commits.
     pub(crate) fn note_unrecognised(&mut self, by: Id) {
         self.peer(by).answer.is_refusal_temporary = self.members.voters().is_empty();
     }
 
-    /// Whether the peer that has just rejected this member may soon answer otherwise, so that the link must be tried again
-    /// after the usual backoff. True only once for each such answer.
+    /// Whether the peer's latest rejection is temporary, so that the caller must reconnect after the usual backoff.
+    /// Returns `true` only once for each such rejection.
     pub fn take_temporary_refusal(&mut self, from: Id) -> bool {
         std::mem::take(&mut self.peer(from).answer.is_refusal_temporary)
     }

@@ -35,6 +35,8 @@ impl Peers {
         self.awaits_all = true;
     }
 
+    /// Records whether a peer has log entries. If it has, this member remembers on disk that the cluster is
+    /// bootstrapped.
     pub(super) fn note_log(&mut self, has_log: bool) {
         if has_log && !self.is_bootstrapped {
             self.is_bootstrapped = true;
@@ -52,7 +54,7 @@ impl Peers {
         }
     }
 
-    /// The voters that have not said whether they have data since this member has started.
+    /// The voters that have not reported whether they have data since this member started.
     pub(crate) fn unheard_voters(&self) -> impl Iterator<Item = Id> {
         let unheard = self.peers.iter().filter(|(_, peer)| peer.state.is_none());
         unheard.map(|(id, _)| *id).filter(|id| self.members.is_voter(*id))

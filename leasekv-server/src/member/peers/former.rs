@@ -1,7 +1,8 @@
 //! The clusters that a member has left by `member recover`.
 //!
-//! Their other members may come back and form a majority, so that two clusters would serve. They still call the recovered
-//! member, which answers that they were removed. That ends their processes, also those of earlier releases.
+//! `member recover` makes one member a new cluster. The other members of the old cluster may come back and form a
+//! majority, and then two clusters would serve. But they still connect to the recovered member, which recognizes them
+//! and responds that they were removed. That makes their processes exit, even if they run an earlier release.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +15,8 @@ use leasekv::id::Id;
 /// How many recoveries are remembered. The value must fit into one item of metadata.
 const MAX_CLUSTERS: usize = 4;
 
-/// The ID that each former cluster has in its headers, with this member's last lineage there. The oldest is first.
+/// For each former cluster, oldest first: the cluster ID in its connection headers, and this member's last lineage in
+/// it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FormerClusters(Vec<(u128, Lineage)>);
 
@@ -38,16 +40,17 @@ impl FormerClusters {
         (FORMER_CLUSTERS, write(self))
     }
 
-    /// Whether the caller `from` belongs to a former cluster of the member `own`. The ID in its header proves nothing
-    /// alone, because unrelated clusters may share it.
+    /// Whether the connecting server `from` belongs to a former cluster of the member `own`. The cluster ID in its
+    /// header is not enough, because unrelated clusters may share it. So the lineage must match too.
     pub(super) fn include(&self, own: Id, from: Id, cluster: u128, handshake: &Handshake) -> bool {
         let theirs = handshake.caller_lineage();
         self.0.iter().any(|(id, lineage)| *id == cluster && lineage.proves_same_cluster(own, from, &theirs))
     }
 }
 
-/// The answer that ends a member of a former cluster. Its lineage is empty, because the present one could make the
-/// recovered member a stranger, whose answers count for nothing.
+/// The handshake response that makes a member of a former cluster exit. Its lineage is empty on purpose. With the
+/// current lineage, the receiver could take the recovered member for a member of another cluster, and ignore the
+/// response.
 pub(crate) fn dismissal() -> HandshakeResponse {
     HandshakeResponse { refusal: Some(Refusal::Removed), lineage: Some(Lineage::default()) }
 }

@@ -1,7 +1,7 @@
 //! The guards against a split brain: whether this member may take part in Raft, and whether it may serve clients.
 //!
-//! This file records the signs of a second cluster, and gathers the facts from which [`split_brain`](super::split_brain)
-//! decides.
+//! This file records the signs of a second cluster. [`split_brain`](super::split_brain) decides from them whether to
+//! stop serving. A *stranger* is a member of another cluster with the same member IDs.
 
 use super::handshake::{Handshake, Refusal};
 use super::peer::{LinkState, Peer};
@@ -35,7 +35,8 @@ impl Peers {
         self.evidence.standing(now, situation)
     }
 
-    /// Records that a caller was rejected as a stranger. One without data proves nothing.
+    /// Records that an incoming handshake was rejected as a stranger's. A stranger with an empty log is ignored,
+    /// because it is no sign of a second cluster with data.
     pub(crate) fn note_stranger_call(&mut self, now: Time, from: Id, handshake: &Handshake) {
         if !handshake.state.has_log {
             return;
@@ -48,23 +49,25 @@ impl Peers {
         }
     }
 
-    /// Returns a founder that has never taken part in this cluster, and keeps calling with the data of another one. That
-    /// is probably the older cluster, whose other members have lost their directories and founded this one.
+    /// Returns an initial voter that has never taken part in this cluster, and keeps connecting with the data of
+    /// another one. It probably belongs to the original cluster, whose other members have lost their directories and
+    /// bootstrapped this one.
     ///
-    /// A cluster with a committed ID has met all its founders, so no stranger is its rival.
+    /// Returns `None` once this cluster has a committed ID. By then all its initial voters have taken part, so a
+    /// stranger cannot be one of them.
     pub(crate) fn rival(&self, now: Time) -> Option<Id> {
         let calls = |peer: &Peer| peer.stranger_called_at.is_some_and(|at| now.since(at) < CALLER_TIMEOUT);
         let mut callers = self.peers.iter().filter(|(_, peer)| calls(peer)).map(|(id, _)| *id);
         callers.find(|id| self.committed_id.is_none() && self.members.is_voter(*id) && !self.has_met(*id))
     }
 
-    /// Whether a caller whose header names another `cluster` was in one with this member before `member recover`. If so, it
-    /// must get the [`dismissal`](super::former::dismissal).
+    /// Whether a connecting server, whose header names another `cluster`, was in the same cluster as this member before
+    /// `member recover`. If so, the caller must send it the [`dismissal`](super::former::dismissal).
     pub(crate) fn is_former_member(&self, from: Id, cluster: u128, handshake: &Handshake) -> bool {
         self.former_clusters.include(self.members.own_id(), from, cluster, handshake)
     }
 
-    /// The peer that has dismissed this member, because it has become a new cluster by `member recover`.
+    /// The peer, if any, that has rejected this member because `member recover` has made that peer a new cluster.
     pub(crate) fn recovered_peer(&self) -> Option<Id> {
         self.peers.iter().find_map(|(id, peer)| peer.answer.is_recovered.then_some(*id))
     }
@@ -76,7 +79,7 @@ impl Peers {
         }
         if self.state.has_log {
             let stranger = self.peers.iter().find_map(|(id, peer)| {
-                let has_called = peer.shut_out() == Some(Refusal::Stranger);
+                let has_called = peer.active_rejection() == Some(Refusal::Stranger);
                 (has_called || peer.answer.is_from_stranger).then_some(Problem::Stranger(*id))
             });
             return stranger.filter(|_| !self.reaches_majority());
@@ -93,7 +96,8 @@ impl Peers {
     /// If no majority is reachable, returns a peer that this member has rejected, as a possible cause.
     pub fn refused_peer_without_majority(&self) -> Option<Id> {
         let mut peers = self.peers.iter();
-        let refused = peers.find(|(_, peer)| peer.shut_out().is_some_and(|it| it != Refusal::Stranger));
+        let refused =
+            peers.find(|(_, peer)| peer.active_rejection().is_some_and(|refusal| refusal != Refusal::Stranger));
         refused.map(|(id, _)| *id).filter(|_| !self.reaches_majority())
     }
 }

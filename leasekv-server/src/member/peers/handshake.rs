@@ -29,7 +29,8 @@ pub struct Handshake {
 }
 
 impl Handshake {
-    /// The sender's lineage. Release e7062f87 sends none, but its history has the origin.
+    /// The sender's lineage. Release e7062f87 sends none, so the origin of its directory is then taken from its
+    /// history.
     pub(super) fn caller_lineage(&self) -> Lineage {
         let origin = self.history.origin().filter(|_| self.state.has_log);
         self.lineage.clone().unwrap_or(Lineage { origin, ..Lineage::default() })
@@ -84,12 +85,13 @@ pub struct StatusUpdate {
     /// sender is later restored from an old backup. `None` while the sender does not take part in Raft.
     pub moment: Option<VersionStamp>,
     pub state: Status,
-    /// Asks the leader of this term to hand over. On the wire, this follows the serialized struct.
+    /// Asks the leader of this term to hand over its leadership. On the wire, this follows the serialized struct.
     #[serde(skip)]
     pub failover_term: Option<u64>,
 }
 
-/// Whether a member's disk makes its writes durable. On the wire, this follows a [`StatusUpdate`], unless the disk works.
+/// Whether a member's disk can make writes durable. On the wire, this follows a [`StatusUpdate`], and is omitted if the
+/// disk works.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DiskState {
     #[default]
@@ -98,12 +100,14 @@ pub(crate) enum DiskState {
     LostFiles,
 }
 
-/// What a member knows about the time by which keys expire. A peer that has restarted needs that. On the wire, this
-/// follows the lineage in a [`HandshakeResponse`], so a candidate has it from every voter that it can ask.
+/// A member's estimate of the log time, by which keys expire. A peer that has restarted needs it to continue that
+/// clock. On the wire, this follows the lineage in a [`HandshakeResponse`], so a candidate has a report from every
+/// voter that it can ask for a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum TimeReport {
-    /// The timestamp of the member's last entry, which is of `term`, plus the time since that entry arrived.
+    /// `ms` is the timestamp of the member's last log entry plus the time since that entry arrived. `term` is the
+    /// entry's term.
     Counted { term: u64, ms: u64 },
-    /// The member has got no entry since its start.
+    /// The member's wall clock. It is sent if the member has received no entry since it started.
     TimeOfDay { unix_ms: u64 },
 }

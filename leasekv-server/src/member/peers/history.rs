@@ -1,9 +1,16 @@
 //! Detects that a member's data directory has been replaced by an older copy.
 //!
-//! At each startup, the member adds a record to its directory. The record has a random ID, and a counter that grows
-//! with disk writes. The member reports its latest durable record to its peers, which remember it.
+//! A member that is restored from a backup has forgotten votes and acknowledged entries, which breaks Raft's
+//! guarantees. It cannot notice that by itself, so its peers check it.
 //!
-//! In an older copy of the directory, that record is missing or has a lower counter.
+//! At each startup, the member adds a record to the *history* in its directory. The record has a random ID, and a
+//! counter that grows with disk writes. The member reports its latest durable record to its peers as a *version stamp*,
+//! which they remember. When it connects again, it sends its whole history, which must include that stamp.
+//!
+//! In an older copy of the directory, the record is missing or has a lower counter. For example, a peer remembers
+//! startup 3 with ID `a` and counter 50. A copy made earlier in that run has a counter below 50. A copy made before
+//! that run gets a different random ID for its startup 3. Both are rejected. The check misses a copy that is newer than
+//! the last stamp that the peer has stored.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,8 +33,8 @@ pub struct VersionStamp {
     start: u64,
     /// The random ID that was chosen when the process started.
     mark: u32,
-    /// A counter that starts at 0 with each startup, and grows as the member writes to its data directory. It tells
-    /// apart the directory's versions between two restarts.
+    /// A counter that starts at 0 with each startup, and grows as the member writes to its data directory. It
+    /// distinguishes the directory's versions between two restarts.
     count: u64,
 }
 
@@ -124,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_held_to_what_is_forgotten_and_all_of_it_fits_into_a_hello() {
+    fn a_stamp_too_old_to_check_is_accepted_and_a_full_history_fits_into_a_handshake() {
         let mut history = History::default();
         history.record_start(1);
         let first = history.stamp().expect("it has begun");

@@ -1,8 +1,13 @@
-//! Tells the members of one cluster from *strangers*: members of another cluster with the same member IDs.
+//! Distinguishes the members of this cluster from *strangers*: members of another cluster with the same member IDs.
 //!
-//! The cluster ID in a directory's header cannot do that, because it is derived from the members' IDs. So a leader logs
-//! a random ID with the switch to log version 5. Until both sides have committed one, they compare *origins* instead. A
-//! directory's origin is the random ID of its first startup, which all copies of the directory share.
+//! Raft would mix the logs of two such clusters, for example after an address is mistyped. The cluster ID in a
+//! directory's header does not help, because it is derived from the member IDs. So members compare two random values:
+//!
+//! - The *cluster's random ID*, which the leader logs with the switch to log version 5. Equal IDs prove that two
+//!   members are in the same cluster, and different committed IDs prove that they are not.
+//! - A directory's *origin*, which is the random ID of its first startup. All copies of the directory share it, and
+//!   each member remembers the origins of its peers. Until both sides have committed a cluster ID, a peer with an
+//!   unexpected origin is a stranger.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +20,8 @@ pub struct Lineage {
     pub committed_id: Option<u64>,
     /// The cluster ID in the member's log, which may not be committed.
     pub logged_id: Option<u64>,
-    /// The origin of the member's directory. `None` if its log is empty, or its first startup is forgotten.
+    /// The origin of the member's directory. `None` if its log is empty, or its history no longer lists the first
+    /// startup.
     pub origin: Option<u32>,
     /// The origins of its peers' directories.
     pub peer_origins: Vec<(Id, u32)>,
@@ -26,13 +32,15 @@ pub struct Lineage {
 pub(super) enum Relation {
     SameCluster,
     Strangers,
-    /// The clusters differ, but one has grown from an older copy of the other's directories.
+    /// The committed cluster IDs differ, but one member recognizes the other's directory. So one cluster was started
+    /// from an older copy of the other's directories.
     Forked,
     Unknown,
 }
 
 impl Lineage {
-    /// Whether two members have the same random ID or, while one lacks it, know each other's directories.
+    /// Whether two members are known to be in the same cluster: they have the same random ID or, while that is
+    /// undecided, one recognizes the origin of the other's directory.
     pub(super) fn proves_same_cluster(&self, own: Id, peer: Id, theirs: &Lineage) -> bool {
         match self.relation(own, peer, theirs) {
             Relation::SameCluster => true,
@@ -43,7 +51,7 @@ impl Lineage {
 
     /// Compares the lineage of the member `own` with that of the member `peer`. Both get the same result.
     pub(super) fn relation(&self, own: Id, peer: Id, theirs: &Lineage) -> Relation {
-        let ids = [self, theirs].map(|it| it.committed_id.or(it.logged_id));
+        let ids = [self, theirs].map(|lineage| lineage.committed_id.or(lineage.logged_id));
         let have_ids = self.committed_id.is_some() && theirs.committed_id.is_some();
         let recognized = [self.recognizes(peer, theirs), theirs.recognizes(own, self)];
         if ids[0].is_some() && ids[0] == ids[1] {

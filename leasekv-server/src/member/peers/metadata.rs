@@ -31,6 +31,6 @@ pub(super) fn write(what: &impl Serialize) -> Vec<u8> {
 pub(super) fn read<T: DeserializeOwned + Default>(metadata: &Metadata, key: u8) -> Result<T, String> {
     let read = metadata.get(&key).map(|bytes| postcard::from_bytes(bytes));
     let read = read.transpose();
-    let read = read.map_err(|error| format!("the metadata under {key}: {error}"))?;
+    let read = read.map_err(|error| format!("cannot decode the metadata with key {key}: {error}"))?;
     Ok(read.unwrap_or_default())
 }

@@ -7,30 +7,33 @@
 //! This module must not use a socket, a clock or a disk. The caller transmits the messages, reports the end of a peer's last
 //! accepted connection with [`Peers::note_disconnected`], and stores the values that [`Peers::take_metadata_to_save`] returns.
 //!
-//! Four rules guard against a split brain:
+//! Raft assumes that a member never loses its disk, and that all peers belong to the same cluster. If either is false,
+//! two groups of servers may serve different data: a split brain. Four rules guard against that:
 //!
-//! - An empty member founds no cluster while a peer may have data ([`Peers::may_bootstrap`]).
-//! - A member rejects strangers, and peers that have lost data ([`Peers::receive_handshake`]).
+//! - An empty member does not bootstrap a cluster while a peer may have data ([`Peers::may_bootstrap`]).
+//! - A member rejects peers that have lost data, and *strangers*, which are members of another cluster with the same
+//!   member IDs ([`Peers::receive_handshake`]).
 //! - A member takes part in Raft only while no peer rejects it. At startup, it waits for the reachable peers to accept
 //!   it ([`Peers::takes_part`]).
-//! - Some callers show that a second cluster serves. One side then stops: see `guards`, `split_brain` and `former`.
+//! - If an incoming handshake shows that a second cluster is serving, one of the two stops: see
+//!   `guards`, `split_brain` and `former`.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `metadata` | the keys and the encoding of what is stored |
-//! | `save_schedule` | decides when that is saved |
+//! | `save_schedule` | decides when the metadata is saved |
 //! | [`history`] | detects that a directory was replaced by an older copy |
-//! | [`lineage`] | tells the members of this cluster from strangers |
+//! | [`lineage`] | distinguishes the members of this cluster from strangers |
 //! | [`handshake`] | the messages between members |
 //! | `former` | the clusters that this member has left by a recovery |
-//! | `problem` | tells the operator why a member may not take part |
+//! | `problem` | the messages that explain why a member may not take part |
 //! | `split_brain` | decides when a member stops serving |
 //! | `peer` | what is known about one peer |
-//! | `state` | [`Peers`] itself, and its start. The modules below have its methods |
+//! | `state` | [`Peers`] itself, and its initialization. The modules below add its methods |
 //! | `saving` | what the caller must save |
 //! | `links` | which peers are reachable |
 //! | `versions` | the log format that all members can read |
-//! | `bootstrap` | whether a new cluster may be founded |
+//! | `bootstrap` | whether a new cluster may be bootstrapped |
 //! | `admission` | whether this member accepts a peer |
 //! | `answers` | whether the peers accept this member |
 //! | `guards` | whether this member may take part and serve, or risks a split brain |

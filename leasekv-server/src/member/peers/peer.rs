@@ -10,31 +10,32 @@ pub(super) struct Peer {
     pub answer: Answer,
     pub directory: Directory,
     pub process: Process,
-    /// The process that was still connected when another one's handshake was accepted. It takes its place again if it
-    /// goes on sending.
+    /// The peer's previous process, if it was still connected when the handshake of another process was accepted. That
+    /// handshake may have been a delayed one. So if the previous process sends another status update, it becomes
+    /// `process` again.
     pub displaced: Option<Process>,
     /// Whether a connection from the peer is open, and its handshake was accepted.
     pub is_connected: bool,
     /// Why this member has rejected the last handshake with the peer's ID; `None` if it has not.
     pub rejected: Option<Refusal>,
-    /// When a stranger with data has last called with the peer's ID.
+    /// When a member of another cluster, with a non-empty log, last connected under the peer's ID.
     pub stranger_called_at: Option<Time>,
     /// The peer's last known status. Inferred from Raft messages if the peer's release is too old to report a status.
     pub state: Option<Status>,
-    /// What the peer has last said about its disk. Releases up to 0.3.0 say nothing.
+    /// The last state that the peer has reported for its disk. Releases up to 0.3.0 report none.
     pub disk: DiskState,
-    /// What the peer has said about the time, and when.
+    /// The peer's report of the log time, and when it arrived.
     pub time: Option<(TimeReport, Time)>,
 }
 
 impl Peer {
     pub(super) fn is_reachable(&self) -> bool {
-        self.link.state == LinkState::Open && self.shut_out().is_none()
+        self.link.state == LinkState::Open && self.active_rejection().is_none()
     }
 
-    /// Why the process that runs as this peer is rejected. A rejected handshake beside an accepted connection was a late
-    /// one, or came from another process.
-    pub(super) fn shut_out(&self) -> Option<Refusal> {
+    /// The reason why this member currently rejects the peer. A rejection is ignored while the peer has an accepted
+    /// connection, because the rejected handshake was then a delayed one, or came from another process.
+    pub(super) fn active_rejection(&self) -> Option<Refusal> {
         self.rejected.filter(|_| !self.is_connected)
     }
 }
@@ -70,13 +71,13 @@ pub enum LinkState {
 pub(super) struct Answer {
     /// The reason why the peer has rejected this member's handshake; `None` if it has not.
     pub refusal: Option<Refusal>,
-    /// Whether the last answer came from an earlier release, and so may have been a stranger's.
+    /// Whether the last answer had no lineage, as from an earlier release. It may then have come from another cluster.
     pub is_unproven: bool,
-    /// Whether the last answer was a stranger's.
+    /// Whether the last answer came from a member of another cluster.
     pub is_from_stranger: bool,
     /// Whether the peer has just rejected this member only because its handshake lacked the cluster's ID.
     pub is_refusal_temporary: bool,
-    /// Whether the last answer has said that the peer has left this cluster by `member recover`.
+    /// Whether the last answer reported that the peer has left this cluster by `member recover`.
     pub is_recovered: bool,
 }
 
@@ -92,10 +93,10 @@ pub(super) struct Directory {
     pub acknowledged: LogEnd,
 }
 
-/// What one run of a peer has announced in its handshake. Empty if it has sent none.
+/// What a peer's process has announced in its handshake. All fields are empty if it has sent none.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Process {
-    /// Identifies the run.
+    /// The version stamp in the handshake, which identifies the process by its startup.
     pub start: Option<VersionStamp>,
     pub address: Option<String>,
     /// The highest log format version that it supports.
@@ -105,7 +106,8 @@ pub(super) struct Process {
 }
 
 impl Process {
+    /// Whether `stamp` comes from this process.
     pub(super) fn has_sent(&self, stamp: &VersionStamp) -> bool {
-        self.start.is_some_and(|it| it.is_of_same_start(stamp))
+        self.start.is_some_and(|own| own.is_of_same_start(stamp))
     }
 }

@@ -15,7 +15,8 @@ use leasekv::consensus::{Index, Time};
 /// restored backup when this counter goes down, so they may miss a backup that lacks less than one interval of writes.
 const COUNTING_INTERVAL: Duration = Duration::from_millis(100);
 /// Saving the member's write counter may use at most one tenth of the disk's time. For example, if a save takes 50 ms,
-/// saves start 500 ms apart. Ten syncs of the log end that pause early, because the disk may be quick again.
+/// saves start 500 ms apart. The pause ends early once the log has been synced ten times, because that shows that the
+/// disk is fast again.
 const COUNTING_SHARE: u32 = 10;
 
 /// The schedule for saving write counters: this member's own, and those that its peers report.
@@ -37,11 +38,12 @@ pub(super) struct SaveSchedule {
     /// The earliest time at which `count` may be incremented again.
     next_count_at: Time,
     is_saving: bool,
-    /// The start time of the save in progress, if it includes `count`. Other saves must not delay the next increment:
-    /// beside a quicker peer, they are frequent enough to put it off forever.
+    /// The start time of the save in progress, if it includes `count`. Only such saves cause a pause. A peer with a
+    /// faster disk causes frequent saves of its stamp, and a pause after each of those would delay `count` forever.
     counting_since: Option<Time>,
-    /// The end of the pause after the last save of `count`, and the syncs of the log since then.
+    /// The end of the pause after the last save of `count`; see [`COUNTING_SHARE`].
     paused_until: Time,
+    /// The number of log syncs since the last save of `count`.
     syncs: u32,
     durable_index: Index,
 }

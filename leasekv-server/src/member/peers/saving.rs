@@ -1,4 +1,4 @@
-//! Tells the caller what to save, and when.
+//! The methods of [`Peers`] that return the metadata which the caller must save, and record when it is durable.
 
 use super::metadata::{COUNT, HISTORY, LINEAGE, Metadata, STAMPS, write};
 use super::state::{HANDSHAKE_TIMEOUT, Peers};
@@ -22,7 +22,8 @@ impl Peers {
         self.save_schedule.has_written |= !self.peers.is_empty();
     }
 
-    /// Records how far the log is synced, which paces the write counter.
+    /// Records how far the log is synced. Frequent syncs show that the disk is fast, so the write counter may be saved
+    /// sooner.
     pub(crate) fn note_durable_index(&mut self, index: Index) {
         self.save_schedule.note_durable_index(index);
     }

@@ -1,7 +1,12 @@
-//! Decides when a member stops serving, because it could grant a lock that another cluster has granted too.
+//! Decides when a member stops serving clients to prevent a split brain.
 //!
-//! Stopping a healthy cluster is as bad as a split brain. So a server of another cluster can stop only a single server
-//! that has never had a peer. Any other member stops only on proof from its own cluster. [`Stop`] lists the cases.
+//! If two clusters serve the same clients, both could grant the same lock. That can happen after a data directory is
+//! lost or restored from an old copy. For example, a server restarts without its volume and bootstraps a new cluster,
+//! while its former peers still run.
+//!
+//! Stopping a healthy cluster by mistake is as bad as a split brain. So evidence from a server of another cluster can
+//! stop only a *single server* that has never had a peer. Any other member stops only on proof from its own cluster: a
+//! peer rejects its directory, or the leader's log contradicts a committed entry. [`Stop`] lists the cases.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,32 +16,34 @@ use super::problem::Problem;
 use leasekv::consensus::{Index, Time};
 use leasekv::id::Id;
 
-/// How long a rejected caller counts as running. It calls again every ten seconds.
+/// How long a rejected server is assumed to be running after its last connection attempt. It retries every ten seconds.
 pub(super) const CALLER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The words with which a stopped server refuses commands on keys. The tools recognize it by them.
+/// The error with which a stopped server refuses commands on keys. The tools match this text.
 pub(crate) const STOPPED_REPLY: &str =
     "CLUSTERDOWN this server has stopped serving, to prevent a split brain; see its log";
-/// The words in a [`Stop`] by which a single server recognizes that a listed member is no reason to stop. [`Stop::Rejected`]
-/// lacks them, because the peer that rejects a member shows that its cluster still runs.
+/// Part of the message of a [`Stop`]. A single server matches this text when it checks the other addresses in its
+/// `--members`: a server that has itself stopped is no reason to stop. The message of [`Stop::Rejected`] omits the
+/// text, because the rejection shows that the rest of that member's cluster is still running.
 pub(crate) const HAS_STOPPED: &str = "has stopped serving";
-/// The part of [`Stop::ForgotPeer`] by which `status` recognizes it.
+/// The part of the message of [`Stop::ForgotPeer`] that the `status` tool matches.
 pub(crate) const REMEMBERS_ANOTHER: &str = "remembers another directory";
-/// The field of `INFO replication` that has [`Evidence::unchecked`].
+/// The field of `INFO replication` that shows [`Evidence::unchecked`].
 pub(crate) const UNCHECKED_FIELD: &str = "split_brain_warning";
 
-/// What a member knows about a split brain. None of it is stored, so each start decides anew.
+/// The signs of a split brain that a member has seen. They are not stored on disk, so a restart clears them.
 #[derive(Debug, Default)]
 pub(crate) struct Evidence {
     /// Whether this single server still waits for the first answers of the other addresses in its `--members`.
     pub(crate) awaits_listed: bool,
-    /// One of those addresses, at which a member of another cluster has answered.
+    /// An address in `--members` at which a member of another cluster has answered.
     pub(crate) listed_member: Option<String>,
-    /// The warnings about those addresses at which a server answers that cannot be checked.
+    /// A warning for each address in `--members` at which a server answers, but its cluster cannot be determined.
     pub(crate) unchecked: Vec<String>,
     /// A leader, and an index at which its log contradicts an entry that this member knows to be committed.
     pub(crate) divergence: Option<(Id, Index)>,
-    /// The last caller that remembered another directory for this member, and when it called.
+    /// The last server that connected with a record of a different data directory for this member's ID, and when it
+    /// connected. This member has probably lost that directory.
     pub(super) forgotten_peer: Option<(Id, Time)>,
 }
 
@@ -44,8 +51,8 @@ pub(crate) struct Evidence {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     Serving,
-    /// A sole voter has just started, and holds requests for up to a second, until the other servers have answered. It
-    /// needs no quorum, so nothing else would keep it from serving wrong keys meanwhile.
+    /// The cluster's only voter has just started. It holds requests for up to a second, until the other servers have
+    /// answered. It needs no quorum, so nothing else would keep it from serving outdated data in that time.
     Starting,
     Stopped(Stop),
 }
@@ -59,17 +66,19 @@ pub(crate) enum Stop {
     Diverged { leader: Id, index: Index },
     /// See [`Evidence::listed_member`]. This lasts until the process exits.
     ListsMember(String),
-    /// This single server has lost the directory with which it was a peer of this member. This lasts while that calls.
+    /// The given member remembers this single server as its peer, with a directory that this server no longer has. This
+    /// lasts while that member keeps trying to connect.
     ForgotPeer(Id),
 }
 
-/// What else decides a member's [`Standing`].
+/// The facts besides the [`Evidence`] that decide a member's [`Standing`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Situation {
+    /// Whether this is a single server whose log has never named another member.
     pub was_always_alone: bool,
     pub is_sole_voter: bool,
     pub is_in_startup_wait: bool,
-    /// Whether it may take part in Raft. After a start, it first waits for its peers' answers.
+    /// Whether the member may take part in Raft. After a start, it first waits for its peers to answer its handshakes.
     pub takes_part: bool,
     pub refused: Option<Problem>,
 }
@@ -79,7 +88,7 @@ impl Evidence {
         let Evidence { awaits_listed, listed_member, divergence, forgotten_peer, unchecked: _ } = self;
         let Situation { was_always_alone, is_sole_voter, is_in_startup_wait, takes_part, refused } = situation;
         // A removed member exits instead.
-        let rejected = refused.filter(|it| !matches!(it, Problem::Refused(_, Refusal::Removed)));
+        let rejected = refused.filter(|problem| !matches!(problem, Problem::Refused(_, Refusal::Removed)));
         let diverged = divergence.map(|(leader, index)| Stop::Diverged { leader, index });
         let mut stop = diverged.or(rejected.map(|problem| Stop::Rejected { problem, is_sole_voter }));
         if was_always_alone {

@@ -1,4 +1,4 @@
-//! The fields of [`Peers`], its start, and what it learns from Raft.
+//! The [`Peers`] struct, its initialization from stored metadata, and its updates from the Raft state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,7 +46,8 @@ pub struct Peers {
     pub(super) is_bootstrapped: bool,
     /// Whether bootstrapping must wait for all peers, even if there is no sign of data.
     pub(super) awaits_all: bool,
-    /// The peers that were accepted with a new directory before there was a log, until Raft has been told.
+    /// The peers that came back with a new, empty directory and were accepted, because neither side had a log yet. The
+    /// member passes them on to Raft, so that it accepts their loss of state too.
     pub(in crate::member) emptied: Vec<Id>,
     /// The time when this member began to wait for its peers to answer its handshakes. `None` until this startup is
     /// recorded on disk, because no peer may be contacted before that.
@@ -55,13 +56,14 @@ pub struct Peers {
     pub(super) save_schedule: SaveSchedule,
     /// The last status update sent to the peers. Reset to `None` when a connection opens, to force a resend.
     pub(super) last_sent_status: Option<StatusUpdate>,
-    /// The cluster's logged ID, once it is committed. Survives restarts, after which the log is applied only later.
+    /// The cluster's random ID, once it is committed. It is also stored as metadata, because handshakes need it right
+    /// after a restart, before the log is applied.
     pub(super) committed_id: Option<u64>,
     /// The cluster ID in this member's log, which may not be committed.
     pub(super) logged_id: Option<u64>,
-    /// The term whose leader the next status update asks to hand over.
+    /// If set, the next status update asks the leader of this term to hand over its leadership.
     pub(super) failover_to_send: Option<u64>,
-    /// The latest term whose leader a peer has asked to hand over.
+    /// The latest term for which a peer has requested a failover.
     pub(super) failover_received: Option<u64>,
     pub(super) former_clusters: FormerClusters,
     pub(crate) evidence: split_brain::Evidence,
@@ -123,11 +125,13 @@ impl Peers {
     pub(in crate::member) fn update_from(&mut self, consensus: &Consensus<impl Command>) {
         let (log, members) = (consensus.log(), consensus.members());
         self.is_configured = log.configuration().is_some();
-        let removed = log.configuration_at(log.commit_index()).map(|it| &it.removed);
+        let removed = log.configuration_at(log.commit_index()).map(|configuration| &configuration.removed);
         let removed = removed.filter(|removed| removed.len() > self.removed.len());
         if *members != self.members || removed.is_some() {
             self.members = members.clone();
             self.removed.extend(removed.into_iter().flatten());
+            // Keep a peer that is not in the configuration if it has connected before and was not removed. It may be a
+            // new member whose configuration entry has not arrived here yet.
             self.peers.retain(|id, peer| {
                 let was_met = peer.process.version.is_some() || peer.directory.stamp.is_some();
                 members.is_peer(*id) || was_met && !self.removed.contains(id)
@@ -193,7 +197,7 @@ impl Peers {
         self.peers.contains_key(&id)
     }
 
-    /// Whether the peer has ever taken part together with this member's directory.
+    /// Whether this member has a version stamp of the peer, which shows that the peer has taken part in this cluster.
     pub(crate) fn has_met(&self, peer: Id) -> bool {
         self.peers.get(&peer).is_some_and(|peer| peer.directory.stamp.is_some())
     }

@@ -1,4 +1,5 @@
-//! What the members report to each other: their stamps, their disks, the time, and requests for a failover.
+//! The reports between members: version stamps of their directories, the state of their disks, the log time, and
+//! requests for a failover.
 //!
 //! A rejected member reports no stamp in its status updates, so its peers keep the stamp that they had. An operator who
 //! has restored an old copy by mistake can therefore put the right directory back.
@@ -23,9 +24,9 @@ impl Peers {
             state: self.state,
             failover_term: self.failover_to_send.take(),
         };
-        let is_news = self.last_sent_status != Some(update);
+        let has_changed = self.last_sent_status != Some(update);
         self.last_sent_status = Some(update);
-        is_news.then_some(update)
+        has_changed.then_some(update)
     }
 
     /// Handles a status update from another member.
@@ -33,12 +34,13 @@ impl Peers {
         self.peer(from).state = Some(update.state);
         self.note_log(update.state.has_log);
         self.failover_received = self.failover_received.max(update.failover_term);
-        // Before the first election, a peer has nothing to forget.
-        let has_stake = self.log.term > 0 || self.state.has_log || update.state.has_log;
-        let Some(stamp) = update.moment.filter(|_| has_stake) else {
+        // Before the first election, a peer has no vote or entry that it could lose, so its stamp is not recorded.
+        let has_raft_state = self.log.term > 0 || self.state.has_log || update.state.has_log;
+        let Some(stamp) = update.moment.filter(|_| has_raft_state) else {
             return;
         };
         let peer = self.peer(from);
+        // If the displaced process is still sending, the handshake that displaced it was a delayed one.
         if let Some(process) = peer.displaced.take_if(|it| it.has_sent(&stamp)) {
             peer.displaced = Some(std::mem::replace(&mut peer.process, process));
         }
@@ -56,15 +58,15 @@ impl Peers {
     }
 
     /// Whether writes must be refused because disks are nearly full: the reachable voters with enough space are not a
-    /// majority, and at least one reachable voter is short of space. Without the second condition, a mere loss of
+    /// majority, and at least one reachable voter is low on space. Without the second condition, a mere loss of
     /// connections would be reported as full disks.
     pub fn lacks_disk_space(&self) -> bool {
-        let is_short = |id: Id| match self.peers.get(&id) {
+        let is_low_on_space = |id: Id| match self.peers.get(&id) {
             Some(peer) => peer.is_reachable().then(|| peer.state.is_some_and(|state| state.lacks_room)),
             None => Some(self.state.lacks_room),
         };
-        self.members.voters().iter().any(|id| is_short(*id) == Some(true))
-            && !self.members.is_quorum(|id| is_short(id) == Some(false))
+        self.members.voters().iter().any(|id| is_low_on_space(*id) == Some(true))
+            && !self.members.is_quorum(|id| is_low_on_space(id) == Some(false))
     }
 
     /// Sets the state of this member's disk, which the next status update reports.
@@ -87,14 +89,15 @@ impl Peers {
         }
     }
 
-    /// Whether the other voters could go on without this member: a majority is linked to it, and has a log on working disks.
+    /// Whether the cluster could continue without this member: the other voters that are connected to it in both
+    /// directions, have a log and have a working disk form a majority.
     pub(crate) fn are_others_a_majority(&self) -> bool {
         let has_log = |id| self.peers[&id].state.is_some_and(|it| it.has_log);
         self.members.is_quorum(|id| self.is_linked(id) && has_log(id) && self.disk(id) == DiskState::Works)
     }
 
-    /// Records the report with which a peer has accepted this member's handshake. A count stays valid when the peer
-    /// restarts.
+    /// Records the time report that came with a peer's acceptance of this member's handshake. A report of the log time
+    /// stays valid when the peer restarts, so a later report of its wall clock does not replace it.
     pub(crate) fn note_time(&mut self, now: Time, from: Id, report: TimeReport) {
         let known = &mut self.peer(from).time;
         if !matches!((*known, report), (Some((TimeReport::Counted { .. }, _)), TimeReport::TimeOfDay { .. })) {
@@ -114,12 +117,13 @@ impl Peers {
         })
     }
 
-    /// Asks the leader of the present term to hand over. Returns `false` if such a request is about to be sent already.
+    /// Asks the leader of the current term to hand over its leadership, with the next status update. Returns `false` if
+    /// such a request is already pending.
     pub fn request_failover(&mut self) -> bool {
         self.failover_to_send.replace(self.log.term).is_none()
     }
 
-    /// Takes the term whose leader a peer has asked to hand over.
+    /// Takes the latest term for which a peer has requested a failover.
     pub(in crate::member) fn take_failover_request(&mut self) -> Option<u64> {
         self.failover_received.take()
     }

@@ -180,7 +180,7 @@ fn a_member_takes_part_once_all_that_it_reaches_have_accepted_it() {
 /// A handshake carries a counter that grows as the sender writes to disk. An outdated counter normally means that the
 /// sender was restored from a backup. Here the handshake was merely delayed, so it must be accepted.
 #[test]
-fn an_introduction_that_arrives_late_is_no_older_copy() {
+fn a_delayed_handshake_is_not_taken_for_an_older_copy() {
     let mut one = Member::start(1, &Metadata::new(), 1).with_log();
     let mut two = Member::start(2, &Metadata::new(), 2).with_log();
     let introduction = two.peers.handshake();
@@ -282,7 +282,7 @@ fn a_member_of_the_first_version_is_judged_by_what_it_sends() {
 }
 
 #[test]
-fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
+fn disk_space_is_lacking_if_a_member_is_low_on_it_and_no_majority_has_enough() {
     let state = |lacks_room| Status { has_log: true, lacks_room };
     // The columns: whether member 1's disk is full; whether each peer's disk is full (`None` if unreachable); whether
     // the cluster should count as out of space.

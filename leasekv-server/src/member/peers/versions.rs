@@ -1,4 +1,4 @@
-//! The log may use the latest format version that all members can read.
+//! Finds the latest version of the log format that all members can read. The log must not use a later one.
 
 use super::peer::Peer;
 use super::state::Peers;

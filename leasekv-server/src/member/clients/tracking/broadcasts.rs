@@ -1,4 +1,4 @@
-//! The clients in the mode `BCAST`. They learn of every change of a key that has one of their prefixes.
+//! The tracking clients in `BCAST` mode. They get an invalidation for every changed key that has one of their prefixes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,9 +9,11 @@ use crate::member::clients::request::ConnectionId;
 #[derive(Debug, Default)]
 pub(super) struct Broadcasts {
     clients: BTreeMap<Key, BTreeSet<ConnectionId>>,
-    /// The number of prefixes of each length.
+    /// The number of prefixes of each length. A changed key needs one lookup for each length, instead of one comparison
+    /// for each prefix.
     lengths: BTreeMap<usize, usize>,
-    /// By prefix, the keys that the present entry has changed. Each has the client that need not be told, if any.
+    /// By prefix, the keys that the current log entry has changed. A key has a client beside it if only that client has
+    /// changed it, and uses `NOLOOP`. That client gets no invalidation for the key.
     changed: BTreeMap<Key, BTreeMap<Key, Option<ConnectionId>>>,
 }
 
@@ -49,13 +51,14 @@ impl Broadcasts {
         }
     }
 
-    /// Adds one invalidation for each prefix with changes, and each of its clients.
+    /// For each prefix with changed keys, adds one invalidation for each of its clients to `to`.
     pub(super) fn take_invalidations(&mut self, to: &mut Vec<(ConnectionId, Invalidation)>) {
         for (prefix, keys) in std::mem::take(&mut self.changed) {
             let (all, skipped): (Arc<[Key]>, BTreeSet<_>) =
                 (keys.keys().cloned().collect(), keys.values().flatten().collect());
             for client in self.clients.get(&prefix).into_iter().flatten() {
-                let of_others = keys.iter().filter(|(_, it)| **it != Some(*client)).map(|(key, _)| Key::clone(key));
+                let of_others =
+                    keys.iter().filter(|(_, writer)| **writer != Some(*client)).map(|(key, _)| Key::clone(key));
                 let keys = if skipped.contains(client) { of_others.collect() } else { Arc::clone(&all) };
                 if !keys.is_empty() {
                     to.push((*client, Invalidation::Keys(keys)));

@@ -1,4 +1,8 @@
-//! Finds the keys that a request has read, from its commands and the calls of its scripts.
+//! Finds the keys that a request has read, so that client tracking knows what the client may cache.
+//!
+//! A plain command names its keys. For a transaction or a script, the reads and writes of its commands are followed in
+//! order. For example, after `GET a`, `SET a 1`, `GET b` in one transaction, the reply shows the current value of `b`,
+//! which must be tracked, and an outdated value of `a`, which must be invalidated.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +27,7 @@ pub(super) fn has_run(spec: &Spec, reply: &[u8]) -> bool {
     }
 }
 
-/// The keys that a command names. `args` may have the prefix of a database.
+/// The keys that a command names. `args` may begin with a database prefix.
 fn keys<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
     let args = split_prefix(args).1;
     resolved(spec, args).keys(args)
@@ -37,11 +41,12 @@ enum Access {
     Write(#[serde(with = "bytes")] Key),
 }
 
-/// The keys that the scripts of one request have named in their calls, in order. Unlike the calls, it has no values.
+/// The keys that the scripts of one request have accessed, in order. Unlike [`Calls`], this omits the values, so it is
+/// cheap to send to another member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Accesses {
     all: Vec<Access>,
-    /// Whether the later ones are missing.
+    /// Whether the recording was cut short, so that later accesses are missing.
     is_incomplete: bool,
 }
 
@@ -60,7 +65,7 @@ impl Accesses {
         Accesses { all, is_incomplete: calls.is_incomplete }
     }
 
-    /// Roughly the memory that it takes. Its encoding is shorter.
+    /// The approximate size in memory. The encoded form is smaller.
     pub(crate) fn bytes(&self) -> usize {
         let key_bytes = |access: &Access| match access {
             Access::ReadDeclared => 0,
@@ -72,7 +77,7 @@ impl Accesses {
 
 #[derive(Debug, Default)]
 pub(super) struct Footprint {
-    /// The keys whose present values the reply may show, in the order of their reads.
+    /// The keys whose current values the reply may show, in the order in which they were read.
     pub read: Vec<Key>,
     /// The keys that the request has changed after it has read them.
     pub overwritten: BTreeSet<Key>,
@@ -83,7 +88,8 @@ pub(super) struct Footprint {
 }
 
 impl Footprint {
-    /// `is_changed` tells whether the request has changed a key.
+    /// Computes the footprint of a request. `is_changed` returns whether the request has really changed a key, since a
+    /// write command may have no effect.
     pub(super) fn of(
         spec: &Spec,
         args: &[&[u8]],
@@ -95,14 +101,15 @@ impl Footprint {
             _ => vec![(spec, args.into())],
         };
         let scripts: Vec<usize> = (0..all.len()).filter(|at| all[*at].0.is_script(&all[*at].1)).collect();
-        let is_incomplete = !scripts.is_empty() && accesses.is_none_or(|it| it.is_incomplete);
+        let is_incomplete = !scripts.is_empty() && accesses.is_none_or(|known| known.is_incomplete);
         let mut footprint = Footprint { is_incomplete, ..Footprint::default() };
         for (at, (spec, args)) in all.iter().enumerate() {
             if !spec.is_script(args) {
                 footprint.add(spec, args, &is_changed);
             } else if scripts.first() == Some(&at) || scripts.last() == Some(&at) {
-                // The calls of several scripts are not told apart. Counting all at both ends errs on the safe side.
-                for access in accesses.iter().flat_map(|it| &it.all) {
+                // `accesses` does not say which script of a transaction made which call. So count all accesses at both
+                // the first and the last script. That can cause a needless invalidation, but never misses one.
+                for access in accesses.iter().flat_map(|known| &known.all) {
                     match access {
                         Access::ReadDeclared => {
                             let declared = scripts.iter().flat_map(|at| keys(all[*at].0, &all[*at].1));

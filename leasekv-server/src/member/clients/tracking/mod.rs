@@ -1,15 +1,26 @@
-//! Tells clients with caches which keys have changed. Each member does that for its own clients while it applies the log.
+//! Implements `CLIENT TRACKING`: sends an invalidation to a client when a key that it may have cached changes. Each
+//! member does this for its own clients while it applies the log.
 //!
-//! A request is tracked at its place in the log: all earlier changes are collected first, then its own, and then the
-//! table gets the keys that it has read. Invalidations join the stream of replies, always behind the replies that they
-//! invalidate. If a request has had a trial, its place is the range of its writes in the outcome.
+//! The difficulty is the order. If a read were recorded after a later write to its key had been processed, or if the
+//! invalidation overtook the read's reply, the client would cache the old value forever. So each request is processed
+//! at its position in the log, in three steps:
+//!
+//! 1. All changes before the request are turned into invalidations.
+//! 2. The request's own changes are turned into invalidations.
+//! 3. The keys that the request has read are added to the table, so that any later change finds them.
+//!
+//! Invalidations go into the same stream as the replies, always after the replies that they invalidate.
+//!
+//! The leader may run requests in a *trial*, and log only the resulting writes, the *outcome*. The position of such a
+//! *tried* request is the byte range of its writes in the outcome. Its reply is released only when the whole outcome is
+//! applied, so the invalidations are held back until then.
 //!
 //! As in Redis, a key is tracked by its name alone, whatever its database.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `table` | the keys that clients have read |
-//! | `broadcasts` | the prefixes of clients that want all changes |
+//! | `broadcasts` | the prefixes of clients in `BCAST` mode |
 //! | `footprint` | the keys that a request has read |
 //! | this one | the tracking clients, and the order of reads, changes and invalidations |
 
@@ -41,9 +52,10 @@ const DEFAULT_MAX_KEYS: usize = 1_000_000;
 /// How a client tracks keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Mode {
-    /// `NOLOOP`.
+    /// `NOLOOP`: the client gets no invalidations for its own writes.
     pub(crate) skips_own_writes: bool,
-    /// With `BCAST` there is at least one, and reads do not count.
+    /// The prefixes for `BCAST` mode, which has at least one and ignores what the client reads. Empty in the default
+    /// mode.
     pub(crate) prefixes: Vec<Key>,
 }
 
@@ -60,20 +72,20 @@ pub(crate) struct TrackingStats {
 /// What a member knows about the scripts of a request.
 #[derive(Debug)]
 pub(crate) enum Scripts {
-    /// They have run at this member.
+    /// The scripts ran at this member, which recorded the commands that they called.
     Recorded(Calls),
-    /// They have run at the leader.
+    /// The scripts ran at the leader, which reported the keys that they accessed.
     Reported(Accesses),
 }
 
-/// A request of [interest](Interest) that has had its trial, until its outcome is applied.
+/// A [tracked or monitored](Interest) request that has run in a trial. It is kept until the trial's outcome is applied.
 #[derive(Debug)]
 pub(crate) struct Tried {
     request: Submitted,
     args: Vec<u8>,
     calls: Option<Calls>,
     has_run: bool,
-    /// Its writes in the outcome, in bytes.
+    /// The byte range of the request's writes in the outcome.
     writes: Range<usize>,
 }
 
@@ -96,28 +108,30 @@ impl Tried {
 pub(super) struct Author {
     connection: ConnectionId,
     skips_own_writes: bool,
-    /// The keys that the request has changed, each with whether the client has been told.
+    /// The keys that the request has changed, each with whether the table listed this client as a reader of the key.
+    /// Without `NOLOOP`, that means that its invalidation is already queued.
     changed: BTreeMap<Box<[u8]>, bool>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Tracking {
     modes: BTreeMap<ConnectionId, Mode>,
-    /// The clients that may have cached keys which this member does not know.
-    unsure: BTreeSet<ConnectionId>,
+    /// The clients that may have cached keys which are not in the table, because the record of a script's calls was
+    /// incomplete. The next change of any key invalidates their whole cache.
+    with_unknown_keys: BTreeSet<ConnectionId>,
     table: Table,
-    /// The limits of the table. 0 keys stands for any number.
+    /// The limits of the table. Beyond them, the oldest keys are invalidated. A `max_keys` of 0 means no limit.
     pub max_keys: Cell<usize>,
     pub max_bytes: usize,
     broadcasts: Broadcasts,
     author: Option<Author>,
-    /// Invalidations that have not joined the replies yet.
+    /// Invalidations that have not been added to the replies yet.
     due: Vec<(ConnectionId, Invalidation)>,
-    /// The tried requests whose end the outcome has not reached yet.
+    /// The tried requests whose writes are not all applied yet.
     tried: VecDeque<Tried>,
-    /// While the replies to tried requests are outstanding, the number of bytes of their outcome that are applied.
+    /// How many bytes of the current outcome are applied. `None` unless tried requests are waiting for their replies.
     applied_bytes: Option<usize>,
-    /// The calls for monitors, until the driver takes them.
+    /// The commands that scripts have called, kept for `MONITOR` until the driver takes them.
     pub calls: Vec<(Viewers, Calls)>,
 }
 
@@ -125,7 +139,7 @@ impl Default for Tracking {
     fn default() -> Tracking {
         Tracking {
             modes: BTreeMap::new(),
-            unsure: BTreeSet::new(),
+            with_unknown_keys: BTreeSet::new(),
             table: Table::default(),
             max_keys: Cell::new(DEFAULT_MAX_KEYS),
             max_bytes: usize::MAX,
@@ -150,7 +164,8 @@ impl Tracking {
         TrackingStats { clients: self.modes.len(), keys, items, prefixes: self.broadcasts.len() }
     }
 
-    /// Begins, changes or ends the tracking of a client. Its keys stay in the table, unless it was the last one.
+    /// Starts, changes or stops tracking for a client. When a client stops, its keys stay in the table; the table is
+    /// cleared when the last client stops.
     pub(crate) fn set_mode(&mut self, connection: ConnectionId, mode: Option<Mode>, keyspace: &mut Keyspace) {
         let was_on = self.is_on();
         if let Some(old) = self.modes.remove(&connection) {
@@ -161,7 +176,7 @@ impl Tracking {
                 mode.prefixes.iter().for_each(|prefix| self.broadcasts.join(prefix, connection));
                 self.modes.insert(connection, mode);
             }
-            None => _ = self.unsure.remove(&connection),
+            None => _ = self.with_unknown_keys.remove(&connection),
         }
         if was_on != self.is_on() {
             self.table = Table::default();
@@ -169,7 +184,7 @@ impl Tracking {
         }
     }
 
-    /// Call this before the first write of a request of [interest](Interest).
+    /// Call this before a [tracked or monitored](Interest) request runs, or before its first write is applied.
     pub(crate) fn begin_request(&mut self, request: &Submitted, keyspace: &Keyspace) {
         self.collect(keyspace);
         self.author = self.modes.get(&request.connection).map(|mode| Author {
@@ -179,7 +194,8 @@ impl Tracking {
         });
     }
 
-    /// Call this after its last write. `scripts` is `None` if they may have read any key.
+    /// Call this after the request's last write. Records the keys that the request has read. If it has scripts and
+    /// `scripts` is `None`, they are assumed to have read any key.
     pub(crate) fn end_request(
         &mut self,
         request: &Submitted,
@@ -205,7 +221,8 @@ impl Tracking {
             Some(Scripts::Reported(accesses)) => (None, Some(accesses)),
             None => (None, None),
         };
-        let (connection, changed) = (request.connection, self.author.take().map(|it| it.changed).unwrap_or_default());
+        let (connection, changed) =
+            (request.connection, self.author.take().map(|author| author.changed).unwrap_or_default());
         if request.interest.tracks_reads
             && has_run
             && let Some(mode) = self.modes.get(&connection)
@@ -213,17 +230,20 @@ impl Tracking {
             let accesses = reported.or_else(|| calls.as_ref().map(Accesses::of));
             let mut footprint = Footprint::of(request.spec, args, accesses.as_ref(), |key| changed.contains_key(key));
             if mode.skips_own_writes {
-                // The change may have come before the read, and the client is not told of it.
+                // The request has both read and changed these keys. The read may have seen the new value, and with
+                // `NOLOOP` the client gets no invalidation for its own change. So keep tracking them.
                 footprint.read.extend(footprint.overwritten);
             } else {
-                let untold = footprint.overwritten.into_iter().filter(|key| changed.get(&**key) == Some(&false));
-                self.due.extend(untold.map(|key| (connection, Invalidation::Keys([key].into()))));
+                // The reply may show old values of the keys that the request has overwritten. Invalidate those keys,
+                // unless that is already done.
+                let unreported = footprint.overwritten.into_iter().filter(|key| changed.get(&**key) == Some(&false));
+                self.due.extend(unreported.map(|key| (connection, Invalidation::Keys([key].into()))));
                 if footprint.is_incomplete && !changed.is_empty() {
                     self.due.push((connection, Invalidation::All));
                 }
             }
             if footprint.is_incomplete {
-                self.unsure.insert(connection);
+                self.with_unknown_keys.insert(connection);
             }
             for key in footprint.read {
                 self.table.add(key, connection, |reader| self.modes.contains_key(&reader));
@@ -243,31 +263,34 @@ impl Tracking {
     #[inline]
     pub(crate) fn before_write(&mut self, args: &[&[u8]], keyspace: &Keyspace) {
         if let Some(bytes) = self.applied_bytes {
-            self.reach(bytes, keyspace);
+            self.advance_to(bytes, keyspace);
             self.applied_bytes = Some(bytes + packed_len(args));
         }
     }
 
-    /// Begins and ends the tried requests, up to this position in their outcome.
-    fn reach(&mut self, position: usize, keyspace: &Keyspace) {
+    /// Ends the tried requests whose writes end at or before this byte `position` of the outcome, and begins the
+    /// request whose writes start there.
+    fn advance_to(&mut self, position: usize, keyspace: &Keyspace) {
         while let Some(done) = self.tried.pop_front_if(|next| next.writes.end <= position) {
             let (args, _) = unpack(&done.args).expect("this process packed the request");
             self.end(&done.request, &args, done.has_run, done.calls.map(Scripts::Recorded), keyspace);
         }
         if let Some(request) =
-            self.tried.front().filter(|next| next.writes.start == position).map(|it| it.request.clone())
+            self.tried.front().filter(|next| next.writes.start == position).map(|next| next.request.clone())
         {
             self.begin_request(&request, keyspace);
         }
     }
 
-    /// Call this once an entry is applied, and its requests have their replies, except the `served` pops.
+    /// Call this once an entry is applied and its requests have their replies. Only the `served` pops, which are
+    /// blocked requests that ran in the entry's trial, are answered afterwards.
     ///
-    /// As in Redis, a served client is told of the entry's changes before it gets its element. Only the invalidation of
-    /// its own move's destination stays due, so that it follows the reply.
+    /// As in Redis, the client of a served pop gets the invalidations for the entry's changes before it gets its
+    /// element. The exception is the destination key of its own move, such as `BLMOVE`: that invalidation is held back,
+    /// so that it follows the reply.
     pub(crate) fn end_entry(&mut self, keyspace: &Keyspace, replies: &mut Replies, served: &Served) {
         if self.applied_bytes.take().is_some() {
-            self.reach(usize::MAX, keyspace);
+            self.advance_to(usize::MAX, keyspace);
         }
         if self.is_on() {
             self.author = None;
@@ -288,7 +311,7 @@ impl Tracking {
         self.deliver(replies);
     }
 
-    /// Enforces a limit that was lowered.
+    /// Shrinks the table if its limit was lowered, and delivers the pending invalidations.
     pub(crate) fn end_turn(&mut self, replies: &mut Replies) {
         if self.is_on() {
             self.shrink_table();
@@ -296,7 +319,7 @@ impl Tracking {
         }
     }
 
-    /// Adds the invalidations so far to `replies`, unless they could overtake the reply to a tried request.
+    /// Adds the pending invalidations to `replies`, unless they could overtake the reply to a tried request.
     pub(crate) fn deliver(&mut self, replies: &mut Replies) {
         if self.applied_bytes.is_none() {
             std::mem::take(&mut self.due).into_iter().for_each(|(to, what)| replies.invalidate(to, what));
@@ -305,7 +328,8 @@ impl Tracking {
 
     /// Call this before a blocked `reader` runs in the middle of an entry, and pass the result to [`resume`](Self::resume).
     ///
-    /// The reader gets its invalidations so far. It has no tried request whose reply they could overtake.
+    /// The reader's pending invalidations are delivered now. That is safe because a blocked client has no tried request
+    /// whose reply they could overtake.
     pub(super) fn interrupt(
         &mut self,
         reader: ConnectionId,
@@ -319,17 +343,18 @@ impl Tracking {
         self.author.take()
     }
 
-    /// Goes on with the tried request that had just begun, if any.
+    /// Restores the request that was being applied before [`interrupt`](Self::interrupt), if any.
     pub(super) fn resume(&mut self, author: Option<Author>) {
         self.author = author;
     }
 
+    /// Turns the changes that the keyspace has recorded since the last call into pending invalidations.
     fn collect(&mut self, keyspace: &Keyspace) {
         keyspace.take_changes(|change| match change {
             Change::Flushed => self.invalidate_all(),
             Change::Expired(key) => _ = self.invalidate(&key, None),
             Change::Written(key) => {
-                let own = self.author.as_ref().map(|it| (it.connection, it.skips_own_writes));
+                let own = self.author.as_ref().map(|author| (author.connection, author.skips_own_writes));
                 let readers = self.invalidate(&key, own.and_then(|(connection, skips)| skips.then_some(connection)));
                 if let Some(author) = &mut self.author {
                     *author.changed.entry(key).or_default() |= readers.contains(&author.connection);
@@ -338,29 +363,31 @@ impl Tracking {
         });
     }
 
-    /// Tells all clients but `skipped` of a change. Returns those that had read the key.
+    /// Queues the invalidations for a change of `key`, for all affected clients except `skipped`. Returns the clients
+    /// that had read the key.
     fn invalidate(&mut self, key: &[u8], skipped: Option<ConnectionId>) -> table::Readers {
-        let unsure = self.unsure.extract_if(.., |connection| Some(*connection) != skipped);
-        self.due.extend(unsure.map(|connection| (connection, Invalidation::All)));
+        let affected = self.with_unknown_keys.extract_if(.., |connection| Some(*connection) != skipped);
+        self.due.extend(affected.map(|connection| (connection, Invalidation::All)));
         self.broadcasts.note_change(key, skipped);
         let Some((key, readers)) = self.table.remove(key) else {
             return table::Readers::new();
         };
-        self.tell(key, readers.iter().copied().filter(|reader| Some(*reader) != skipped));
+        self.notify_readers(key, readers.iter().copied().filter(|reader| Some(*reader) != skipped));
         readers
     }
 
-    fn tell(&mut self, key: Key, readers: impl Iterator<Item = ConnectionId>) {
+    fn notify_readers(&mut self, key: Key, readers: impl Iterator<Item = ConnectionId>) {
         let invalidation = Invalidation::Keys([key].into());
         let readers = readers.filter(|reader| self.modes.get(reader).is_some_and(|mode| mode.prefixes.is_empty()));
         self.due.extend(readers.map(|reader| (reader, invalidation.clone())));
     }
 
     fn invalidate_all(&mut self) {
-        // This covers whatever else is due, so the list stays short however often a script flushes.
+        // Invalidating everything supersedes the pending invalidations. Replacing them keeps the list short, however
+        // often a script flushes.
         self.due = self.modes.keys().map(|connection| (*connection, Invalidation::All)).collect();
         self.table = Table::default();
-        self.unsure.clear();
+        self.with_unknown_keys.clear();
     }
 
     fn shrink_table(&mut self) {
@@ -368,7 +395,7 @@ impl Tracking {
         while (self.table.len() > max_keys || self.table.bytes() > self.max_bytes)
             && let Some((key, readers)) = self.table.remove_oldest()
         {
-            self.tell(key, readers.into_iter());
+            self.notify_readers(key, readers.into_iter());
         }
     }
 }

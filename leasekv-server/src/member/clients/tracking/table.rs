@@ -1,4 +1,4 @@
-//! The keys that clients have read, and that have not changed since.
+//! The tracking table: the keys that clients have read and that have not changed since, each with its readers.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use crate::member::clients::request::ConnectionId;
 const KEY_BYTES: usize = 192;
 const READER_BYTES: usize = 2 * size_of::<ConnectionId>();
 
-/// Sorted. Some may have stopped tracking.
+/// The clients that have read a key, sorted by ID. Some of them may have stopped tracking since.
 pub(super) type Readers = SmallVec<[ConnectionId; 2]>;
 
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    /// Each key with its serial number and its readers.
+    /// Each key with its readers, and a serial number that orders the keys by age for eviction.
     by_name: BTreeMap<Key, (u64, Readers)>,
     by_serial: BTreeMap<u64, Key>,
     next_serial: u64,
@@ -38,7 +38,8 @@ impl Table {
         self.name_bytes + self.len() * KEY_BYTES + self.items * READER_BYTES
     }
 
-    /// Before a list of readers grows, those are removed for which `is_tracking` is false.
+    /// Records that `reader` has read `key`. Before the key's list of readers is reallocated, the clients for which
+    /// `is_tracking` returns `false` are removed from it.
     pub(super) fn add(&mut self, key: Key, reader: ConnectionId, is_tracking: impl Fn(ConnectionId) -> bool) {
         let Some((_, readers)) = self.by_name.get_mut(&key) else {
             self.name_bytes += key.len();
