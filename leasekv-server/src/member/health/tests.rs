@@ -5,7 +5,7 @@ use super::*;
 const LEADER: Id = Id(2);
 const WITNESS: Id = Id(3);
 
-/// What a follower meets during one second.
+/// The conditions of a follower and its link during one second.
 #[derive(Clone, Copy)]
 struct Second {
     runs: bool,
@@ -36,7 +36,7 @@ const WELL: Second = Second {
 };
 const LATE: Second = Second { has_echoes: false, ..WELL };
 
-/// Plays phases of so many seconds. Returns the seconds in which the follower becomes sick, or recovers.
+/// Runs each phase for its number of seconds. Returns the seconds in which the follower becomes degraded, or recovers.
 fn changes(phases: &[(usize, Second)]) -> Vec<u64> {
     changes_of(|health, _| health.sick_link().is_some(), phases)
 }
@@ -195,7 +195,7 @@ fn a_witness_with_a_queue_counts_only_against_a_broken_link_or_a_sick_member() {
 
 #[test]
 fn a_witness_tells_a_queue_from_distance() {
-    // The echoes take these times in turn. Returns what the last testimony says.
+    // The echoes take these times in turn. Returns what the last health report says.
     let has_queue = |round_trips_ms: &[u64]| {
         let (members, mut health) = (Members::new(Id(1), &[LEADER, WITNESS]), Health::new(0));
         let (mut round_trips, mut echoes, mut last) = (round_trips_ms.iter().cycle(), Vec::new(), None);

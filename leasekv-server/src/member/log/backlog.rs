@@ -1,13 +1,24 @@
-//! Dates the leader's messages that have waited unread while this member was frozen or busy.
+//! Estimates when the leader's messages arrived, if they have waited unread while this member was frozen or busy.
+//!
+//! A follower judges the freshness of its data by when it last heard from the leader. After a pause, it reads old
+//! heartbeats from its socket, and would wrongly conclude that its data is fresh.
+//!
+//! So after a gap in reading, an *absence*, the first new message is assumed to have arrived when the absence began,
+//! which is the earliest possible time. Each later message is dated relative to that one, by the leader's send times:
+//!
+//! ```text
+//! arrival = min(now, start of the absence + (send time of this message - send time of the first))
+//! ```
 
 use std::time::Duration;
 
 use leasekv::consensus::{Term, Time};
 
-/// A member that has not read for this long may have a backlog, and gets as long to read it. Heartbeats come more often.
+/// A gap in reading that is longer than this counts as an absence; heartbeats arrive more often. Messages that are read
+/// within the same time after the gap are assumed to have waited.
 const ABSENCE: Duration = Duration::from_millis(250);
 
-/// A leader's term, and the time by its clock at which it has sent a message.
+/// A leader's term, and the time by its clock at which it sent a message.
 type Stamp = (Term, Time);
 
 #[derive(Debug, Default)]
@@ -21,12 +32,12 @@ pub(super) struct Backlog {
 struct Absence {
     began: Time,
     ended: Time,
-    /// The first message that is new since `began`.
+    /// The stamp of the first new message that was read after the absence.
     first: Option<Stamp>,
 }
 
 impl Backlog {
-    /// Records that the member looks for input.
+    /// Records that the member is polling its connections for input.
     pub(super) fn note_reading(&mut self, now: Time) {
         if now > self.read_at + ABSENCE {
             self.absence = Some(Absence { began: self.read_at, ended: now, first: None });
@@ -35,12 +46,11 @@ impl Backlog {
         self.read_at = self.read_at.max(now);
     }
 
-    /// The earliest time at which a message can have arrived; `None` if it has not waited.
-    ///
-    /// The first of a backlog has arrived after the absence began. The leader's clock tells how much later the others did.
+    /// Returns the earliest time at which the message with `stamp` can have arrived; `None` if it has not waited
+    /// unread.
     pub(super) fn date(&mut self, now: Time, stamp: Option<Stamp>) -> Option<Time> {
         self.note_reading(now);
-        // A busy leader repeats a keep-alive with its old stamp.
+        // A busy leader repeats a keep-alive with its old stamp. Such a message must not become the reference, `first`.
         let is_new = stamp > self.last;
         self.last = self.last.max(stamp);
         let Absence { began, first, .. } = self.absence.as_mut()?;

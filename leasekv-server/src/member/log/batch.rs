@@ -52,10 +52,10 @@ pub enum Record {
     Part(u64),
     /// The rest of the batch is the last part of an outcome. The number counts the earlier parts.
     LastPart(u64),
-    /// Each member keeps a copy of its keys after this batch, so that they can be compared. The number identifies the
-    /// comparison.
+    /// Each member keeps a copy of its keys as of this batch, so that the copies can be compared. The number identifies
+    /// the comparison.
     Checkpoint(u64),
-    /// A random ID that tells this cluster from others whose members have the same IDs.
+    /// A random ID that distinguishes this cluster from others whose members have the same IDs.
     ClusterId(u64),
 }
 
@@ -118,7 +118,7 @@ impl Record {
 }
 
 impl Batch {
-    /// Returns the batch's metadata records, and the bytes behind them.
+    /// Returns the batch's metadata records, and the bytes after them.
     fn split(&self) -> Result<(SmallVec<[Record; 4]>, &[u8]), String> {
         let (mut records, mut rest) = (SmallVec::new(), &*self.requests);
         while let Some((record, after)) = Record::unpack(rest)? {
@@ -182,7 +182,8 @@ impl Batch {
         Some((*record, Part::new(Arc::clone(&self.requests), start)))
     }
 
-    /// Returns the batches that carry an outcome. The first one has the records of this batch, which has no requests.
+    /// Returns the batches that carry an outcome, one for each of its `parts`. `self` must have no requests. It
+    /// provides the timestamp of all the batches, and the records of the first.
     pub(crate) fn with_outcome(&self, parts: Vec<Vec<u8>>) -> VecDeque<Batch> {
         let last = parts.len() as u64 - 1;
         let batches = (0..).zip(parts).map(|(earlier, part)| {
@@ -220,7 +221,7 @@ impl Batch {
     }
 }
 
-/// Unpacks the writes of a valid batch, or their end.
+/// Unpacks the writes of a valid batch. `rest` may begin at any of its requests.
 pub(crate) fn unpack_all(mut rest: &[u8]) -> impl Iterator<Item = Args<'_>> {
     std::iter::from_fn(move || {
         if rest.is_empty() {

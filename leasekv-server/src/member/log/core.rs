@@ -1,4 +1,4 @@
-//! The state that all components of a member work on: the log, the keys, and who leads.
+//! The state that all components of a member share: the Raft log, the keyspace, and who leads.
 
 use super::batch::Batch;
 use super::log_time::LogTime;
@@ -46,7 +46,8 @@ pub(crate) struct Core {
     pub disk: DiskState,
     /// Whether reads ignore the lease. A new leader still waits out its predecessor's, which may have used it.
     pub has_quorum_reads: bool,
-    /// The tried entries in flight, each with the snapshot at the end of its trial.
+    /// For tests: the entries in flight that come from a trial, each with a snapshot of the keyspace at the end of that
+    /// trial.
     #[cfg(test)]
     tried_states: Vec<(LogId, Vec<u8>)>,
     /// How many trials have run on top of entries in flight.
@@ -55,7 +56,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// `keyspace` has the entries up to the beginning of the log.
+    /// `keyspace` must be the state as of the log's base, that is, with all compacted entries applied.
     pub(crate) fn new(consensus: Consensus<Batch>, mut keyspace: Keyspace, options: Options, seed: u64) -> Core {
         keyspace.seed_chance(seed);
         let store = Store::new(keyspace, consensus.log().base().index);
@@ -82,7 +83,7 @@ impl Core {
         self.consensus.members().own_id()
     }
 
-    /// The latest time that this member has been told.
+    /// The latest monotonic time that the driver has passed in.
     pub(crate) fn now(&self) -> Time {
         self.consensus.now()
     }
@@ -117,7 +118,7 @@ impl Core {
         self.store.keyspace.clock().log_version()
     }
 
-    /// Whether the leader tries costly requests before it logs them.
+    /// Whether the log version lets the leader run expensive requests in a trial before it logs them.
     pub(crate) fn has_trials(&self) -> bool {
         self.log_time.version().has_trials()
     }
@@ -148,8 +149,9 @@ impl Core {
         log.id_at(log.commit_index()).expect("the log begins at a committed entry")
     }
 
-    /// Hastens the election, because a client waits for a leader. A candidate that has this member's vote is left the
-    /// whole election timeout, because it may be far away.
+    /// Shortens the election timeout, because a client is waiting for a leader. It stays unchanged if this member has
+    /// voted for another candidate and has no entry of this term yet: that candidate may be far away, and still about
+    /// to win.
     pub(crate) fn hurry_election(&mut self) {
         self.hurried_in = self.consensus.term();
         let has_voted = self.consensus.voted_for().is_some_and(|id| id != self.id());
@@ -190,7 +192,7 @@ impl Core {
         batch.map_or(0, |batch| batch.requests.len())
     }
 
-    /// Makes [`apply`](Self::apply) check that the entry which is proposed next gives `state`.
+    /// Makes [`apply`](Self::apply) check that the next proposed entry results in the snapshot `state`.
     #[cfg(test)]
     pub(crate) fn expect_state(&mut self, state: Option<Vec<u8>>) {
         let entry = LogId { term: self.consensus.term(), index: self.last_index().next() };
@@ -211,7 +213,8 @@ impl Core {
         self.store.take_snapshot(&mut self.consensus);
     }
 
-    /// Takes in the parts of a snapshot that have arrived. Returns whether it has replaced the keys.
+    /// Loads the parts of a snapshot that have arrived. Returns whether the snapshot is complete, and has replaced the
+    /// keyspace.
     pub(crate) fn install_snapshot(&mut self) -> bool {
         let applied = self.store.applied;
         self.store.install_snapshot(&mut self.consensus);

@@ -6,8 +6,10 @@
 use super::batch::Batch;
 use leasekv::consensus::{Body, Consensus, Index, LogId, Message};
 
-/// Returns an index up to `committed` at which the sender's log has another entry than this member's. A forgotten term
-/// proves nothing. Nor does a deposed leader's log, which may have entries that were never committed.
+/// Returns an index, at most `committed`, at which the sender's log has a different entry than this member's.
+///
+/// Entries whose terms this member no longer knows after a compaction are not compared. Messages from a deposed leader
+/// are ignored, because its log may legitimately have entries that were never committed.
 pub(crate) fn find(message: &Message<Batch>, consensus: &Consensus<Batch>, committed: Index) -> Option<Index> {
     let differs = |theirs: &LogId| consensus.log().id_at(theirs.index).is_some_and(|ours| ours != *theirs);
     let found = match &message.body {
@@ -19,7 +21,8 @@ pub(crate) fn find(message: &Message<Batch>, consensus: &Consensus<Batch>, commi
             let indices = (append.previous.index.0..committed.0).map(|before| Index(before + 1));
             indices.zip(&append.entries).find_map(|(index, theirs)| {
                 let id = LogId { term: theirs.term, index };
-                // An older copy has also forgotten its votes, so two leaders may have had the same term.
+                // Compare the contents too. A voter restored from an older copy has also forgotten its votes, so two
+                // leaders may have had the same term.
                 let is_other = consensus.log().entry(index).is_some_and(|ours| ours.command() != theirs.command());
                 (is_other || differs(&id)).then_some(id)
             })

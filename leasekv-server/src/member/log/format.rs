@@ -1,4 +1,5 @@
-//! Decides when the leader switches the log to a later version, and knows what the data directory has to hold.
+//! Decides when the leader switches the log to a later format version, and tracks which version the data directory
+//! contains.
 
 use ::log::info;
 
@@ -29,7 +30,7 @@ pub(crate) struct Format {
     stored: LogVersion,
     /// The last cluster ID among those entries. It may not be committed.
     stored_cluster_id: Option<u64>,
-    /// Whether the member has started without a log, which an earlier release could have written.
+    /// Whether the member started without a log. If so, no earlier release has used this data directory.
     is_new: bool,
 }
 
@@ -53,7 +54,8 @@ impl Format {
         self.required = version;
     }
 
-    /// Records batches that go to the disk. `lacks_cluster_id` says that no ID is known to be committed.
+    /// Records batches that are being written to disk. `lacks_cluster_id` means that no cluster ID is known to be
+    /// committed.
     pub(crate) fn note_stored<'b>(&mut self, batches: impl Iterator<Item = &'b Batch>, lacks_cluster_id: bool) {
         for batch in batches {
             self.stored = batch.version().map_or(self.stored, |it| self.stored.max(LogVersion::new(it)));
@@ -72,7 +74,7 @@ impl Format {
         self.stored_cluster_id
     }
 
-    /// Tells the operator that the applied `entry` has switched the log to `version`.
+    /// Prints a log line saying that the applied `entry` has switched the log to `version`.
     pub(crate) fn log_switch(&self, entry: LogId, version: LogVersion) {
         let consequence = match self.is_new {
             true => "",
@@ -81,7 +83,8 @@ impl Format {
         info!("the log's contents have version {} from entry {entry} on{consequence}", version.number());
     }
 
-    /// A leader is sure of its quorum if it has committed in this term, or is the only voter.
+    /// Whether the log must switch to a later version now. The leader switches only when it is sure of its quorum: it
+    /// has committed an entry in this term, or is the only voter.
     pub(crate) fn upgrade(&self, core: &Core) -> Upgrade {
         if core.log_time.version() >= self.allowed {
             Upgrade::None

@@ -1,4 +1,16 @@
 //! Tracks staleness: how far, in time, this member's data may lag behind the leader's.
+//!
+//! A follower serves `READONLY` clients from its own data, and must stop when that data is too old. Raft has no such
+//! measure: a follower that is cut off looks the same as one whose leader is idle.
+//!
+//! A follower's data counts as up to date at the arrival of a message from the leader, if the follower has applied
+//! everything that the leader has reported as committed, and the leader does not doubt its quorum. A leader's data is
+//! up to date while it holds a lease. Staleness is the time since the last such moment. There are two variants:
+//!
+//! - [`Freshness::is_fresh`] counts from the arrival of the message, which [`Backlog`] corrects for any time that it
+//!   waited unread. This decides whether the member is ready.
+//! - [`Freshness::is_readable`] counts from when the leader sent the message, as estimated by [`Transit`], and so
+//!   includes the network delay. This decides whether stale reads are allowed.
 
 use std::time::Duration;
 
@@ -18,26 +30,27 @@ const IDLE_RENEWAL: Duration = Duration::from_secs(5);
 pub(crate) struct Freshness {
     /// The last time at which this member's keys were known to be up to date with the leader's.
     fresh_at: Option<Time>,
-    /// The last commit index at which they were up to date, and `fresh_at` when it was new. A heartbeat does not prove
-    /// that the leader has a quorum: an idle one goes on sending heartbeats for seconds after it has been cut off.
+    /// The last commit index at which the data was up to date, and the value of `fresh_at` when that index was first
+    /// reached. Only a new commit proves that the leader has a quorum: an idle leader keeps sending heartbeats for
+    /// seconds after it has been cut off.
     proven: Option<(Index, Time)>,
     /// Whether the last message of a leader has said that it doubts its quorum.
     is_leader_in_doubt: bool,
     backlog: Backlog,
-    /// Since when that message may have waited unread, if it has.
+    /// If the leader's last message may have waited unread, the earliest time at which it can have arrived.
     unread_since: Option<Time>,
     transit: Transit,
-    /// Like `fresh_at`, but by the time at which the leader's message has left.
+    /// Like `fresh_at`, but measured from when the leader sent its message instead of when it arrived.
     current_at: Time,
-    /// Whether the leader's last message was a part of a snapshot. That has no commit index, so the one that Raft knows is
-    /// from before the transfer.
+    /// Whether the leader's last message was a part of a snapshot. Such a message has no commit index, so the commit
+    /// index that Raft knows dates from before the transfer.
     is_commit_outdated: bool,
     /// Whether a snapshot was installed, and the keys have not been up to date since.
     is_behind_after_snapshot: bool,
 }
 
 impl Freshness {
-    /// Call this before Raft gets a message. It has left after `echoed`.
+    /// Records a message. Call this before passing it to Raft. The message is known to have been sent after `echoed`.
     pub(crate) fn note_message(
         &mut self,
         now: Time,
@@ -69,7 +82,7 @@ impl Freshness {
         self.is_behind_after_snapshot
     }
 
-    /// Records that the member looks for input.
+    /// Records that the member is polling its connections for input.
     pub(crate) fn note_reading(&mut self, now: Time) {
         self.backlog.note_reading(now);
     }
@@ -91,7 +104,8 @@ impl Freshness {
         let is_alone = consensus.members().is_sole_voter();
         let heard_ago = match consensus.is_leader() {
             true if is_alone || consensus.lease_left().is_some() => Some(Duration::ZERO),
-            // A slow commit brings no lease, but shows that this member still led when it created the entry.
+            // A commit that takes longer than the lease gives no lease. It still shows that this member led when it
+            // created the entry.
             true => consensus.log().held_since(consensus.log().commit_index()).map(|at| consensus.now().since(at)),
             false => {
                 let waited = self.unread_since.map_or(Duration::ZERO, |at| consensus.now().since(at));
@@ -112,7 +126,8 @@ impl Freshness {
     /// Whether an idle leader is due to renew its lease. The renewal shows whether this member still leads.
     pub(crate) fn must_renew(&self, consensus: &Consensus<Batch>) -> bool {
         let is_old = |at: Time| consensus.now().since(at) >= IDLE_RENEWAL;
-        // `fresh_at` learns of a commit only at the end of its turn.
+        // Check the last entry's age too. `fresh_at` is updated only at the end of a turn, so it may not reflect a
+        // renewal that has just committed.
         !consensus.members().is_sole_voter()
             && self.fresh_at.is_some_and(is_old)
             && consensus.log().held_since(consensus.log().last_index()).is_none_or(is_old)
@@ -128,13 +143,14 @@ impl Freshness {
         self.age(consensus, now).is_some_and(|age| age <= MAX_AGE)
     }
 
-    /// The [staleness](Self::staleness), with the network's delay.
+    /// The [staleness](Self::staleness), including the network delay of the leader's messages.
     pub(crate) fn age(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
         let staleness = self.staleness(consensus, now)?;
         Some(if consensus.is_leader() { staleness } else { staleness.max(now.since(self.current_at)) })
     }
 
-    /// Leaves out the network's delay, or evenly full links would make all followers unready.
+    /// Whether the data is recent, not counting the network delay. If that delay counted, load that saturates all links
+    /// equally would make all followers unready at once.
     pub(crate) fn is_fresh(&self, consensus: &Consensus<Batch>, now: Time) -> bool {
         self.staleness(consensus, now).is_some_and(|age| age <= MAX_AGE)
     }

@@ -1,14 +1,42 @@
-//! Estimates the cluster-wide time that decides when keys expire.
+//! Estimates the *log time*: the cluster-wide time that decides when keys expire.
 //!
-//! The leader puts a timestamp into each log entry. For another member, the time is the last entry's timestamp plus the
-//! time since that entry has arrived. This is late by the entry's delay, and never early: a member cannot tell a delayed
-//! entry from its own clock having gained, so any rule that is less late can end a lock too soon. A new leader
-//! also uses its predecessor's last answer, if that came after the entry. It proves as much as another entry would.
+//! # Problem
 //!
-//! A member that has restarted does not know the age of its entries. Until it gets a new one, it takes the lowest of
-//! its own time of day and its peers' [reports](TimeReport).
+//! A key must expire at the same log index on every member, so the leader puts a timestamp into each entry, and only
+//! those timestamps expire keys. They cannot simply come from the leader's wall clock. Wall clocks jump and differ
+//! between machines, so an election could end a TTL early, and a lock would then have two holders. Expiring a key a
+//! little late is harmless by comparison.
 //!
-//! `TIME` ends no lock, so a follower answers it from a [closer estimate](LogTime::us_at).
+//! # Method
+//!
+//! The leader advances the log time with its monotonic clock. Its wall clock is logged separately, and is used only to
+//! convert to and from Unix time. Any other member counts from its *anchor*, the last entry that it has applied:
+//!
+//! ```text
+//! estimate = the anchor's timestamp + the monotonic time since the anchor arrived
+//! ```
+//!
+//! A new leader continues from this estimate, with the last entry in its log as the anchor. If its predecessor sent a
+//! ReadIndex response after that entry, it makes the same calculation for the time in the response, and takes the
+//! higher result.
+//!
+//! For example, an entry with the timestamp 10,000 ms takes 30 ms to arrive, and the follower is elected 700 ms later.
+//! It continues from 10,700 ms, while the old leader's time would be 10,730 ms. Existing keys expire 30 ms late.
+//!
+//! # Why it is correct
+//!
+//! An entry arrives after it was stamped. So apart from clock drift, the estimate is behind the leader's time by the
+//! entry's delay, and never ahead of it. A member cannot correct for that delay: an entry that was delayed looks the
+//! same as its own clock having run ahead, so any correction could end a TTL early.
+//!
+//! # Special cases
+//!
+//! - After a restart, a member does not know how old its entries are. Until it gets a new entry, it takes the lowest of
+//!   its own wall clock and its peers' [reports](TimeReport), but no less than the formula gives for an anchor that
+//!   arrived at startup. So the downtime counts, but one fast wall clock cannot expire keys early if a peer reports a
+//!   correct time.
+//! - The reply to `TIME` expires no key, so a follower uses a [more accurate estimate](LogTime::us_at) for it.
+//! - In log version 1, the log time is simply the wall clock.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +53,8 @@ const ROUNDING_MS: u64 = 1;
 /// A wall-clock adjustment larger than this counts as a jump. The leader writes its new wall-clock time to the log at
 /// once, without waiting for a client's write.
 const JUMP_MS: u64 = 50;
-/// A reading of the wall clock that is lower than expected by more than this needs no confirmation.
+/// If the wall clock reads lower than expected by more than this, the step back is accepted at once. A smaller step
+/// must be confirmed by the next reading.
 const SURE_STEP_US: u64 = 1_000_000;
 /// The guarantees assume that the members' clocks drift apart by at most one part in this many.
 const DRIFT_DIVISOR: u64 = 1_000;
@@ -46,7 +75,8 @@ impl Reading {
         self.ms.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
     }
 
-    /// The least that another machine's clock can show at `now`, if this is a reading of it.
+    /// If this is a reading of another machine's clock, the lowest value that this clock can show at `now`, given the
+    /// maximum drift.
     fn least_ms_at(self, now: Time) -> u64 {
         let ms = self.ms_at(now);
         ms - (ms - self.ms) / GAIN_DIVISOR
@@ -59,13 +89,13 @@ impl Reading {
     }
 }
 
-/// The entry from which a member counts the time.
+/// The entry from which a member extrapolates the log time.
 #[derive(Clone, Copy, Debug, Default)]
 struct Anchor {
     term: Term,
     /// The entry's timestamp, and when it arrived.
     reading: Reading,
-    /// Whether the entry was read from disk. It then counts as having arrived at the start, but may be much older.
+    /// Whether the entry was read from disk. It then counts as having arrived at startup, but may be much older.
     is_restored: bool,
 }
 
@@ -78,15 +108,17 @@ pub(crate) struct LogTime {
     clock: Clock,
     /// The last applied entry that has a timestamp, or the snapshot that covers it.
     anchor: Anchor,
-    /// The time in a leader's last answer to this member, and that leader's term.
+    /// The term of the leader that sent the last ReadIndex response to this member, and the time in that response.
     answer: Option<(Term, Reading)>,
-    /// The term in which this member leads, and the time from which it counts; `None` if it does not lead.
+    /// The term in which this member leads, and the reading from which it extrapolates the log time; `None` if it does
+    /// not lead.
     leading: Option<(Term, Reading)>,
     /// This machine's wall-clock time.
     wall_clock: Reading,
     /// Whether the last turn's reading of the wall clock was ignored as too low.
     doubts_wall_clock: bool,
-    /// The least delayed recent reading of a leader's time, from an entry or a peer's report, and that leader's term.
+    /// The recent reading of a leader's time that had the least delay, and that leader's term. It comes from an entry
+    /// or from a peer's report, and is used only for [`us_at`](Self::us_at).
     closest: Option<(Term, Reading)>,
     /// The peers' reports, and when they arrived. They are kept up to date only while `anchor` is restored.
     reports: Vec<(TimeReport, Time)>,
@@ -102,7 +134,7 @@ pub(crate) struct LogTime {
 }
 
 impl LogTime {
-    /// `clock` is that of the keys, which the log's base has left.
+    /// `clock` is the keyspace's clock as of the log's base.
     pub(crate) fn new(consensus: &Consensus<Batch>, clock: Clock, new_cluster_id: u64) -> LogTime {
         let reading = Reading { ms: clock.ms(), at: consensus.now() };
         let anchor = Anchor { term: consensus.log().base().term, reading, is_restored: true };
@@ -124,13 +156,15 @@ impl LogTime {
         }
     }
 
-    /// Estimates the same time in microseconds, for `TIME`. A follower does not fall behind if old entries arrive.
+    /// Estimates the log time in microseconds, for `TIME`. A follower uses its least delayed reading, so that the
+    /// result does not step back when a delayed entry arrives.
     pub(crate) fn us_at(&self, now: Time) -> u64 {
         match (self.leading, self.closest) {
             _ if !self.version().has_own_clock() => self.wall_clock.us_at(now),
             (Some((_, reading)), _) => reading.us_at(now).max(self.clock.ms().saturating_mul(1_000)),
             (None, Some((_, reading))) => reading.us_at(now),
-            // All members have restarted, or this one is cut off. Only its own clock has microseconds.
+            // All members have restarted, or this one is cut off. The fraction of a millisecond comes from the local
+            // clock, because the estimate has none.
             (None, None) => self.ms_at(now).saturating_mul(1_000) + self.wall_clock.us_at(now) % 1_000,
         }
     }
@@ -140,8 +174,8 @@ impl LogTime {
         self.clock.to_unix_us(us)
     }
 
-    /// Records that the time of the leader of `term` was at least `new`. An older reading stays only if it shows a
-    /// later time than drift can explain, which means that the new one was delayed.
+    /// Records a reading of the time of the leader of `term`, which is a lower bound for that time. Within a term, it
+    /// replaces the previous reading unless it is lower than clock drift can explain, which means that it was delayed.
     fn note_reading(&mut self, term: Term, new: Reading) {
         let is_closer = |(old_term, old): (Term, Reading)| {
             let old_us = old.us_at(new.at);
@@ -153,18 +187,23 @@ impl LogTime {
         }
     }
 
-    /// Records that the leader of `term` has told its time, `ms`, in an answer that has arrived `at`.
+    /// Records that a ReadIndex response from the leader of `term` arrived at `at`, and contained the log time `ms`.
     pub(crate) fn note_answer(&mut self, term: Term, ms: u64, at: Time) {
         self.answer = Some((term, Reading { ms, at }));
     }
 
-    /// The time from which a new leader goes on. An idle cluster's last entry is seconds old, and this member may have
-    /// been frozen when it came, or paused with its clock since.
+    /// The log time from which a new leader continues.
+    ///
+    /// The last entry alone can give too low a time. In an idle cluster it is seconds old, and this member may have
+    /// been frozen when it arrived, or may have been paused along with its clock since. A later ReadIndex response from
+    /// the same leader corrects that, and is as safe a lower bound as an entry.
     fn take_over_from(&self, anchor: Anchor, now: Time) -> u64 {
         let answer = self.answer.filter(|(term, reading)| *term == anchor.term && reading.at >= anchor.reading.at);
         self.count_from(anchor, now).max(answer.map_or(0, |(_, reading)| reading.ms_at(now)))
     }
 
+    /// Extrapolates the log time from `anchor`. If the anchor was read from disk, its age is unknown, so the wall clock
+    /// and the peers' reports are used too.
     fn count_from(&self, anchor: Anchor, now: Time) -> u64 {
         let least_ms = anchor.reading.ms_at(now);
         if !anchor.is_restored {
@@ -173,17 +212,19 @@ impl LogTime {
         let by_time_of_day = |reading: Reading| self.clock.to_log_ms(reading.ms_at(now));
         let reported = self.reports.iter().map(|&(report, at)| match report {
             TimeReport::Counted { term, ms } if term == anchor.term.0 => Reading { ms, at }.ms_at(now),
-            // Each leader may be late by its own amount, so a count from another term could be ahead.
+            // Each leader's time may lag by a different amount, so a report from another term could be ahead of this
+            // term's time. Fall back to the lower bound.
             TimeReport::Counted { .. } => least_ms,
             TimeReport::TimeOfDay { unix_ms } => by_time_of_day(Reading { ms: unix_ms, at }),
         });
         reported.fold(by_time_of_day(self.wall_clock), u64::min).max(least_ms)
     }
 
-    /// What this member can tell a peer about the time. `clock` is the keys' clock as of the index `applied`.
+    /// This member's report of the time, for a peer. `clock` is the keyspace's clock as of the index `applied`.
     ///
-    /// The peer takes a count as proof that the leader's time has come so far, and cannot tell the age of the entry behind
-    /// it. So a count leaves out what this member's clock may have gained on the leader's, such as in a long partition.
+    /// The peer treats a [`TimeReport::Counted`] as proof that the leader's time has reached that value, and cannot
+    /// tell how old the underlying entry is. So the value excludes what this member's clock may have gained on the
+    /// leader's through drift, which adds up during a long partition.
     pub(crate) fn report(&self, now: Time, consensus: &Consensus<Batch>, applied: Index, clock: Clock) -> TimeReport {
         let (clock, anchor) = self.at_end_of_log(consensus, applied, clock);
         if anchor.is_restored || !clock.log_version().has_own_clock() {
@@ -223,7 +264,7 @@ impl LogTime {
         self.version().has_own_clock() && replicated_ms.abs_diff(self.wall_clock.ms_at(now)) > tolerated_ms
     }
 
-    /// `clock` includes the timestamp of `entry`.
+    /// The anchor for `entry`. `clock` must already include that entry's timestamp.
     fn anchor_at(&self, entry: LogId, clock: Clock, consensus: &Consensus<Batch>) -> Anchor {
         let at = consensus.log().held_since(entry.index).expect("the entry is in the log");
         Anchor { term: entry.term, reading: Reading { ms: clock.ms(), at }, is_restored: entry <= self.restored }
@@ -308,8 +349,11 @@ impl LogTime {
         }
     }
 
-    /// A reading is too low by its rounding, and by any pause before the monotonic clock was read. Logging that would make
-    /// the cluster's Unix time step back. So a slightly lower reading counts only if the next one confirms it.
+    /// Records a reading of the wall clock, but filters out small steps back.
+    ///
+    /// A reading can be too low because it is rounded down, or because the process was paused between reading the wall
+    /// clock and the monotonic clock. Logging such a reading would make the cluster's Unix time step back. So a
+    /// slightly lower reading is accepted only if the next one is low too.
     fn note_wall_clock(&mut self, new: Reading) {
         let lag_us = self.wall_clock.us_at(new.at).saturating_sub(new.us_at(new.at));
         let is_beyond_rounding = lag_us > ROUNDING_MS * 1_000;
@@ -320,14 +364,14 @@ impl LogTime {
         }
     }
 
-    /// Records that the leader's snapshot, which has `clock`, was just installed.
+    /// Records that the leader's snapshot was just installed. `clock` is the clock in that snapshot.
     pub(crate) fn note_snapshot(&mut self, consensus: &Consensus<Batch>, clock: Clock) {
         let reading = Reading { ms: clock.ms(), at: consensus.now() };
         self.anchor = Anchor { term: consensus.log().base().term, reading, is_restored: false };
         self.note_reading(self.anchor.term, reading);
     }
 
-    /// Records that `entry` was just applied, and has left the keys with `clock`.
+    /// Records that `entry` was just applied. `clock` is the keyspace's clock after that entry.
     pub(crate) fn note_applied(&mut self, consensus: &Consensus<Batch>, entry: LogId, clock: Clock) {
         self.anchor = self.anchor_at(entry, clock, consensus);
         if !self.anchor.is_restored {

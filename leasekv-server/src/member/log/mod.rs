@@ -1,4 +1,4 @@
-//! The replicated log, and the keys that its entries give. Nothing here knows of clients.
+//! The replicated log, and the keyspace that results from applying it. This module knows nothing about clients.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -7,14 +7,14 @@
 //! | `store` | the keyspace with all applied entries, and its snapshots |
 //! | `log_time` | an estimate of the cluster-wide time that decides when keys expire |
 //! | `progress` | measures how long requests have waited for a commit |
-//! | `core` | the state that all components work on: the log, the keys, and who leads |
+//! | `core` | the state that all components share: the log, the keyspace, and who leads |
 //! | `divergence` | detects a leader that would overwrite committed entries |
 //! | `format` | decides when the log switches to a later version |
 //! | `backlog` | the age of messages that have waited unread |
-//! | `transit` | when the leader's messages have left it |
+//! | `transit` | estimates when the leader sent its messages |
 //! | `freshness` | how far this member's keys may be behind the leader's |
 //! | `pacing` | shares a leader's time between its clients and the snapshots that it sends |
-//! | `reads` | decides when a read may run, and when reads are worth a lease |
+//! | `reads` | decides when a read may run, and when reads are frequent enough to renew the lease |
 
 mod backlog;
 pub mod batch;

@@ -1,17 +1,23 @@
-//! Shares a leader's time between its clients and the snapshots that it sends.
+//! Divides a leader's time between serving its clients and sending snapshots.
 //!
-//! Each flush encodes one small part for a follower, so an idle leader's turns stay short. But with one part in each
-//! long turn, a busy leader would compact its log before the snapshot has arrived, and the follower would never catch up.
+//! A snapshot is sent in small parts, and each flush of Raft's messages encodes one part for a follower. That keeps an
+//! idle leader's turns short. But a busy leader has few, long turns. At one part per turn, it would compact its log
+//! before the snapshot had arrived, and the follower would never catch up.
+//!
+//! So while more parts are due, a turn keeps sending them for half as long as the leader has spent on other work since
+//! it last sent any. For example, 40 ms of requests are followed by 20 ms of parts. Snapshots thus get a third of a
+//! busy leader's time.
 
 use super::batch::Batch;
 use leasekv::consensus::{Body, Consensus, Time};
 
-/// A turn sends further parts until they have taken the time of its other work, divided by this.
+/// The ratio of a busy leader's time for other work to its time for sending snapshot parts.
 const WORK_PER_TRANSFER: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Pacing {
-    /// When the last turn stopped sending parts although more were due. The driver has not slept since then.
+    /// When the last turn stopped sending parts although more were due. The driver does not sleep in that case, so all
+    /// the time since then was spent on other work.
     paused_at: Option<Time>,
 }
 

@@ -1,19 +1,28 @@
-//! Measures how long requests have waited for a commit, on both paths.
+//! Decides when a request that waits for a commit has timed out. This applies to direct and forwarded requests.
 //!
-//! A request must not time out while the log makes progress, while members are busy with a long command, or because this
-//! process was frozen.
+//! A timeout leaves the client unsure whether its write took effect, so it should happen only if the cluster is really
+//! stuck. A request must not time out while the log makes progress, while members are busy with a long command, or
+//! because this process was frozen. So all requests share one lower bound for the start of their wait:
+//!
+//! ```text
+//! deadline = max(the request's arrival, the last progress) + timeout
+//! ```
+//!
+//! Applying an entry, or learning that a peer is busy, counts as progress. A gap between two turns counts as at most
+//! one second of waiting: the time of the last progress is moved forward by the remainder.
 
 use std::mem::{replace, take};
 use std::time::Duration;
 
 use leasekv::consensus::Time;
 
-/// A longer time between two turns means that the process was frozen or busy, which says nothing about the others.
+/// A longer gap between two turns means that this process was frozen or busy. The excess says nothing about the other
+/// members, and does not count as time spent waiting for them.
 pub(crate) const LONGEST_STEP: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// The time from which waiting counts at the earliest.
+    /// The time of the last progress. No request's wait starts earlier.
     at: Time,
     /// The time of the last turn, if requests were waiting then.
     awaited_at: Option<Time>,
@@ -22,7 +31,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Lets the wait for a commit count from `at` at the earliest.
+    /// Records progress at `at`, which restarts the timeouts of all waiting requests.
     pub(crate) fn note(&mut self, at: Time) {
         self.at = self.at.max(at);
     }
@@ -31,7 +40,7 @@ impl Progress {
         self.has_excuse = true;
     }
 
-    /// Call this in each turn, before timeouts are handled. `is_awaited` says that requests wait for the log.
+    /// Call this in each turn, before timeouts are handled. `is_awaited` means that requests are waiting for the log.
     pub(crate) fn note_turn(&mut self, now: Time, is_awaited: bool) {
         let has_excuse = take(&mut self.has_excuse);
         match replace(&mut self.awaited_at, is_awaited.then_some(now)) {
@@ -45,12 +54,13 @@ impl Progress {
         arrived_at.max(self.at) + timeout
     }
 
-    /// Whether that time had come by the last [`note_turn`](Self::note_turn). The time since then is this member's own work.
+    /// Whether a request had timed out by the last [`note_turn`](Self::note_turn). The time since then was spent on
+    /// this member's own work, and does not count.
     pub(crate) fn has_timed_out(&self, arrived_at: Time, timeout: Duration) -> bool {
         self.awaited_at.is_some_and(|turn| self.timeout_at(arrived_at, timeout) <= turn)
     }
 
-    /// When the next turn is needed, so that a pause is not taken for a freeze.
+    /// When the next turn is needed while requests are waiting, so that an idle sleep is not mistaken for a freeze.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.awaited_at.map(|at| at + LONGEST_STEP)
     }

@@ -1,10 +1,12 @@
-//! Decides when a read may run, and when reads are worth a lease.
+//! Decides when the leader may serve a read, and when reads are frequent enough to renew the lease.
 //!
-//! A read must see all that was committed before it arrived, so the leader has to be sure that no other one had committed
-//! anything by then. A lease proves that. Without one, a round of empty appends does, which needs no disk.
+//! A read must see everything that was committed before it arrived. So the leader has to be sure that no newer leader
+//! had committed anything by then. A valid lease proves that. Without a lease, the leader sends a *round* of empty
+//! appends, as in Raft's ReadIndex, and a quorum's responses prove it. A direct read waits for that round itself. For a
+//! forwarded read, the leader holds back its ReadIndex response.
 //!
-//! On the direct path, the read itself waits for the round. For a forwarded read, the leader holds back its answer to the
-//! origin's question.
+//! A round costs a round trip, but no disk sync. A lease costs a log entry and a sync, but then makes reads free for
+//! its duration. So occasional reads use rounds, and the leader renews its lease only while reads are frequent.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,10 +16,10 @@ use crate::member::options::WORK_PER_TURN;
 use crate::redis::Keyspace;
 use leasekv::consensus::Time;
 
-/// The leader logs an entry for a lease once this many turns within the duration of one have had reads.
+/// Reads count as frequent if this many turns within one lease duration have served reads.
 const TURNS_FOR_A_LEASE: usize = 3;
 
-/// Whether the leader may serve a read or a question that has arrived at `arrived_at`.
+/// Whether this member's leadership is confirmed for a read or a ReadIndex request that arrived at `arrived_at`.
 pub(crate) fn is_confirmed(arrived_at: Time, core: &Core) -> bool {
     !core.has_quorum_reads && core.consensus.lease_left().is_some() || core.consensus.has_confirmed(arrived_at)
 }
@@ -26,27 +28,28 @@ pub(crate) fn is_confirmed(arrived_at: Time, core: &Core) -> bool {
 pub(crate) struct Reads {
     /// Whether a read was answered in this turn.
     pub has_readers: bool,
-    /// The last turns with reads since an entry was proposed, the oldest first. Each is moved forward by the time for
-    /// which reads have waited since, because a client cannot send its next read meanwhile.
+    /// The times of the last turns that served reads since an entry was proposed, oldest first. Time that reads spend
+    /// waiting for a round is added to each. A client cannot send its next read while it waits, so slow rounds would
+    /// otherwise make its reads look infrequent.
     turns: VecDeque<Time>,
-    /// The last turn, if it has left a read waiting for a round.
+    /// The time of the last turn, if a read was still waiting for a round at its end.
     waiting_since: Option<Time>,
-    /// The time spent on costly reads in this turn.
+    /// The time spent on expensive reads in this turn.
     pub time: Duration,
 }
 
 impl Reads {
-    /// Whether a confirmed read may run at once, because all committed entries are applied.
+    /// Whether a confirmed read may run at once: all committed entries are applied, and the turn has time left.
     pub(crate) fn may_run(&self, core: &Core) -> bool {
         !core.is_behind() && self.has_time()
     }
 
-    /// After long reads, the event loop must have its turn first.
+    /// Whether this turn's time budget for expensive reads is not used up yet.
     pub(crate) fn has_time(&self) -> bool {
         self.time < WORK_PER_TURN
     }
 
-    /// Calls `read`, and counts its time if it is costly.
+    /// Calls `read`. If it is expensive, charges its duration to this turn's time budget.
     pub(crate) fn timed(&mut self, is_costly: bool, keyspace: &Keyspace, read: impl FnOnce()) {
         let stopwatch = &keyspace.limits().stopwatch;
         let started = is_costly.then(|| stopwatch.read());
@@ -54,7 +57,7 @@ impl Reads {
         self.time += started.map_or(Duration::ZERO, |at| stopwatch.read().saturating_sub(at));
     }
 
-    /// Returns whether reads have used up the last turn.
+    /// Resets the time budget. Returns whether reads used it up in the last turn.
     pub(crate) fn begin_turn(&mut self) -> bool {
         std::mem::take(&mut self.time) >= WORK_PER_TURN
     }
@@ -72,7 +75,7 @@ impl Reads {
         }
     }
 
-    /// Records that an entry was proposed, whose commit will bring a lease.
+    /// Records that an entry was proposed. Its commit will renew the lease.
     pub(crate) fn note_entry(&mut self) {
         self.turns.clear();
     }

@@ -23,7 +23,7 @@ use leasekv::stored::opening::Recoverable;
 /// The divisor for the size of the in-memory log: it may always grow to 1/16 of the keyspace's size. The larger
 /// a snapshot is, the further a follower may thus fall behind before it needs one.
 const SHARE_OF_KEYS: usize = 16;
-/// While the keyspace has never been larger than this, its snapshots are not worth freeing early.
+/// As long as the keyspace has never exceeded this size, its snapshots are too small to be worth freeing early.
 const SMALL_KEYSPACE_BYTES: Budget = Budget { usual: 128 << 10, least: 1 << 10 };
 
 /// A member's keys after a log entry that asks all members to keep them, so that they can be compared.
@@ -35,16 +35,19 @@ pub struct Checkpoint {
     pub keys: Frozen,
 }
 
-/// Those who want to know what an entry does. A reply arises while its request runs, so they run their own requests.
+/// Hooks that are called while an entry is applied, so that this member's clients can be answered. A command produces
+/// its reply while it runs, so the hooks run the requests of those clients themselves.
 pub(crate) trait Audience {
     fn begin_entry(&mut self) {}
 
-    /// May run some requests at the beginning of an entry's `writes`. Returns their length.
+    /// May run some requests at the beginning of an entry's `writes`. Returns how many bytes of `writes` it has
+    /// handled.
     fn run_first<'r>(&'r mut self, _: &mut Keyspace, _writes: &'r [u8]) -> usize {
         0
     }
 
-    /// Is shown each other write before it is run, and returns whether it has dealt with it.
+    /// Called before each of the remaining writes. Returns `true` if it has handled the write, which is then not run
+    /// again.
     fn intercept(&mut self, _: &mut Keyspace, _: &Spec, _args: &[&[u8]]) -> bool {
         false
     }
@@ -65,14 +68,14 @@ pub(crate) struct Store {
     compactor: Compactor<Keyspace>,
     /// Whether the keyspace has ever exceeded [`SMALL_KEYSPACE_BYTES`].
     has_been_large: bool,
-    /// Whether the last compaction has stopped early, to keep its turn short.
+    /// Whether the last compaction stopped early to keep its turn short, and left entries to free.
     has_surplus_log: bool,
 }
 
 impl Store {
     /// Creates the store at startup. `applied` is the index of the last log entry applied to `keyspace`.
     pub(crate) fn new(mut keyspace: Keyspace, applied: Index) -> Store {
-        // An earlier process has logged those of the replay.
+        // Discard the flushes that were replayed at startup. An earlier process has already printed their log lines.
         keyspace.take_flushes();
         Store {
             keyspace,
@@ -96,7 +99,7 @@ impl Store {
         }
     }
 
-    /// Names the flushes in the entry `index`, which was just applied.
+    /// Prints a log line for each `FLUSHALL` or `FLUSHDB` in the entry `index`, which was just applied.
     fn log_flushes(&mut self, index: Index) {
         for Flush { database, keys } in self.keyspace.take_flushes() {
             let command = database.map_or("FLUSHALL".to_owned(), |number| format!("FLUSHDB of database {number}"));
@@ -133,8 +136,10 @@ impl Store {
         self.keyspace.free_some();
     }
 
-    /// The most log that is kept for a follower that gets a snapshot. With `--max-memory`, it must fit into the memory limit
-    /// that the manual advises. Without, the keys' nominal size stands for that of a snapshot.
+    /// The most bytes of log that are kept for a follower that is receiving a snapshot.
+    ///
+    /// With `--max-memory`, the log must fit into the process memory that the manual recommends for that setting.
+    /// Without it, the limit grows with the keyspace's nominal size, which approximates the size of a snapshot.
     fn max_log_bytes(&self, log_bytes: usize) -> usize {
         match self.keyspace.limits().max_memory {
             Some(max_memory) => (max_memory / 3 * 2).saturating_add(log_bytes.saturating_mul(3)),
@@ -193,7 +198,7 @@ fn run_batch(keyspace: &mut Keyspace, batch: &Batch, audience: &mut impl Audienc
             parts.push(last);
             run_parts(keyspace, parts, audience);
         }
-        // An operator has dropped an earlier part.
+        // An earlier part is missing because an operator has dropped its entry. Ignore the rest of the outcome.
         Some(_) => {}
     }
 }
