@@ -1,4 +1,8 @@
-//! Checks three rules of Raft against the variables. Each finding names the variables that it rests on.
+//! Checks the replicas' recorded variables against three rules of Raft, which [`Rule`] lists.
+//!
+//! The variables for the log, the role and the term are only guessed, and the meaning of the replicas' own messages is
+//! unknown. So each check gives the program the benefit of the doubt, and reports nothing where a correct design could
+//! explain the recording. Each finding names the variables on which it is based, so that the user can judge it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +15,7 @@ use crate::record::sight::{Edit, Place, Scope, Value};
 use crate::verdict::causes::{join_with_and, refuses, seconds};
 use leasekv::id::Id;
 
-/// The message that brought an entry is looked for among this many reads before the append.
+/// How many reads before an append are searched for the message that carried the new entry.
 const MAX_READS_BACK: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,22 +34,24 @@ pub(super) struct Broken {
     pub rule: Rule,
     pub point: Point,
     pub text: String,
-    /// Where it was broken, the innermost place first.
+    /// The call stack at which the rule was broken, innermost frame first.
     pub places: Vec<Place>,
 }
 
-/// Checks a reign. Every message counts as a vote, so that a finding holds whatever the messages mean.
+/// Checks that a replica had heard from a majority between the start of its election and becoming leader. Any message
+/// from another replica counts as a vote, so a violation is real whatever the messages mean.
 pub(super) fn votes(view: &View<'_>, roles: &Roles<'_>, reign: &Reign) -> Option<Broken> {
     let (point, id) = (reign.start, reign.start.id);
     let began = view.before_change(id, roles.election(view, reign)?);
-    // A change that follows another replica's message need not begin the election. Some programs raise their term only
-    // when they win, and the variable may be a copy of a message's term.
-    let mut just_read = view.reads_before(began).iter().rev().take_while(|it| began.time <= it.time + STEP);
-    if just_read.any(|it| view.sender(it).is_some()) {
+    // If the change directly follows another replica's message, it need not be the start of the election: some programs
+    // raise their term only when they win, and the variable may be a copy of a message's term.
+    let mut just_read = view.reads_before(began).iter().rev().take_while(|read| began.time <= read.time + STEP);
+    if just_read.any(|read| view.sender(read).is_some()) {
         return None;
     }
     let reads = &view.reads_before(point)[view.reads_before(began).len()..];
-    let heard: BTreeSet<Id> = reads.iter().filter_map(|it| view.sender(it)).filter(|it| *it != id).collect();
+    let heard: BTreeSet<Id> =
+        reads.iter().filter_map(|read| view.sender(read)).filter(|sender| *sender != id).collect();
     let change = view.change(id, began.changes);
     let Edit::Set(value) = &change.edit else { return None };
     (heard.len() + 1 < view.majority()).then(|| {
@@ -67,7 +73,7 @@ pub(super) fn votes(view: &View<'_>, roles: &Roles<'_>, reign: &Reign) -> Option
     })
 }
 
-/// Tells how a reign began.
+/// Describes the change of the role variable with which a replica became leader.
 pub(super) fn lead(view: &View<'_>, reign: &Reign) -> String {
     let (point, change) = (reign.start, view.change(reign.start.id, reign.start.changes));
     let value = if let Edit::Set(value) = &change.edit { shown(value) } else { String::new() };
@@ -80,12 +86,12 @@ pub(super) fn lead(view: &View<'_>, reign: &Reign) -> String {
     )
 }
 
-/// A time in which a follower's log differed from the logs that were sent to it.
+/// A period in which a follower's log differed from that of the replica which sent it entries.
 pub(super) struct Difference<'a> {
     pub broken: Broken,
     pub sender: Id,
     pub until: Duration,
-    /// The values of the puts at the first index that differs.
+    /// The values of the follower's and the sender's put at the first index that differs.
     pub values: [Option<&'a str>; 2],
 }
 
@@ -94,16 +100,18 @@ pub(super) struct Difference<'a> {
 struct Log<'a> {
     slots: Vec<Option<&'a str>>,
     /// When an entry was last removed or replaced.
-    cut: Duration,
-    /// The changes since the last read, and the last index at which they added a put.
+    truncated_at: Duration,
+    /// The indices of the log's changes since the replica's last read.
     step: Vec<usize>,
+    /// The highest log index at which those changes added a put.
     added: Option<usize>,
-    /// Its first put, if this step has removed it with many others.
+    /// The log's former first put, if those changes removed it together with several others, as a compaction does.
     dropped: Option<&'a str>,
 }
 
 impl<'a> Log<'a> {
-    /// Returns `false` if the edit shows that this is no plain log, because it is no list or has dropped its head.
+    /// Applies a recorded edit. Returns `false` if the variable turns out not to be a plain log: it is not a list, or
+    /// it has dropped entries from its front and kept later ones.
     fn apply(&mut self, puts: &Puts<'a>, edit: &Edit, time: Duration) -> bool {
         let length = self.slots.len();
         let (mut at, removed, inserted) = match edit {
@@ -113,15 +121,15 @@ impl<'a> Log<'a> {
             _ => return false,
         };
         let first = self.slots.iter().flatten().next().copied();
-        let new: Vec<_> = inserted.iter().map(|it| puts.in_entry(it)).collect();
+        let new: Vec<_> = inserted.iter().map(|entry| puts.in_entry(entry)).collect();
         let old: Vec<_> = self.slots.splice(at..length.min(at.saturating_add(removed)), new.iter().copied()).collect();
         let same = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
         at += same;
         if same < old.len() {
-            self.cut = time;
-            self.added = self.added.filter(|it| *it < at);
+            self.truncated_at = time;
+            self.added = self.added.filter(|index| *index < at);
         }
-        self.added = new[same..].iter().rposition(Option::is_some).map(|it| at + it).or(self.added);
+        self.added = new[same..].iter().rposition(Option::is_some).map(|offset| at + offset).or(self.added);
         let now = self.slots.iter().flatten().next().copied();
         if first != now && *edit != Edit::Gone && old.iter().flatten().count() >= MIN_PUTS {
             self.dropped = self.dropped.or(first);
@@ -137,36 +145,40 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> V
     let histories = view.ids().filter_map(|id| Some((id, view.history(id, view.variable(id, name)?))));
     let mut changes: Vec<(Point, Option<&usize>)> = histories
         .flat_map(|(id, all)| {
-            all.iter().enumerate().map(move |(at, it)| (view.before_change(id, *it), all.get(at + 1)))
+            all.iter().enumerate().map(move |(at, change)| (view.before_change(id, *change), all.get(at + 1)))
         })
         .collect();
-    changes.sort_by_key(|(it, _)| it.time);
+    changes.sort_by_key(|(point, _)| point.time);
     let mut logs = vec![Log::default(); view.ids().count()];
     let (mut found, mut open) = (Vec::<Difference<'a>>::new(), BTreeMap::<Id, usize>::new());
-    // A list with another name counts as a log only if two replicas have agreed on it.
+    // A list that is not named like a log counts as one only once a follower's copy has matched the sender's.
     let mut is_log = is_named_log(name);
-    for (point, next) in changes.into_iter().filter(|(it, _)| view.is_watched(it.time)) {
+    for (point, next) in changes.into_iter().filter(|(point, _)| view.is_watched(point.time)) {
         let (id, log) = (point.id, &mut logs[usize::from(point.id.0)]);
         if !log.apply(puts, &view.change(id, point.changes).edit, point.time) {
             return Vec::new();
         }
         log.step.push(point.changes);
         let reads = view.reads_before(point);
-        if next.is_some_and(|&it| view.reads_before(view.before_change(id, it)).len() == reads.len()) {
+        // Compare only after the last change for this message, because the log may be inconsistent in between.
+        if next.is_some_and(|&change| view.reads_before(view.before_change(id, change)).len() == reads.len()) {
             continue;
         }
         // After a compaction, the indices of two logs no longer correspond.
-        if log.dropped.take().is_some_and(|it| !log.slots.contains(&Some(it))) {
+        if log.dropped.take().is_some_and(|first_put| !log.slots.contains(&Some(first_put))) {
             open.values().for_each(|at| found[*at].until = point.time);
             break;
         }
         let (step, added) = (std::mem::take(&mut log.step), log.added.take());
         let own = &logs[usize::from(id.0)].slots;
-        let Some((index, value)) = added.and_then(|it| Some((it, (*own.get(it)?)?))) else { continue };
-        let brought = reads.iter().rev().take(MAX_READS_BACK).find(|it| it.text.contains(value));
-        let Some((sender, sent)) = brought.and_then(|it| view.send_of(it)).filter(|it| it.0 != id) else { continue };
+        let Some((index, value)) = added.and_then(|index| Some((index, (*own.get(index)?)?))) else { continue };
+        let brought = reads.iter().rev().take(MAX_READS_BACK).find(|read| read.text.contains(value));
+        let Some((sender, sent)) = brought.and_then(|read| view.send_of(read)).filter(|send| send.0 != id) else {
+            continue;
+        };
         let other = &logs[usize::from(sender.0)];
-        if other.cut >= sent.time || !other.slots.contains(&Some(value)) {
+        // The sender's current log proves nothing if it was truncated after the send, or lacks the put.
+        if other.truncated_at >= sent.time || !other.slots.contains(&Some(value)) {
             continue;
         }
         match (0..=index).find(|&at| own.get(at) != other.slots.get(at)) {
@@ -179,8 +191,8 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> V
             Some(_) if roles.reign_at(point).is_some() || Header::of(&sent.text).kind == "put" => {}
             Some(at) => {
                 let entry = |slots: &[Option<&str>]| entry(view, slots.get(at).copied());
-                let places = step.iter().filter_map(|it| view.code.places(view.change(id, *it).stack?).first());
-                let mut lines: Vec<String> = places.map(|it| view.code.place(it)).collect();
+                let places = step.iter().filter_map(|change| view.code.places(view.change(id, *change).stack?).first());
+                let mut lines: Vec<String> = places.map(|place| view.code.place(place)).collect();
                 lines.dedup();
                 lines.truncate(2);
                 let text = format!(
@@ -207,7 +219,8 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> V
     if is_log { found } else { Vec::new() }
 }
 
-/// Names what a log has at an index.
+/// Describes a log's entry at some index. The outer `None` means that there is no entry, and the inner one that the
+/// entry has no put.
 #[allow(clippy::option_option)]
 pub(super) fn entry(view: &View<'_>, slot: Option<Option<&str>>) -> String {
     match slot {
@@ -218,20 +231,23 @@ pub(super) fn entry(view: &View<'_>, slot: Option<Option<&str>>) -> String {
 }
 
 fn put_with(view: &View<'_>, value: Option<&str>) -> String {
-    view.requests().iter().find(|it| it.value.as_deref() == value).map_or_else(String::new, |it| view.put_name(it))
+    view.requests().iter().find(|put| put.value.as_deref() == value).map_or_else(String::new, |put| view.put_name(put))
 }
 
-/// Checks a put. A replica counts as having logged it if any of its attributes or globals has had it.
+/// Checks that a majority had logged `put` before it was acknowledged or applied. To avoid false alarms, a replica
+/// counts as having logged it if any of its attributes or globals has held the put's value.
 pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<Broken> {
     let (log, value) = (puts.log?, put.value.as_deref()?);
     let holders = |time: Duration| {
         view.ids().filter(move |&id| {
-            puts.of(id).of(value).iter().any(|it| {
-                // A follower may reply before it appends, and a change without a line may be older than its time.
-                let (point, change) = (view.before_change(id, it.gained), view.change(id, it.gained));
+            puts.of(id).of(value).iter().any(|hold| {
+                // Date the change by the read that caused it, because a follower may reply first and append afterwards.
+                // A change without a call stack was noticed late and may be older than its timestamp, so it always
+                // counts.
+                let (point, change) = (view.before_change(id, hold.gained), view.change(id, hold.gained));
                 (change.stack.is_none() || view.trigger(point).map_or(point.time, |read| read.time) <= time)
-                    && view.replica(id).variables[it.variable].scope != Scope::Local
-                    && (view.name(id, it.variable) == log || !view.is_passing(id, it.variable))
+                    && view.replica(id).variables[hold.variable].scope != Scope::Local
+                    && (view.name(id, hold.variable) == log || !view.holds_messages(id, hold.variable))
             })
         })
     };
@@ -248,7 +264,7 @@ pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<
         let store = puts.store?;
         let holds =
             view.ids().filter_map(|id| Some(view.before_change(id, puts.holds(view, id, store, put).first()?.gained)));
-        let point = holds.min_by_key(|it| it.time).filter(is_early)?;
+        let point = holds.min_by_key(|point| point.time).filter(is_early)?;
         let stack = view.change(point.id, point.changes).stack;
         Some((point, view.changers(point), format!("wrote {} to `{store}`", view.put_name(put)), view.code.at(stack)))
     };
@@ -257,7 +273,8 @@ pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<
     if !view.ids().all(|id| view.knows(then(id), log)) {
         return None;
     }
-    let logged = view.ids().filter(|&id| puts.holds(view, id, log, put).iter().any(|it| it.gained < then(id).changes));
+    let logged =
+        view.ids().filter(|&id| puts.holds(view, id, log, put).iter().any(|hold| hold.gained < then(id).changes));
     let logged = match list(logged) {
         nobody if nobody.is_empty() => "no replica".to_owned(),
         some => format!("only {some}"),
@@ -269,14 +286,14 @@ pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<
         view.majority(),
         view.report.config.replicas,
     );
-    // A follower that confirms what it has not logged has misled the leader.
-    let reply = view.handled(point).and_then(|it| view.send_of(it)).filter(|(id, sent)| {
-        let has_come = view.handled(view.before_send(*id, sent)).is_some_and(|it| it.text.contains(value));
+    // If a follower confirmed the put without logging it, the leader was misled. Then point at that follower's reply.
+    let reply = view.handled(point).and_then(|read| view.send_of(read)).filter(|(id, sent)| {
+        let has_come = view.handled(view.before_send(*id, sent)).is_some_and(|read| read.text.contains(value));
         has_come && !refuses(&sent.text) && puts.never_had(view, then(*id), log, put)
     });
     let (point, places, text) = match reply {
-        Some((id, it)) => {
-            (view.before_send(id, it), view.code.makers(it), format!("{text}. {id} had replied without it"))
+        Some((id, sent)) => {
+            (view.before_send(id, sent), view.code.makers(sent), format!("{text}. {id} had replied without it"))
         }
         None => (point, places, text),
     };

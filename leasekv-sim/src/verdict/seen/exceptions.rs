@@ -1,7 +1,7 @@
-//! Tells of exceptions that replicas caught before they went on.
+//! Reports exceptions that a replica caught and survived. A broad `except` can hide the bug behind a failure.
 //!
-//! Correct programs catch exceptions too, as in `try: log[index] … except IndexError`. So an exception comes before the
-//! other findings only if it may have caused the failure.
+//! Correct programs catch exceptions too, as in `try: log[index] … except IndexError`. So an exception is reported
+//! before the other findings only if it may have caused the failure. Otherwise it is mentioned as background.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::record::sight::{Exception, Probe};
 use crate::verdict::causes::{plural, seconds};
 use leasekv::id::Id;
 
-/// These exceptions are the usual ways to learn that nothing has come, or that something is not there.
+/// Parts of the names of exceptions that are normal control flow, such as a timeout or an empty queue. These are never
+/// reported.
 const ORDINARY: [&str; 9] = [
     "timeout",
     "blockingio",
@@ -27,97 +28,105 @@ const ORDINARY: [&str; 9] = [
     "import",
 ];
 
-/// The exceptions that one replica has raised at one place, and caught.
+/// The exceptions that one replica has raised at one source location, and caught.
 #[derive(Clone, Copy)]
 pub(super) struct Caught<'a> {
     id: Id,
     exception: &'a Exception,
 }
 
-/// Those that were last raised at `since` or later, the most frequent first.
+/// The caught exceptions that were last raised at `since` or later, the most frequent first.
 pub(super) fn caught<'a>(view: &View<'a>, since: Duration) -> Vec<Caught<'a>> {
     let all =
         view.ids().flat_map(|id| view.replica(id).exceptions.iter().map(move |exception| Caught { id, exception }));
-    let is_ordinary = |it: &Exception| has_any(it.text.split(':').next().unwrap_or_default(), &ORDINARY);
+    let is_ordinary = |exception: &Exception| has_any(exception.text.split(':').next().unwrap_or_default(), &ORDINARY);
     let mut all: Vec<Caught<'a>> = all
-        .filter(|Caught { exception: it, .. }| it.is_caught && !it.is_last && it.time >= since && !is_ordinary(it))
+        .filter(|Caught { exception, .. }| {
+            exception.is_caught && !exception.is_last && exception.time >= since && !is_ordinary(exception)
+        })
         .collect();
-    all.sort_by_key(|it| it.exception.count);
+    all.sort_by_key(|caught| caught.exception.count);
     all.reverse();
     all
 }
 
 impl<'a> Caught<'a> {
-    /// The occasions on which a replica raised an exception at this place, as far as they were recorded.
+    /// The recorded occasions on which the replica `id` raised an exception at this source location.
     fn raises(self, view: &View<'a>, id: Id) -> impl Iterator<Item = &'a Probe> {
-        let place = view.code.places(self.exception.stack).iter().find(|it| it.is_traced());
-        view.replica(id).probes.iter().filter(move |it| it.is_raised && view.place_of(it) == place)
+        let place = view.code.places(self.exception.stack).iter().find(|place| place.is_traced());
+        view.replica(id).probes.iter().filter(move |probe| probe.is_raised && view.place_of(probe) == place)
     }
 
-    /// Whether it arose while `put` was handled, in the replica that acknowledged the put or in `reader`, which then
-    /// answered a get wrongly.
+    /// Whether the exception may explain why a get missed `put`. That is so in two cases:
+    ///
+    /// - The replica that received the put from the client raised it before the put was acknowledged.
+    /// - `reader`, which answered the get wrongly, raised it while handling the put's key or value, and did not go on
+    ///   to change its log.
     pub(super) fn concerns(self, view: &View<'a>, watched: &Watched<'_>, put: &Request, reader: Id) -> bool {
         let Some(value) = put.value.as_deref() else { return false };
-        let handled = put.received.filter(|it| it.1 == self.id);
-        let is_open = |time| handled.is_some_and(|it| it.0 <= time) && put.ok.is_none_or(|it| time <= it.0);
+        let handled = put.received.filter(|received| received.1 == self.id);
+        let is_open = |time| handled.is_some_and(|received| received.0 <= time) && put.ok.is_none_or(|ok| time <= ok.0);
         let has_put = |probe: &Probe| {
-            let mut values = probe.expressions.iter().flat_map(|it| &it.values);
-            values.any(|it| it.1.contains(value) || it.1.contains(&*put.key))
-                || view.trigger(view.at_probe(self.id, probe)).is_some_and(|it| it.text.contains(value))
+            let mut values = probe.expressions.iter().flat_map(|expression| &expression.values);
+            values.any(|named| named.1.contains(value) || named.1.contains(&*put.key))
+                || view.trigger(view.at_probe(self.id, probe)).is_some_and(|read| read.text.contains(value))
         };
         is_open(self.exception.time)
-            || self.raises(view, self.id).filter(|it| it.time >= put.time).any(|it| {
-                is_open(it.time)
-                    || self.id == reader && has_put(it) && !appends(view, watched, view.at_probe(self.id, it))
+            || self.raises(view, self.id).filter(|probe| probe.time >= put.time).any(|probe| {
+                is_open(probe.time)
+                    || self.id == reader && has_put(probe) && !appends(view, watched, view.at_probe(self.id, probe))
             })
     }
 
-    /// Whether replication has worked in spite of it: a follower logged entries just after it, or it was already
-    /// raised before a put that was acknowledged. The latter counts only if no put was acknowledged after `stalled`.
+    /// Whether the exception seems harmless, because replication has worked in spite of it. That is so in two cases:
+    ///
+    /// - After it was last raised, the replica still changed its log for the same message.
+    /// - A put that was sent after it was first raised was acknowledged, and no put was acknowledged after `stalled`.
+    ///   So the exception is older than the stall.
     pub(super) fn is_routine(self, view: &View<'a>, watched: &Watched<'_>, stalled: Duration) -> bool {
-        let first = view.ids().filter_map(|id| self.raises(view, id).next()).map(|it| it.time).min();
-        let mut acknowledged = view.requests().iter().filter(|it| it.value.is_some() && it.ok.is_some());
+        let first = view.ids().filter_map(|id| self.raises(view, id).next()).map(|probe| probe.time).min();
+        let mut acknowledged = view.requests().iter().filter(|put| put.value.is_some() && put.ok.is_some());
         let has_worked = first.is_some_and(|first| acknowledged.any(|put| put.time > first));
         let last = self.raises(view, self.id).last();
         has_worked && view.report.observed.last_put <= Some(stalled)
-            || last.is_some_and(|it| appends(view, watched, view.at_probe(self.id, it)))
+            || last.is_some_and(|probe| appends(view, watched, view.at_probe(self.id, probe)))
     }
 
-    /// Tells of it with an excerpt.
+    /// Reports the exception with a source excerpt.
     pub(super) fn show(self, view: &View<'_>, notes: &mut Notes) {
         let (id, point) = (self.id, view.after(self.id, self.exception.time));
         notes.add_shown(point, self.sentence(view), excerpts::raised(view, id, self.exception));
-        // The fault may be in the message.
-        if let Some(read) = view.handled(point).filter(|it| view.send_of(it).is_some()) {
+        // The bug may be in the replica that sent the message, so report the message too.
+        if let Some(read) = view.handled(point).filter(|read| view.send_of(read).is_some()) {
             notes.add(point, format!("{id} had just read {}", arrival(view, read)));
         }
     }
 
-    /// Tells of it as background. It has no excerpt, which could take the place of a better one.
+    /// Reports the exception as background. It gets no excerpt, because that could displace a more relevant one.
     pub(super) fn mention(self, view: &View<'_>, notes: &mut Notes) {
         let known = notes.found.len();
-        notes.room += 1;
+        notes.extra_findings += 1;
         notes.add(view.after(self.id, self.exception.time), self.sentence(view));
-        notes.put_back(known);
+        notes.mark_as_background(known);
     }
 
     fn sentence(self, view: &View<'_>) -> String {
-        let Caught { id, exception: it } = self;
+        let Caught { id, exception } = self;
         format!(
             "by {}, {id} had caught {} that {} raised{}, and gone on. The last one was {}",
-            seconds(it.time),
-            plural(it.count, "exception"),
-            if it.count == 1 { "was" } else { "were" },
-            view.code.at(it.stack),
-            places::quoted(it),
+            seconds(exception.time),
+            plural(exception.count, "exception"),
+            if exception.count == 1 { "was" } else { "were" },
+            view.code.at(exception.stack),
+            places::quoted(exception),
         )
     }
 }
 
 /// Whether a replica that handles a peer's message at `point` changes its log before it is done with that message.
 fn appends(view: &View<'_>, watched: &Watched<'_>, point: Point) -> bool {
-    let log = watched.puts.log.and_then(|it| view.variable(point.id, it));
-    let read = view.trigger(point).filter(|it| view.sender(it).is_some());
+    let log = watched.puts.log.and_then(|name| view.variable(point.id, name));
+    let read = view.trigger(point).filter(|read| view.sender(read).is_some());
     log.zip(read).is_some_and(|(log, read)| {
         let end = step(view, point.id, read).1;
         view.history_before(end, log).len() > view.history_before(point, log).len()

@@ -1,19 +1,26 @@
-//! Adds to the causes of a run what was seen inside its Python replicas: lines, variables and broken rules.
+//! Adds evidence from inside Python replicas to the diagnosis of a failed run: source lines, values of variables, and
+//! violations of Raft's rules.
 //!
-//! Every sentence is true whatever the program's names mean. Names and behaviour only decide which sentences are told.
-//! What was not seen is unknown, and no sentence states it.
+//! The bench first diagnoses a failure from the messages alone, which gives a list of *causes*. This module adds
+//! *findings* to them: sentences with excerpts of the replica's source. Its input is a [`Sight`], which has the call
+//! stack of each send and read. If the run was also replayed under a tracer, in a *watched replay*, it has the changes
+//! of variables and the outcomes of conditions too.
+//!
+//! The replica can be any program, so the bench has to guess which variable is the log or the role. A wrong guess must
+//! not lead to a false statement. So each sentence reports only recorded facts, under the program's own names, and the
+//! guesses only select which sentences are printed. No sentence makes a claim about something that was not recorded.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `code`, `view`, `steps` | the source, the variables and the handling of one message, in words |
-//! | `slice`, `stalls` | the statements that decided why one ran, or did not |
-//! | `excerpts` | their lines, with outcomes and values |
+//! | `code`, `view`, `steps` | look up and describe the source, the variables, and the handling of one message |
+//! | `slice`, `stalls` | find the statements that explain why a given statement ran, or did not run |
+//! | `excerpts` | the source lines of those statements, with the recorded outcomes and values |
 //! | `notes` | the findings about one cause |
 //! | `puts`, `roles` | which variables are the log, the store, the role and the term |
 //! | `checks` | three rules of Raft |
-//! | `places` | the lines behind the messages and crashes that a cause names |
+//! | `places` | the source lines behind the messages and crashes that a cause names |
 //! | `exceptions` | the exceptions that replicas caught, and whether they concern a failure |
-//! | `wrong_get` | where a put went that a get missed |
+//! | `wrong_get` | what happened to a put whose value a get should have returned |
 //! | `standstill`, `silence` | what the replicas did while requests waited |
 
 mod checks;
@@ -45,14 +52,14 @@ use puts::Puts;
 use roles::Roles;
 use view::{Point, STEP, View};
 
-/// What the variables of a watched replay show. Without one, all of it is empty.
+/// The results of analysing the variables in a watched replay. All fields are empty if there was no such replay.
 struct Watched<'a> {
     puts: Puts<'a>,
     roles: Roles<'a>,
     differences: Vec<Difference<'a>>,
 }
 
-/// Adds what was seen to the causes of a report, and a hint for each broken rule that does not concern its failure.
+/// Adds findings to the causes of a report. Also adds a hint for each broken rule of Raft that no finding mentions.
 pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &Sight) {
     if causes.is_empty() || !report.complete {
         return;
@@ -60,7 +67,7 @@ pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &
     let view = View::new(report, sight);
     let (puts, roles) = (Puts::new(&view), Roles::new(&view));
     let watched = Watched { differences: checks::logs(&view, &puts, &roles), roles, puts };
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for (position, cause) in causes.iter_mut().enumerate() {
         let is_main = position == 0 && report.main_cause().is_some();
         let mut notes = Notes::default();
@@ -71,23 +78,24 @@ pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &
             cause.add_fact(&printable(&more));
         }
         if watched.roles.role.is_some() && cause.is_story() && sight.gaps.is_empty() {
-            let never_led = view.ids().filter(|id| watched.roles.reigns.iter().all(|it| it.start.id != *id));
+            let never_led = view.ids().filter(|id| watched.roles.reigns.iter().all(|reign| reign.start.id != *id));
             notes.settled.extend(never_led.map(Claim::Led));
         }
-        cause.retain_guesses(|it| !it.claims.iter().any(|claim| notes.settled.contains(claim)));
+        cause.retain_guesses(|guess| !guess.claims.iter().any(|claim| notes.settled.contains(claim)));
         let points: Vec<Point>;
         (points, cause.seen) = notes.found.into_iter().unzip();
         if is_main {
-            cause.gaps = sight.gaps.iter().map(|it| it.to_string().trim_end_matches('.').to_owned()).collect();
+            cause.gaps = sight.gaps.iter().map(|gap| gap.to_string().trim_end_matches('.').to_owned()).collect();
             cause.stop = stop(&view, cause, points.get(cause.main_excerpt().unwrap_or(0)).copied());
         }
-        told.extend(notes.rules);
+        reported.extend(notes.rules);
     }
-    causes.extend(hints(&view, &watched, &told));
+    causes.extend(hints(&view, &watched, &reported));
     report.causes = causes.iter().map(Diagnosis::to_cause).collect();
 }
 
-/// Collects what was seen of a cause. Only the main one gets more than the lines of the messages that it names.
+/// Collects the findings for one cause. Only the main cause gets the general analyses of truncated datagrams and of
+/// unanswered requests.
 fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: bool, notes: &mut Notes) -> Option<()> {
     let since = cause.time_ns().map_or(Duration::ZERO, Duration::from_nanos);
     if is_main {
@@ -96,13 +104,16 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
     match cause.kind {
         CauseKind::Crash | CauseKind::CrashAtStart | CauseKind::Hang => {
             places::last_step(view, cause, notes);
-            // A log that differs concerns the crash if the last statement uses it.
+            // A difference between the logs is relevant to the crash only if the statement that crashed uses the log.
             let (id, log) = (places::subject(view, cause)?.0, watched.puts.log?);
-            let mut open = watched.differences.iter().filter(|it| it.broken.point.id == id && it.until > since);
-            let marks = notes.found.iter().flat_map(|it| &it.1.excerpt).flat_map(|it| it.marks.first());
-            let mut names = marks.flat_map(|it| &it.values).flat_map(|it| it.0.split(['(', ')', '[']));
-            let difference = open.next().filter(|_| names.any(|it| it == log));
-            notes.broke(view, difference.map(|it| it.broken.clone()));
+            let mut open = watched
+                .differences
+                .iter()
+                .filter(|difference| difference.broken.point.id == id && difference.until > since);
+            let marks = notes.found.iter().flat_map(|found| &found.1.excerpt).flat_map(|excerpt| excerpt.marks.first());
+            let mut names = marks.flat_map(|mark| &mark.values).flat_map(|named| named.0.split(['(', ')', '[']));
+            let difference = open.next().filter(|_| names.any(|name| name == log));
+            notes.add_broken(view, difference.map(|difference| difference.broken.clone()));
             return Some(());
         }
         CauseKind::NoHello | CauseKind::NoSecondHello | CauseKind::LateHello => {
@@ -113,13 +124,15 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
             return wrong_get::explain(view, watched, cause, notes);
         }
         CauseKind::Incorrect => return places::incorrect(view, cause, notes),
-        CauseKind::NotLinearizable => return exceptions::caught(view, since).first().map(|it| it.show(view, notes)),
+        CauseKind::NotLinearizable => {
+            return exceptions::caught(view, since).first().map(|caught| caught.show(view, notes));
+        }
         CauseKind::EarlyAnswer => {
             let put = view.requests().get(cause.evidence.first()?.request? as usize)?;
             let (id, sent) = view.ok_of(put)?;
             match checks::commit(view, &watched.puts, put) {
                 None => places::sent(view, id, sent, &format!("the `ok` for put #{}", put.number), notes),
-                broken => notes.broke(view, broken),
+                broken => notes.add_broken(view, broken),
             }
             return Some(());
         }
@@ -136,33 +149,37 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
     Some(())
 }
 
-/// Where the debugger should stop: at a crash, or else at the beginning of the step that has `point`.
+/// The replica and the time at which the debugger should stop: at a crash, or else at the read or the timer that began
+/// the work at `point`.
 fn stop(view: &View<'_>, cause: &Diagnosis, point: Option<Point>) -> Option<(Id, Duration)> {
     let subject = places::subject(view, cause);
-    let has_traceback = |id: Id| view.replica(id).exceptions.iter().any(|it| it.is_last && !it.is_caught);
+    let has_traceback =
+        |id: Id| view.replica(id).exceptions.iter().any(|exception| exception.is_last && !exception.is_caught);
     match cause.kind {
-        // A replica that has never waited cannot be stopped.
+        // The debugger cannot stop a replica that crashes before its first wait.
         CauseKind::CrashAtStart => return None,
-        CauseKind::Crash if subject.is_some_and(|it| has_traceback(it.0)) => return subject,
+        CauseKind::Crash if subject.is_some_and(|subject| has_traceback(subject.0)) => return subject,
         _ => {}
     }
     let first_read = || view.ids().find_map(|id| Some(view.after_read(id, view.replica(id).reads.first()?)));
     let point = point.or(subject.map(|(id, time)| view.after(id, time))).or_else(first_read)?;
-    let last_read = view.reads_before(point).last().map(|it| it.time + Duration::from_micros(1));
+    let last_read = view.reads_before(point).last().map(|read| read.time + Duration::from_micros(1));
     let after_timer = || point.time.saturating_sub(STEP / 20).max(last_read.unwrap_or_default());
-    Some((point.id, view.trigger(point).map_or_else(after_timer, |it| it.time)))
+    Some((point.id, view.trigger(point).map_or_else(after_timer, |read| read.time)))
 }
 
-/// Returns a hint for the first breach of each rule that is not `told` already.
-fn hints(view: &View<'_>, watched: &Watched<'_>, told: &[Rule]) -> Vec<Diagnosis> {
+/// Returns a hint for the first violation of each rule that is not `reported` already.
+fn hints(view: &View<'_>, watched: &Watched<'_>, reported: &[Rule]) -> Vec<Diagnosis> {
     let Watched { puts, roles, differences } = watched;
-    let votes = roles.reigns.iter().find_map(|it| checks::votes(view, roles, it));
-    let logs = differences.first().map(|it| it.broken.clone());
-    let commits = view.requests().iter().find_map(|it| checks::commit(view, puts, it));
-    let found = [votes, logs, commits].into_iter().flatten().filter(|it| !told.contains(&it.rule));
-    let hint = |it: Broken| {
-        let text =
-            format!("a rule of Raft is broken, which may not concern this failure{}", super::stored::seen(&it.text));
+    let votes = roles.reigns.iter().find_map(|reign| checks::votes(view, roles, reign));
+    let logs = differences.first().map(|difference| difference.broken.clone());
+    let commits = view.requests().iter().find_map(|request| checks::commit(view, puts, request));
+    let found = [votes, logs, commits].into_iter().flatten().filter(|broken| !reported.contains(&broken.rule));
+    let hint = |broken: Broken| {
+        let text = format!(
+            "a rule of Raft is broken, which may not concern this failure{}",
+            super::stored::seen(&broken.text)
+        );
         Diagnosis::hint(CauseKind::RaftRule, printable(&text))
     };
     found.map(hint).collect()

@@ -1,4 +1,5 @@
-//! Collects the findings about one cause, without repeating anything.
+//! Collects the findings about one cause of a failure. A finding is a sentence for the user, with an optional source
+//! excerpt. Duplicates are dropped, and so are findings beyond a limit.
 
 use super::checks::{Broken, Rule};
 use super::excerpts;
@@ -12,19 +13,20 @@ const MAX_FINDINGS: usize = 4;
 /// A finding gives the values of at most this many variables.
 const MAX_STATES: usize = 4;
 
-/// What was seen of one cause, the most important first.
+/// The findings about one cause, the most important first.
 #[derive(Default)]
 pub(super) struct Notes {
-    /// Each with the point at which the debugger shows it.
+    /// Each finding with the point in the run at which the debugger shows it.
     pub found: Vec<(Point, Finding)>,
     /// The rules that were found broken.
     pub rules: Vec<Rule>,
-    /// What the findings contradict or settle.
+    /// The claims that the findings have confirmed or disproved. Guesses that make these claims are removed from the
+    /// diagnosis.
     pub settled: Vec<Claim>,
-    /// How many findings may exceed the limit.
-    pub room: usize,
-    /// Whether the last finding was left out.
-    is_closed: bool,
+    /// How many findings are allowed beyond [`MAX_FINDINGS`].
+    pub extra_findings: usize,
+    /// Whether the latest finding was dropped. If so, [`values`](Self::values) must not add to an earlier one.
+    was_last_dropped: bool,
 }
 
 impl Notes {
@@ -32,39 +34,43 @@ impl Notes {
         self.add_captioned(point, text, None);
     }
 
-    /// Adds a sentence, and an excerpt that stands beside it.
+    /// Adds a finding whose sentence is printed together with its excerpt.
     pub(super) fn add_shown(&mut self, point: Point, text: String, excerpt: Option<Excerpt>) {
-        let excerpt = excerpt.map(|it| Excerpt { caption: Some(text.clone()), ..it });
+        let excerpt = excerpt.map(|excerpt| Excerpt { caption: Some(text.clone()), ..excerpt });
         self.add_captioned(point, text, excerpt);
     }
 
-    /// Adds a sentence, and an excerpt that replaces it, with its own caption if it has one.
+    /// Adds a finding. Where its excerpt is printed, the excerpt's own caption, if any, replaces the sentence.
     pub(super) fn add_captioned(&mut self, point: Point, text: String, excerpt: Option<Excerpt>) {
         let finding = Finding { excerpt, ..Finding::at(point.time, Some(point.id), None, printable(&text)) };
-        self.is_closed = self.found.len() >= MAX_FINDINGS + self.room || self.found.iter().any(|it| it.1 == finding);
-        if !self.is_closed {
+        self.was_last_dropped =
+            self.found.len() >= MAX_FINDINGS + self.extra_findings || self.found.iter().any(|found| found.1 == finding);
+        if !self.was_last_dropped {
             self.found.push((point, finding));
         }
     }
 
-    /// Adds a sentence about the innermost of `places`, and the lines that decided it.
+    /// Adds a sentence about the innermost statement of the call stack `places`, with an excerpt of the lines that
+    /// explain why it ran.
     pub(super) fn add_tested(&mut self, view: &View<'_>, point: Point, text: String, places: &[Place]) {
         self.add_shown(point, text, excerpts::ran(view, point, places));
     }
 
     /// Adds the values that `variables` have at `point` to the last finding.
     pub(super) fn values(&mut self, view: &View<'_>, point: Point, variables: &[usize]) {
-        if let Some((_, last)) = self.found.last_mut().filter(|_| !self.is_closed) {
-            last.states.extend(variables.iter().filter_map(|it| view.state(point, *it)).take(MAX_STATES));
+        if let Some((_, last)) = self.found.last_mut().filter(|_| !self.was_last_dropped) {
+            last.states.extend(variables.iter().filter_map(|variable| view.state(point, *variable)).take(MAX_STATES));
         }
     }
 
-    /// Marks the findings from this position on as background.
-    pub(super) fn put_back(&mut self, position: usize) {
-        self.found[position..].iter_mut().for_each(|it| it.1.is_background = true);
+    /// Marks the findings from `position` on as background: they show what the replicas did, and need not explain the
+    /// failure.
+    pub(super) fn mark_as_background(&mut self, position: usize) {
+        self.found[position..].iter_mut().for_each(|found| found.1.is_background = true);
     }
 
-    pub(super) fn broke(&mut self, view: &View<'_>, broken: Option<Broken>) {
+    /// Adds a finding for a broken rule of Raft, if there is one.
+    pub(super) fn add_broken(&mut self, view: &View<'_>, broken: Option<Broken>) {
         if let Some(Broken { rule, point, text, places }) = broken {
             self.rules.push(rule);
             self.add_tested(view, point, text, &places);

@@ -1,4 +1,5 @@
-//! Finds the lines behind what a cause names: messages, crashes, and datagrams that were cut.
+//! Finds the source lines behind the events that a cause of a failure names: wrong messages, crashes and truncated
+//! datagrams. Most functions here handle one kind of cause, and add their findings to [`Notes`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,29 +18,31 @@ use leasekv::text::excerpt;
 
 /// An exception is quoted with at most this many characters.
 const MAX_EXCEPTION: usize = 200;
-/// At most this many lines are told of a storm.
+/// For a message storm, at most this many of the source lines that sent the messages are reported.
 const STORM_LINES: usize = 2;
 
-/// The replica and the time of a cause's first evidence that has both.
+/// The replica and the time that a cause is about, from its first piece of evidence that has both and is not a guess.
 pub(super) fn subject(view: &View<'_>, cause: &Diagnosis) -> Option<(Id, Duration)> {
-    let mut evidence = cause.evidence.iter().filter(|it| !it.is_guess);
-    evidence.find_map(|it| Some((it.replica.filter(|id| view.is_replica(*id))?, Duration::from_nanos(it.time_ns?))))
+    let mut evidence = cause.evidence.iter().filter(|item| !item.is_guess);
+    evidence
+        .find_map(|item| Some((item.replica.filter(|id| view.is_replica(*id))?, Duration::from_nanos(item.time_ns?))))
 }
 
 fn all_sends<'a>(view: &View<'a>) -> impl Iterator<Item = (Id, &'a Sent)> {
-    view.ids().flat_map(|id| view.replica(id).sends.iter().map(move |it| (id, it)))
+    view.ids().flat_map(|id| view.replica(id).sends.iter().map(move |sent| (id, sent)))
 }
 
-/// Tells where a message was sent, and after which tests.
+/// Reports the line that sent a message, and the conditions that led there.
 pub(super) fn sent(view: &View<'_>, id: Id, sent: &Sent, what: &str, notes: &mut Notes) {
     let text = format!("at {}, {id} sent {what}{}", seconds(sent.time), view.code.sent_at(sent));
     notes.add_tested(view, view.before_send(id, sent), text, view.code.makers(sent));
 }
 
-/// Tells where a message was sent whose form, or whose `field`, is wrong. That may be the fault of a helper.
+/// Reports the line that sent a message whose format, or whose `field`, is wrong. The call stack includes shared send
+/// helpers, because the bug may be in one of them.
 fn malformed(view: &View<'_>, id: Id, sent: &Sent, what: &str, field: Option<&str>, notes: &mut Notes) {
     let queued =
-        sent.queued.map_or_else(String::new, |it| format!(", from a queue that was filled{}", view.code.at(it)));
+        sent.queued.map_or_else(String::new, |stack| format!(", from a queue that was filled{}", view.code.at(stack)));
     let text = format!("{id} sent {what}{}{queued}", view.code.at(sent.stack));
     let point = view.before_send(id, sent);
     match field {
@@ -48,35 +51,39 @@ fn malformed(view: &View<'_>, id: Id, sent: &Sent, what: &str, field: Option<&st
     }
 }
 
-/// Tells where the first incorrect message was sent, and an earlier `ok` or `fail` with its MID.
+/// Reports the line that sent the first incorrect message, and the line of any earlier answer to a client with the same
+/// message ID.
 pub(super) fn incorrect(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
     let (id, position) = view.sight.first_incorrect?;
     let first = view.sight.replica(id)?.sends.get(position)?;
     let field =
         cause.fact.split('`').nth(1).filter(|name| ["src", "dst", "leader", "type", "MID", "value"].contains(name));
     malformed(view, id, first, "that message", field, notes);
-    let mid = Some(Header::of(&first.text).mid).filter(|it| !it.is_empty())?;
-    let answers = all_sends(view).filter(|(by, it)| {
-        (it.time < first.time || *by == id && it.order < first.order) && !view.sight.is_for_replicas(it)
+    let mid = Some(Header::of(&first.text).mid).filter(|mid| !mid.is_empty())?;
+    let answers = all_sends(view).filter(|(by, sent)| {
+        (sent.time < first.time || *by == id && sent.order < first.order) && !view.sight.is_for_replicas(sent)
     });
     let (id, earlier) =
-        answers.filter(|(_, it)| it.text.contains(&mid)).find(|(_, it)| Header::of(&it.text).mid == mid)?;
+        answers.filter(|(_, sent)| sent.text.contains(&mid)).find(|(_, sent)| Header::of(&sent.text).mid == mid)?;
     sent(view, id, earlier, &format!("{} with the same MID", kind(&earlier.text)), notes);
     Some(())
 }
 
-/// Tells where the messages of a failed start came from, or where a replica waits instead of sending its hello.
+/// Explains a missing or late `hello`. Reports the line that sent the offending message, or the line at which a replica
+/// waits instead of sending its `hello`.
 pub(super) fn start(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
-    let replicas = view.report.observed.replicas.iter().filter(|it| view.is_replica(it.id));
+    let replicas = view.report.observed.replicas.iter().filter(|replica| view.is_replica(replica.id));
     if cause.kind == CauseKind::LateHello {
-        let (time, by) =
-            replicas.filter_map(|it| it.contacted_before_hello).min().filter(|it| view.is_replica(it.1))?;
-        let it = view.replica(by).sends.iter().find(|it| it.handled == Some(time))?;
-        sent(view, by, it, &kind(&it.text), notes);
+        let (time, by) = replicas
+            .filter_map(|replica| replica.contacted_before_hello)
+            .min()
+            .filter(|contact| view.is_replica(contact.1))?;
+        let early = view.replica(by).sends.iter().find(|sent| sent.handled == Some(time))?;
+        sent(view, by, early, &kind(&early.text), notes);
         return Some(());
     }
-    let mute = replicas.clone().find(|it| it.hello.is_none() && it.is_alive())?;
-    match view.replica(mute.id).sends.iter().find(|it| it.time >= mute.started) {
+    let mute = replicas.clone().find(|replica| replica.hello.is_none() && replica.is_alive())?;
+    match view.replica(mute.id).sends.iter().find(|sent| sent.time >= mute.started) {
         Some(first) => malformed(view, mute.id, first, "its first message", None, notes),
         None => {
             let wait = view.replica(mute.id).wait?;
@@ -87,150 +94,167 @@ pub(super) fn start(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Op
     Some(())
 }
 
+/// Reports the line that sent the first answer which a replica addressed to itself instead of the client.
 pub(super) fn misdirected(view: &View<'_>, notes: &mut Notes) -> Option<()> {
     let first = view.report.observed.misdirected.as_ref()?;
-    let is_it = |it: &&Sent| it.header.as_ref().is_some_and(|(to, kind)| *to == first.by && **kind == first.kind);
-    malformed(view, first.by, view.sight.replica(first.by)?.sends.iter().find(is_it)?, "it", None, notes);
+    let is_wanted =
+        |sent: &&Sent| sent.header.as_ref().is_some_and(|(to, kind)| *to == first.by && **kind == first.kind);
+    malformed(view, first.by, view.sight.replica(first.by)?.sends.iter().find(is_wanted)?, "it", None, notes);
     Some(())
 }
 
-/// The line that filled a queue is known only for the watched time.
+/// The time up to which the line that created each message is known. If the program sends through a queue, that is only
+/// the watched time.
 fn lines_known_until(view: &View<'_>) -> Duration {
-    let has_queue = all_sends(view).any(|(_, it)| it.queued.is_some());
+    let has_queue = all_sends(view).any(|(_, sent)| sent.queued.is_some());
     view.watched_until.filter(|_| has_queue).unwrap_or(view.known_until)
 }
 
-/// Groups the messages between replicas by their type and the lines that are told of them. Returns the last of each and their number, the most
-/// frequent first.
+/// Groups the messages between replicas by their type and the call stack that is printed for them. Returns each group's
+/// latest message and its size, the largest group first.
 fn by_line<'a>(view: &View<'a>) -> Vec<(Id, &'a Sent, usize)> {
     let mut groups: BTreeMap<(String, &str), (Id, &Sent, usize)> = BTreeMap::new();
     let mut lines: BTreeMap<StackNumber, String> = BTreeMap::new();
     let until = lines_known_until(view);
-    for (id, it) in all_sends(view).filter(|(_, it)| view.sight.is_for_replicas(it) && it.time <= until) {
-        let kind = it.header.as_ref().map_or("", |it| &it.1);
-        let line = lines.entry(origin(it)).or_insert_with(|| view.code.sent_at(it));
-        let group = groups.entry((line.clone(), kind)).or_insert((id, it, 0));
+    for (id, send) in all_sends(view).filter(|(_, sent)| view.sight.is_for_replicas(sent) && sent.time <= until) {
+        let kind = send.header.as_ref().map_or("", |header| &header.1);
+        let line = lines.entry(origin(send)).or_insert_with(|| view.code.sent_at(send));
+        let group = groups.entry((line.clone(), kind)).or_insert((id, send, 0));
         // Prefer a message whose variables are known.
-        if it.time >= group.1.time && (view.is_watched(it.time) || !view.is_watched(group.1.time)) {
-            (group.0, group.1) = (id, it);
+        if send.time >= group.1.time && (view.is_watched(send.time) || !view.is_watched(group.1.time)) {
+            (group.0, group.1) = (id, send);
         }
         group.2 += 1;
     }
     let mut groups: Vec<_> = groups.into_values().collect();
-    groups.sort_by_key(|it| std::cmp::Reverse(it.2));
+    groups.sort_by_key(|group| std::cmp::Reverse(group.2));
     groups
 }
 
-/// Tells which lines sent most of the messages between replicas, and in reaction to what.
+/// Explains a message storm: reports the lines that sent most of the messages between replicas, and the messages to
+/// which they reacted.
 pub(super) fn storm(view: &View<'_>, notes: &mut Notes) {
     let groups = by_line(view);
-    let total: usize = groups.iter().map(|it| it.2).sum();
-    let until = Some(lines_known_until(view)).filter(|it| *it < view.report.duration);
-    let until = until.map_or_else(String::new, |it| format!(" until {}", seconds(it)));
-    for (_, &(id, it, count)) in
-        groups.iter().enumerate().take(STORM_LINES).filter(|(at, it)| *at == 0 || 10 * it.2 >= total)
+    let total: usize = groups.iter().map(|group| group.2).sum();
+    let until = Some(lines_known_until(view)).filter(|time| *time < view.report.duration);
+    let until = until.map_or_else(String::new, |time| format!(" until {}", seconds(time)));
+    for (_, &(id, example, count)) in
+        groups.iter().enumerate().take(STORM_LINES).filter(|(at, group)| *at == 0 || 10 * group.2 >= total)
     {
-        let point = view.before_send(id, it);
-        let read =
-            view.handled(point).map_or_else(String::new, |it| format!(", when it had just read {}", kind(&it.text)));
+        let point = view.before_send(id, example);
+        let read = view
+            .handled(point)
+            .map_or_else(String::new, |read| format!(", when it had just read {}", kind(&read.text)));
         let text = format!(
             "{count} of {total} sends to replicas{until} were {}, sent{}. {id} sent {} at {}{read}",
-            kind(&it.text),
-            view.code.sent_at(it),
-            message(&it.text),
-            seconds(it.time),
+            kind(&example.text),
+            view.code.sent_at(example),
+            message(&example.text),
+            seconds(example.time),
         );
-        notes.add_tested(view, point, text, view.code.makers(it));
+        notes.add_tested(view, point, text, view.code.makers(example));
     }
 }
 
-/// The `redirect` or `fail` that a cause's evidence names, or else the last one of a circle of redirects.
+/// Finds the `redirect` or `fail` that a cause's evidence names. For a cycle of redirects, finds the last redirect of
+/// the cycle, preferring one in the watched time.
 fn refusal<'a>(view: &View<'a>, cause: &Diagnosis, answer: &str) -> Option<(Id, &'a Sent)> {
     let blamed = subject(view, cause);
-    let answers = all_sends(view).filter(|(id, it)| view.is_answer(it, answer) && blamed.is_none_or(|it| it.0 == *id));
+    let answers = all_sends(view)
+        .filter(|(id, sent)| view.is_answer(sent, answer) && blamed.is_none_or(|blamed| blamed.0 == *id));
     if cause.kind != CauseKind::RedirectsInACircle {
-        return answers.into_iter().find(|(_, it)| it.handled == blamed.map(|it| it.1));
+        return answers.into_iter().find(|(_, sent)| sent.handled == blamed.map(|blamed| blamed.1));
     }
     let most = view.report.observed.most_redirected.as_ref()?;
     let is_hop = |(id, sent): &(Id, &Sent)| {
-        let to = Header::of(&sent.text).leader.filter(|it| view.is_replica(*it)).unwrap_or(Id::UNKNOWN);
+        let to = Header::of(&sent.text).leader.filter(|leader| view.is_replica(*leader)).unwrap_or(Id::UNKNOWN);
         if blamed.is_some() { to == *id } else { most.hops.contains(&(*id, to)) }
     };
-    let mut answers: Vec<_> = answers.filter(|(_, it)| it.time + STEP >= most.first && it.time <= most.last).collect();
-    answers.sort_by_key(|(_, it)| (view.is_watched(it.time), it.time));
+    let mut answers: Vec<_> =
+        answers.filter(|(_, sent)| sent.time + STEP >= most.first && sent.time <= most.last).collect();
+    answers.sort_by_key(|(_, sent)| (view.is_watched(sent.time), sent.time));
     answers.into_iter().rfind(is_hop)
 }
 
-/// Tells which line sent a `redirect` or `fail` of a cause, and which variables have the named leader.
+/// Reports the line that sent the `redirect` or `fail` of a cause. For a redirect, also reports the variables that hold
+/// the ID of the leader that it names.
 pub(super) fn refusals(view: &View<'_>, cause: &Diagnosis, answer: &str, notes: &mut Notes) -> Option<()> {
-    let (id, it) = refusal(view, cause, answer)?;
-    let leader: serde_json::Value = serde_json::from_str(&it.text).unwrap_or_default();
+    let (id, reply) = refusal(view, cause, answer)?;
+    let leader: serde_json::Value = serde_json::from_str(&reply.text).unwrap_or_default();
     let leader = leader["leader"].as_str().filter(|_| answer == "redirect");
-    let point = view.before_send(id, it);
-    let names_it = |&at: &usize| {
-        has_any(view.name(id, at), &["lead"]) && view.value(point, at) == leader.map(|it| Value::Text(it.into()))
+    let point = view.before_send(id, reply);
+    let holds_leader = |&at: &usize| {
+        has_any(view.name(id, at), &["lead"])
+            && view.value(point, at) == leader.map(|leader| Value::Text(leader.into()))
     };
     let variables: Vec<usize> =
-        (0..view.replica(id).variables.len()).filter(|it| leader.is_some() && names_it(it)).collect();
+        (0..view.replica(id).variables.len()).filter(|at| leader.is_some() && holds_leader(at)).collect();
     let text = format!(
         "at {}, {id} sent a client `{answer}`{}{}",
-        seconds(it.time),
-        leader.map_or_else(String::new, |it| format!(" with the leader {}", excerpt(it, 10))),
-        view.code.sent_at(it),
+        seconds(reply.time),
+        leader.map_or_else(String::new, |leader| format!(" with the leader {}", excerpt(leader, 10))),
+        view.code.sent_at(reply),
     );
-    notes.add_tested(view, point, text, view.code.makers(it));
+    notes.add_tested(view, point, text, view.code.makers(reply));
     notes.values(view, point, &variables);
     Some(())
 }
 
-/// Returns what a crash's own text lacks: the exception that was caught before the exit, or the line of the exit.
+/// Returns text to append to the description of a crash: the exception that was caught before the exit, the line of an
+/// uncaught exception if the quoted traceback does not show it, or the line of the exit.
 pub(super) fn ending(view: &View<'_>, cause: &Diagnosis) -> Option<String> {
     let (id, _) = subject(view, cause)?;
     let replica = view.replica(id);
-    let line = |stack| view.code.places(stack).first().map(|it| format!("line {} of {}", it.line, view.code.file(it)));
+    let line = |stack| {
+        view.code.places(stack).first().map(|place| format!("line {} of {}", place.line, view.code.file(place)))
+    };
     let exit = replica.exit.and_then(|(_, stack)| line(stack));
-    match replica.exceptions.iter().rfind(|it| it.is_last) {
-        Some(it) if it.is_caught => Some(format!(
+    match replica.exceptions.iter().rfind(|exception| exception.is_last) {
+        Some(exception) if exception.is_caught => Some(format!(
             "; it caught an exception from {}, and then exited{}{}",
-            line(it.stack)?,
-            exit.map_or_else(String::new, |it| format!(" at {it}")),
-            stored::seen(&quoted(it)),
+            line(exception.stack)?,
+            exit.map_or_else(String::new, |location| format!(" at {location}")),
+            stored::seen(&quoted(exception)),
         )),
-        Some(it) => {
-            let number = view.code.places(it.stack).first()?.line;
+        Some(exception) => {
+            let number = view.code.places(exception.stack).first()?.line;
             let printed: [_; 2] = stderr::split(&cause.quote).into();
-            Some(format!("; it was raised at {}", line(it.stack)?))
-                .filter(|_| !printed.into_iter().any(|it| stderr::place(it).is_some_and(|it| it.line == number)))
+            Some(format!("; it was raised at {}", line(exception.stack)?)).filter(|_| {
+                !printed.into_iter().any(|text| stderr::place(text).is_some_and(|place| place.line == number))
+            })
         }
-        None => exit.map(|it| format!("; it exited at {it}")),
+        None => exit.map(|location| format!("; it exited at {location}")),
     }
 }
 
-/// Tells of the last statement of a replica that crashed or hangs, and of the message that it was handling.
+/// Reports the last statement of a replica that crashed or hangs, and the message that it was handling.
 pub(super) fn last_step(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
     let (id, time) = subject(view, cause)?;
     let replica = view.replica(id);
-    let death = view.report.observed.replicas.iter().find(|it| it.id == id)?.death.as_ref();
-    if death.is_some_and(|it| it.sent_unreadable) {
-        let it = replica.sends.iter().find(|it| it.handled == Some(time) && it.header.is_none())?;
-        malformed(view, id, it, "that datagram", None, notes);
+    let death = view.report.observed.replicas.iter().find(|replica| replica.id == id)?.death.as_ref();
+    if death.is_some_and(|death| death.sent_unreadable) {
+        let unreadable = replica.sends.iter().find(|sent| sent.handled == Some(time) && sent.header.is_none())?;
+        malformed(view, id, unreadable, "that datagram", None, notes);
         return Some(());
     }
-    let raised = replica.exceptions.iter().rfind(|it| it.is_last).filter(|_| cause.kind != CauseKind::Hang);
-    let ended = raised.map(|it| (it.time, it.stack)).or(replica.exit);
-    let last = if cause.kind == CauseKind::Hang { replica.hang.map(|it| (time, it)) } else { ended };
-    let point = view.after(id, last.map_or(time, |it| it.0));
+    let raised =
+        replica.exceptions.iter().rfind(|exception| exception.is_last).filter(|_| cause.kind != CauseKind::Hang);
+    let ended = raised.map(|exception| (exception.time, exception.stack)).or(replica.exit);
+    let last = if cause.kind == CauseKind::Hang { replica.hang.map(|stack| (time, stack)) } else { ended };
+    let point = view.after(id, last.map_or(time, |last| last.0));
     if let Some((stack, place)) = last.and_then(|(_, stack)| Some((stack, view.code.places(stack).first()?))) {
-        let statement = view.code.quote(place).map_or_else(|| "was".to_owned(), |it| format!("ran {it}"));
-        let excerpt = raised
-            .map_or_else(|| excerpts::ran(view, point, view.code.places(stack)), |it| excerpts::raised(view, id, it));
-        // Only a traceback has shown the callers already.
-        let has_callers = raised.is_some_and(|it| !it.is_caught);
+        let statement = view.code.quote(place).map_or_else(|| "was".to_owned(), |quote| format!("ran {quote}"));
+        let excerpt = raised.map_or_else(
+            || excerpts::ran(view, point, view.code.places(stack)),
+            |exception| excerpts::raised(view, id, exception),
+        );
+        // After an uncaught exception, the traceback already shows the call stack. Otherwise the caption must show it.
+        let has_callers = raised.is_some_and(|exception| !exception.is_caught);
         let caption = (!has_callers).then(|| format!("{id} was{}", view.code.at(stack)));
         let text = format!("{id} {statement}{}", view.code.at(stack));
-        notes.add_captioned(point, text, excerpt.map(|it| Excerpt { caption, ..it }));
+        notes.add_captioned(point, text, excerpt.map(|excerpt| Excerpt { caption, ..excerpt }));
     }
-    let held = replica.held_read.and_then(|it| replica.reads.get(it));
+    let held = replica.held_read.and_then(|index| replica.reads.get(index));
     let read = held.or_else(|| view.handled(point)).filter(|_| point.time <= view.known_until)?;
     let how = if view.trigger(point) == Some(read) { "had just read" } else { "was handling" };
     notes.add(point, format!("{id} {how} {}", arrival(view, read)));
@@ -241,13 +265,13 @@ pub(super) fn quoted(exception: &Exception) -> String {
     format!("`{}`", excerpt(&exception.text, MAX_EXCEPTION))
 }
 
-/// Tells of the first datagram that was longer than the size that the program passed to `recv`.
+/// Reports the first datagram that was truncated because it was longer than the size that the program passed to `recv`.
 pub(super) fn cut(view: &View<'_>, notes: &mut Notes) -> Option<()> {
-    let reads = view.ids().flat_map(|id| view.replica(id).reads.iter().map(move |it| (id, it)));
-    // A replay without gaps ends just after the failure, which a later datagram cannot explain.
+    let reads = view.ids().flat_map(|id| view.replica(id).reads.iter().map(move |read| (id, read)));
+    // A replay that hit no limit ends just after the failure. A datagram after that cannot have caused the failure.
     let until = view.watched_until.filter(|_| view.sight.gaps.is_empty()).unwrap_or(Duration::MAX);
-    let cut = reads.filter(|(_, it)| it.text.len() > it.size && it.time <= until);
-    let (id, first) = cut.min_by_key(|(_, it)| it.time)?;
+    let cut = reads.filter(|(_, read)| read.text.len() > read.size && read.time <= until);
+    let (id, first) = cut.min_by_key(|(_, read)| read.time)?;
     let text = format!(
         "at {}, {id} read only {} of the {} bytes of {}{}: the rest of a datagram is lost",
         seconds(first.time),

@@ -1,4 +1,12 @@
-//! Follows puts through the variables, by their values, and recognises the log and the store by what they keep.
+//! Tracks puts through a replica's variables, and guesses which variables are the log and the key-value store.
+//!
+//! The bench does not know the program's data structures, but it knows the value of each put. So it searches every
+//! recorded change of every variable for those values. The result is a list of [`Hold`]s: the periods in which a
+//! variable contained a value.
+//!
+//! The *log* is a list, or a dict with keys such as indices, that held more than half of the acknowledged puts at once.
+//! If there are several, one with a name like `log` is preferred. The *store* is the dict that has the clients' keys as
+//! its keys and held the most puts, unless its name suggests pending writes.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -11,21 +19,22 @@ use crate::record::sight::{Edit, Scope, Value};
 use crate::verdict::causes::seconds;
 use leasekv::id::Id;
 
-/// It takes this many acknowledged puts to tell a log from other lists.
+/// A list must hold at least this many acknowledged puts to be taken for the log.
 pub(super) const MIN_PUTS: usize = 3;
 
-/// A time in which a variable contained a word, such as the value of a put.
+/// A period in which a variable contained a *word*: an alphanumeric string, such as the value of a put or a message ID.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Hold {
     pub variable: usize,
-    /// The indices of the changes with which it began and ended.
+    /// The index of the change that added the word.
     pub gained: usize,
+    /// The index of the change that removed the word, if any.
     pub lost: Option<usize>,
 }
 
 impl Hold {
     pub(super) fn lasts_at(&self, point: Point) -> bool {
-        self.gained < point.changes && self.lost.is_none_or(|it| it >= point.changes)
+        self.gained < point.changes && self.lost.is_none_or(|lost| lost >= point.changes)
     }
 }
 
@@ -33,7 +42,7 @@ impl Hold {
 #[derive(Default)]
 pub(super) struct Holdings<'a> {
     holds: HashMap<&'a str, Vec<Hold>>,
-    /// The variables of which a part was too deep or too long to be seen.
+    /// The variables that were recorded incompletely, because a part was nested too deeply or was too long.
     partial: HashSet<usize>,
 }
 
@@ -46,13 +55,13 @@ impl<'a> Holdings<'a> {
             for &at in view.history(id, variable) {
                 let edit = &view.change(id, at).edit;
                 let (removed, added) = parts(edit, value.as_ref());
-                let is_cut = !added.iter().all(|it| is_whole(it));
+                let is_cut = !added.iter().all(|part| is_whole(part));
                 if is_cut {
                     all.partial.insert(variable);
                 }
                 let mut differences: HashMap<&str, i64> = HashMap::new();
                 for (parts, step) in [(removed, -1), (added, 1)] {
-                    for word in parts.into_iter().flat_map(|it| words_in(it, words)) {
+                    for word in parts.into_iter().flat_map(|part| words_in(part, words)) {
                         *differences.entry(word).or_default() += step;
                     }
                 }
@@ -60,9 +69,10 @@ impl<'a> Holdings<'a> {
                     let (count, holds) = (counts.entry(word).or_default(), all.holds.entry(word).or_default());
                     match (*count > 0, *count + difference > 0) {
                         (false, true) => holds.push(Hold { variable, gained: at, lost: None }),
-                        // It may be in the part that was not seen.
+                        // The word may still be in the part that was not recorded, so it is unknown when this hold
+                        // ends. Discard the hold.
                         (true, false) if is_cut => _ = holds.pop(),
-                        (true, false) => holds.last_mut().into_iter().for_each(|it| it.lost = Some(at)),
+                        (true, false) => holds.last_mut().into_iter().for_each(|hold| hold.lost = Some(at)),
                         _ => {}
                     }
                     *count += difference;
@@ -70,19 +80,20 @@ impl<'a> Holdings<'a> {
                 edit.apply(&mut value);
             }
         }
-        all.holds.values_mut().for_each(|it| it.sort_by_key(|hold| hold.gained));
+        all.holds.values_mut().for_each(|holds| holds.sort_by_key(|hold| hold.gained));
         all
     }
 
     /// The holds of a word, in the order in which they began.
     pub(super) fn of(&self, word: &str) -> &[Hold] {
-        self.holds.get(word).map_or(&[], |it| it)
+        self.holds.get(word).map_or(&[], |holds| holds)
     }
 
-    /// The last hold of `word` by each variable that had begun at `point`, without variables that messages only pass.
+    /// For each variable, its last hold of `word` that began before `point`. Temporary copies are left out: variables
+    /// that hold whole messages, holds that end within the same step, and holds by locals that end by the next message.
     pub(super) fn kept(&self, view: &View<'_>, point: Point, word: &str) -> Vec<Hold> {
         let mut kept: Vec<Hold> = Vec::new();
-        for hold in self.of(word).iter().filter(|it| it.gained < point.changes) {
+        for hold in self.of(word).iter().filter(|hold| hold.gained < point.changes) {
             let change = view.change(point.id, hold.gained);
             let reads = |at| view.reads_before(view.before_change(point.id, at)).len();
             let is_brief = hold.lost.is_some_and(|lost| {
@@ -90,23 +101,23 @@ impl<'a> Holdings<'a> {
                     || view.replica(point.id).variables[hold.variable].scope == Scope::Local
                         && reads(lost) <= reads(hold.gained) + 1
             });
-            if !is_brief && !view.is_passing(point.id, hold.variable) {
-                kept.retain(|it| it.variable != hold.variable);
+            if !is_brief && !view.holds_messages(point.id, hold.variable) {
+                kept.retain(|known| known.variable != hold.variable);
                 kept.push(*hold);
             }
         }
         kept
     }
 
-    /// Like [`kept`](Self::kept), but each hold begins when its variable first got `word`. A follower that cuts its log
-    /// and extends it again gets the same put anew with each append.
+    /// Like [`kept`](Self::kept), but each hold begins when its variable first got `word`. This is for a follower that
+    /// truncates and re-extends its log on each append, and so gains the same put again and again.
     pub(super) fn since_arrival(&self, view: &View<'_>, point: Point, word: &str) -> Vec<Hold> {
         let mut kept = self.kept(view, point, word);
         for hold in &mut kept {
-            let first = self.of(word).iter().find(|it| it.variable == hold.variable);
-            hold.gained = first.map_or(hold.gained, |it| it.gained);
+            let first = self.of(word).iter().find(|other| other.variable == hold.variable);
+            hold.gained = first.map_or(hold.gained, |first| first.gained);
         }
-        kept.sort_by_key(|it| it.gained);
+        kept.sort_by_key(|hold| hold.gained);
         kept
     }
 }
@@ -126,15 +137,20 @@ fn parts<'v>(edit: &'v Edit, old: Option<&'v Value>) -> (Vec<&'v Value>, Vec<&'v
             (items.iter().skip(*at).take(*removed).collect(), inserted.iter().collect())
         }
         (Edit::Update { set, removed }, Some(Value::Dict(entries))) => {
-            let old = entries.iter().filter(|(key, _)| removed.contains(key) || set.iter().any(|it| it.0 == *key));
-            (old.flat_map(|(key, it)| [key, it]).collect(), set.iter().flat_map(|(key, it)| [key, it]).collect())
+            let old =
+                entries.iter().filter(|(key, _)| removed.contains(key) || set.iter().any(|entry| entry.0 == *key));
+            (
+                old.flat_map(|(key, value)| [key, value]).collect(),
+                set.iter().flat_map(|(key, value)| [key, value]).collect(),
+            )
         }
         _ => (Vec::new(), Vec::new()),
     }
 }
 
+/// The largest number of `holds` that overlap at any one time.
 fn most_at_once(holds: &[&Hold]) -> usize {
-    let steps = holds.iter().flat_map(|it| [(it.gained, true), (it.lost.unwrap_or(usize::MAX), false)]);
+    let steps = holds.iter().flat_map(|hold| [(hold.gained, true), (hold.lost.unwrap_or(usize::MAX), false)]);
     let mut steps: Vec<_> = steps.collect();
     steps.sort_unstable();
     let counts = steps.into_iter().scan(0_usize, |count, (_, is_gained)| {
@@ -147,24 +163,24 @@ fn most_at_once(holds: &[&Hold]) -> usize {
 fn words_in<'a>(value: &Value, words: &HashSet<&'a str>) -> Vec<&'a str> {
     let mut found = Vec::new();
     value.for_each_text(&mut |text| {
-        found.extend(text.split(|it: char| !it.is_ascii_alphanumeric()).filter_map(|it| words.get(it)));
+        found.extend(text.split(|c: char| !c.is_ascii_alphanumeric()).filter_map(|word| words.get(word)));
     });
     found
 }
 
-/// Where the values of the puts were.
+/// Which variables of each replica held the values of the puts, and when.
 pub(super) struct Puts<'a> {
     values: HashSet<&'a str>,
     by_replica: Vec<Holdings<'a>>,
-    /// The name of the list that keeps most puts, if there is one.
+    /// The name of the variable that is taken for the log, if there is one.
     pub log: Option<&'a str>,
-    /// The name of the dict that has values under their keys, if there is one.
+    /// The name of the variable that is taken for the key-value store, if there is one.
     pub store: Option<&'a str>,
 }
 
 impl<'a> Puts<'a> {
     pub(super) fn new(view: &View<'a>) -> Puts<'a> {
-        let values = view.requests().iter().filter_map(|it| it.value.as_deref()).collect();
+        let values = view.requests().iter().filter_map(|request| request.value.as_deref()).collect();
         let by_replica = view.ids().map(|id| Holdings::new(view, id, &values)).collect();
         let mut puts = Puts { values, by_replica, log: None, store: None };
         (puts.log, puts.store) = puts.recognise(view);
@@ -173,20 +189,23 @@ impl<'a> Puts<'a> {
 
     fn recognise(&self, view: &View<'a>) -> (Option<&'a str>, Option<&'a str>) {
         let until = view.watched_until.unwrap_or_default();
-        let acknowledged = view.requests().iter().filter(|it| it.ok.is_some_and(|(time, _)| time <= until));
-        let acknowledged: HashSet<&str> = acknowledged.filter_map(|it| it.value.as_deref()).collect();
-        let keys: HashSet<&str> = view.requests().iter().map(|it| &*it.key).collect();
-        // By name: the most puts that it kept in one replica, their sum, and how late it got them.
+        let acknowledged = view.requests().iter().filter(|request| request.ok.is_some_and(|(time, _)| time <= until));
+        let acknowledged: HashSet<&str> = acknowledged.filter_map(|put| put.value.as_deref()).collect();
+        let keys: HashSet<&str> = view.requests().iter().map(|request| &*request.key).collect();
+        // For each candidate's name: the most puts that it held at once in any replica, the sum of that number over the
+        // replicas, and the sum of the times at which it got the puts. On a tie, the list that got them earlier is the
+        // log.
         let mut logs: BTreeMap<&str, (usize, usize, Duration)> = BTreeMap::new();
         let mut stores: BTreeMap<&str, usize> = BTreeMap::new();
         for id in view.ids() {
             let end = view.after(id, until);
             for (at, variable) in view.replica(id).variables.iter().enumerate() {
-                let holds =
-                    acknowledged.iter().filter_map(|value| self.of(id).of(value).iter().find(|it| it.variable == at));
+                let holds = acknowledged
+                    .iter()
+                    .filter_map(|value| self.of(id).of(value).iter().find(|hold| hold.variable == at));
                 let holds: Vec<&Hold> = holds.collect();
                 let (count, time) =
-                    (most_at_once(&holds), holds.iter().map(|it| view.change(id, it.gained).time).sum());
+                    (most_at_once(&holds), holds.iter().map(|hold| view.change(id, hold.gained).time).sum());
                 let is_key = |key: &Value| matches!(key, Value::Text(text) if keys.contains(&**text));
                 let is_log = match view.value(end, at).filter(|_| count > 0) {
                     Some(Value::Dict(entries)) if entries.iter().any(|(key, _)| is_key(key)) => {
@@ -210,23 +229,26 @@ impl<'a> Puts<'a> {
         });
         let log =
             logs.into_iter().max_by_key(|(name, (_, sum, late))| (is_named_log(name), *sum, std::cmp::Reverse(*late)));
-        (log.map(|it| it.0), stores.into_iter().max_by_key(|it| it.1).map(|it| it.0))
+        (
+            log.map(|candidate| candidate.0),
+            stores.into_iter().max_by_key(|candidate| candidate.1).map(|candidate| candidate.0),
+        )
     }
 
     pub(super) fn of(&self, id: Id) -> &Holdings<'a> {
         &self.by_replica[usize::from(id.0)]
     }
 
-    /// Whether all that the variable with this name has held was seen.
+    /// Whether every value of the variable with this name was recorded completely.
     fn is_whole(&self, view: &View<'_>, id: Id, name: &str) -> bool {
-        self.of(id).partial.iter().all(|it| view.name(id, *it) != name)
+        self.of(id).partial.iter().all(|variable| view.name(id, *variable) != name)
     }
 
-    /// Whether the variable with this name is known to have never had a put by a point.
+    /// Whether it is certain that the variable with this name did not contain `put` at any time before `point`.
     pub(super) fn never_had(&self, view: &View<'_>, point: Point, name: &str, put: &Request) -> bool {
         view.knows(point, name)
             && self.is_whole(view, point.id, name)
-            && self.holds(view, point.id, name, put).iter().all(|it| it.gained >= point.changes)
+            && self.holds(view, point.id, name, put).iter().all(|hold| hold.gained >= point.changes)
     }
 
     /// The value of the put in an entry of a log.
@@ -234,29 +256,29 @@ impl<'a> Puts<'a> {
         words_in(entry, &self.values).first().copied()
     }
 
-    /// The holds of a put by the variable with this name.
+    /// The periods in which the variable with this name contained `put`.
     pub(super) fn holds(&self, view: &View<'_>, id: Id, name: &str, put: &Request) -> Vec<Hold> {
         let holds = self.of(id).of(put.value.as_deref().unwrap_or_default());
-        holds.iter().filter(|it| view.name(id, it.variable) == name).copied().collect()
+        holds.iter().filter(|hold| view.name(id, hold.variable) == name).copied().collect()
     }
 
     /// Whether the variable with this name has a put at a point.
     pub(super) fn has(&self, view: &View<'_>, point: Point, name: &str, put: &Request) -> bool {
-        self.holds(view, point.id, name, put).iter().any(|it| it.lasts_at(point))
+        self.holds(view, point.id, name, put).iter().any(|hold| hold.lasts_at(point))
     }
 }
 
-/// Tells what became of a word by `point`, such as "`self.log` got it at 1.250 s, line 12 in `f`".
+/// Describes up to three `holds` as of `point`, such as "`self.log` got it at 1.250 s, line 12 in `f`".
 pub(super) fn whereabouts(view: &View<'_>, point: Point, holds: &[Hold]) -> Vec<String> {
-    let tell = |hold: &Hold| {
+    let describe = |hold: &Hold| {
         let (name, gained) = (view.name(point.id, hold.variable), view.change(point.id, hold.gained));
         let got = format!("`{name}` got it at {}{}", seconds(gained.time), view.line_of(gained));
-        match hold.lost.filter(|it| *it < point.changes).map(|it| view.change(point.id, it)) {
+        match hold.lost.filter(|at| *at < point.changes).map(|at| view.change(point.id, at)) {
             Some(lost) => format!("{got}, and lost it at {}{}", seconds(lost.time), view.line_of(lost)),
             None => got,
         }
     };
-    // `Replica.log` and `self.log` may be one list.
-    let key = |it: &Hold| (last_part(view.name(point.id, it.variable)), view.change(point.id, it.gained).time);
-    holds.chunk_by(|a, b| key(a) == key(b)).filter_map(<[Hold]>::last).take(3).map(tell).collect()
+    // `Replica.log` and `self.log` may be the same list under two names, which is reported only once.
+    let key = |hold: &Hold| (last_part(view.name(point.id, hold.variable)), view.change(point.id, hold.gained).time);
+    holds.chunk_by(|a, b| key(a) == key(b)).filter_map(<[Hold]>::last).take(3).map(describe).collect()
 }

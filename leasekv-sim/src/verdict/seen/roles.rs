@@ -1,4 +1,8 @@
-//! Recognises the variables for the role and the term, by their names and by how they change.
+//! Guesses which variables hold a replica's role and its term, and finds the periods in which each replica was leader.
+//!
+//! The *term* is an integer variable that changes, and whose name contains `term` or `epoch`, but not a word like
+//! `last` or `commit`. The *role* is a variable with few distinct values, one of which marks the leader. That value is
+//! recognised by its name, or because the replicas have it when they acknowledge puts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,10 +14,10 @@ use leasekv::id::Id;
 
 /// A role has at most this many different values.
 const MAX_ROLES: usize = 6;
-/// This many acknowledgements are enough to see which role gives them.
+/// How many acknowledged puts are sampled to see which role the acknowledging replica had.
 const SAMPLES: usize = 20;
 
-/// A time in which a replica's role had the leader's value.
+/// A period in which a replica was leader, according to its role variable.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reign {
     /// The point just before the change of the role.
@@ -23,16 +27,16 @@ pub(super) struct Reign {
 
 #[derive(Default)]
 pub(super) struct Roles<'a> {
-    /// The name of the role, and its value in a leader.
+    /// The name of the role variable, and the value that it has in a leader.
     pub role: Option<(&'a str, &'a Value)>,
     pub term: Option<&'a str>,
-    /// In the order of their starts.
+    /// The periods of leadership of all replicas, ordered by their start.
     pub reigns: Vec<Reign>,
 }
 
 impl<'a> Roles<'a> {
     pub(super) fn new(view: &View<'a>) -> Roles<'a> {
-        // The values that each simple variable has had. Lists and dicts have none.
+        // Collect the distinct values of each scalar or string variable, up to one more than `MAX_ROLES`.
         let mut values: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
         for id in view.ids() {
             for change in &view.replica(id).changes {
@@ -46,39 +50,41 @@ impl<'a> Roles<'a> {
         }
         let role = role(view, &values);
         let mut reigns: Vec<Reign> =
-            view.ids().flat_map(|id| role.map_or_else(Vec::new, |it| reigns(view, id, it))).collect();
-        reigns.sort_by_key(|it| it.start.time);
+            view.ids().flat_map(|id| role.map_or_else(Vec::new, |role| reigns(view, id, role))).collect();
+        reigns.sort_by_key(|reign| reign.start.time);
         let terms = values.iter().filter(|(name, values)| {
             has_any(last_part(name), &["term", "epoch"])
                 && !has_any(last_part(name), &["last", "prev", "appl", "log", "commit", "vot", "lead", "termin"])
                 && values.len() > 1
-                && values.iter().all(|it| number(it).is_some())
+                && values.iter().all(|value| number(value).is_some())
         });
-        let term = terms.map(|it| *it.0).min_by_key(|it| (it.matches('.').count() == 0, it.len()));
+        let term = terms.map(|entry| *entry.0).min_by_key(|name| (name.matches('.').count() == 0, name.len()));
         Roles { role, term, reigns }
     }
 
     pub(super) fn reign_at(&self, point: Point) -> Option<&Reign> {
-        let own = self.reigns.iter().filter(|it| it.start.id == point.id && it.start.changes < point.changes);
-        own.max_by_key(|it| it.start.changes).filter(|it| point.time <= it.until)
+        let own = self.reigns.iter().filter(|reign| reign.start.id == point.id && reign.start.changes < point.changes);
+        own.max_by_key(|reign| reign.start.changes).filter(|reign| point.time <= reign.until)
     }
 
-    /// The role and the term of a replica.
+    /// The indices of a replica's role and term variables, as far as they were found.
     pub(super) fn variables(&self, view: &View<'_>, id: Id) -> Vec<usize> {
-        self.role.map(|it| it.0).into_iter().chain(self.term).filter_map(|it| view.variable(id, it)).collect()
+        self.role.map(|role| role.0).into_iter().chain(self.term).filter_map(|name| view.variable(id, name)).collect()
     }
 
-    /// The change with which the election before a reign began: that of the term, or else the previous one of the role.
+    /// The index of the change that began the election before `reign`. That is the last change of the term or, if no
+    /// term variable was found, the previous change of the role.
     pub(super) fn election(&self, view: &View<'_>, reign: &Reign) -> Option<usize> {
-        let variable = view.variable(reign.start.id, self.term.or(self.role.map(|it| it.0))?)?;
+        let variable = view.variable(reign.start.id, self.term.or(self.role.map(|role| role.0))?)?;
         let history = view.history_before(reign.start, variable);
-        // A variable that appears with a new object has not changed.
+        // Replacing an object records its attributes again with the same values. So take the first of the latest run of
+        // equal values.
         let sets = history.iter().filter_map(|&at| match &view.change(reign.start.id, at).edit {
             Edit::Set(value) => Some((at, value)),
             _ => None,
         });
         let last = sets.clone().next_back()?.1;
-        sets.rev().take_while(|it| it.1 == last).last().map(|it| it.0)
+        sets.rev().take_while(|set| set.1 == last).last().map(|set| set.0)
     }
 }
 
@@ -88,33 +94,43 @@ pub(super) fn number(value: &Value) -> Option<i64> {
 
 pub(super) fn has_any(text: &str, parts: &[&str]) -> bool {
     let text = text.to_lowercase();
-    parts.iter().any(|it| text.contains(it))
+    parts.iter().any(|part| text.contains(part))
 }
 
-/// Finds a variable with few values, one of which says "leader", or is that of every replica that acknowledges a put.
+/// Finds the role variable and its value in a leader. The variable must have few distinct values, and the value must
+/// meet one of two conditions:
+///
+/// - It is named like "leader", and most sampled puts, if there are any, were acknowledged by a replica with this
+///   value.
+/// - The variable is named like a role, most sampled puts were acknowledged by a replica with this value, and only a
+///   minority had the value at the first of them.
 fn role<'a>(view: &View<'a>, values: &BTreeMap<&'a str, Vec<&'a Value>>) -> Option<(&'a str, &'a Value)> {
-    let puts = view.requests().iter().filter(|it| it.value.is_some());
-    let oks = puts.filter_map(|it| view.ok_of(it)).map(|(id, sent)| view.before_send(id, sent));
-    let oks: Vec<Point> = oks.filter(|it| view.is_watched(it.time)).take(SAMPLES).collect();
+    let puts = view.requests().iter().filter(|request| request.value.is_some());
+    let oks = puts.filter_map(|put| view.ok_of(put)).map(|(id, sent)| view.before_send(id, sent));
+    let oks: Vec<Point> = oks.filter(|point| view.is_watched(point.time)).take(SAMPLES).collect();
     let mut found = Vec::new();
-    for (&name, values) in values.iter().filter(|it| (2..=MAX_ROLES).contains(&it.1.len())) {
+    for (&name, values) in values.iter().filter(|entry| (2..=MAX_ROLES).contains(&entry.1.len())) {
         let is_named = has_any(last_part(name), &["role", "state", "status", "mode", "lead"]);
-        // A role is something that a replica takes: a value that it has from its start, such as a timeout, is none.
+        // A replica becomes leader by changing its role. So ignore a value to which no replica ever changes, such as a
+        // timeout that is set once.
         let is_taken = |value: &&Value| {
             view.ids().any(|id| {
-                let history = view.variable(id, name).map_or(&[][..], |it| view.history(id, it));
-                let edits: Vec<&Edit> = history.iter().map(|it| &view.change(id, *it).edit).collect();
-                edits.windows(2).any(|it| matches!(it, [Edit::Set(old), Edit::Set(new)] if new == *value && old != new))
+                let history = view.variable(id, name).map_or(&[][..], |variable| view.history(id, variable));
+                let edits: Vec<&Edit> = history.iter().map(|at| &view.change(id, *at).edit).collect();
+                edits
+                    .windows(2)
+                    .any(|pair| matches!(pair, [Edit::Set(old), Edit::Set(new)] if new == *value && old != new))
             })
         };
-        let is_amount = |value: &Value| value.to_string().parse().is_ok_and(|it: f64| it.fract() != 0.0 || it > 9.0);
+        let is_amount =
+            |value: &Value| value.to_string().parse().is_ok_and(|amount: f64| amount.fract() != 0.0 || amount > 9.0);
         let is_timer = has_any(last_part(name), &["time", "deadline", "beat", "commit", "index", "term"]);
-        for value in values.iter().copied().filter(|it| !is_timer && !is_amount(it)).filter(is_taken) {
+        for value in values.iter().copied().filter(|value| !is_timer && !is_amount(value)).filter(is_taken) {
             let text = value.to_string();
             let has = |point: Point| {
-                view.variable(point.id, name).and_then(|it| view.value(point, it)).as_ref() == Some(value)
+                view.variable(point.id, name).and_then(|variable| view.value(point, variable)).as_ref() == Some(value)
             };
-            let serves = !oks.is_empty() && 2 * oks.iter().filter(|it| has(**it)).count() > oks.len();
+            let serves = !oks.is_empty() && 2 * oks.iter().filter(|point| has(**point)).count() > oks.len();
             let is_rare = || view.ids().filter(|id| has(view.after(*id, oks[0].time))).count() < view.majority();
             let word: String = last_part(&text).to_lowercase().chars().filter(char::is_ascii_alphabetic).collect();
             let says_so = word == "leader" && (is_named || serves)
@@ -125,17 +141,17 @@ fn role<'a>(view: &View<'a>, values: &BTreeMap<&'a str, Vec<&'a Value>>) -> Opti
             }
         }
     }
-    found.into_iter().max_by_key(|it| it.0).map(|(_, name, value)| (name, value))
+    found.into_iter().max_by_key(|candidate| candidate.0).map(|(_, name, value)| (name, value))
 }
 
 fn reigns(view: &View<'_>, id: Id, (name, leader): (&str, &Value)) -> Vec<Reign> {
-    let observed = view.report.observed.replicas.iter().find(|it| it.id == id);
-    let end = observed.and_then(|it| it.down_since()).unwrap_or(Duration::MAX);
+    let observed = view.report.observed.replicas.iter().find(|replica| replica.id == id);
+    let end = observed.and_then(|replica| replica.down_since()).unwrap_or(Duration::MAX);
     let mut found: Vec<Reign> = Vec::new();
     let mut leads = false;
-    for &at in view.variable(id, name).map_or(&[][..], |it| view.history(id, it)) {
+    for &at in view.variable(id, name).map_or(&[][..], |variable| view.history(id, variable)) {
         let change = view.change(id, at);
-        let led = std::mem::replace(&mut leads, matches!(&change.edit, Edit::Set(it) if it == leader));
+        let led = std::mem::replace(&mut leads, matches!(&change.edit, Edit::Set(value) if value == leader));
         match (led, leads, found.last_mut()) {
             (false, true, _) => found.push(Reign { start: view.before_change(id, at), until: end }),
             (true, false, Some(last)) => last.until = change.time,

@@ -1,4 +1,5 @@
-//! Tells what a replica does that has stopped sending.
+//! Explains a replica that has stopped sending to the other replicas: reports its last message, and whether it still
+//! reads or where it waits.
 
 use std::time::Duration;
 
@@ -10,48 +11,52 @@ use crate::record::sight::{Scope, Value};
 use crate::verdict::causes::seconds;
 use leasekv::id::Id;
 
-/// A replica is silent if it sends the others nothing for this long, to its end.
+/// A replica is *silent* if it has sent nothing to other replicas for this long before it stops or the recording ends.
 const SILENCE: Duration = Duration::from_millis(1_500);
 
-/// Tells of `suspect` if it is silent, or else of the replica that fell silent last, if all are.
+/// Reports on `suspect` if it is silent. Otherwise, if all running replicas are silent, reports on the one that was the
+/// last to send on its own initiative. Returns `None` if it reports nothing.
 pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, notes: &mut Notes) -> Option<()> {
     let end_of = |id: Id| {
-        let replica = view.report.observed.replicas.iter().find(|it| it.id == id);
-        replica.and_then(|it| it.down_since()).map_or(view.known_until, |it| it.min(view.known_until))
+        let replica = view.report.observed.replicas.iter().find(|replica| replica.id == id);
+        replica.and_then(|replica| replica.down_since()).map_or(view.known_until, |time| time.min(view.known_until))
     };
     // A message without a header may have been for a replica, too.
     let last_of =
-        |id: Id| view.replica(id).sends.iter().rfind(|it| view.sight.is_for_replicas(it) || it.header.is_none());
-    let is_silent = |id: &Id| last_of(*id).map_or(Duration::ZERO, |it| it.time) + SILENCE < end_of(*id);
+        |id: Id| view.replica(id).sends.iter().rfind(|sent| view.sight.is_for_replicas(sent) || sent.header.is_none());
+    let is_silent = |id: &Id| last_of(*id).map_or(Duration::ZERO, |sent| sent.time) + SILENCE < end_of(*id);
     let living = view.ids().filter(|id| end_of(*id) == view.known_until);
-    // A replica that only answers is silent because nobody asks it.
-    let last_own = |id: &Id| {
-        let mut sends = view.replica(*id).sends.iter().filter(|it| view.sight.is_for_replicas(it));
-        sends.rfind(|it| view.trigger(view.before_send(*id, it)).is_none()).map(|it| it.time)
+    // Ignore replies when choosing the replica. One that only replies is silent merely because the others are.
+    let last_unprompted_send = |id: &Id| {
+        let mut sends = view.replica(*id).sends.iter().filter(|sent| view.sight.is_for_replicas(sent));
+        sends.rfind(|sent| view.trigger(view.before_send(*id, sent)).is_none()).map(|sent| sent.time)
     };
-    let id = suspect
-        .filter(is_silent)
-        .or_else(|| living.clone().max_by_key(last_own).filter(|_| living.clone().all(|it| is_silent(&it))))?;
+    let id = suspect.filter(is_silent).or_else(|| {
+        living.clone().max_by_key(last_unprompted_send).filter(|_| living.clone().all(|id| is_silent(&id)))
+    })?;
     let (replica, last) = (view.replica(id), last_of(id));
-    let since = last.map_or(Duration::ZERO, |it| it.time);
+    let since = last.map_or(Duration::ZERO, |sent| sent.time);
     let said = match last {
-        Some(it) => {
-            let (what, at) = (kind(&it.text), view.code.sent_at(it));
+        Some(sent) => {
+            let (what, at) = (kind(&sent.text), view.code.sent_at(sent));
             format!("at {}, {id} sent {what}{at}, and then nothing to any replica", seconds(since))
         }
         None => format!("{id} sent nothing to any replica"),
     };
-    // A replica that has waited for something else since its last read no longer reads. One that polls wakes up often.
+    // A replica counts as blocked if its last wait is not for the socket, and it has been in that wait, or has not
+    // read, for a long time. A short wait alone proves nothing, because a replica that polls sleeps often.
     let is_blocked = |read: Duration| {
         let is_old = |time: Duration, limit: Duration| time + limit < end_of(id);
-        replica.wait.is_some_and(|it| !it.is_for_socket && (is_old(it.time, SILENCE / 2) || is_old(read, 2 * SILENCE)))
+        replica
+            .wait
+            .is_some_and(|wait| !wait.is_for_socket && (is_old(wait.time, SILENCE / 2) || is_old(read, 2 * SILENCE)))
     };
     let is_known = view.known_until == view.report.duration;
     let late_read =
         replica.reads.last().filter(|read| read.time > since + SILENCE / 2 && is_known && !is_blocked(read.time));
     let reads = match late_read {
-        Some(it) => {
-            format!("; it still reads, last at {},{}", seconds(it.time), view.code.at(it.stack))
+        Some(read) => {
+            format!("; it still reads, last at {},{}", seconds(read.time), view.code.at(read.stack))
         }
         None => replica.wait.map_or_else(String::new, |wait| {
             let what = match (wait.is_for_socket, wait.has_timeout) {
@@ -62,19 +67,20 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
             format!("; in the end it {what}{}", view.code.at(wait.stack))
         }),
     };
-    let point = last.map_or_else(|| view.after(id, since), |it| view.before_send(id, it));
+    let point = last.map_or_else(|| view.after(id, since), |sent| view.before_send(id, sent));
     let end = if end_of(id) == view.report.duration { "the run ended at " } else { "" };
     let text = format!("{said} until {end}{}{reads}", seconds(end_of(id)));
-    // Where a replica is blocked tells more than any condition that it has tested before.
-    let wait = replica.wait.filter(|it| it.time + SILENCE / 2 < end_of(id));
+    // If the replica has been in its last wait for long, show that line. It explains more than any earlier condition.
+    let wait = replica.wait.filter(|wait| wait.time + SILENCE / 2 < end_of(id));
     let point = wait.map_or(point, |wait| view.after(id, wait.time));
     let excerpt = wait.and_then(|wait| {
-        // If it still reads, only the origin of its timeout matters.
+        // If the replica still reads, the wait is worth showing only if the excerpt also shows where its timeout came
+        // from.
         let excerpt = excerpts::ran(view, point, view.code.places(wait.stack))?;
         (late_read.is_none() || wait.has_timeout && excerpt.marks.len() > 1).then_some(excerpt)
     });
     notes.add_shown(point, text, excerpt);
-    if let Some(until) = view.watched_until.filter(|it| *it > since) {
+    if let Some(until) = view.watched_until.filter(|time| *time > since) {
         let end = view.after(id, until.min(end_of(id)));
         match roles.role {
             Some(_) => notes.values(view, end, &roles.variables(view, id)),
@@ -84,13 +90,18 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
     Some(())
 }
 
-/// The variables whose last change before `point` was after `since`. Words come first, because they tell most.
+/// The variables whose last change before `point` was at `since` or later. Attributes and globals come before locals.
+/// Within each group, strings and names such as `Role.LEADER` come first, because they are more informative than
+/// numbers.
 fn last_changed(view: &View<'_>, point: Point, since: Duration) -> Vec<usize> {
     let variables = view.replica(point.id).variables.iter().enumerate();
     let mut changed: Vec<_> = variables
-        .filter(|(at, _)| !view.is_passing(point.id, *at))
+        .filter(|(at, _)| !view.holds_messages(point.id, *at))
         .filter_map(|(at, variable)| {
-            let last = *view.history_before(point, at).last().filter(|it| view.change(point.id, **it).time >= since)?;
+            let last = *view
+                .history_before(point, at)
+                .last()
+                .filter(|change| view.change(point.id, **change).time >= since)?;
             let is_word = match view.value(point, at)? {
                 Value::Plain(text) if text.starts_with('<') => return None,
                 Value::Plain(text) => text.starts_with(char::is_alphabetic),
@@ -100,5 +111,5 @@ fn last_changed(view: &View<'_>, point: Point, since: Duration) -> Vec<usize> {
         })
         .collect();
     changed.sort_unstable();
-    changed.into_iter().map(|it| it.3).collect()
+    changed.into_iter().map(|entry| entry.3).collect()
 }

@@ -1,8 +1,18 @@
-//! Follows a statement back to those that decided it: a backward dynamic slice.
+//! Finds the statements that explain why a given statement ran with its values: a backward dynamic slice.
 //!
-//! A statement depends on the conditions around it, and on the last assignments of what it reads: through locals,
-//! arguments, results and the fields of messages. A whole slice is most of the program, so it is ranked. The symptom has
-//! a weight of 1. Each step divides its weight between itself and the steps behind it, in the ratio of their [`share`]s.
+//! A statement depends on the conditions around it, and on the last assignments of the values that it reads. These
+//! dependencies are followed through locals, arguments, return values and the fields of messages, also into other
+//! replicas.
+//!
+//! A complete slice would be most of the program, so its statements are ranked by how likely they are to hold the bug.
+//! The starting statement, the *symptom*, gets a weight of 1. Each [`Step`], which is one execution of a statement,
+//! divides the weight that it gets between itself and its dependencies, in proportion to their [`share`]s:
+//!
+//! ```text
+//! kept = weight × own share / max(MIN_TOTAL, own share + sum of the dependencies' shares)
+//! ```
+//!
+//! The shares are heuristics. They decide only which lines are shown, and never what is said about them.
 //!
 //! For example, line 3 has sent a needless message, and line 1 ran for an earlier message:
 //!
@@ -12,7 +22,7 @@
 //! 3      sock.send(b"vote")
 //! ```
 //!
-//! | line | gets | own share | shares behind it | keeps |
+//! | line | gets | own share | shares of its dependencies | keeps |
 //! | --- | --- | --- | --- | --- |
 //! | 3 | 1 | `COPY` | line 2: `GUARD_OF_ACTION` | 1 × 0.02 / (0.02 + 6) = 0.003 |
 //! | 2 | 0.997 | `ONE_OPERATION` | line 1: `OLD_COMPUTATION` | 0.997 × 0.5 / (0.5 + 0.5) = 0.498 |
@@ -24,48 +34,48 @@ use super::view::{Point, View};
 use crate::record::sight::{Expression, Place, Probe, Span};
 use crate::record::syntax::{Kind, Part, Role, Statement};
 
-/// These two limit the work. A step with less weight is not followed.
+/// `MIN_WEIGHT` and `MAX_DEPTH` limit the search. A step with less weight is not followed.
 const MIN_WEIGHT: f64 = 0.01;
 const MAX_DEPTH: usize = 12;
-/// These methods only move a value.
+/// Methods that only move a value, and so do not count as a computation.
 const MOVES: [&str; 4] = ["append", "add", "get", "pop"];
 
-/// The table of weights. `.ci/long excerpts` measures the effect of a change.
+/// The shares by which a step's weight is divided. `.ci/long excerpts` measures the effect of changing them.
 #[rustfmt::skip]
 mod share {
-    // What a step keeps.
+    // A step's own share.
     pub(super) const COMPUTATION: f64 = 1.0;      // several operations leave most room for a mistake
     pub(super) const ONE_OPERATION: f64 = 0.5;    // also a call whose result is stored
     pub(super) const PLAIN: f64 = 0.15;           // an idle loop, a counter or a test for a role computes nothing
-    pub(super) const COPY: f64 = 0.02;            // it only hands a value on
-    pub(super) const MIN_TOTAL: f64 = 0.5;        // a copy gains nothing from being the last step
+    pub(super) const COPY: f64 = 0.02;            // the statement only copies a value
+    pub(super) const MIN_TOTAL: f64 = 0.5;        // so that a copy without dependencies keeps little weight
 
-    // What the conditions around it get.
+    // The shares of the conditions around a step.
     pub(super) const GUARD_OF_ACTION: f64 = 6.0;  // why a message was sent matters more than its fields
     pub(super) const GUARD_OF_CHANGE: f64 = 1.0;  // as much as the assigned value
-    pub(super) const GUARD_OF_COPY: f64 = 0.15;   // a value from elsewhere matters more than why it was passed on
+    pub(super) const GUARD_OF_COPY: f64 = 0.15;   // a copied value's origin matters more than why it was copied
 
-    // What the origins of its values get.
+    // The shares of the statements that produced the values which a step reads.
     pub(super) const FRESH: f64 = 2.0;            // the message that is being handled, or a change since its read
     pub(super) const DIRECT: f64 = 1.0;           // a local, a result, or the condition that chose it
-    pub(super) const INDIRECT: f64 = 0.5;         // an argument, or a local from an earlier round of a loop
+    pub(super) const INDIRECT: f64 = 0.5;         // an argument, or a local from an earlier loop iteration
     pub(super) const OLD_COMPUTATION: f64 = 0.5;  // an earlier change may have computed the value wrongly
     pub(super) const UNLIKELY: f64 = 0.15;        // any other earlier change, or a condition that may not have decided
     pub(super) const IDLE_WRITER: f64 = 1.0;      // an assignment that runs and never changes anything is suspect
     pub(super) const STUCK_WRITERS: f64 = 2.0;    // a plain test waits for a variable that nothing assigns any more
 
-    // Factors.
-    pub(super) const IF_TRIGGERED: f64 = 4.0;     // a condition decides most if its variables have just changed,
-    pub(super) const IF_PASSIVE: f64 = 0.15;      // and least if it only did not object
+    // Factors that scale a share.
+    pub(super) const IF_TRIGGERED: f64 = 4.0;     // a true condition whose variables have just changed
+    pub(super) const IF_PASSIVE: f64 = 0.15;      // a condition that was false, or whose outcome is unknown
     pub(super) const IF_OUTER: f64 = 0.5;         // each condition further out is less specific
-    pub(super) const IF_EARLIER: f64 = 0.15;      // how an earlier change came about is another story
+    pub(super) const IF_EARLIER: f64 = 0.15;      // the dependencies of a change in an earlier message or timer
 }
 
-/// One run of a statement.
+/// One execution of a statement.
 #[derive(Clone, Copy)]
 pub(super) struct Step<'a> {
     pub statement: &'a Statement,
-    /// The part that matters.
+    /// The part of the statement that is relevant to the slice.
     pub span: Span,
     pub point: Point,
     /// The outcome and the values of that part, if they were recorded.
@@ -73,24 +83,27 @@ pub(super) struct Step<'a> {
     pub link: Link<'a>,
     /// The calls that led to it, as far as they are known.
     callers: &'a [Place],
-    /// What was recorded of the assignments of its locals, and of the functions that it called.
+    /// The recorded values of the statements that this step depends on: the assignments of its locals, and the
+    /// functions that it called.
     behind: &'a [Expression],
 }
 
 /// Why a step is in the slice.
 #[derive(Clone, Copy)]
 pub(super) enum Link<'a> {
-    /// It is the symptom, or sent a message.
+    /// The step is the symptom, or it sent a message.
     Action,
-    /// It made the change at its point.
+    /// The step changed a variable. The change directly follows the step's `point`.
     Change,
-    /// It gave a value, or decided on a branch.
+    /// The step produced a value, or decided a branch.
     Value,
+    /// The step is a condition that keeps another statement from running.
     Blocks(Blocker<'a>),
 }
 
 pub(super) struct Weighted<'a> {
-    /// In a finished slice, its part of the whole. Before it is followed, its [`share`].
+    /// In a finished slice, the step's fraction of the total weight. For a dependency that has not been followed yet,
+    /// its [`share`].
     pub weight: f64,
     pub step: Step<'a>,
 }
@@ -100,7 +113,7 @@ impl<'a> Step<'a> {
         Step { statement, span: statement.span(), point, recorded: None, link, callers: &[], behind: &[] }
     }
 
-    /// The statement at the innermost of `places`.
+    /// The step for the innermost traced frame of the call stack `places`.
     pub(super) fn at(view: &View<'a>, point: Point, places: &'a [Place]) -> Option<Step<'a>> {
         let depth = places.iter().position(Place::is_traced)?;
         let step = Step::new(view.code.statement(&places[depth])?, point, Link::Action);
@@ -112,7 +125,7 @@ impl<'a> Step<'a> {
     }
 
     pub(super) fn with(self, probe: Option<&'a Probe>) -> Step<'a> {
-        let Some((first, behind)) = probe.and_then(|it| it.expressions.split_first()) else { return self };
+        let Some((first, behind)) = probe.and_then(|probe| probe.expressions.split_first()) else { return self };
         Step { span: first.span, recorded: Some(first), behind, ..self }
     }
 
@@ -120,11 +133,18 @@ impl<'a> Step<'a> {
         Weighted { weight, step: self }
     }
 
-    /// An earlier statement, with what this step has recorded of it.
+    /// The step for an earlier `statement` that this one depends on, with any values of it that were recorded together
+    /// with this step.
     fn back_to(self, statement: &'a Statement) -> Step<'a> {
         let mut behind = self.behind.iter().filter(|_| statement.source == self.statement.source);
-        let recorded = behind.find(|it| statement.span().contains(it.span));
-        Step { statement, span: recorded.map_or(statement.span(), |it| it.span), recorded, link: Link::Value, ..self }
+        let recorded = behind.find(|expression| statement.span().contains(expression.span));
+        Step {
+            statement,
+            span: recorded.map_or(statement.span(), |expression| expression.span),
+            recorded,
+            link: Link::Value,
+            ..self
+        }
     }
 
     /// Whether both are the same statement. The fields of a message count separately.
@@ -133,6 +153,8 @@ impl<'a> Step<'a> {
         self.statement.is(other.statement) && (!are_actions || self.span == other.span)
     }
 
+    /// Restricts the step to the expression for one `field`, such as a key of a dict literal. A step with recorded
+    /// values keeps its span.
     pub(super) fn narrowed(self, field: &str) -> Step<'a> {
         let span = self.statement.part(Role::Field, field).filter(|_| self.recorded.is_none());
         Step { span: span.unwrap_or(self.span), ..self }
@@ -142,7 +164,8 @@ impl<'a> Step<'a> {
         self.statement.parts(role, self.span)
     }
 
-    /// Whether it only receives or dispatches a message, without dropping it.
+    /// Whether the step only receives or dispatches a message, and so is left out of the slice. A dispatch that keeps a
+    /// needed statement from running is not routine.
     fn is_routine(&self, view: &View<'_>) -> bool {
         !matches!(self.link, Link::Blocks(_)) && view.code.dispatches(self.statement, self.span)
             || self.parts(Role::Call).any(|call| ["recv", "recvfrom", "loads"].contains(&&*call.name))
@@ -154,7 +177,8 @@ impl<'a> Step<'a> {
         match self.parts(Role::Operation).count() {
             _ if *kind == Kind::Loop && outcome_of(self) != Some(true) => share::PLAIN,
             _ if matches!(self.link, Link::Action) && self.span == self.statement.span() => share::COPY,
-            // A plain value or a counter shows already where it is used.
+            // An assignment of a constant, or the increment of a counter, adds little: the value is shown where it is
+            // used.
             1 if is_change && self.parts(Role::Read).all(|read| writes.contains(&read.name)) => share::PLAIN,
             0 if !writes.is_empty() && has_call => share::ONE_OPERATION,
             0 if *kind == Kind::Other && !is_change => share::COPY,
@@ -167,17 +191,19 @@ impl<'a> Step<'a> {
 
 pub(super) struct Slice<'v, 'a> {
     view: &'v View<'a>,
-    /// If something fails to happen, assignments that no longer run are followed too.
+    /// Set if the slice explains why something does not happen. Assignments that no longer run are then followed too.
     stall: Option<Stall>,
     found: Vec<Weighted<'a>>,
 }
 
 impl<'v, 'a> Slice<'v, 'a> {
-    /// Returns each statement behind `starts` once, the heaviest first.
+    /// Computes the slice of `starts`. Returns each statement once, with the sum of its weights, the highest weight
+    /// first.
     pub(super) fn of(view: &'v View<'a>, starts: &[Step<'a>], stall: Option<Stall>) -> Vec<Weighted<'a>> {
         let mut slice = Slice { view, stall, found: Vec::new() };
-        starts.iter().for_each(|it| slice.follow(1.0 / starts.len() as f64, *it, &mut Vec::new()));
-        // A wait matters only if its timeout has ended, or fails to.
+        starts.iter().for_each(|start| slice.follow(1.0 / starts.len() as f64, *start, &mut Vec::new()));
+        // A `select` or `poll` is relevant only if the symptom followed its timeout, or if it keeps a statement from
+        // running.
         let is_timeout = |step: &Step<'a>| match step.link {
             Link::Blocks(_) => view.code.waits(step.statement),
             _ => starts.iter().any(|start| start.is(step)) && view.trigger(step.point).is_none(),
@@ -198,7 +224,8 @@ impl<'v, 'a> Slice<'v, 'a> {
         merged
     }
 
-    /// The expression that gave a field of a message, and then those that copied it.
+    /// Traces one field of a sent message. Returns the expression that produced the value, followed by those that
+    /// copied it into the message.
     pub(super) fn of_field(view: &'v View<'a>, send: Step<'a>, field: &str) -> Vec<Step<'a>> {
         let slice = Slice { view, stall: None, found: Vec::new() };
         let value =
@@ -217,15 +244,17 @@ impl<'v, 'a> Slice<'v, 'a> {
         steps
     }
 
+    /// Divides `weight` between `step` and its dependencies, and follows those recursively. `path` has the steps from
+    /// the symptom to here, which prevents cycles.
     fn follow(&mut self, weight: f64, step: Step<'a>, path: &mut Vec<Step<'a>>) {
-        let is_old = path.last().is_some_and(|it| !self.view.is_same_step(it.point, step.point));
+        let is_old = path.last().is_some_and(|previous| !self.view.is_same_step(previous.point, step.point));
         path.push(step);
         let mut next = self.conditions(step);
         next.extend(self.results(step));
-        let mut reads: Vec<&str> = step.parts(Role::Read).map(|it| &*it.name).collect();
+        let mut reads: Vec<&str> = step.parts(Role::Read).map(|read| &*read.name).collect();
         reads.sort_unstable();
         reads.dedup();
-        next.extend(reads.into_iter().flat_map(|it| self.origins(step, it)));
+        next.extend(reads.into_iter().flat_map(|name| self.origins(step, name)));
         next.retain(|next| path.iter().all(|known| !known.is(&next.step)));
         if is_old && matches!(step.link, Link::Change) {
             next.iter_mut().for_each(|next| next.weight *= share::IF_EARLIER);
@@ -240,15 +269,16 @@ impl<'v, 'a> Slice<'v, 'a> {
         path.pop();
     }
 
-    /// The last run of a probed statement before a step, unless the replica has both read and waited since.
+    /// The last recorded execution of `statement` before `step`. `None` if it is not among the [recent
+    /// probes](View::recent_probes).
     fn probed(&self, step: Step<'a>, statement: &'a Statement) -> Option<Step<'a>> {
-        let probe = self.view.recent_probes(step.point).find(|it| self.view.is_probe_of(it, statement))?;
+        let probe = self.view.recent_probes(step.point).find(|probe| self.view.is_probe_of(probe, statement))?;
         Some(Step { point: self.view.at_probe(step.point.id, probe), ..step.back_to(statement) }.with(Some(probe)))
     }
 
     /// A step, and the calls that led to it.
     fn frames(&self, step: Step<'a>) -> impl Iterator<Item = Step<'a>> + Clone {
-        std::iter::successors(Some(step), |it| Step::at(self.view, it.point, it.callers))
+        std::iter::successors(Some(step), |frame| Step::at(self.view, frame.point, frame.callers))
     }
 
     /// The conditions that let an action or a change run.
@@ -263,18 +293,19 @@ impl<'v, 'a> Slice<'v, 'a> {
         let mut found = Vec::new();
         for frame in self.frames(step) {
             for (test, outcome) in self.view.code.guards(frame.statement) {
-                // These hold for every message.
-                if test.parts.iter().any(|it| ["select", "poll", "__name__"].contains(&&*it.name)) {
+                // Skip the conditions that are true for every message, such as the result of `select`.
+                if test.parts.iter().any(|part| ["select", "poll", "__name__"].contains(&&*part.name)) {
                     continue;
                 }
-                let Some(test) = self.probed(frame, test).filter(|it| outcome_of(it) != Some(!outcome)) else {
+                let Some(test) = self.probed(frame, test).filter(|probed| outcome_of(probed) != Some(!outcome)) else {
                     continue;
                 };
-                let mut changes = test.parts(Role::Read).filter_map(|it| self.last_change(test, &it.name));
-                // Finding the request by its MID does not decide when it is answered.
+                let mut changes = test.parts(Role::Read).filter_map(|read| self.last_change(test, &read.name));
+                // A condition that only looks up a request by its message ID does not decide when the request is
+                // answered.
                 let outcome = outcome_of(&test)
-                    .filter(|_| test.parts(Role::Read).all(|it| !last_part(&it.name).eq_ignore_ascii_case("mid")));
-                match (outcome, changes.any(|it| self.view.is_same_step(it.point, test.point))) {
+                    .filter(|_| test.parts(Role::Read).all(|read| !last_part(&read.name).eq_ignore_ascii_case("mid")));
+                match (outcome, changes.any(|change| self.view.is_same_step(change.point, test.point))) {
                     (Some(true), true) => found.push(test.weighted(share * share::IF_TRIGGERED)),
                     (Some(true), false) => found.push(test.weighted(share)),
                     _ => {
@@ -291,16 +322,19 @@ impl<'v, 'a> Slice<'v, 'a> {
     /// The statements that gave the results of the functions and properties that a step uses.
     fn results(&self, step: Step<'a>) -> Vec<Weighted<'a>> {
         let mut found = Vec::new();
-        let properties = step.parts(Role::Read).filter_map(|it| Some(it.name.rsplit_once('.')?.1));
-        for name in step.parts(Role::Call).map(|it| &*it.name).chain(properties) {
-            let body = self.view.code.statements().filter(|it| it.function == name);
-            let returns = body.filter(|it| it.kind == Kind::Jump && !it.parts.is_empty());
-            let mut returns: Vec<_> = returns.map(|it| Step { callers: &[], ..step.back_to(it) }).collect();
-            // The conditions that chose among several.
-            let tests = returns.iter().filter_map(|it| self.probed(*it, self.view.code.guards(it.statement).next()?.0));
+        let properties = step.parts(Role::Read).filter_map(|read| Some(read.name.rsplit_once('.')?.1));
+        for name in step.parts(Role::Call).map(|call| &*call.name).chain(properties) {
+            let body = self.view.code.statements().filter(|statement| statement.function == name);
+            let returns = body.filter(|statement| statement.kind == Kind::Jump && !statement.parts.is_empty());
+            let mut returns: Vec<_> =
+                returns.map(|statement| Step { callers: &[], ..step.back_to(statement) }).collect();
+            // Include the conditions that chose among the function's `return` statements.
+            let tests = returns
+                .iter()
+                .filter_map(|result| self.probed(*result, self.view.code.guards(result.statement).next()?.0));
             found.extend(tests.map(|test| test.weighted(share::DIRECT / returns.len() as f64)));
             if returns.len() > 1 {
-                returns.retain(|it| it.recorded.is_some());
+                returns.retain(|result| result.recorded.is_some());
             }
             found.extend(returns.pop().map(|result| result.weighted(share::DIRECT)));
         }
@@ -311,21 +345,28 @@ impl<'v, 'a> Slice<'v, 'a> {
     fn origins(&self, step: Step<'a>, path: &str) -> Vec<Weighted<'a>> {
         let code = &self.view.code;
         let (root, field) = path.split_once('.').map_or((path, None), |(root, _)| (root, Some(last_part(path))));
-        // An object matters only through its attributes.
+        // Skip a whole object: its attributes are separate variables, which are followed where they are read.
         if field.is_none() && self.view.has_attributes(step.point.id, root) {
             return Vec::new();
         }
-        let binds = |it: &Statement| it.locals.iter().any(|it| it == root);
+        let binds = |statement: &Statement| statement.locals.iter().any(|local| local == root);
         if !code.is_parameter(step.statement, root) && !code.body(step.statement).any(binds) {
             return self.shared(step, path);
         }
         let Some(field) = field else { return self.local(step, root) };
-        // A parameter through which functions assign is the replica's state.
-        let is_state = code.statements().any(|it| it.writes.iter().any(|it| it == path) && code.is_parameter(it, root));
-        let mut sources = code.body(step.statement).filter(|it| binds(it)).flat_map(|it| it.names(Role::Read));
-        let is_passed = sources.all(|it| code.is_parameter(step.statement, it));
+        // If some function assigns to this path through a parameter, the parameter is the replica's state, and not a
+        // message.
+        let is_state = code.statements().any(|statement| {
+            statement.writes.iter().any(|target| target == path) && code.is_parameter(statement, root)
+        });
+        let mut sources = code
+            .body(step.statement)
+            .filter(|statement| binds(statement))
+            .flat_map(|statement| statement.names(Role::Read));
+        let is_passed = sources.all(|name| code.is_parameter(step.statement, name));
         let may_be_message = !is_state && (is_passed || code.is_hub(&step.statement.place()));
-        match self.view.handled(step.point).filter(|it| may_be_message && it.text.contains(&format!("\"{field}\""))) {
+        match self.view.handled(step.point).filter(|read| may_be_message && read.text.contains(&format!("\"{field}\"")))
+        {
             Some(_) if ["src", "dst", "MID"].contains(&field) => Vec::new(),
             Some(read) => Vec::from_iter(self.view.send_of(read).and_then(|(id, sent)| {
                 let send = Step::at(self.view, self.view.before_send(id, sent), code.makers(sent))?;
@@ -337,34 +378,43 @@ impl<'v, 'a> Slice<'v, 'a> {
 
     /// The expression that gave a field of a message: in the statement that sent it, or in one of its locals.
     fn field(&self, send: Step<'a>, field: &str) -> Step<'a> {
-        let names = send.parts(Role::Read).flat_map(|it| [format!("{}.{field}", it.name), it.name.clone()]);
-        let locals = names.flat_map(|it| self.local(send, &it)).map(|local| local.step);
+        let names = send.parts(Role::Read).flat_map(|read| [format!("{}.{field}", read.name), read.name.clone()]);
+        let locals = names.flat_map(|name| self.local(send, &name)).map(|local| local.step);
         let mut makers = [send].into_iter().chain(locals).chain(self.frames(send));
-        let maker = makers.find(|it| it.statement.part(Role::Field, field).is_some());
-        maker.map_or(send, |it| Step { link: Link::Action, ..it.narrowed(field) })
+        let maker = makers.find(|maker| maker.statement.part(Role::Field, field).is_some());
+        maker.map_or(send, |maker| Step { link: Link::Action, ..maker.narrowed(field) })
     }
 
-    /// The last assignment of a local, and the conditions that chose it. It is left out if it may not have run.
+    /// The last assignment of a local before `step`, and the conditions that selected it. The assignment is omitted if
+    /// the recording does not show whether it ran. If no assignment ran, this returns the argument for the parameter of
+    /// that name.
     fn local(&self, step: Step<'a>, name: &str) -> Vec<Weighted<'a>> {
         let (code, user) = (&self.view.code, step.statement);
-        let is_around = |test: &Statement| code.guards(user).find(|it| it.0.is(test)).map(|it| it.1);
-        let all = code.body(user).filter(|it| it.locals.iter().chain(&it.writes).any(|it| it == name));
-        // A condition that ran between the assignment and this step may have recorded it.
+        let is_around = |test: &Statement| code.guards(user).find(|guard| guard.0.is(test)).map(|guard| guard.1);
+        let all = code
+            .body(user)
+            .filter(|statement| statement.locals.iter().chain(&statement.writes).any(|target| target == name));
+        // The assignment's values may have been recorded with a condition that ran between the assignment and this
+        // step.
         let with_values = |assignment: &'a Statement| {
-            let tests =
-                code.body(user).filter(|it| it.kind == Kind::Test && (assignment.line..user.line).contains(&it.line));
-            let tests = tests.filter(|it| code.guards(it).all(|guard| is_around(guard.0) == Some(guard.1)));
-            let mut records =
-                [step].into_iter().chain(tests.filter_map(|it| self.probed(step, it))).map(|it| it.back_to(assignment));
-            records.find(|it| it.recorded.is_some()).unwrap_or(step.back_to(assignment).narrowed(name))
+            let tests = code
+                .body(user)
+                .filter(|test| test.kind == Kind::Test && (assignment.line..user.line).contains(&test.line));
+            let tests = tests.filter(|test| code.guards(test).all(|guard| is_around(guard.0) == Some(guard.1)));
+            let mut records = [step]
+                .into_iter()
+                .chain(tests.filter_map(|test| self.probed(step, test)))
+                .map(|record| record.back_to(assignment));
+            records.find(|record| record.recorded.is_some()).unwrap_or(step.back_to(assignment).narrowed(name))
         };
         let mut found = Vec::new();
         for assignment in all.rev().map(with_values) {
             let mut guards = code.guards(assignment.statement);
             if assignment.recorded.is_none() && assignment.statement.line >= user.line {
-                // It may have run in an earlier round of a loop.
+                // The assignment comes later in the source, so it can only have run in an earlier iteration of a loop.
                 if !assignment.statement.is(user)
-                    && guards.any(|it| it.0.kind == Kind::Loop && (it.0.is(user) || is_around(it.0).is_some()))
+                    && guards
+                        .any(|guard| guard.0.kind == Kind::Loop && (guard.0.is(user) || is_around(guard.0).is_some()))
                 {
                     found.extend(self.last_change(step, name).map(|change| change.weighted(share::INDIRECT)));
                     return found;
@@ -372,7 +422,7 @@ impl<'v, 'a> Slice<'v, 'a> {
                 continue;
             }
             let mut has_run = Some(true);
-            for (test, wanted) in guards.filter(|it| is_around(it.0) != Some(it.1)) {
+            for (test, wanted) in guards.filter(|guard| is_around(guard.0) != Some(guard.1)) {
                 let probed = self.probed(step, test);
                 let outcome = probed.as_ref().and_then(outcome_of);
                 found.extend(probed.map(|test| test.weighted(outcome.map_or(share::UNLIKELY, |_| share::DIRECT))));
@@ -392,27 +442,34 @@ impl<'v, 'a> Slice<'v, 'a> {
         found
     }
 
-    /// The argument for a parameter. Without a stack, the function must have only one caller.
+    /// The argument that the caller passed for the parameter `name`. If the call stack is unknown, this works only for
+    /// a function with a single caller.
     fn argument(&self, step: Step<'a>, name: &str) -> Option<Step<'a>> {
         let function = self.view.code.function(step.statement)?;
-        let position = function.locals.iter().position(|it| it == name)?;
+        let position = function.locals.iter().position(|parameter| parameter == name)?;
         let mut callers = self.view.code.callers(&function.function);
-        let only = callers.next().filter(|_| callers.next().is_none()).map(|it| Step::new(it, step.point, Link::Value));
+        let only = callers
+            .next()
+            .filter(|_| callers.next().is_none())
+            .map(|caller| Step::new(caller, step.point, Link::Value));
         let call = self.frames(step).nth(1).or(only)?;
         let span = call.statement.part(Role::Argument, &format!("{}.{position}", function.function));
         Some(Step { span: span.or(call.statement.part(Role::Field, name))?, link: Link::Value, ..call })
     }
 
+    /// The step that last changed the variable at `path` before `step`.
     fn last_change(&self, step: Step<'a>, path: &str) -> Option<Step<'a>> {
         let view = self.view;
         let at = match view.variable_at(step.point.id, path) {
             Some(variable) => view.history_before(step.point, variable).last().copied(),
-            // An attribute of an object in a container is no variable of its own.
-            None => view.code.writers(path).filter_map(|it| view.last_change_by(step.point, it)).max(),
+            // An attribute of an object inside a list or dict is not recorded as a variable. Use the last change by any
+            // statement that writes an attribute of that name.
+            None => view.code.writers(path).filter_map(|writer| view.last_change_by(step.point, writer)).max(),
         };
         let point = view.before_change(step.point.id, at.filter(|_| view.is_watched(step.point.time))?);
         let change = Step { link: Link::Change, ..Step::at(view, point, view.changers(point))? };
-        // A default from the body of a class is first seen when its object gets a name.
+        // A default value from a class body is first recorded when the object is assigned to a variable. That
+        // assignment did not produce the value, so it is not a dependency.
         let is_default =
             |other: &Statement| other.scope != 0 && !other.is_silent && view.code.function(other).is_none();
         if view.history_before(point, view.change(point.id, point.changes).variable).is_empty()
@@ -422,38 +479,42 @@ impl<'v, 'a> Slice<'v, 'a> {
         {
             return None;
         }
-        let mut probes = view.probes_before(point).take_while(|it| it.changes == point.changes);
-        Some(change.with(probes.find(|it| view.is_probe_of(it, change.statement))).narrowed(last_part(path)))
+        let mut probes = view.probes_before(point).take_while(|probe| probe.changes == point.changes);
+        Some(change.with(probes.find(|probe| view.is_probe_of(probe, change.statement))).narrowed(last_part(path)))
     }
 
-    /// The last assignment of an attribute or a global, and what keeps its other assignments from running.
+    /// The last assignment of an attribute or a global. In a stall, this also returns the assignments that run without
+    /// ever changing the variable, and the conditions that keep its other assignments from running.
     fn shared(&self, step: Step<'a>, path: &str) -> Vec<Weighted<'a>> {
         let (view, change) = (self.view, self.last_change(step, path));
         let mut writers: Vec<_> = view.code.writers(path).collect();
         // A constant that is not computed, such as an ID or a socket, explains nothing.
         let is_constant =
-            |it: &Step<'_>| ["<module>", "__init__"].contains(&&*it.statement.function) && writers.len() == 1;
-        let change = change.filter(|it| !is_constant(it) || it.parts(Role::Operation).next().is_some());
-        let is_fresh = change.is_some_and(|it| view.is_same_step(it.point, step.point));
-        let share = |it: &Step<'_>| match writers.iter().any(|writer| writer.is(it.statement)) {
+            |change: &Step<'_>| ["<module>", "__init__"].contains(&&*change.statement.function) && writers.len() == 1;
+        let change = change.filter(|change| !is_constant(change) || change.parts(Role::Operation).next().is_some());
+        let is_fresh = change.is_some_and(|change| view.is_same_step(change.point, step.point));
+        let share = |change: &Step<'_>| match writers.iter().any(|writer| writer.is(change.statement)) {
             _ if is_fresh => share::FRESH,
-            true if it.own_share() > share::PLAIN => share::OLD_COMPUTATION,
+            true if change.own_share() > share::PLAIN => share::OLD_COMPUTATION,
             _ => share::UNLIKELY,
         };
         let mut found = Vec::from_iter(change.map(|change| change.weighted(share(&change))));
-        let Some(stall) = self.stall.map(|it| Stall { id: Some(step.point.id), ..it }) else { return found };
+        let Some(stall) = self.stall.map(|stall| Stall { id: Some(step.point.id), ..stall }) else { return found };
         if !is_fresh {
-            let idle = writers.iter().filter(|it| stall.runs(view, it) && !view.has_changed(it));
-            let idle = idle.map(|it| self.probed(step, it).unwrap_or(Step::new(it, step.point, Link::Value)));
+            let idle = writers.iter().filter(|writer| stall.runs(view, writer) && !view.has_changed(writer));
+            let idle =
+                idle.map(|writer| self.probed(step, writer).unwrap_or(Step::new(writer, step.point, Link::Value)));
             found.extend(idle.map(|writer| writer.narrowed(last_part(path)).weighted(share::IDLE_WRITER)));
         }
         if !is_fresh && !matches!(step.link, Link::Change) {
-            writers.retain(|it| view.code.guards(it).all(|guard| !guard.0.is(step.statement)));
-            let is_stuck = writers.iter().all(|it| !stall.runs(view, it));
-            // While the variable moves, an assignment that has worked before is not missed.
-            writers.retain(|it| is_stuck || !view.has_changed(it));
+            writers.retain(|writer| view.code.guards(writer).all(|guard| !guard.0.is(step.statement)));
+            let is_stuck = writers.iter().all(|writer| !stall.runs(view, writer));
+            // If some assignment of the variable still runs, ignore those that have changed it before: they are known
+            // to work.
+            writers.retain(|writer| is_stuck || !view.has_changed(writer));
             let blockers = stall.blockers(view, &writers);
-            // A test that holds up the very assignment that it waits for needs no further reason.
+            // If a simple condition blocks the very assignment that would make it true, that is already the
+            // explanation.
             let is_circular = is_stuck && blockers.iter().any(|blocker| blocker.test.is(step.statement));
             if is_circular && step.own_share() <= share::PLAIN && !is_role_or_type(path) {
                 return found;

@@ -1,4 +1,17 @@
 //! Finds the conditions that keep a statement from running.
+//!
+//! When a replica stops making progress, the bug shows as code that does not run, such as the line that sends `ok`. The
+//! recording has the last time at which each statement ran. From the wanted statement, the search goes backwards until
+//! it reaches code that still runs:
+//!
+//! 1. If the statement's function is still entered, the *blocker* is the innermost enclosing condition that still runs,
+//!    or the condition of a `return` or other jump that leaves the block early.
+//! 2. If the function is no longer entered, the search continues at its callers.
+//! 3. If the blocker only waits for a message type or a role that no replica produces any more, the search continues at
+//!    the statements that would send or assign it.
+//!
+//! For example, `ok` is sent under `if role == LEADER`, and that role is assigned under `if votes > 5`. If no replica
+//! assigns the role any more, the second condition is reported.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -11,49 +24,53 @@ use crate::record::syntax::{Kind, Role, Statement};
 use crate::verdict::causes::seconds;
 use leasekv::id::Id;
 
-/// Work that began before a failure may go on for this long.
+/// Work that began before a failure may continue for this long. A statement counts as still running only if it runs
+/// later than that.
 const GRACE: Duration = Duration::from_millis(100);
 /// One search visits at most this many statements.
 const MAX_VISITED: usize = 100;
 
-/// The time from which statements no longer run, in one replica or in all.
+/// A lack of progress since a given time, in the replica `id`, or in all replicas if that is `None`.
 #[derive(Clone, Copy)]
 pub(super) struct Stall {
     pub id: Option<Id>,
     pub since: Duration,
 }
 
-/// A condition that is still tested, at its last test; or the `def` of a function that nothing calls.
+/// What keeps a statement from running: a condition that is still evaluated, with its last evaluation, or the `def` of
+/// a function that nothing calls.
 #[derive(Clone, Copy)]
 pub(super) struct Blocker<'a> {
     pub test: &'a Statement,
     pub point: Point,
     pub probe: Option<&'a Probe>,
-    /// The first statement behind it.
+    /// The first statement that does not run because of it.
     pub skipped: &'a Statement,
 }
 
 impl Stall {
     fn last_run(self, view: &View<'_>, statement: &Statement) -> Option<(Duration, Id)> {
-        let ids = view.ids().filter(|id| self.id.is_none_or(|it| it == *id));
+        let ids = view.ids().filter(|id| self.id.is_none_or(|only| only == *id));
         ids.filter_map(|id| Some((*view.replica(id).last_runs.get(&(statement.source, statement.line))?, id))).max()
     }
 
+    /// Whether a statement still runs during the stall.
     pub(super) fn runs(self, view: &View<'_>, statement: &Statement) -> bool {
-        self.last_run(view, statement).is_some_and(|it| it.0 >= self.since + GRACE)
+        self.last_run(view, statement).is_some_and(|last| last.0 >= self.since + GRACE)
     }
 
-    /// Whether a statement has led to a send after the end of the replay.
+    /// Whether a statement has led to a send after the watched replay ended. If so, it did run again, and was only
+    /// late.
     pub(super) fn ends_unwatched(self, view: &View<'_>, statement: &Statement) -> bool {
-        let ids = view.ids().filter(|id| self.id.is_none_or(|it| it == *id));
-        let sends = ids.flat_map(|id| &view.replica(id).sends).filter(|it| !view.is_watched(it.time));
-        let stacks: HashSet<_> = sends.map(|it| it.stack).collect();
-        let places = stacks.into_iter().flat_map(|it| view.code.places(it));
-        // The statement may be the first of a block that sends.
-        places.filter_map(|it| view.code.statement(it)).any(|it| {
-            let mut guards = view.code.guards(it).map(|(test, outcome)| Some((test.line, outcome)));
-            let is_behind = it.source == statement.source && it.line > statement.line;
-            it.is(statement) || is_behind && guards.any(|it| it == statement.guard)
+        let ids = view.ids().filter(|id| self.id.is_none_or(|only| only == *id));
+        let sends = ids.flat_map(|id| &view.replica(id).sends).filter(|sent| !view.is_watched(sent.time));
+        let stacks: HashSet<_> = sends.map(|sent| sent.stack).collect();
+        let places = stacks.into_iter().flat_map(|stack| view.code.places(stack));
+        // The statement need not be on the send's call stack. It also counts if the send comes later in the same block.
+        places.filter_map(|place| view.code.statement(place)).any(|sender| {
+            let mut guards = view.code.guards(sender).map(|(test, outcome)| Some((test.line, outcome)));
+            let is_behind = sender.source == statement.source && sender.line > statement.line;
+            sender.is(statement) || is_behind && guards.any(|guard| guard == statement.guard)
         })
     }
 
@@ -61,22 +78,23 @@ impl Stall {
         Stall { id: None, ..self }
     }
 
-    /// Says when the statement behind a blocker last ran. It names the replica if that is another one, or if others still
-    /// run the statement.
+    /// Describes when the statement that a blocker skips last ran. The text names the replica if it is not the
+    /// blocker's, or if other replicas still run the statement.
     pub(super) fn remark(self, view: &View<'_>, blocker: &Blocker<'_>) -> String {
         let id = Some(blocker.point.id).filter(|_| self.anywhere().runs(view, blocker.skipped));
         let last = Stall { id, ..self }.last_run(view, blocker.skipped);
-        let mut text = last.map_or_else(|| "never ran".to_owned(), |it| format!("last ran at {}", seconds(it.0)));
-        let other = last.map(|it| it.1).filter(|it| *it != blocker.point.id);
-        text.extend(id.or(other).map(|it| format!(" in {it}")));
-        let until = view.watched_until.filter(|it| *it + GRACE < view.report.duration);
-        text.extend(until.map(|it| format!(" (watched until {})", seconds(it))));
+        let mut text = last.map_or_else(|| "never ran".to_owned(), |last| format!("last ran at {}", seconds(last.0)));
+        let other = last.map(|last| last.1).filter(|id| *id != blocker.point.id);
+        text.extend(id.or(other).map(|id| format!(" in {id}")));
+        let until = view.watched_until.filter(|time| *time + GRACE < view.report.duration);
+        text.extend(until.map(|time| format!(" (watched until {})", seconds(time))));
         text
     }
 
     pub(super) fn blockers<'a>(self, view: &View<'a>, wanted: &[&'a Statement]) -> Vec<Blocker<'a>> {
-        // A process that ends abruptly cannot report what ran.
-        if view.sight.replicas.iter().any(|it| it.last_runs.is_empty() && !it.changes.is_empty()) {
+        // A process that ended abruptly has not reported which statements ran, so every statement would wrongly seem
+        // blocked.
+        if view.sight.replicas.iter().any(|replica| replica.last_runs.is_empty() && !replica.changes.is_empty()) {
             return Vec::new();
         }
         Search { view, visited: HashSet::new() }.all(self, wanted)
@@ -94,7 +112,7 @@ struct Search<'v, 'a> {
 
 impl<'a> Search<'_, 'a> {
     fn all(&mut self, stall: Stall, wanted: &[&'a Statement]) -> Vec<Blocker<'a>> {
-        wanted.iter().filter_map(|it| self.one(stall, it)).flatten().collect()
+        wanted.iter().filter_map(|statement| self.one(stall, statement)).flatten().collect()
     }
 
     fn visit(&mut self, statement: &Statement) -> Option<()> {
@@ -104,46 +122,52 @@ impl<'a> Search<'_, 'a> {
     fn one(&mut self, stall: Stall, wanted: &'a Statement) -> Option<Vec<Blocker<'a>>> {
         let (view, code) = (self.view, &self.view.code);
         self.visit(wanted).filter(|()| !stall.runs(view, wanted))?;
-        let earlier = code.body(wanted).filter(|it| it.line <= wanted.line && !it.is_silent);
-        if !earlier.clone().any(|it| stall.runs(view, it)) {
+        let earlier = code.body(wanted).filter(|statement| statement.line <= wanted.line && !statement.is_silent);
+        if !earlier.clone().any(|statement| stall.runs(view, statement)) {
             return self.uncalled(stall, code.function(wanted)?, earlier.clone().next()?);
         }
-        let guard = code.guards(wanted).find(|it| stall.runs(view, it.0));
-        let block = earlier.clone().filter(|it| it.guard == guard.map(|(test, outcome)| (test.line, outcome)));
-        // If its block is entered, a jump from a nested block leaves it early.
-        let (test, skipped) = match block.clone().rfind(|it| stall.runs(view, it)) {
+        let guard = code.guards(wanted).find(|guard| stall.runs(view, guard.0));
+        let block =
+            earlier.clone().filter(|statement| statement.guard == guard.map(|(test, outcome)| (test.line, outcome)));
+        // If no statement of the guarded block runs, the guard is the blocker. Otherwise the block is entered, and a
+        // jump in a nested block must be leaving it early.
+        let (test, skipped) = match block.clone().rfind(|statement| stall.runs(view, statement)) {
             None => (guard?.0, block.clone().next()?),
             Some(last) => {
-                let mut jumps = earlier.filter(|it| it.kind == Kind::Jump && it.line > last.line);
-                (code.guards(jumps.rfind(|it| stall.runs(view, it))?).next()?.0, wanted)
+                let mut jumps = earlier.filter(|statement| statement.kind == Kind::Jump && statement.line > last.line);
+                (code.guards(jumps.rfind(|jump| stall.runs(view, jump))?).next()?.0, wanted)
             }
         };
         self.visit(test)?;
-        // The last turn of a replay goes on beyond its end.
-        let (time, id) = stall.last_run(view, test).filter(|it| view.is_watched(it.0.saturating_sub(STEP)))?;
-        let probe = view.replica(id).probes.iter().rfind(|it| view.is_probe_of(it, test) && view.is_watched(it.time));
-        let point = probe.map_or_else(|| view.after(id, time), |it| view.at_probe(id, it));
-        let decided = probe.and_then(|it| it.expressions.first());
-        let values: Vec<&str> = decided.iter().flat_map(|it| &it.values).map(|it| it.1.trim_matches('\'')).collect();
-        let span = decided.map_or(test.span(), |it| it.span);
+        // The last step of a replay may run slightly past the end of the watched time.
+        let (time, id) = stall.last_run(view, test).filter(|last| view.is_watched(last.0.saturating_sub(STEP)))?;
+        let probe =
+            view.replica(id).probes.iter().rfind(|probe| view.is_probe_of(probe, test) && view.is_watched(probe.time));
+        let point = probe.map_or_else(|| view.after(id, time), |probe| view.at_probe(id, probe));
+        let decided = probe.and_then(|probe| probe.expressions.first());
+        let values: Vec<&str> =
+            decided.iter().flat_map(|expression| &expression.values).map(|named| named.1.trim_matches('\'')).collect();
+        let span = decided.map_or(test.span(), |expression| expression.span);
         let words = test
             .parts(Role::Choice, span)
             .flat_map(|choice| test.parts(Role::Word, choice.span))
             .map(|word| &*word.name);
-        let has_it = matches!(values[..], [one, other] if one == other)
-            || matches!(values[..], [one] if words.clone().any(|it| it == last_part(one)));
-        // A test for a type or a role only waits for the statements that send or set it, unlike one of any other variable.
+        let has_tested_word = matches!(values[..], [one, other] if one == other)
+            || matches!(values[..], [one] if words.clone().any(|word| word == last_part(one)));
+        // A test for a message type or a role only waits for the statements that send or assign it, so the search
+        // continues there. A test of any other variable is itself the blocker.
         let tests_variable = test.parts(Role::Read, span).any(|read| {
             !is_role_or_type(&read.name)
                 && words.clone().all(|word| word != last_part(&read.name))
                 && code.writers(&read.name).next().is_some()
         });
-        let is_awaited = |word: &str| !has_it && !tests_variable && words.clone().any(|it| it == word);
+        let is_awaited = |word: &str| !has_tested_word && !tests_variable && words.clone().any(|tested| tested == word);
         let earlier = self.producers(stall, is_awaited);
-        // Reading and dispatching are not at fault if they have worked before, or have had nothing to work on.
+        // Do not blame the code that reads or dispatches messages if it has worked before, or if no suitable message
+        // has arrived.
         let has_run = |statement: &Statement| stall.anywhere().last_run(view, statement).is_some();
         let picks_requests = ["get", "put"].iter().all(|op| words.clone().any(|word| word == *op));
-        let is_sound = if picks_requests || code.dispatches(test, span) {
+        let is_blameless = if picks_requests || code.dispatches(test, span) {
             let senders = code.producers(is_awaited);
             has_run(skipped)
                 || !senders.is_empty() && !senders.into_iter().any(has_run)
@@ -152,7 +176,7 @@ impl<'a> Search<'_, 'a> {
         } else {
             code.waits(test) && view.replica(id).reads.last().is_none_or(|read| read.time < stall.since + GRACE)
         };
-        Some(if earlier.is_empty() && !is_sound { vec![Blocker { test, point, probe, skipped }] } else { earlier })
+        Some(if earlier.is_empty() && !is_blameless { vec![Blocker { test, point, probe, skipped }] } else { earlier })
     }
 
     /// The blockers of a function that is not called.
@@ -163,7 +187,8 @@ impl<'a> Search<'_, 'a> {
         if !callers.is_empty() {
             return Some(self.all(stall, &callers));
         }
-        // A handler is looked up by the type of a message: in a table, or by its own name.
+        // Nothing calls the function directly. It may be a handler that is looked up by message type, in a table or by
+        // a name such as `handle_vote`. So continue at the statements that send that type.
         let keys: Vec<&str> = view.code.keys_of(name).collect();
         let plain = |text: &str| text.replace('_', "").to_lowercase();
         let is_type = |word: &str| {
@@ -171,16 +196,20 @@ impl<'a> Search<'_, 'a> {
                 || name
                     .trim_start_matches('_')
                     .split_once('_')
-                    .is_some_and(|it| !word.is_empty() && plain(it.1) == plain(word))
+                    .is_some_and(|halves| !word.is_empty() && plain(halves.1) == plain(word))
         };
         let mut found = self.producers(stall, is_type);
         if found.is_empty() {
-            // It may also be passed on, for example to a timer.
-            callers.extend(view.code.statements().filter(|it| it.names(Role::Read).any(|it| last_part(it) == name)));
+            // The function may also be passed as a value, for example to a timer.
+            callers.extend(
+                view.code
+                    .statements()
+                    .filter(|statement| statement.names(Role::Read).any(|path| last_part(path) == name)),
+            );
             callers.extend(view.code.callers(""));
             found = self.all(stall, &callers);
         }
-        let waits = view.code.producers(is_type).iter().any(|it| !stall.anywhere().runs(view, it));
+        let waits = view.code.producers(is_type).iter().any(|producer| !stall.anywhere().runs(view, producer));
         if found.is_empty() && !waits && stall.anywhere().last_run(view, first).is_none() {
             let id = stall.id.or(view.ids().find(|id| view.is_up(*id, stall.since, stall.since + GRACE)))?;
             let point = view.after(id, view.watched_until?);
@@ -190,8 +219,8 @@ impl<'a> Search<'_, 'a> {
     }
 
     /// The blockers of the statements that send or assign a word, if no replica runs any of them.
-    fn producers(&mut self, stall: Stall, is_it: impl Fn(&str) -> bool) -> Vec<Blocker<'a>> {
-        let (all, stall) = (self.view.code.producers(is_it), stall.anywhere());
-        if all.iter().any(|it| stall.runs(self.view, it)) { Vec::new() } else { self.all(stall, &all) }
+    fn producers(&mut self, stall: Stall, is_wanted: impl Fn(&str) -> bool) -> Vec<Blocker<'a>> {
+        let (all, stall) = (self.view.code.producers(is_wanted), stall.anywhere());
+        if all.iter().any(|producer| stall.runs(self.view, producer)) { Vec::new() } else { self.all(stall, &all) }
     }
 }

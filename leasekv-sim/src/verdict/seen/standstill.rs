@@ -1,4 +1,16 @@
-//! Tells what the replicas did while requests were not answered, or nobody led.
+//! Explains why requests went unanswered, or why no replica was leader.
+//!
+//! The analysis looks for these explanations, in this order, and adds a finding for each one that applies:
+//!
+//! 1. A replica caught an exception that may have interrupted its work.
+//! 2. A replica has stopped sending.
+//! 3. A replica read a request, and neither stored nor answered it. This ends the search.
+//! 4. Leaders keep changing, a leader lacked votes, or the logs have diverged.
+//! 5. A request was read but never answered. The finding shows which variables hold it.
+//! 6. The statement that makes a replica leader, or that sends `ok`, no longer runs. The finding shows the condition
+//!    that blocks it.
+//!
+//! If progress has stopped, the last exchange of messages between two replicas is added as background.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -18,19 +30,19 @@ use crate::record::syntax::{Kind, Role, Statement};
 use crate::verdict::causes::{CauseKind, Claim, Diagnosis, seconds};
 use leasekv::id::Id;
 
-/// What happened this long before a failure may explain it.
+/// Events up to this long before a failure may explain it.
 const NEAR: Duration = Duration::from_secs(1);
-/// Elections do not end if there are this many.
+/// This many elections are taken as a sign that the cluster cannot keep a leader.
 const MANY_ELECTIONS: usize = 5;
-/// A message and its reply are looked for among this many reads.
+/// How many of a replica's latest reads are searched for a message or its reply.
 const MAX_READS_BACK: usize = 500;
-/// The callers of a statement are followed this many calls back.
+/// The greatest depth to which the callers of a statement are followed.
 const MAX_CALLS: usize = 3;
 
 pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, notes: &mut Notes) {
     let since = cause.time_ns().map_or(Duration::ZERO, Duration::from_nanos);
     let caught = exceptions::caught(view, since.saturating_sub(NEAR));
-    let suspect = caught.iter().find(|it| !it.is_routine(view, watched, since + NEAR));
+    let suspect = caught.iter().find(|exception| !exception.is_routine(view, watched, since + NEAR));
     if let Some(suspect) = suspect {
         suspect.show(view, notes);
     }
@@ -42,58 +54,70 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
 
 fn explain_since(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, since: Duration, notes: &mut Notes) {
     let roles = &watched.roles;
-    let suspect = places::subject(view, cause).map(|it| it.0).filter(|_| cause.kind == CauseKind::Unanswered);
+    let suspect = places::subject(view, cause).map(|subject| subject.0).filter(|_| cause.kind == CauseKind::Unanswered);
     let is_silent = silence::explain(view, roles, suspect, notes).is_some();
-    let wants_trip = !(is_silent && suspect.is_some()) && cause.kind != CauseKind::MessageStorm;
-    let Some(until) = view.watched_until.filter(|it| *it > since) else {
-        if wants_trip {
+    let wants_round_trip = !(is_silent && suspect.is_some()) && cause.kind != CauseKind::MessageStorm;
+    let Some(until) = view.watched_until.filter(|time| *time > since) else {
+        if wants_round_trip {
             round_trip(view, None, &[], (since, view.known_until), notes);
         }
         return;
     };
-    // Neither elections nor replication explain a request that is dropped.
+    // If a request was simply dropped, elections and replication are irrelevant.
     if let Some(attempt) = ignored(view, watched, since) {
         return explain_ignored(view, watched, attempt, notes);
     }
-    let request =
-        cause.evidence.iter().filter(|it| !it.is_guess).find_map(|it| view.requests().get(it.request? as usize));
-    // The leader that lasted longest in that time.
-    let lasted = |it: &&super::roles::Reign| it.until.min(until).saturating_sub(it.start.time.max(since));
-    let reign = roles.reigns.iter().max_by_key(lasted).filter(|it| 4 * lasted(it) > until - since || lasted(it) > NEAR);
-    let rises = rises(view, watched, since.saturating_sub(NEAR));
-    let reigns = roles.reigns.iter().filter(|it| it.start.time + NEAR >= since).count();
-    let is_restless = rises.len() >= MANY_ELECTIONS && reigns >= MANY_ELECTIONS;
-    if is_restless {
-        elections(view, watched, &rises, notes);
+    let request = cause
+        .evidence
+        .iter()
+        .filter(|item| !item.is_guess)
+        .find_map(|item| view.requests().get(item.request? as usize));
+    // Find the replica that was leader for longest since the failure began. It counts only if it led for over a quarter
+    // of that time, or for longer than `NEAR`.
+    let duration_of = |reign: &&super::roles::Reign| reign.until.min(until).saturating_sub(reign.start.time.max(since));
+    let reign = roles
+        .reigns
+        .iter()
+        .max_by_key(duration_of)
+        .filter(|reign| 4 * duration_of(reign) > until - since || duration_of(reign) > NEAR);
+    let term_increases = term_increases(view, watched, since.saturating_sub(NEAR));
+    let reigns = roles.reigns.iter().filter(|reign| reign.start.time + NEAR >= since).count();
+    let has_unstable_leaders = term_increases.len() >= MANY_ELECTIONS && reigns >= MANY_ELECTIONS;
+    if has_unstable_leaders {
+        elections(view, watched, &term_increases, notes);
     }
-    notes.broke(
+    notes.add_broken(
         view,
-        reign
-            .and_then(|it| checks::votes(view, roles, it))
-            .filter(|_| roles.reigns.iter().filter(|it| !lasted(it).is_zero() && it.until >= until).count() > 1),
+        reign.and_then(|reign| checks::votes(view, roles, reign)).filter(|_| {
+            roles.reigns.iter().filter(|reign| !duration_of(reign).is_zero() && reign.until >= until).count() > 1
+        }),
     );
-    let leader = reign.map(|it| it.start.id);
-    // Without a leader, logs that differ are not what holds up the requests.
-    let mut lasting = watched.differences.iter().filter(|it| it.until > until);
-    let difference = lasting.find(|it| [Some(it.sender), Some(it.broken.point.id)].contains(&leader));
-    notes.broke(view, difference.map(|it| it.broken.clone()));
+    let leader = reign.map(|reign| reign.start.id);
+    // Report a lasting difference between logs only if it involves the leader. Without a leader, it is not what delays
+    // the requests.
+    let mut lasting = watched.differences.iter().filter(|difference| difference.until > until);
+    let difference =
+        lasting.find(|difference| [Some(difference.sender), Some(difference.broken.point.id)].contains(&leader));
+    notes.add_broken(view, difference.map(|difference| difference.broken.clone()));
 
     let stuck = waiting(view, request, leader, suspect, since);
     let is_kept = stuck.and_then(|(id, request, read)| follow(view, watched, (id, request, read), notes)) == Some(true);
     let lacks_answer = answers_only_gets(view);
-    // Missing code has no line.
+    // The program has no code that acknowledges puts, so there is no line to show.
     if lacks_answer && leader.is_some() {
         return;
     }
-    let alike = view.requests().iter().filter(|it| stuck.is_none_or(|stuck| stuck.1.op == it.op));
-    let last_ok = alike.filter(|it| it.ok.is_some()).max_by_key(|it| it.ok).and_then(|it| view.ok_of(it));
-    // If such requests are still answered, nothing has stalled.
-    let last_answer = if is_kept { last_ok.map(|it| it.1.time) } else { view.report.observed.last_put };
-    let has_stalled = last_answer.is_none_or(|it| it <= since + NEAR);
-    if has_stalled && !is_restless {
-        let last_lead = roles.reigns.iter().rfind(|it| it.start.time < since).map(|it| view.changers(it.start));
-        // What never worked is followed from the start.
-        let since = last_answer.map(|it| it.max(since)).or(last_lead.map(|_| since)).unwrap_or_default();
+    let alike = view.requests().iter().filter(|other| stuck.is_none_or(|stuck| stuck.1.op == other.op));
+    let last_ok =
+        alike.filter(|other| other.ok.is_some()).max_by_key(|other| other.ok).and_then(|other| view.ok_of(other));
+    // If requests of the same kind are still being answered, nothing has stalled.
+    let last_answer = if is_kept { last_ok.map(|ok| ok.1.time) } else { view.report.observed.last_put };
+    let has_stalled = last_answer.is_none_or(|time| time <= since + NEAR);
+    if has_stalled && !has_unstable_leaders {
+        let last_lead =
+            roles.reigns.iter().rfind(|reign| reign.start.time < since).map(|reign| view.changers(reign.start));
+        // If no request was ever answered and no replica has led, the stall begins at the start of the run.
+        let since = last_answer.map(|time| time.max(since)).or(last_lead.map(|_| since)).unwrap_or_default();
         let needs_leader = leader.is_none() && (roles.role.is_some() || !is_kept);
         let stall = Stall { id: leader, since };
         let leads = needs_leader.then(|| goal(view, stall, last_lead, &["leader", "l", "leading"]));
@@ -101,25 +125,26 @@ fn explain_since(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, sinc
             .requests()
             .first()
             .filter(|_| !lacks_answer)
-            .map(|_| goal(view, stall, last_ok.map(|it| view.code.makers(it.1)), &["ok"]));
-        leads.iter().chain(&answers).find_map(|it| stalled(view, it, stall, notes));
+            .map(|_| goal(view, stall, last_ok.map(|ok| view.code.makers(ok.1)), &["ok"]));
+        leads.iter().chain(&answers).find_map(|wanted| stalled(view, wanted, stall, notes));
     }
-    if let Some((id, _, read)) = stuck.filter(|_| is_kept && notes.found.iter().all(|it| it.1.excerpt.is_none())) {
+    if let Some((id, _, read)) = stuck.filter(|_| is_kept && notes.found.iter().all(|found| found.1.excerpt.is_none()))
+    {
         add_handling(view, id, read, false, notes);
     }
-    if has_stalled && wants_trip {
+    if has_stalled && wants_round_trip {
         let lacks = |id: &Id| {
-            let put = stuck.map(|it| it.1).filter(|it| it.value.is_some()).zip(watched.puts.log);
+            let put = stuck.map(|stuck| stuck.1).filter(|request| request.value.is_some()).zip(watched.puts.log);
             put.is_some_and(|(put, log)| !watched.puts.has(view, view.after(*id, until), log, put))
         };
         round_trip(view, leader, &view.ids().filter(lacks).collect::<Vec<_>>(), (since, until), notes);
     }
-    if !is_restless && reign.is_none() && rises.len() >= MANY_ELECTIONS {
-        elections(view, watched, &rises, notes);
+    if !has_unstable_leaders && reign.is_none() && term_increases.len() >= MANY_ELECTIONS {
+        elections(view, watched, &term_increases, notes);
     }
 }
 
-/// Tells where a request was dropped, and why.
+/// Reports the line at which a replica dropped a request, and why.
 fn explain_ignored(
     view: &View<'_>,
     watched: &Watched<'_>,
@@ -127,7 +152,8 @@ fn explain_ignored(
     notes: &mut Notes,
 ) {
     let (time, op) = (seconds(read.time), request.op.name());
-    // A change may keep the request in a form that cannot be seen, such as a closure.
+    // If a variable changed, the replica may have stored the request in a form that is not recorded, such as a closure.
+    // So do not claim that it ignored the request.
     let what = match changed(view, view.after_read(id, read), step(view, id, read).1, &[]) {
         Some(_) => "never answered that message",
         None => "ignored it: it neither kept nor answered that message",
@@ -135,7 +161,8 @@ fn explain_ignored(
     let text = format!("at {time}, {id} read {op} #{}, and {what}", request.number);
     match step(view, id, read) {
         ([], _) => add_reaction(view, id, read, (&text, true), notes),
-        // What it sent next lacks the request, so show the branch that took it.
+        // The replica sent something, but not about this request. So show the branch that matched the request's type
+        // instead.
         (_, end) => {
             let branch = view.probes_before(end).take_while(|probe| probe.order > read.order).find(|probe| {
                 let test = view.place_of(probe).and_then(|place| view.code.statement(place));
@@ -167,67 +194,84 @@ fn explain_ignored(
     stalled(view, &skipped, stall, notes);
 }
 
-/// The statement that last reached a goal and no longer runs, or else those that name it by one of `words`.
+/// The statements that must run to reach a goal, such as becoming leader or sending `ok`. If the goal was reached
+/// before, `last` is the call stack of that time, and the result is its innermost statement that no longer runs.
+/// Otherwise the result is all statements that produce one of `words`.
 fn goal<'a>(view: &View<'a>, stall: Stall, last: Option<&[Place]>, words: &[&str]) -> Vec<&'a Statement> {
-    let names_it = |word: &str| words.iter().any(|it| has_part(word, it));
+    let is_goal = |word: &str| words.iter().any(|wanted_word| has_part(word, wanted_word));
     let statements = |places: &[Place]| {
-        places.iter().filter_map(|it| view.code.statement(it)).find(|it| !stall.runs(view, it)).into_iter().collect()
+        places
+            .iter()
+            .filter_map(|place| view.code.statement(place))
+            .find(|statement| !stall.runs(view, statement))
+            .into_iter()
+            .collect()
     };
-    last.map_or_else(|| view.code.producers(names_it), statements)
+    last.map_or_else(|| view.code.producers(is_goal), statements)
 }
 
-/// Whether the program has an `ok` only for gets. Clients make no get until a put is acknowledged, so that code never ran.
+/// Whether the program can send `ok` only for gets, and has received only puts. The clients send no get until a put is
+/// acknowledged, so it is no fault of that code that it never ran.
 fn answers_only_gets(view: &View<'_>) -> bool {
     let answers = view.code.producers(|word| has_part(word, "ok"));
-    view.requests().iter().all(|it| it.op == Op::Put)
+    view.requests().iter().all(|request| request.op == Op::Put)
         && !answers.is_empty()
-        && answers.iter().all(|it| serves_gets(view, it, 0))
+        && answers.iter().all(|answer| serves_gets(view, answer, 0))
 }
 
 fn has_part(name: &str, part: &str) -> bool {
-    name.split('_').any(|it| it.eq_ignore_ascii_case(part))
+    name.split('_').any(|word| word.eq_ignore_ascii_case(part))
 }
 
-/// Whether only a get leads to a statement, judging by the name of its function, its conditions, or its callers.
+/// Whether a statement runs only for gets, judging by the name of its function, its conditions, or its callers.
 fn serves_gets(view: &View<'_>, statement: &Statement, depth: usize) -> bool {
     let is_guarded = view.code.guards(statement).enumerate().any(|(at, (test, outcome))| {
         let [get, put] = ["get", "put"].map(|op| test.names(Role::Word).any(|word| has_part(word, op)));
         let matches = outcome != view.code.line(test.source, test.line).contains("!=");
-        // Further branches behind the test for puts may be for messages of replicas.
+        // The `else` of a test for puts counts as the branch for gets only if that test is the innermost condition.
+        // Further tests inside the `else` may select messages from replicas.
         get != put && if matches { get } else { put && at == 0 }
     });
     let mut callers = view.code.callers(&statement.function).peekable();
-    // A function such as `get_response` may build every answer, so only its callers tell.
+    // A function such as `get_response` may build every answer, so ignore its name and judge by its callers.
     let is_getter = statement.function.trim_start_matches('_').starts_with("get_") && callers.peek().is_some();
     is_guarded
         || !is_getter && has_part(&statement.function, "get") && !has_part(&statement.function, "put")
-        || depth < MAX_CALLS && callers.peek().is_some() && callers.all(|it| serves_gets(view, it, depth + 1))
+        || depth < MAX_CALLS && callers.peek().is_some() && callers.all(|caller| serves_gets(view, caller, depth + 1))
 }
 
-/// Tells what keeps the `wanted` statements from running.
+/// Reports the condition that keeps the `wanted` statements from running.
 fn stalled<'a>(view: &View<'a>, wanted: &[&'a Statement], stall: Stall, notes: &mut Notes) -> Option<()> {
-    let (it, excerpt) = excerpts::stalled(view, wanted, stall)?;
-    let mut text = format!("{} {}", view.code.place(&it.skipped.place()), stall.remark(view, &it));
-    if it.probe.is_some() {
-        let test = tested(view, &it.test.place(), it.probe);
-        text += &format!(", though {} {test} at {}", it.point.id, seconds(it.point.time));
+    let (blocker, excerpt) = excerpts::stalled(view, wanted, stall)?;
+    let mut text = format!("{} {}", view.code.place(&blocker.skipped.place()), stall.remark(view, &blocker));
+    if blocker.probe.is_some() {
+        let test = tested(view, &blocker.test.place(), blocker.probe);
+        text += &format!(", though {} {test} at {}", blocker.point.id, seconds(blocker.point.time));
     }
-    notes.add_captioned(it.point, text, Some(excerpt));
+    notes.add_captioned(blocker.point, text, Some(excerpt));
     Some(())
 }
 
-/// The attempts that reached a replica while it was watched, and that it had time to answer.
+/// The unanswered client messages from `since` on that were sent to a replica in the watched time, and early enough to
+/// be answered before the run ended.
 fn unanswered<'a>(view: &View<'a>, since: Duration) -> impl DoubleEndedIterator<Item = &'a Unanswered> + Clone {
-    let open = view.report.observed.unanswered.iter().filter(move |it| it.fate == Fate::UnderWay && it.time >= since);
-    let open = open.filter(|it| it.time + NEAR / 2 < view.report.duration);
-    open.filter(|it| view.is_watched(it.time + STEP) && it.to.is_some_and(|id| view.is_replica(id)))
+    let open = view
+        .report
+        .observed
+        .unanswered
+        .iter()
+        .filter(move |attempt| attempt.fate == Fate::UnderWay && attempt.time >= since);
+    let open = open.filter(|attempt| attempt.time + NEAR / 2 < view.report.duration);
+    open.filter(|attempt| view.is_watched(attempt.time + STEP) && attempt.to.is_some_and(|id| view.is_replica(id)))
 }
 
-/// The last unanswered request that a leader read, if it left no trace and none of its kind ever got `ok`. If leaders
-/// came and went and nobody answered anything, any replica's read will do.
+/// Finds a request that a leader has ignored: the last unanswered one that it read, provided that the request appears
+/// in none of its variables or sent messages, and that no request of that kind ever got `ok`.
+///
+/// If there were many leaders and no replica ever answered a client, the reader need not have been leader.
 fn ignored<'a>(view: &View<'a>, watched: &Watched<'_>, since: Duration) -> Option<(Id, &'a Request, &'a Read)> {
     let leads = |id: Id, time: Duration| watched.roles.reign_at(view.after(id, time)).is_some();
-    let are_mute = watched.roles.reigns.len() >= MANY_ELECTIONS
+    let has_no_answers = watched.roles.reigns.len() >= MANY_ELECTIONS
         && view.report.observed.replicas.iter().all(|replica| replica.answers == 0);
     let mut open = unanswered(view, since);
     let at_leader = open.clone().rfind(|attempt| attempt.to.is_some_and(|id| leads(id, attempt.time)));
@@ -241,13 +285,14 @@ fn ignored<'a>(view: &View<'a>, watched: &Watched<'_>, since: Duration) -> Optio
     };
     let is_served = view.requests().iter().any(|other| other.op == request.op && other.ok.is_some());
     (!is_served
-        && (are_mute || leads(id, read.time))
+        && (has_no_answers || leads(id, read.time))
         && !has_trace(mid)
         && !request.value.as_deref().is_some_and(has_trace))
     .then_some((id, request, read))
 }
 
-/// Finds a request that was never answered, and its read. It prefers one that waits for `suspect` or `leader`.
+/// Finds a request that was never answered, with the replica that read it and the record of that read. The request must
+/// have gone to `suspect` if that is set. Otherwise there must be a `leader`, and a request to it is preferred.
 fn waiting<'a>(
     view: &View<'a>,
     named: Option<&'a Request>,
@@ -256,25 +301,27 @@ fn waiting<'a>(
     since: Duration,
 ) -> Option<(Id, &'a Request, &'a Read)> {
     let open = unanswered(view, since);
-    let at = |id: Option<Id>| open.clone().filter(move |it| it.to == id);
+    let at = |id: Option<Id>| open.clone().filter(move |attempt| attempt.to == id);
     let attempt = match suspect {
         Some(_) => at(suspect).next(),
         None => at(leader)
-            .find(|it| named.is_none_or(|named| named.op == it.op))
+            .find(|attempt| named.is_none_or(|named| named.op == attempt.op))
             .or(open.clone().find(|_| leader.is_some())),
     }?;
     let id = attempt.to?;
-    let read_of = |mid: &str| view.replica(id).reads.iter().find(|it| it.text.contains(mid));
-    // Which lines ran is known only of the last such request.
+    let read_of = |mid: &str| view.replica(id).reads.iter().find(|read| read.text.contains(mid));
+    // If no variable holds the request, use the last request of that kind instead. The recording shows which lines ran
+    // only for that one.
     let is_kept = {
         let (mid, end) = (attempt.mid.as_str(), view.after(id, view.watched_until?));
         !Holdings::new(view, id, &HashSet::from([mid])).kept(view, end, mid).is_empty()
     };
-    let attempt = if is_kept { attempt } else { at(Some(id)).rfind(|it| it.op == attempt.op)? };
+    let attempt = if is_kept { attempt } else { at(Some(id)).rfind(|other| other.op == attempt.op)? };
     Some((id, view.requests().get(attempt.request as usize)?, read_of(attempt.mid.as_str())?))
 }
 
-/// Tells which variables got an unanswered request. Returns whether any did.
+/// Reports what happened to an unanswered request: the answer that never arrived, the variables that stored the
+/// request, or else the replica's reaction to it. Returns whether it reported variables that stored it.
 fn follow(
     view: &View<'_>,
     watched: &Watched<'_>,
@@ -286,21 +333,21 @@ fn follow(
     let mut holds = Holdings::new(view, id, &HashSet::from([mid.as_str()])).since_arrival(view, end, &mid);
     if let Some(value) = request.value.as_ref().filter(|_| view.is_unique(request)) {
         let mut more = watched.puts.of(id).kept(view, end, value);
-        more.retain(|it| {
-            holds.iter().all(|known| known.variable != it.variable) && view.change(id, it.gained).time >= read.time
+        more.retain(|hold| {
+            holds.iter().all(|known| known.variable != hold.variable) && view.change(id, hold.gained).time >= read.time
         });
         holds.extend(more);
     }
     let point = view.after_read(id, read);
     let mut what = format!("at {}, {id} read {} #{}", seconds(read.time), request.op.name(), request.number);
     // An answer may have been lost, or sent to the wrong receiver.
-    let is_answer = |it: &Sent| ["ok", "fail", "redirect"].contains(&Header::of(&it.text).kind.as_str());
-    match view.replica(id).sends.iter().find(|it| it.text.contains(&mid) && is_answer(it)) {
+    let is_answer = |sent: &Sent| ["ok", "fail", "redirect"].contains(&Header::of(&sent.text).kind.as_str());
+    match view.replica(id).sends.iter().find(|sent| sent.text.contains(&mid) && is_answer(sent)) {
         None => what += ", and never answered that message",
-        Some(it) => {
-            let to = it.header.as_ref().map_or_else(String::new, |it| format!(" to {}", it.0));
-            let text = format!("{what}, and sent {} with its MID{to}{}", kind(&it.text), view.code.sent_at(it));
-            notes.add_tested(view, view.before_send(id, it), text, view.code.makers(it));
+        Some(sent) => {
+            let to = sent.header.as_ref().map_or_else(String::new, |header| format!(" to {}", header.0));
+            let text = format!("{what}, and sent {} with its MID{to}{}", kind(&sent.text), view.code.sent_at(sent));
+            notes.add_tested(view, view.before_send(id, sent), text, view.code.makers(sent));
             notes.settled.extend([Claim::CommitUnanswered, Claim::FollowerIgnoresClients]);
             return Some(false);
         }
@@ -309,8 +356,9 @@ fn follow(
         add_reaction(view, id, read, (&what, true), notes);
     } else {
         let logged = watched.puts.log.filter(|_| request.value.is_some()).and_then(|log| {
-            let living = view.ids().filter(|it| view.is_up(*it, end.time, end.time));
-            let holders = list(living.filter(|it| watched.puts.has(view, view.after(*it, end.time), log, request)));
+            let living = view.ids().filter(|replica| view.is_up(*replica, end.time, end.time));
+            let holders =
+                list(living.filter(|replica| watched.puts.has(view, view.after(*replica, end.time), log, request)));
             (!holders.is_empty()).then(|| format!(". At {}, `{log}` had its value in {holders}", seconds(end.time)))
         });
         let kept = logged.unwrap_or_else(|| format!(": {}", whereabouts(view, end, &holds).join("; ")));
@@ -319,7 +367,7 @@ fn follow(
     if watched.roles.reign_at(point).is_some() {
         notes.settled.push(Claim::FollowerIgnoresClients);
     }
-    // Its role matters unless it kept both the request and the lead.
+    // Show the replica's role and term, unless it stored the request and stayed leader.
     let role = watched.roles.variables(view, id);
     match watched.roles.reign_at(point) {
         None => notes.values(view, point, &role),
@@ -332,17 +380,23 @@ fn follow(
     Some(!holds.is_empty())
 }
 
-/// The changes after `since` that first raised a term to its value.
-fn rises(view: &View<'_>, watched: &Watched<'_>, since: Duration) -> Vec<(Point, i64)> {
+/// The changes from `since` on that raised a replica's term above every term that any replica had before, each with the
+/// new term.
+fn term_increases(view: &View<'_>, watched: &Watched<'_>, since: Duration) -> Vec<(Point, i64)> {
     let mut changes: Vec<(Point, i64)> = Vec::new();
     for id in view.ids() {
-        for &at in watched.roles.term.and_then(|it| view.variable(id, it)).map_or(&[][..], |it| view.history(id, it)) {
+        for &at in watched
+            .roles
+            .term
+            .and_then(|name| view.variable(id, name))
+            .map_or(&[][..], |variable| view.history(id, variable))
+        {
             if let Edit::Set(value) = &view.change(id, at).edit {
-                changes.extend(number(value).map(|it| (view.before_change(id, at), it)));
+                changes.extend(number(value).map(|term| (view.before_change(id, at), term)));
             }
         }
     }
-    changes.sort_by_key(|it| it.0.time);
+    changes.sort_by_key(|rise| rise.0.time);
     let mut highest = 0;
     changes.retain(|&(point, term)| {
         let is_new = term > highest;
@@ -352,17 +406,20 @@ fn rises(view: &View<'_>, watched: &Watched<'_>, since: Duration) -> Vec<(Point,
     changes
 }
 
-/// Tells of the last of many elections. One against a leader says most, with the last message that came before it.
-fn elections(view: &View<'_>, watched: &Watched<'_>, rises: &[(Point, i64)], notes: &mut Notes) -> Option<()> {
+/// Reports one of many elections. It prefers the last one that began while there was a leader, and then also reports
+/// the candidate's last message from that leader. Otherwise it reports the last election.
+fn elections(view: &View<'_>, watched: &Watched<'_>, term_increases: &[(Point, i64)], notes: &mut Notes) -> Option<()> {
     let (name, reigns) = (watched.roles.term?, &watched.roles.reigns);
-    let against = rises.iter().rev().find_map(|&(point, _)| {
+    let against = term_increases.iter().rev().find_map(|&(point, _)| {
         Some((
             point,
-            reigns.iter().rfind(|it| it.start.time < point.time && point.time <= it.until.saturating_add(STEP))?,
+            reigns
+                .iter()
+                .rfind(|reign| reign.start.time < point.time && point.time <= reign.until.saturating_add(STEP))?,
         ))
     });
-    let (&(first, low), &(last, high)) = (rises.first()?, rises.last()?);
-    let point = against.map_or(last, |it| it.0);
+    let (&(first, low), &(last, high)) = (term_increases.first()?, term_increases.last()?);
+    let point = against.map_or(last, |against| against.0);
     let stack = view.change(point.id, point.changes).stack;
     let text = format!(
         "from {} to {}, the highest `{name}` rose from {low} to {high}. {} raised it at {}{}",
@@ -375,14 +432,14 @@ fn elections(view: &View<'_>, watched: &Watched<'_>, rises: &[(Point, i64)], not
     notes.add_tested(view, point, text, view.changers(point));
     let leader = against?.1.start.id;
     let mut reads = view.reads_before(point).iter().rev().take(MAX_READS_BACK);
-    let heard = reads.find(|it| view.sender(it) == Some(leader))?;
+    let heard = reads.find(|read| view.sender(read) == Some(leader))?;
     let start = format!("its last message from {leader} before that: {}", reading(view, point.id, heard, true));
     add_reaction(view, point.id, heard, (&start, true), notes);
     Some(())
 }
 
-/// Tells of the last message between replicas that got a reply, and of that reply. It prefers a message from `leader`,
-/// and one to the replicas that are `behind`.
+/// Reports, as background, the last message between replicas that got a reply, and how that reply was handled. It
+/// prefers a message from `leader`, and then one to a replica that is `behind`.
 fn round_trip(
     view: &View<'_>,
     leader: Option<Id>,
@@ -393,14 +450,15 @@ fn round_trip(
     let until = until.saturating_sub(STEP);
     let reads = view.ids().flat_map(|id| {
         let recent = view.reads_before(view.after(id, until)).iter().rev().take(MAX_READS_BACK);
-        let mut recent =
-            recent.take_while(move |it| it.time >= since).filter_map(move |it| Some((id, it, view.sender(it)?)));
+        let mut recent = recent
+            .take_while(move |read| read.time >= since)
+            .filter_map(move |read| Some((id, read, view.sender(read)?)));
         let last = recent.next();
-        last.into_iter().chain(recent.find(|it| behind.contains(&it.2)))
+        last.into_iter().chain(recent.find(|candidate| behind.contains(&candidate.2)))
     });
     let trips = reads.map(|(id, read, sender)| {
         let trigger = view.send_of(read).and_then(|(_, sent)| view.trigger(view.before_send(sender, sent)));
-        (id, read, sender, trigger.filter(|it| view.sender(it) == Some(id)))
+        (id, read, sender, trigger.filter(|read| view.sender(read) == Some(id)))
     });
     let (id, read, sender, asked) = trips.max_by_key(|&(id, read, sender, asked)| {
         (asked.is_some(), Some(id) == leader, behind.contains(&sender) || behind.contains(&id), read.time)
@@ -410,6 +468,6 @@ fn round_trip(
         add_handling(view, sender, asked, true, notes);
     }
     add_handling(view, id, read, asked.is_none(), notes);
-    notes.put_back(known);
+    notes.mark_as_background(known);
     Some(())
 }

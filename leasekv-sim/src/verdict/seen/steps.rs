@@ -1,4 +1,5 @@
-//! Tells what a replica did with one message.
+//! Describes how a replica handled one message: which variables it changed, what it sent, and which condition it tested
+//! last. This work after a read is called a *step*.
 
 use std::collections::HashSet;
 
@@ -13,7 +14,7 @@ use leasekv::text::excerpt;
 
 /// The fields of a message are quoted with at most this many characters.
 const MAX_FIELDS: usize = 80;
-/// A reaction names at most this many variables.
+/// The description of a step names at most this many changed variables.
 const MAX_CHANGED: usize = 3;
 
 /// The type of a message, such as "`vote`".
@@ -28,14 +29,15 @@ pub(super) fn kind(text: &str) -> String {
 pub(super) fn message(text: &str) -> String {
     let fields: serde_json::Map<_, _> = serde_json::from_str(text).unwrap_or_default();
     let fields = fields.iter().filter(|(name, _)| !["src", "dst", "leader", "type", "MID"].contains(&name.as_str()));
-    let fields = fields.map(|(name, value)| format!("{name}: {value}")).filter(|it| it.len() <= MAX_FIELDS / 2 - 5);
+    let fields =
+        fields.map(|(name, value)| format!("{name}: {value}")).filter(|field| field.len() <= MAX_FIELDS / 2 - 5);
     match fields.collect::<Vec<_>>().join(", ") {
         none if none.is_empty() => kind(text),
         fields => format!("{} ({})", kind(text), excerpt(&fields, MAX_FIELDS)),
     }
 }
 
-/// A message with its sender and the line that sent it.
+/// Describes a received message, with its sender and the line that sent it.
 pub(super) fn arrival(view: &View<'_>, read: &Read) -> String {
     match view.send_of(read) {
         Some((id, sent)) => format!("{}, which {id} sent{}", message(&read.text), view.code.briefly_sent_at(sent)),
@@ -43,10 +45,10 @@ pub(super) fn arrival(view: &View<'_>, read: &Read) -> String {
     }
 }
 
-/// The sends after a read, and the point at which its step ends.
+/// Returns the messages that a replica sent in the step after `read`, and the point at which that step ends.
 pub(super) fn step<'a>(view: &View<'a>, id: Id, read: &Read) -> (&'a [Sent], Point) {
     let start = view.after_read(id, read);
-    let next = view.replica(id).reads.get(view.reads_before(start).len()).filter(|it| it.time <= read.time + STEP);
+    let next = view.replica(id).reads.get(view.reads_before(start).len()).filter(|next| next.time <= read.time + STEP);
     let end = match next {
         Some(next) => Point { order: next.order, ..view.after_read(id, next) },
         None => view.after(id, read.time + STEP),
@@ -54,20 +56,23 @@ pub(super) fn step<'a>(view: &View<'a>, id: Id, read: &Read) -> (&'a [Sent], Poi
     (view.sends_before(end).get(view.sends_before(start).len()..).unwrap_or_default(), end)
 }
 
-/// Such as "changed `self.term` (line 12 in `f`)". `None` if it changed nothing, or that is not known.
+/// Lists the variables that changed from `start` to `end`, such as "changed `self.term` (line 12 in `f`)". `None` if
+/// there are none, or that time was not watched. A queue through which `sends` went is omitted.
 pub(super) fn changed(view: &View<'_>, start: Point, end: Point, sends: &[Sent]) -> Option<String> {
     let (id, replica) = (start.id, view.replica(start.id));
     let changes = replica.changes.get(start.changes..end.changes).filter(|_| view.is_watched(end.time))?;
     let is_local = |change: &Change| replica.variables[change.variable].scope == Scope::Local;
-    // The locals of a main loop matter only in a program that keeps its state there.
-    let has_others = replica.changes.iter().any(|it| it.order > 1 && !is_local(it));
+    // Report local variables only if the program changes no others after its start, and so keeps its state in the
+    // locals of its main loop.
+    let has_others = replica.changes.iter().any(|change| change.order > 1 && !is_local(change));
     let mut known = HashSet::new();
-    let told = changes.iter().filter(|it| !(view.is_passing(id, it.variable) || has_others && is_local(it)));
-    let is_queue = |it: &Change| it.stack.is_some() && sends.iter().any(|sent| sent.queued == it.stack);
-    let mut names: Vec<String> = told
-        .filter(|it| known.insert(it.variable) && !is_queue(it))
+    let relevant =
+        changes.iter().filter(|change| !(view.holds_messages(id, change.variable) || has_others && is_local(change)));
+    let is_queue = |change: &Change| change.stack.is_some() && sends.iter().any(|sent| sent.queued == change.stack);
+    let mut names: Vec<String> = relevant
+        .filter(|change| known.insert(change.variable) && !is_queue(change))
         .map(|change| {
-            let line = view.line_of(change).strip_prefix(", ").map_or_else(String::new, |it| format!(" ({it})"));
+            let line = view.line_of(change).strip_prefix(", ").map_or_else(String::new, |line| format!(" ({line})"));
             format!("`{}`{line}", view.name(id, change.variable))
         })
         .collect();
@@ -78,37 +83,42 @@ pub(super) fn changed(view: &View<'_>, start: Point, end: Point, sends: &[Sent])
     (!names.is_empty()).then(|| format!("changed {}", join_with_and(&names)))
 }
 
-/// Such as "found `if granted` false".
+/// Describes the test of a condition, such as "found `if granted` false".
 pub(super) fn tested(view: &View<'_>, place: &Place, probe: Option<&Probe>) -> String {
     let condition = view.code.quote(place).unwrap_or_else(|| "a condition".to_owned());
-    match probe.and_then(|it| it.expressions.first()?.outcome) {
+    match probe.and_then(|probe| probe.expressions.first()?.outcome) {
         Some(outcome) => format!("found {condition} {outcome}"),
         None => format!("reached {condition}"),
     }
 }
 
-/// The last condition that was tested from `start` to `end`. A main loop's own conditions say nothing about a message.
+/// The last condition that was tested from `start` to `end`. Conditions in a main loop or dispatcher say little about a
+/// particular message. One of those is chosen only if there is no other, and if it was true and read a field of the
+/// message.
 pub(super) fn last_test<'a>(view: &View<'a>, start: Point, end: Point) -> Option<(&'a Probe, &'a Place)> {
-    let probes = view.probes_before(end).take_while(|it| it.order >= start.order);
-    let tests =
-        probes.filter(|it| !it.is_raised && it.time >= start.time).filter_map(|it| Some((it, view.place_of(it)?)));
-    let tests = tests.filter_map(|it| Some((it, view.code.statement(it.1).filter(|it| it.kind == Kind::Test)?)));
+    let probes = view.probes_before(end).take_while(|probe| probe.order >= start.order);
+    let tests = probes
+        .filter(|probe| !probe.is_raised && probe.time >= start.time)
+        .filter_map(|probe| Some((probe, view.place_of(probe)?)));
+    let tests = tests
+        .filter_map(|probed| Some((probed, view.code.statement(probed.1).filter(|test| test.kind == Kind::Test)?)));
     let message = &view.reads_before(start).last()?.text;
-    let holds = |probe: &Probe| probe.expressions.first().is_some_and(|it| it.outcome == Some(true));
+    let holds = |probe: &Probe| probe.expressions.first().is_some_and(|expression| expression.outcome == Some(true));
     let is_field = |path: &str| !path.starts_with("self.") && message.contains(&format!("\"{}\"", last_part(path)));
-    let tests =
-        tests.filter(|(it, test)| !view.code.is_hub(it.1) || holds(it.0) && test.names(Role::Read).any(is_field));
-    tests.map(|it| it.0).min_by_key(|it| view.code.is_hub(it.1))
+    let tests = tests.filter(|(probed, test)| {
+        !view.code.is_hub(probed.1) || holds(probed.0) && test.names(Role::Read).any(is_field)
+    });
+    tests.map(|probed| probed.0).min_by_key(|probed| view.code.is_hub(probed.1))
 }
 
-/// Completes `start`, which tells of a read, with what the replica then did, and adds it to the notes. Unless
-/// `is_needed`, nothing is added if it did nothing.
+/// Adds a finding that begins with the text `start`, which describes `read`, and continues with what the replica then
+/// did. If the replica did nothing, the finding is added only if `is_needed`.
 pub(super) fn add_reaction(view: &View<'_>, id: Id, read: &Read, (start, is_needed): (&str, bool), notes: &mut Notes) {
     let (point, (sends, end)) = (view.after_read(id, read), step(view, id, read));
-    let sent = sends.first().map(|it| {
-        let to = it.header.as_ref().map(|it| it.0).filter(|to| Some(*to) != Header::of(&read.text).src);
-        let to = to.map_or_else(String::new, |it| format!(" to {it}"));
-        format!("sent {}{to}{}", message(&it.text), view.code.briefly_sent_at(it))
+    let sent = sends.first().map(|sent| {
+        let to = sent.header.as_ref().map(|header| header.0).filter(|to| Some(*to) != Header::of(&read.text).src);
+        let to = to.map_or_else(String::new, |to| format!(" to {to}"));
+        format!("sent {}{to}{}", message(&sent.text), view.code.briefly_sent_at(sent))
     });
     let mut parts: Vec<String> = [changed(view, point, end, sends), sent].into_iter().flatten().collect();
     let sentence = |parts: &[String]| match parts {
@@ -125,14 +135,15 @@ pub(super) fn add_reaction(view: &View<'_>, id: Id, read: &Read, (start, is_need
     }
     if is_needed || !parts.is_empty() {
         let excerpt = match sends.first() {
-            Some(it) => excerpts::ran(view, view.before_send(id, it), view.code.makers(it)),
-            None => test.and_then(|it| excerpts::probed(view, id, it.0)),
+            Some(sent) => excerpts::ran(view, view.before_send(id, sent), view.code.makers(sent)),
+            None => test.and_then(|test| excerpts::probed(view, id, test.0)),
         };
-        notes.add_captioned(point, sentence(&parts), excerpt.map(|it| Excerpt { caption, ..it }));
+        notes.add_captioned(point, sentence(&parts), excerpt.map(|excerpt| Excerpt { caption, ..excerpt }));
     }
 }
 
-/// Tells of a read. `with_origin` adds the line that sent the message.
+/// Describes a read, such as "at 1.250 s, 0001 read `vote` of 0002". `with_origin` adds the message's fields and the
+/// line that sent it.
 pub(super) fn reading(view: &View<'_>, id: Id, read: &Read, with_origin: bool) -> String {
     let what = match (with_origin, view.sender(read)) {
         (true, _) => arrival(view, read),
@@ -142,7 +153,7 @@ pub(super) fn reading(view: &View<'_>, id: Id, read: &Read, with_origin: bool) -
     format!("at {}, {id} read {what}", seconds(read.time))
 }
 
-/// Adds a read and the reaction to it.
+/// Adds a finding that describes a read and what the replica then did.
 pub(super) fn add_handling(view: &View<'_>, id: Id, read: &Read, with_origin: bool, notes: &mut Notes) {
     add_reaction(view, id, read, (&reading(view, id, read, with_origin), with_origin), notes);
 }

@@ -1,4 +1,4 @@
-//! Tests of the rules on made-up sights. Times are in milliseconds.
+//! Tests of the analysis on synthetic recordings. Times are in milliseconds.
 
 use std::sync::Arc;
 

@@ -1,4 +1,11 @@
-//! Looks up what a replica sent, read and held at a point of a run, and puts it into words.
+//! Queries on the recording of a run: what a replica had sent and read, and what its variables held, at a given point.
+//!
+//! The recording of a replica has four lists: sends, reads, changes of variables, and *probes*. A probe is one
+//! execution of a condition or an assignment, with the values that it used. Many events share a timestamp, so a
+//! [`Point`] also has a position among the sends and reads, and among the changes.
+//!
+//! Changes and probes exist only for the *watched* part of the run, which was replayed under a tracer. A *step* is the
+//! work that a replica does after a read, until its next read or for at most [`STEP`].
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -15,25 +22,25 @@ use crate::verdict::report::Report;
 use leasekv::id::Id;
 use leasekv::text::excerpt;
 
-/// What a replica does within this time of a read, and before the next one, is told as its reaction.
+/// What a replica does within this time after a read, and before its next read, counts as its reaction to that message.
 pub(super) const STEP: Duration = Duration::from_millis(2);
-/// A longer value is cut, or told by its size.
+/// A value with a longer text is truncated, or described by its size.
 const MAX_VALUE: usize = 60;
-/// The send of a datagram is looked for among this many sends before its read.
+/// How many of the sender's latest sends are searched to find the one that matches a received datagram.
 const MAX_IN_FLIGHT: usize = 2_000;
 
-/// A point in the life of a replica.
+/// A point in the execution of a replica.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Point {
     pub id: Id,
     pub time: Duration,
-    /// The order of its next send or read.
+    /// The sequence number of the replica's next send or read.
     pub order: Order,
-    /// How many of its changes have happened.
+    /// How many changes of the replica's variables have happened. This is also the index of the next change.
     pub changes: usize,
 }
 
-/// The keys of a message that the course's protocol defines. Those that are missing or no strings are empty.
+/// The fields of a message that the course's protocol defines. A field that is missing or is not a string is empty.
 #[derive(Debug, Default)]
 pub(super) struct Header {
     pub src: Option<Id>,
@@ -56,10 +63,10 @@ impl Header {
             value: serde_json::Value,
         }
         let keys: Keys = serde_json::from_str(text).unwrap_or_default();
-        let text = |it: serde_json::Value| it.as_str().map(str::to_owned);
+        let text = |value: serde_json::Value| value.as_str().map(str::to_owned);
         Header {
-            src: text(keys.src).and_then(|it| it.parse().ok()),
-            leader: text(keys.leader).and_then(|it| it.parse().ok()),
+            src: text(keys.src).and_then(|id| id.parse().ok()),
+            leader: text(keys.leader).and_then(|id| id.parse().ok()),
             kind: text(keys.r#type).unwrap_or_default(),
             mid: text(keys.mid).unwrap_or_default(),
             value: text(keys.value),
@@ -71,41 +78,50 @@ pub(super) struct View<'a> {
     pub sight: &'a Sight,
     pub report: &'a Report,
     pub code: Code<'a>,
-    /// Up to when all sends and reads are known.
+    /// The time up to which all sends and reads were recorded.
     pub known_until: Duration,
-    /// Up to when the variables are known as well.
+    /// The time up to which the variables were recorded as well. `None` without a watched replay.
     pub watched_until: Option<Duration>,
     /// For each replica and variable, the indices of its changes.
     histories: Vec<Vec<Vec<usize>>>,
-    /// The variables that have held a whole message, by the replica's index.
-    passing: HashSet<(usize, usize)>,
-    /// The indices of the changes, by the replica's index, the source and the line.
+    /// The variables that have held a whole message, as pairs of a replica's index and a variable's index.
+    message_variables: HashSet<(usize, usize)>,
+    /// The indices of the changes that each statement has made, by replica index, source file and line.
     changes_by: HashMap<(usize, usize, u32), Vec<usize>>,
 }
 
 impl<'a> View<'a> {
     pub(super) fn new(report: &'a Report, sight: &'a Sight) -> View<'a> {
-        let gaps = sight.gaps.iter().filter_map(|it| if let Gap::Places(time) = it { Some(*time) } else { None });
+        let gaps = sight.gaps.iter().filter_map(|gap| if let Gap::Places(time) = gap { Some(*time) } else { None });
         let known_until = gaps.fold(report.duration, Duration::min);
         let histories = sight.replicas.iter().map(|replica| {
             let mut histories = vec![Vec::new(); replica.variables.len()];
-            replica.changes.iter().enumerate().for_each(|(at, it)| histories[it.variable].push(at));
+            replica.changes.iter().enumerate().for_each(|(at, change)| histories[change.variable].push(at));
             histories
         });
-        let watched_until = sight.watched_until.map(|it| it.min(known_until));
-        let passing = sight.replicas.iter().enumerate().flat_map(|(index, replica)| {
-            replica.changes.iter().filter(|it| is_message(&it.edit)).map(move |it| (index, it.variable))
+        let watched_until = sight.watched_until.map(|until| until.min(known_until));
+        let message_variables = sight.replicas.iter().enumerate().flat_map(|(index, replica)| {
+            replica.changes.iter().filter(|change| is_message(&change.edit)).map(move |change| (index, change.variable))
         });
-        let (histories, passing) = (histories.collect(), passing.collect());
+        let (histories, message_variables) = (histories.collect(), message_variables.collect());
         let mut changes_by: HashMap<_, Vec<usize>> = HashMap::new();
         for (index, replica) in sight.replicas.iter().enumerate() {
             for (at, change) in replica.changes.iter().enumerate() {
-                if let Some(place) = change.stack.and_then(|it| sight.stacks.get(it)?.first()) {
+                if let Some(place) = change.stack.and_then(|stack| sight.stacks.get(stack)?.first()) {
                     changes_by.entry((index, place.source, place.line)).or_default().push(at);
                 }
             }
         }
-        View { sight, report, code: Code::new(sight), known_until, watched_until, histories, passing, changes_by }
+        View {
+            sight,
+            report,
+            code: Code::new(sight),
+            known_until,
+            watched_until,
+            histories,
+            message_variables,
+            changes_by,
+        }
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = Id> + Clone + use<> {
@@ -126,20 +142,23 @@ impl<'a> View<'a> {
 
     /// Whether a replica has run without a break from `since` to `until`.
     pub(super) fn is_up(&self, id: Id, since: Duration, until: Duration) -> bool {
-        let mut replica = self.report.observed.replicas.iter().filter(|it| it.id == id);
-        replica.any(|it| it.started <= since && it.down_since().is_none_or(|end| end > until))
+        let mut replica = self.report.observed.replicas.iter().filter(|replica| replica.id == id);
+        replica.any(|replica| replica.started <= since && replica.down_since().is_none_or(|end| end > until))
     }
 
     pub(super) fn requests(&self) -> &'a [Request] {
-        self.sight.exchange.as_ref().map_or(&[], |it| &it.requests)
+        self.sight.exchange.as_ref().map_or(&[], |exchange| &exchange.requests)
     }
 
-    /// Whether no other put has a put's value. A client's open puts to one key have the same.
+    /// Whether the value of `put` identifies it. That is not always so: a client's concurrent puts to one key have the
+    /// same value.
     pub(super) fn is_unique(&self, put: &Request) -> bool {
-        put.value.is_some() && self.requests().iter().all(|it| it.value != put.value || it.number == put.number)
+        put.value.is_some()
+            && self.requests().iter().all(|other| other.value != put.value || other.number == put.number)
     }
 
-    /// Names a put that was found by its value.
+    /// The text for a put that was found by its value: "put #3", or "the value of put #3" if other puts have that value
+    /// too.
     pub(super) fn put_name(&self, put: &Request) -> String {
         format!("{}put #{}", if self.is_unique(put) { "" } else { "the value of " }, put.number)
     }
@@ -151,7 +170,7 @@ impl<'a> View<'a> {
     // Points.
 
     fn before(&self, id: Id, time: Duration, order: Order) -> Point {
-        Point { id, time, order, changes: self.replica(id).changes.partition_point(|it| it.order <= order) }
+        Point { id, time, order, changes: self.replica(id).changes.partition_point(|change| change.order <= order) }
     }
 
     pub(super) fn before_send(&self, id: Id, sent: &Sent) -> Point {
@@ -167,12 +186,14 @@ impl<'a> View<'a> {
         Point { id, time, order, changes }
     }
 
-    /// The point after all that a replica has done by `time`.
+    /// The point after everything that a replica has done up to `time`.
     pub(super) fn after(&self, id: Id, time: Duration) -> Point {
         let replica = self.replica(id);
-        let sent = replica.sends[..replica.sends.partition_point(|it| it.time <= time)].last().map(|it| it.order + 1);
-        let read = replica.reads[..replica.reads.partition_point(|it| it.time <= time)].last().map(|it| it.order + 1);
-        let changes = replica.changes.partition_point(|it| it.time <= time);
+        let sent =
+            replica.sends[..replica.sends.partition_point(|sent| sent.time <= time)].last().map(|sent| sent.order + 1);
+        let read =
+            replica.reads[..replica.reads.partition_point(|read| read.time <= time)].last().map(|read| read.order + 1);
+        let changes = replica.changes.partition_point(|change| change.time <= time);
         Point { id, time, order: sent.max(read).unwrap_or(0), changes }
     }
 
@@ -185,9 +206,9 @@ impl<'a> View<'a> {
     /// The probes up to a point, the last one first.
     pub(super) fn probes_before(&self, point: Point) -> impl Iterator<Item = &'a Probe> + use<'a> {
         let probes = &self.replica(point.id).probes;
-        let end = probes.partition_point(|it| it.order <= point.order && it.changes <= point.changes);
+        let end = probes.partition_point(|probe| probe.order <= point.order && probe.changes <= point.changes);
         let end = if self.is_watched(point.time) { end } else { 0 };
-        probes[..end].iter().rev().filter(move |it| it.time <= point.time)
+        probes[..end].iter().rev().filter(move |probe| probe.time <= point.time)
     }
 
     pub(super) fn place_of(&self, probe: &Probe) -> Option<&'a Place> {
@@ -196,24 +217,27 @@ impl<'a> View<'a> {
 
     pub(super) fn is_probe_of(&self, probe: &Probe, statement: &Statement) -> bool {
         !probe.is_raised
-            && self.place_of(probe).is_some_and(|it| (it.source, it.line) == (statement.source, statement.line))
+            && self
+                .place_of(probe)
+                .is_some_and(|place| (place.source, place.line) == (statement.source, statement.line))
     }
 
-    /// The probes up to a point since the last read, the last one first. The conditions before that read count too if
-    /// they are in the functions that read, and the replica has not waited since.
+    /// The probes between the last read and `point`, the latest first. Probes just before that read are included if
+    /// they are in a function on the read's call stack, such as the main loop, and the replica has not waited since.
     pub(super) fn recent_probes(&self, point: Point) -> impl Iterator<Item = &'a Probe> {
         let read = self.reads_before(point).last();
-        let is_after = move |probe: &Probe| read.is_none_or(|it| probe.order > it.order);
-        let recent = self.probes_before(point).take_while(move |it| is_after(it) || point.time <= it.time + STEP);
-        recent.filter(move |probe| is_after(probe) || read.is_some_and(|it| self.is_in_reader(probe, it)))
+        let is_after = move |probe: &Probe| read.is_none_or(|read| probe.order > read.order);
+        let recent =
+            self.probes_before(point).take_while(move |probe| is_after(probe) || point.time <= probe.time + STEP);
+        recent.filter(move |probe| is_after(probe) || read.is_some_and(|read| self.is_in_reader(probe, read)))
     }
 
     fn is_in_reader(&self, probe: &Probe, read: &Read) -> bool {
         self.place_of(probe)
-            .is_some_and(|place| self.code.places(read.stack).iter().any(|it| it.function == place.function))
+            .is_some_and(|place| self.code.places(read.stack).iter().any(|frame| frame.function == place.function))
     }
 
-    /// Whether one replica has neither read nor waited between two points.
+    /// Whether two points belong to the same replica, and it has neither read nor waited between them.
     pub(super) fn is_same_step(&self, one: Point, other: Point) -> bool {
         one.id == other.id
             && one.time.abs_diff(other.time) <= STEP
@@ -224,27 +248,29 @@ impl<'a> View<'a> {
 
     pub(super) fn reads_before(&self, point: Point) -> &'a [Read] {
         let reads = &self.replica(point.id).reads;
-        &reads[..reads.partition_point(|it| it.order < point.order)]
+        &reads[..reads.partition_point(|read| read.order < point.order)]
     }
 
     pub(super) fn sends_before(&self, point: Point) -> &'a [Sent] {
         let sends = &self.replica(point.id).sends;
-        &sends[..sends.partition_point(|it| it.order < point.order)]
+        &sends[..sends.partition_point(|sent| sent.order < point.order)]
     }
 
-    /// The read just before a point, unless the replica has waited since.
+    /// The read that began the step at `point`. `None` if the replica has waited since its last read, so that a timer
+    /// probably began the step.
     pub(super) fn trigger(&self, point: Point) -> Option<&'a Read> {
-        self.reads_before(point).last().filter(|it| point.time <= it.time + STEP)
+        self.reads_before(point).last().filter(|read| point.time <= read.time + STEP)
     }
 
-    /// Like [`View::trigger`], unless that read ends a batch, of which the replica may be handling any message.
+    /// The message that the replica is handling at `point`. Like [`View::trigger`], but `None` if the replica has read
+    /// several messages in a row without handling them, because it may now be handling any of them.
     pub(super) fn handled(&self, point: Point) -> Option<&'a Read> {
         let read = self.trigger(point)?;
         let is_batch = self.reads_before(point).iter().nth_back(1).is_some_and(|previous| {
-            let mut between = self.probes_before(point).take_while(|it| it.order >= read.order);
+            let mut between = self.probes_before(point).take_while(|probe| probe.order >= read.order);
             previous.order + 1 == read.order
                 && read.time <= previous.time + STEP
-                && between.all(|it| it.order > read.order || self.is_in_reader(it, read))
+                && between.all(|probe| probe.order > read.order || self.is_in_reader(probe, read))
         });
         Some(read).filter(|_| !is_batch)
     }
@@ -254,15 +280,16 @@ impl<'a> View<'a> {
         Header::of(&read.text).src.filter(|id| self.is_replica(*id))
     }
 
+    /// The replica that sent a received datagram, and the record of that send.
     pub(super) fn send_of(&self, read: &Read) -> Option<(Id, &'a Sent)> {
         let id = self.sender(read)?;
         let mut earlier = self.sends_before(self.after(id, read.time)).iter().rev().take(MAX_IN_FLIGHT);
-        Some((id, earlier.find(|it| it.text == read.text)?))
+        Some((id, earlier.find(|sent| sent.text == read.text)?))
     }
 
     /// Whether a message is an answer of this type to a client.
     pub(super) fn is_answer(&self, sent: &Sent, kind: &str) -> bool {
-        sent.header.as_ref().is_some_and(|it| &*it.1 == kind) && !self.sight.is_for_replicas(sent)
+        sent.header.as_ref().is_some_and(|header| &*header.1 == kind) && !self.sight.is_for_replicas(sent)
     }
 
     /// The `ok` that completed a request.
@@ -270,8 +297,8 @@ impl<'a> View<'a> {
         let (time, id) = request.ok.filter(|(_, id)| self.is_replica(*id))?;
         let earlier = self.sends_before(self.after(id, time)).iter().rev().take(MAX_IN_FLIGHT);
         let mid = self.sight.exchange.as_ref()?.ok_mids.get(&request.number)?;
-        let mut answers = earlier.filter(|it| it.handled == Some(time) && self.is_answer(it, "ok"));
-        answers.rfind(|it| it.text.contains(mid)).map(|it| (id, it))
+        let mut answers = earlier.filter(|sent| sent.handled == Some(time) && self.is_answer(sent, "ok"));
+        answers.rfind(|sent| sent.text.contains(mid)).map(|sent| (id, sent))
     }
 
     // Variables.
@@ -281,16 +308,17 @@ impl<'a> View<'a> {
     }
 
     pub(super) fn variable(&self, id: Id, name: &str) -> Option<usize> {
-        self.replica(id).variables.iter().position(|it| it.name == name)
+        self.replica(id).variables.iter().position(|variable| variable.name == name)
     }
 
-    /// The variable that a statement names by a path: the one with that name, or else the only one that ends like it.
+    /// Finds the variable for a path in the source, such as `state.votes`: the variable with exactly that name, or else
+    /// the only one whose last component is the same.
     pub(super) fn variable_at(&self, id: Id, path: &str) -> Option<usize> {
         let end = |name: &'a str| name.trim_end_matches("']").rsplit(['.', '\'']).next();
         let exists =
-            |at: &usize| self.history(id, *at).last().is_some_and(|it| self.change(id, *it).edit != Edit::Gone);
+            |at: &usize| self.history(id, *at).last().is_some_and(|last| self.change(id, *last).edit != Edit::Gone);
         let all = (0..self.replica(id).variables.len()).filter(exists);
-        let mut alike = all.filter(|it| end(self.name(id, *it)) == Some(last_part(path)));
+        let mut alike = all.filter(|variable| end(self.name(id, *variable)) == Some(last_part(path)));
         self.variable(id, path).or_else(|| alike.next().filter(|_| alike.next().is_none()))
     }
 
@@ -301,16 +329,20 @@ impl<'a> View<'a> {
 
     pub(super) fn last_change_by(&self, point: Point, statement: &Statement) -> Option<usize> {
         let all = self.changes_by.get(&(point.id.0.into(), statement.source, statement.line))?;
-        all[..all.partition_point(|it| *it < point.changes)].last().copied()
+        all[..all.partition_point(|at| *at < point.changes)].last().copied()
     }
 
+    /// Whether `name` is an object whose attributes are recorded as variables.
     pub(super) fn has_attributes(&self, id: Id, name: &str) -> bool {
-        self.replica(id).variables.iter().any(|it| it.name.split('.').rev().skip(1).any(|it| it == name))
+        self.replica(id)
+            .variables
+            .iter()
+            .any(|variable| variable.name.split('.').rev().skip(1).any(|part| part == name))
     }
 
-    /// Whether a replica has had a variable of this name by a point. If not, what it holds is unknown.
+    /// Whether a variable of this name was recorded before `point`. If not, nothing can be said about its contents.
     pub(super) fn knows(&self, point: Point, name: &str) -> bool {
-        self.variable(point.id, name).is_some_and(|it| !self.history_before(point, it).is_empty())
+        self.variable(point.id, name).is_some_and(|variable| !self.history_before(point, variable).is_empty())
     }
 
     /// The indices of a variable's changes.
@@ -320,34 +352,35 @@ impl<'a> View<'a> {
 
     pub(super) fn history_before(&self, point: Point, variable: usize) -> &[usize] {
         let history = self.history(point.id, variable);
-        &history[..history.partition_point(|it| *it < point.changes)]
+        &history[..history.partition_point(|at| *at < point.changes)]
     }
 
     pub(super) fn change(&self, id: Id, at: usize) -> &'a Change {
         &self.replica(id).changes[at]
     }
 
-    /// The places that made the change after a point.
+    /// The call stack of the change that directly follows `point`.
     pub(super) fn changers(&self, point: Point) -> &'a [Place] {
-        self.change(point.id, point.changes).stack.map_or(&[], |it| self.code.places(it))
+        self.change(point.id, point.changes).stack.map_or(&[], |stack| self.code.places(stack))
     }
 
-    /// `None` if the variable does not exist then, or that time was not watched.
+    /// The value of a variable at `point`. `None` if the variable does not exist then, or that time was not watched.
     pub(super) fn value(&self, point: Point, variable: usize) -> Option<Value> {
         let history = self.history_before(point, variable);
-        let edits = history.iter().map(|it| &self.change(point.id, *it).edit);
-        let first = edits.clone().rposition(|it| matches!(it, Edit::Set(_) | Edit::Gone))?;
+        let edits = history.iter().map(|at| &self.change(point.id, *at).edit);
+        let first = edits.clone().rposition(|edit| matches!(edit, Edit::Set(_) | Edit::Gone))?;
         let mut value = None;
-        edits.skip(first).for_each(|it| it.apply(&mut value));
+        edits.skip(first).for_each(|edit| edit.apply(&mut value));
         value.filter(|_| self.is_watched(point.time))
     }
 
-    /// The innermost place of a change, such as ", line 12 in `f`". Empty if it is not known.
+    /// The source location of a change, as text such as ", line 12 in `f`". Empty if it is not known.
     pub(super) fn line_of(&self, change: &Change) -> String {
-        let place = change.stack.and_then(|it| self.code.places(it).first());
-        place.map_or_else(String::new, |it| format!(", {}", self.code.place(it)))
+        let place = change.stack.and_then(|stack| self.code.places(stack).first());
+        place.map_or_else(String::new, |place| format!(", {}", self.code.place(place)))
     }
 
+    /// Describes a variable for the report: its value at `point`, and when and where it got that value.
     pub(super) fn state(&self, point: Point, variable: usize) -> Option<State> {
         let value = self.value(point, variable)?;
         let history = self.history_before(point, variable);
@@ -363,16 +396,17 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Whether a variable only holds what was last read, like the `message` of a main loop.
-    pub(super) fn is_passing(&self, id: Id, variable: usize) -> bool {
-        self.passing.contains(&(usize::from(id.0), variable))
+    /// Whether a variable has ever held a whole message. It is then taken for a temporary, like the `message` of a main
+    /// loop, and not for a part of the replica's state.
+    pub(super) fn holds_messages(&self, id: Id, variable: usize) -> bool {
+        self.message_variables.contains(&(usize::from(id.0), variable))
     }
 }
 
 fn is_message(edit: &Edit) -> bool {
     match edit {
         Edit::Set(Value::Dict(entries)) => {
-            entries.iter().any(|(key, _)| matches!(key, Value::Text(it) if &**it == "dst"))
+            entries.iter().any(|(key, _)| matches!(key, Value::Text(text) if &**text == "dst"))
         }
         Edit::Set(Value::Text(text)) => text.starts_with("{\""),
         _ => false,
@@ -389,26 +423,26 @@ pub(super) fn shown(value: &Value) -> String {
         Value::Dict(entries) if text.len() > MAX_VALUE && is_whole(value) => {
             format!("a dict of {}", plural(entries.len() as u64, "item"))
         }
-        // The clock has more digits than anyone reads.
+        // Keep three decimals of a number, because clock readings have many more.
         Value::Plain(_) if text.parse::<f64>().is_ok() && !text.contains('e') => {
-            excerpt(&text, text.find('.').map_or(MAX_VALUE, |it| it + 4))
+            excerpt(&text, text.find('.').map_or(MAX_VALUE, |dot| dot + 4))
         }
         _ => excerpt(&text, MAX_VALUE),
     }
 }
 
-/// Whether nothing was left out of a value for its depth or its length.
+/// Whether a value was recorded completely. The recording omits parts that are nested too deeply or are too long.
 pub(super) fn is_whole(value: &Value) -> bool {
     match value {
         Value::Plain(text) => &**text != "...",
         Value::Text(text) => !text.ends_with("..."),
         Value::List(_, items) => items.iter().all(is_whole),
         Value::Dict(entries) => entries.iter().all(|(key, value)| is_whole(key) && is_whole(value)),
-        Value::Object(_, fields) => fields.iter().all(|(_, it)| is_whole(it)),
+        Value::Object(_, fields) => fields.iter().all(|(_, field)| is_whole(field)),
     }
 }
 
 /// Formats IDs as "0001, 0002 and 0003".
 pub(super) fn list(ids: impl IntoIterator<Item = Id>) -> String {
-    join_with_and(&ids.into_iter().map(|it| it.to_string()).collect::<Vec<_>>())
+    join_with_and(&ids.into_iter().map(|id| id.to_string()).collect::<Vec<_>>())
 }
