@@ -15,7 +15,7 @@
 //! | [`session`] | a client's session: its connection, its requests and their commands |
 //! | [`tools`] | the operator's tools: `--dump`, `--join`, `member` and `import` |
 //! | [`event_loop`] | the loop that drives all of these |
-//! | `released_paths` | the paths under which earlier releases have these items |
+//! | `released_paths` | re-exports that keep the public paths of earlier releases working |
 
 pub mod backup;
 pub mod config;

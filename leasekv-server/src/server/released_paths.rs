@@ -1,4 +1,5 @@
-//! The paths under which earlier releases have the items of [`server`](super).
+//! Re-exports items of [`server`](super) under the paths that they had in earlier releases, so that code which uses
+//! those paths still compiles.
 
 pub use super::config::{options, settings};
 pub use super::process::{frames, links, machine, node, problem, signals, stream, tls};

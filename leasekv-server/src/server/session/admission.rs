@@ -1,8 +1,21 @@
-//! Decides whether a request runs, is held or is refused, from its [`Client`] and from [`Facts`] about the server.
-//! Nothing here changes any state.
+//! Admission control: decides whether a request runs, is held or is refused. The decision depends only on the
+//! [`Client`] and on [`Facts`] about the server, and nothing here changes any state.
 //!
-//! [`decide`] is asked once for each parsed request. A held request stays in the input, and its reason is recorded in
-//! the [`Client`]. [`admit`] tells from those fields, and from the load, whether it is worth parsing the next request.
+//! A request may have to wait because the server lacks memory for its reply, because this member is not up to date, or
+//! because it must not overtake the client's earlier requests. There is no separate queue for such requests. They stay
+//! in the connection's input, and the server stops reading from the connection. This keeps the client's requests in
+//! order, and applies backpressure through TCP.
+//!
+//! There are two checks:
+//!
+//! 1. [`admit`] runs before a request is parsed. It checks the reasons to wait that apply to any request of this
+//!    client.
+//! 2. [`decide`] runs after parsing, and checks the reasons that depend on the command. If it holds the request, the
+//!    caller records the reason in the [`Client`], and `admit` returns [`Admission::Wait`] until that reason is gone.
+//!
+//! For example, in the pipeline `SET`, `INFO`, the `INFO` must see the effect of the `SET`. So `decide` returns
+//! [`Hold::EarlierReplies`], and the caller sets [`Client::must_drain`]. The reply to `SET` clears that flag. `INFO` is
+//! then parsed again, and runs.
 
 use std::time::Duration;
 
@@ -26,7 +39,7 @@ use leasekv::consensus::Time;
 const MAX_WAITING: Budget = Budget { usual: 8_192, least: 2 };
 /// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
 const MAX_EXPECTED_BYTES: Budget = Budget { usual: 16 << 20, least: 256 };
-/// The most reads of a client among which a costly one may be.
+/// While a client waits for an expensive read, it may have at most this many unanswered reads.
 const MAX_COSTLY_READS: Budget = Budget { usual: 32, least: 2 };
 /// If a client's reply buffer is full and the client stalls for this long, the server refuses its further requests.
 ///
@@ -37,11 +50,13 @@ const REFUSED_AFTER: Duration = Duration::from_secs(1);
 /// A parsed request.
 #[derive(Debug)]
 pub(super) struct Request<'a> {
-    /// The words that the client has sent.
+    /// The command name and arguments as the client sent them.
     pub sent: &'a [&'a [u8]],
-    /// The words to run. They differ if a script's source has replaced its SHA-1, or a user's token that of `ONCE`.
+    /// The command name and arguments to run. They differ from `sent` if `EVALSHA` was rewritten to `EVAL`, or if the
+    /// token of `ONCE` was replaced by a per-user token.
     pub args: &'a [&'a [u8]],
-    /// Its command, or the error if the client's port has no such command, or the number of arguments is wrong.
+    /// The request's command. It is an error if the command does not exist at the client's port, or if the number of
+    /// arguments is wrong.
     pub spec: Result<&'static Spec, Error>,
     /// Whether the member has [caught up](Hold::CatchUp) since the request arrived.
     pub has_caught_up: bool,
@@ -56,18 +71,18 @@ pub(super) enum Decision<'a> {
     Refuse(Refusal<'a>),
 }
 
-/// What a request needs before it can run.
+/// What a held request waits for.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Hold {
-    /// Memory for its long reply.
+    /// Enough memory for a long reply of this estimated size.
     Memory { reply_bytes: usize },
-    /// The databases of a new cluster.
+    /// The switch of a new cluster to a log version with several databases.
     Databases,
-    /// The end of the server's [start](Facts::is_starting).
+    /// The end of the server's [startup check](Facts::is_starting).
     Start,
-    /// That this leader applies its switch to a later log version.
+    /// This leader must first apply its proposed switch to a later log version.
     Switch,
-    /// That this member applies all that is committed by now.
+    /// This member must first apply all entries that are committed at this moment.
     CatchUp,
     /// The replies to the client's earlier requests.
     EarlierReplies,
@@ -77,26 +92,26 @@ pub(super) enum Hold {
 pub(super) enum Refusal<'a> {
     /// The unread replies take too much memory.
     NoRoom,
-    /// The client has an operator's place, and this is an application's request.
+    /// The client occupies an operator slot and sent an application's command, but no client slot is free.
     NoPlace,
-    /// It is not a command that this client can send. This also aborts its transaction.
+    /// The command is unknown, malformed or not available to this client. This also aborts the client's transaction.
     Invalid(Error),
-    /// Its user has no right to it. This also aborts its transaction.
+    /// The client's user lacks the permission for this request. This also aborts the client's transaction.
     Denied(Denial<'a>, Error),
     /// The client must first authenticate, or end its subscriptions.
     NotNow(Error),
 }
 
-/// The replies that wait to be read or produced.
+/// The memory used by replies that are unsent or still expected, and other signs that a client must slow down.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
-    /// The size of those for this client.
+    /// The size of this client's replies, in bytes.
     pub own_bytes: usize,
-    /// The size of those for all other clients.
+    /// The size of all other clients' replies, in bytes.
     pub others_bytes: usize,
     /// The time at which the client's connection [stalled](Connection::stuck_since), if it has.
     pub stuck_since: Option<Time>,
-    /// Whether the member has paused reads of this client.
+    /// Whether the member has paused some of this client's reads. Later requests must not overtake them.
     pub has_paused_reads: bool,
 }
 
@@ -117,7 +132,8 @@ impl Load {
     }
 }
 
-/// Decides what becomes of a request. `admission` is what [`admit`] has said before it was parsed.
+/// Decides whether a parsed request runs, is held or is refused. `admission` is the result of [`admit`] from before the
+/// request was parsed. The first check that applies determines the result.
 pub(super) fn decide<'a>(
     client: &Client,
     request: &Request<'a>,
@@ -134,15 +150,18 @@ pub(super) fn decide<'a>(
         return Decision::Refuse(Refusal::NoPlace);
     }
     if let (Some(user), Ok(spec)) = (client.user(), &request.spec) {
-        // The right to `EVALSHA` is not that to `EVAL`, which may have replaced it.
+        // Check the command that the client sent. `EVALSHA` may have been rewritten to `EVAL`, and the two have
+        // separate permissions.
         let spec = if std::ptr::eq(sent, request.args) { spec } else { redis::look_up(sent).unwrap_or(spec) };
         if let Err(denial) = user.rights.check(spec, sent) {
-            let mistake = if spec.op == Op::Once { redis::look_up(&sent[2..]).err() } else { None };
+            // If `ONCE` wraps an invalid command, report that error instead of a missing permission.
+            let inner_error = if spec.op == Op::Once { redis::look_up(&sent[2..]).err() } else { None };
             return Decision::Refuse(
-                mistake.map_or_else(|| Refusal::Denied(denial, denial.error(&user.rights)), Refusal::Invalid),
+                inner_error.map_or_else(|| Refusal::Denied(denial, denial.error(&user.rights)), Refusal::Invalid),
             );
         }
-        // A new cluster gets its databases and the check of rights by the same switch.
+        // A restricted user's script needs a log version in which the leader checks the script's permissions. A new
+        // cluster enables those checks and its databases in the same switch, so wait just as `SELECT` does.
         if server.needs_rights(client, spec, sent)
             && client.awaits_databases_until.is_none()
             && server.awaits_databases()
@@ -169,7 +188,8 @@ pub(super) fn decide<'a>(
         Ok(spec) => *spec,
         Err(error) => return Decision::Refuse(Refusal::Invalid(error.clone())),
     };
-    // At the standalone port, even a balancer's `PING` waits.
+    // During startup, commands on keys wait. At the standalone port all commands wait, so that a load balancer's `PING`
+    // does not report the server as healthy too early.
     if server.is_starting() && (client.is_standalone || spec.kind != Kind::Connection) {
         return Decision::Hold(Hold::Start);
     }
@@ -182,6 +202,8 @@ pub(super) fn decide<'a>(
     if client.is_monitor && spec.kind != Kind::Connection {
         return Decision::Refuse(Refusal::Invalid(monitor::NO_KEYS));
     }
+    // Expensive reads wait in a separate queue of the member, and any other request would overtake them. So only a
+    // limited number of further expensive reads may follow before the replies arrive.
     if client.awaits_costly_read()
         && (client.waiting_reads() >= MAX_COSTLY_READS.get() || !submitting::is_costly_read(spec, request.args))
     {
@@ -218,8 +240,11 @@ fn long_reply_bytes(client: &Client, args: &[&[u8]], server: &impl Facts) -> Opt
     (bytes > SHORT_REPLY_BYTES).then_some(bytes)
 }
 
-/// Whether this command about the server or the connection must wait for the connection's earlier reads and writes.
-/// Either it must see their effects, or they and the messages that they publish must not see its own.
+/// Whether a command that the server answers itself must wait until the connection's earlier reads and writes are
+/// answered. Without the wait, the command would run before them.
+///
+/// Some commands, such as `INFO`, must see the effects of the earlier requests. Others must not affect those requests:
+/// for example, `SUBSCRIBE` must not receive the message of an earlier `PUBLISH` in the same pipeline.
 fn follows_earlier_requests(spec: &Spec, client: &Client) -> bool {
     use Op::*;
     match spec.op {
@@ -230,10 +255,10 @@ fn follows_earlier_requests(spec: &Spec, client: &Client) -> bool {
     }
 }
 
-/// Whether a client's next request may be parsed, whatever it is.
+/// Whether a client's next request may be processed, regardless of its command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// The request is parsed, and then runs unless it has a reason of its own not to.
+    /// The request is parsed. It runs unless a check that depends on its command holds or refuses it.
     Run,
     /// The request stays unread for now, which applies backpressure to the client.
     Wait,
@@ -250,25 +275,27 @@ enum Awaited {
     Copies,
     /// The replies to its earlier requests.
     EarlierReplies,
-    /// The closing of the connections that its `CLIENT KILL` has named.
+    /// The connections that the client's `CLIENT KILL` matched must be closed first.
     Kills,
-    /// A member that is up to date enough for the client's port, or for its `READONLY`.
+    /// This member must first finish its startup, or catch up far enough to serve the standalone port or a `READONLY`
+    /// client.
     CatchingUp,
-    /// The databases of a new cluster.
+    /// The switch of a new cluster to a log version with several databases.
     Databases,
     /// The switch to a later log version.
     Switch,
-    /// Memory for replies, which other clients or this one must read first.
+    /// Memory for replies, which is freed when this client or others read their replies.
     Memory,
-    /// Room for more unanswered requests: of this client, or in the member.
+    /// The number or size of unanswered requests must fall below the limit for this client, or for the whole member.
     Room,
 }
 
-/// Tells why a client's next request cannot run now; `None` if it can.
+/// Returns why a client's next request cannot run now; `None` if it can.
 ///
 /// The reply buffers of all clients share one memory budget. A single client may use the whole budget, because clients
 /// often send a long pipeline before reading any replies. Once the budget is used up, a client is served only if it
-/// uses less than `budget / number of clients`, including the reply to a request that [waits](Client::wanted_bytes).
+/// uses less than `budget / number of clients`. The [estimated reply](Client::wanted_bytes) to its held request counts
+/// as used.
 fn awaited(client: &Client, load: Load, server: &impl Facts, now: Time) -> Option<Awaited> {
     if client.blocking_bytes().is_some() {
         Some(Awaited::Data)
@@ -300,6 +327,8 @@ fn awaited(client: &Client, load: Load, server: &impl Facts, now: Time) -> Optio
     }
 }
 
+/// Decides whether a client's next request may be parsed. A client that waits for memory and has been stalled for
+/// [`REFUSED_AFTER`] is refused instead of paused.
 pub(super) fn admit(client: &Client, load: Load, server: &impl Facts, now: Time) -> Admission {
     if client.is_refused() {
         return Admission::Refuse;
@@ -319,19 +348,23 @@ pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
     connection.client().is_some_and(|client| admit(client, load, shared, now) == Admission::Wait)
 }
 
-/// The bytes of replies that each client may have once all room is used.
+/// Each client's fair share of the memory for replies, in bytes. It applies only once that memory is used up.
 fn share(server: &impl Facts) -> usize {
     server.max_buffer_bytes() / server.client_count().max(1)
 }
 
-/// Whether a client must take replies before further reads of it may run.
+/// Whether a client must receive some of its replies before more of its read commands may run. This is the case if the
+/// memory for replies is used up, and the client's unsent output exceeds its fair share.
 pub(crate) fn lacks_room(connection: &Connection, shared: &Shared) -> bool {
     let is_full = shared.connections.buffer_usage.replies >= shared.settings.max_buffer_bytes;
     is_full && connection.output.len() > share(shared)
 }
 
-/// Whether the reads that the member has paused may go on. A client that is still sending may use all room, because it may
-/// read nothing before it has finished.
+/// Whether the member may resume this client's paused reads.
+///
+/// Normally they stay paused while the client has [`REPLY_BYTES_PER_TURN`] of unsent output. That limit does not apply
+/// if the connection itself is paused. The client may then be blocked in sending its pipeline, and may not read any
+/// replies until it has finished.
 pub(crate) fn may_resume(connection: &Connection, shared: &Shared) -> bool {
     !lacks_room(connection, shared)
         && (connection.is_paused || connection.output.len() < REPLY_BYTES_PER_TURN.get())

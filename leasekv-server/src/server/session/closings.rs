@@ -1,4 +1,5 @@
-//! Logs why the server closes connections, at a bounded rate: thousands can reach a limit at once.
+//! Logs why the server closes connections. The log lines are rate-limited, because thousands of connections can reach a
+//! limit at the same time.
 
 use std::net::SocketAddr;
 
@@ -17,7 +18,7 @@ impl Closings {
         }
     }
 
-    /// Is called once a second.
+    /// Logs a summary of the lines that the rate limit has suppressed. Call this once a second.
     pub(crate) fn tick(&mut self) {
         if let Some((count, reason)) = self.0.tick() {
             warn!("further connections that were closed: {count}; the last because {reason}");

@@ -12,9 +12,10 @@ use crate::server::process::stream::{Output, Stream};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
-/// The number of low bits in `Connection::id` that hold the connection's slot index.
+/// The number of low bits in `Connection::id` that hold the connection's index in the table.
 const INDEX_BITS: u32 = 20;
-/// The largest serial number, which the other bits hold. With it, an ID still fits into a JavaScript number.
+/// The largest serial number. The high bits of an ID hold the serial number, and this limit keeps IDs below 2^53, so
+/// that JavaScript clients can represent them exactly.
 const MAX_SERIAL: u64 = (1 << (f64::MANTISSA_DIGITS - INDEX_BITS)) - 1;
 
 /// An idle connection's output buffer shrinks to this capacity. It is small, because thousands of connections may be
@@ -24,7 +25,8 @@ const KEPT_BYTES: usize = 4 << 10;
 /// An incoming connection, from a Redis client, another member or an HTTP client.
 #[derive(Debug)]
 pub struct Connection {
-    /// The connection's ID, which this process does not reuse within eight billion connections. Its low bits are the slot index in [`Connections`].
+    /// The connection's ID. This process does not reuse an ID within eight billion connections. The low bits are the
+    /// connection's index in [`Connections`].
     pub id: u64,
     /// The address of the other side.
     pub from: SocketAddr,
@@ -56,7 +58,7 @@ pub struct Connection {
     pub measured_usage: BufferUsage,
     /// Whether the connection was accepted at the standalone port.
     pub is_standalone: bool,
-    /// The signs of life on a member's connection.
+    /// For a connection from another member: the state of the pings and acknowledgements that detect a dead link.
     pub liveness: Incoming,
 }
 
@@ -111,7 +113,7 @@ impl Connection {
         self.client().and_then(Client::blocking_bytes).is_some()
     }
 
-    /// Whether the client has a request that may wait for data, but has gone or is being disconnected.
+    /// Whether the client has an unanswered blocking request, although it has disconnected or is being disconnected.
     pub(crate) fn has_abandoned_request(&self) -> bool {
         (self.is_half_closed || self.is_closing) && self.is_blocking()
     }
@@ -145,19 +147,20 @@ impl Connection {
     }
 }
 
-/// The limit that a connection counts towards.
+/// The kind of connection slot that a connection occupies. Each kind has its own limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// One of `--max-clients`, at either port.
+    /// One of the `--max-clients` slots, which `--listen` and the standalone port share.
     Client,
-    /// At `--listen`, for members and operators.
+    /// An extra slot at `--listen`, so that members and operators can connect when all client slots are taken.
     Operator,
-    /// At the standalone port, until the connection can be told that there are too many.
+    /// An extra slot at the standalone port. It holds a connection until the server can reply that there are too many
+    /// clients.
     Surplus,
     Http,
 }
 
-/// The IDs of the connections in each kind of place.
+/// The IDs of the connections that occupy each kind of slot.
 #[derive(Debug, Default)]
 pub(crate) struct Places([BTreeSet<u64>; 4]);
 
@@ -166,6 +169,7 @@ impl Places {
         &self.0[place as usize]
     }
 
+    /// Moves a connection to a slot of the given kind, and frees the slot that it had before.
     pub(crate) fn assign(&mut self, id: u64, place: Place) {
         self.release(id);
         self.0[place as usize].insert(id);
@@ -180,17 +184,17 @@ impl Places {
 /// connection is closed.
 #[derive(Debug, Default)]
 pub struct Connections {
-    slots: Vec<Option<Box<Connection>>>,
+    table: Vec<Option<Box<Connection>>>,
     free: Vec<usize>,
     /// The number of connections accepted since the server started, including closed ones.
     pub total: u64,
-    /// The number of open connections from clients, without those in operators' places.
+    /// The number of open client connections, excluding those in operator slots.
     pub clients: usize,
     /// The serial number of the last connection.
     serial: u64,
     pub(crate) places: Places,
     pub(crate) closings: Closings,
-    /// Who may log in; `None` without `--users-file`.
+    /// The users who may log in; `None` without `--users-file`.
     pub(crate) users: Option<Users>,
     pub(crate) monitors: Monitors,
     /// The memory that the buffers of all clients use, as last measured.
@@ -200,15 +204,15 @@ pub struct Connections {
 impl Connections {
     pub const MAX: usize = 1 << INDEX_BITS;
 
-    /// Lets IDs begin at one of four billion places, so that a client's ID names nobody at another member, or after a
-    /// restart.
+    /// Creates an empty table whose serial numbers start at a random value. An ID that a client got from another
+    /// member, or before a restart, is then very unlikely to match a connection here, for example in `CLIENT KILL ID`.
     pub(crate) fn starting_at(random: u32) -> Connections {
         Connections { serial: random.into(), ..Connections::default() }
     }
 
     /// The index that the next connection gets.
     pub fn next_index(&self) -> usize {
-        self.free.last().copied().unwrap_or(self.slots.len())
+        self.free.last().copied().unwrap_or(self.table.len())
     }
 
     /// Adds a connection at the index [`next_index`](Self::next_index).
@@ -217,7 +221,7 @@ impl Connections {
     ///
     /// If there are already [`MAX`](Self::MAX) connections.
     pub fn add(&mut self, from: SocketAddr, stream: Stream, remote: Remote, now: Time) {
-        let index = self.free.pop().unwrap_or(self.slots.len());
+        let index = self.free.pop().unwrap_or(self.table.len());
         assert!(index < Self::MAX, "too many connections");
         self.total += 1;
         self.serial = self.serial % MAX_SERIAL + 1;
@@ -240,29 +244,29 @@ impl Connections {
             is_standalone: false,
             liveness: Incoming::default(),
         });
-        match index < self.slots.len() {
-            true => self.slots[index] = Some(connection),
-            false => self.slots.push(Some(connection)),
+        match index < self.table.len() {
+            true => self.table[index] = Some(connection),
+            false => self.table.push(Some(connection)),
         }
     }
 
     pub fn count(&self) -> usize {
-        self.slots.len() - self.free.len()
+        self.table.len() - self.free.len()
     }
 
-    /// Extracts the slot index from a `Connection::id`.
+    /// Extracts the table index from a `Connection::id`.
     pub fn index_of(id: u64) -> usize {
         (id & (Self::MAX as u64 - 1)) as usize
     }
 
     /// The connection at an index. `None` if it is closed or [taken out](Self::take).
     pub fn get(&self, index: usize) -> Option<&Connection> {
-        self.slots.get(index)?.as_deref()
+        self.table.get(index)?.as_deref()
     }
 
     /// Returns mutable access to the connection at an index. `None` if it is closed or [taken out](Self::take).
     pub fn get_mut(&mut self, index: usize) -> Option<&mut Connection> {
-        self.slots.get_mut(index)?.as_deref_mut()
+        self.table.get_mut(index)?.as_deref_mut()
     }
 
     /// Looks up a connection by its unique ID (`Connection::id`). Returns `None` if the connection has been closed.
@@ -271,23 +275,23 @@ impl Connections {
         found.filter(|connection| connection.id == id)
     }
 
-    /// Moves a connection out of its slot, so that the caller can modify it while accessing other connections. The slot
-    /// stays reserved until the caller calls [`put_back`](Self::put_back) or [`remove`](Self::remove).
+    /// Moves a connection out of the table, so that the caller can modify it while accessing other connections. Its
+    /// index stays reserved until the caller calls [`put_back`](Self::put_back) or [`remove`](Self::remove).
     pub fn take(&mut self, index: usize) -> Option<Box<Connection>> {
-        self.slots.get_mut(index)?.take()
+        self.table.get_mut(index)?.take()
     }
 
-    /// Returns a connection to its slot after `take`, and updates the total memory use of all clients.
+    /// Returns a connection to the table after `take`, and updates the total memory use of all clients.
     pub fn put_back(&mut self, mut connection: Box<Connection>) {
         let (before, now) = (connection.measured_usage, connection.buffer_usage());
         self.buffer_usage.requests = self.buffer_usage.requests - before.requests + now.requests;
         self.buffer_usage.replies = self.buffer_usage.replies - before.replies + now.replies;
         connection.measured_usage = now;
         let index = Self::index_of(connection.id);
-        self.slots[index] = Some(connection);
+        self.table[index] = Some(connection);
     }
 
-    /// Frees the slot of a closed connection. Call this after `take`, instead of `put_back`.
+    /// Frees the index and the slot of a closed connection. Call this after `take`, instead of `put_back`.
     pub fn remove(&mut self, connection: &Connection) {
         self.buffer_usage.requests -= connection.measured_usage.requests;
         self.buffer_usage.replies -= connection.measured_usage.replies;
@@ -298,13 +302,13 @@ impl Connections {
 
     /// Iterates mutably over the open connections. Skips any that a caller has borrowed with `take`.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
-        let slots = self.slots.iter_mut().flatten();
-        slots.map(|connection| &mut **connection)
+        let entries = self.table.iter_mut().flatten();
+        entries.map(|connection| &mut **connection)
     }
 
     /// Iterates over the open connections. Skips any that a caller has borrowed with `take`.
     pub fn iter(&self) -> impl Iterator<Item = &Connection> {
-        self.slots.iter().flatten().map(|connection| &**connection)
+        self.table.iter().flatten().map(|connection| &**connection)
     }
 }
 

@@ -1,24 +1,26 @@
-//! The latency monitor: the recent events that have taken at least `latency-monitor-threshold`.
+//! The latency monitor behind the `LATENCY` command. It records recent events that took at least
+//! `latency-monitor-threshold` milliseconds.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The samples that are kept of each event, as in Redis.
+/// The number of samples that are kept per event, as in Redis.
 const MAX_SAMPLES: usize = 160;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Event {
     /// From passing a write to the disk until it is durable.
     Sync,
-    /// The run of a command that Redis does not call fast.
+    /// The execution of a command that Redis does not flag as `fast`.
     Command,
     /// From the arrival of a client's write to its reply.
     Commit,
+    /// The execution of a command that Redis flags as `fast`.
     FastCommand,
 }
 
 impl Event {
-    /// The name in `LATENCY`. All but `commit` are those of Redis.
+    /// The event's name in `LATENCY`. All names except `commit` are the same as in Redis.
     pub fn name(self) -> &'static str {
         match self {
             Event::Sync => "aof-fsync-always",
@@ -38,7 +40,7 @@ pub struct Sample {
 
 #[derive(Debug, Default)]
 pub struct History {
-    /// The oldest first.
+    /// The most recent samples, oldest first.
     pub samples: VecDeque<Sample>,
     /// The longest delay, including those that are no longer in `samples`.
     pub max_ms: u64,
@@ -46,13 +48,14 @@ pub struct History {
 
 #[derive(Debug, Default)]
 pub struct Delays {
-    /// The least delay that is recorded; 0 if none is.
+    /// The shortest delay that is recorded; 0 disables the monitor.
     pub threshold_ms: u64,
     pub events: BTreeMap<Event, History>,
 }
 
 impl Delays {
-    /// Records a delay if it is long enough. Only then is the time of day asked for.
+    /// Records a delay if it reaches the threshold. `unix_seconds` is called only in that case, which saves reading the
+    /// clock.
     pub fn note(&mut self, event: Event, delay: Duration, unix_seconds: impl FnOnce() -> u64) {
         if self.threshold_ms == 0 || delay < Duration::from_millis(self.threshold_ms) {
             return;

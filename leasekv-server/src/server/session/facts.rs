@@ -1,4 +1,5 @@
-//! What the admission of a request needs to know about the server.
+//! The facts about the server on which the admission of a request depends. They are behind a trait, so that `admission`
+//! can be tested without a running server.
 
 use super::client::Client;
 use super::commands::versions::{self, Verdict};
@@ -9,10 +10,13 @@ use crate::member::peers::split_brain::Standing;
 use crate::redis::Spec;
 use leasekv::consensus::Time;
 
-/// These are methods and not fields, because the facts can change with each request of a pipeline, and most requests
-/// need only a few of them.
+/// The server's state, as admission control sees it.
+///
+/// The facts are computed on demand, because they can change with each request of a pipeline, and most requests need
+/// only a few of them.
 pub(super) trait Facts {
-    /// Whether the server is still finding out if it may serve.
+    /// Whether the server is in its startup check. A sole voter that has just started holds requests for up to a
+    /// second, until other servers have had a chance to report that its data is outdated.
     fn is_starting(&self) -> bool;
     fn is_leader(&self) -> bool;
     /// Whether this leader has proposed a switch to a later log version, and has not applied it yet.
@@ -21,22 +25,23 @@ pub(super) trait Facts {
     fn serves_standalone(&self) -> bool;
     /// Whether the member is too far behind for the reads of a client that has sent `READONLY`.
     fn is_catching_up(&self, now: Time) -> bool;
-    /// Whether the member would take the read by which this client waits until it is up to date.
+    /// Whether the member would accept a catch-up read from this client now. See [`submitting::catch_up`].
     fn can_catch_up(&self, client: &Client, now: Time) -> bool;
-    /// Whether the member takes more unanswered requests.
+    /// Whether the member has capacity for more requests.
     fn has_room(&self) -> bool;
-    /// Whether a new cluster may be about to get its databases.
+    /// Whether this is a new cluster that may soon switch to a log version with several databases.
     fn awaits_databases(&self) -> bool;
-    /// Whether a request needs these databases, and they may be about to come.
+    /// Whether a request, such as `SELECT 1`, needs that switch, and the switch may happen soon.
     fn selects_awaited(&self, args: &[&[u8]]) -> bool;
-    /// The memory for the replies to all clients, in bytes.
+    /// The memory limit for the replies to all clients, in bytes.
     fn max_buffer_bytes(&self) -> usize;
     fn client_count(&self) -> usize;
     /// The estimated length of the reply to a read or write.
     fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize;
-    /// Whether this is a restricted user's script, whose calls the log's version does not check yet.
+    /// Whether the request is a script from a restricted user, and the current log version cannot enforce permissions
+    /// inside scripts yet.
     fn needs_rights(&self, client: &Client, spec: &Spec, args: &[&[u8]]) -> bool;
-    /// What the log's version makes of a request.
+    /// Whether the current log version allows a request to run. See [`versions::check`].
     fn verdict(&self, client: &Client, spec: &'static Spec, args: &[&[u8]], has_caught_up: bool, now: Time) -> Verdict;
 }
 

@@ -1,5 +1,13 @@
-//! Determines from the first bytes of a connection whether it comes from a client or from another member. Refuses
-//! members of other clusters.
+//! Determines from the first bytes of a connection whether it comes from a client or from another member. Both use the
+//! same port, but a member starts with [`frames::MAGIC`].
+//!
+//! A member's handshake is accepted only if all of these checks pass:
+//!
+//! 1. It arrives at `--listen`, and uses the same protocol version.
+//! 2. The sender has the members' password, and a certificate if TLS is enabled.
+//! 3. It names this cluster and this member as its destination, and the sender may be a member of the cluster.
+//! 4. No other running process is connected under the same member ID. Otherwise two processes could vote as one member.
+//! 5. The sender's data directory passes the checks in `member::peers`. For example, it must not be an outdated copy.
 
 use std::net::SocketAddr;
 
@@ -20,14 +28,15 @@ use leasekv::id::Id;
 /// The error that a new client gets when the connection limit is reached. The text is the same as in Redis.
 pub const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// Records a connection that gets [`TOO_MANY`]. Libraries compare that text as a whole, so only the log has the number.
+/// Counts and logs a connection that is rejected with [`TOO_MANY`]. Client libraries compare the whole error text, so
+/// the value of the limit appears only in the log.
 pub(crate) fn note_rejected(from: SocketAddr, shared: &mut Shared) {
     shared.metrics.rejected_connections += 1;
     let reason = format!("the server has reached its limit of {} clients (--max-clients)", shared.settings.max_clients);
     shared.connections.closings.log(from, &reason);
 }
 
-/// Counts and logs a frame that could not be read, if the `problem` is its checksum.
+/// Counts and logs an unreadable frame, if `problem` says that its checksum is wrong.
 pub(crate) fn note_if_damaged(problem: &str, connection: &Connection, shared: &mut Shared) {
     if problem == DAMAGED {
         shared.metrics.damaged_frames += 1;
@@ -71,7 +80,7 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
     let mut at = frames::OPENING_BYTES;
     let checked = match version {
         _ if connection.is_standalone => {
-            Err("this is the port of --listen-standalone, but members need that of --listen".to_owned())
+            Err("this is the --listen-standalone port, but members must use the --listen port".to_owned())
         }
         frames::VERSION => {
             let Some(frame) = frames::next(bytes, &mut at, frames::MAX_HELLO_BYTES)? else {
@@ -92,7 +101,10 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
                 false => Err(format!("there is no other member {from}")),
             })
         }
-        _ => Err(format!("it uses version {version} of the members' protocol, this one uses {}", frames::VERSION)),
+        _ => Err(format!(
+            "it uses version {version} of the members' protocol, but the refusing server uses {}",
+            frames::VERSION
+        )),
     };
     let refusal = match checked {
         // Either a copy of a running member's directory was started, or the member's machine has just restarted. Give no
@@ -106,9 +118,10 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
             let peers = &mut shared.node.peers;
             let is_overtaken = handshake.as_ref().is_some_and(|handshake| peers.is_overtaken(from, handshake));
             let answer = peers.receive_handshake(from, handshake.as_ref());
-            let has_lineage = handshake.as_ref().is_some_and(|it| it.lineage.is_some());
+            let has_lineage = handshake.as_ref().is_some_and(|sent| sent.lineage.is_some());
             match &answer {
-                // Earlier releases cannot decode this refusal.
+                // A sender without a lineage runs an earlier release, which cannot decode `Refusal::Stranger`. Send the
+                // reason as text instead.
                 Some(answer) if answer.refusal == Some(Refusal::Stranger) && !has_lineage => {
                     let reason = peers::refusal_message(from, Refusal::Stranger);
                     frames::write_refusal(&reason, connection.output.buffer_mut());
@@ -131,8 +144,8 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
                     return Ok(at);
                 }
                 Some(_) if is_overtaken => format!(
-                    "the handshake of member {from} is outdated. The network has delayed it, unless that member's log \
-                     reports a problem with its directory"
+                    "the handshake of member {from} is outdated. It was probably delayed in the network, unless \
+                     that member's log reports a problem with its directory"
                 ),
                 Some(refusal) => peers::refusal_message(from, refusal),
             }
@@ -147,16 +160,18 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
     Ok(bytes.len())
 }
 
+/// Sends the response that makes a member of the cluster from before `member recover` shut down.
 fn dismiss(connection: &mut Connection, from: Id) {
     warn!(
-        "ending member {from} at {}: it belongs to the cluster from before `member recover`. If the recovery was a \
-                     mistake, stop this member, and start the former ones again",
+        "shutting down member {from} at {}: it belongs to the cluster from before `member recover`. If the \
+         recovery was a mistake, stop this member, and start the former members again",
         connection.from
     );
     frames::write_response(&former::dismissal(), connection.output.buffer_mut());
     connection.is_closing = true;
 }
 
+/// Whether `member` has an open connection to this server, and has recently sent something on it.
 fn is_running(member: Id, shared: &Shared, now: Time) -> bool {
     let mut connections = shared.connections.iter();
     connections.any(|it| {
@@ -164,11 +179,12 @@ fn is_running(member: Id, shared: &Shared, now: Time) -> bool {
     })
 }
 
+/// Whether the sender was in the same cluster as this member before `member recover` created a new cluster here.
 fn is_former_member(hello: &Hello<'_>, handshake: Option<&Handshake>, shared: &Shared) -> bool {
     let (identity, peers) = (&shared.node.identity, &shared.node.peers);
     hello.cluster != identity.cluster
         && hello.to == identity.id
-        && handshake.is_some_and(|it| peers.is_former_member(hello.from, hello.cluster, it))
+        && handshake.is_some_and(|sent| peers.is_former_member(hello.from, hello.cluster, sent))
 }
 
 /// Checks the password and the certificate of another member. The error is the reason to refuse it.
@@ -184,15 +200,15 @@ fn authenticate(hello: &Hello<'_>, is_certified: bool, shared: &Shared) -> Resul
     Ok(())
 }
 
-/// Checks that another member means this one, in this cluster. The error is the reason to refuse it.
+/// Checks that the handshake is addressed to this member and this cluster. The error is the reason to refuse it.
 fn check_identity(hello: &Hello<'_>, shared: &Shared) -> Result<(), String> {
     let (own, cluster) = (shared.node.identity.id, shared.node.identity.cluster);
     if hello.cluster != cluster {
         let other = hello.cluster;
-        return Err(format!("it is of cluster {other:032x}, this one is of {cluster:032x}"));
+        return Err(format!("it has cluster ID {other:032x}, but the refusing server has {cluster:032x}"));
     }
     if hello.to != own {
-        return Err(format!("its connection is meant for member {}, this one is {own}", hello.to));
+        return Err(format!("its connection is meant for member {}, but reached member {own}", hello.to));
     }
     Ok(())
 }

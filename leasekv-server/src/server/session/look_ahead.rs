@@ -1,11 +1,15 @@
-//! Prefetches the keys of a pipeline before its requests are served.
+//! Prefetches the keys of a pipeline into the CPU cache before its requests are served, so that their cache misses
+//! overlap.
 
 use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::parse::peek;
 use crate::redis::{Keyspace, Kind, find};
 
-/// Looks at the first requests in `bytes`, and returns their length. Only requests that look up their keys on arrival
-/// count: reads, and the writes for which the length of the reply is estimated.
+/// Prefetches the keys of the first few requests in `bytes`, and returns the number of bytes that need no further
+/// prefetching.
+///
+/// Only requests that look up their keys on arrival benefit. Those are reads, and writes that return values, because
+/// the server estimates the size of their replies.
 pub(super) fn prefetch(bytes: &[u8], database: usize, keyspace: &Keyspace) -> usize {
     if !keyspace.gains_from_prefetching(database) {
         return bytes.len();

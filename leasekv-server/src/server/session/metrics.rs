@@ -51,13 +51,13 @@ impl Statistics {
 #[derive(Clone, Copy, Debug)]
 pub struct Lag {
     pub member: Id,
-    /// The number of committed entries that it has not confirmed.
+    /// The number of committed entries that the follower has not acknowledged.
     pub entries: u64,
-    /// The age of the oldest one. It is too low if the leader no longer has that entry.
+    /// The age of the oldest such entry. This is an underestimate if the leader no longer has that entry in its log.
     pub time: Duration,
 }
 
-/// The lag of each other member. Empty unless this member leads.
+/// The lag of each other member. Empty unless this member is the leader.
 pub fn follower_lags(node: &Node) -> Vec<Lag> {
     let (consensus, now) = (node.member.consensus(), node.now());
     let log = consensus.log();
@@ -86,24 +86,25 @@ pub struct Metrics {
     pub rejected_connections: u64,
     /// The frames with a wrong checksum, on connections that other members have opened.
     pub(crate) damaged_frames: u64,
-    /// The value of `--max-clients`, as far as the system allows it.
+    /// The value of `--max-clients`, reduced if the limit on open files is too low for it.
     pub(crate) max_clients: usize,
     pub(crate) tls: Option<Tls>,
-    /// The names of the files whose last reload has failed, or hangs.
+    /// The names of the files whose last reload failed or is hanging.
     pub(crate) failed_reloads: Vec<String>,
-    /// The bytes of the clients' requests, and of the replies and messages to them.
+    /// The total size of the clients' requests, in bytes.
     pub input_bytes: u64,
     pub output_bytes: u64,
-    /// A random name for this process.
+    /// A random ID for this process, which `INFO` shows as `run_id`.
     pub run_id: [u8; 20],
     pub delays: RefCell<Delays>,
-    /// The most memory that the keys have had at the end of a turn, in bytes.
+    /// The peak memory use of the keyspace, in bytes. It is sampled at the end of each turn of the event loop.
     pub peak_bytes: Cell<usize>,
     /// The keyspace's count of expired keys at the start, or at the last `CONFIG RESETSTAT`.
     expired_at_reset: Cell<u64>,
     /// The counters at the last two [ticks](Self::note_tick), the earlier one first.
     at_ticks: [(Time, Statistics); 2],
-    /// The counters at the last `CONFIG RESETSTAT`. The counters themselves never fall, as Prometheus expects.
+    /// The counters at the last `CONFIG RESETSTAT`. `INFO` subtracts these values. The counters themselves are never
+    /// reset, because Prometheus expects them only to increase.
     at_reset: Cell<Statistics>,
     /// Seconds from the arrival of a write to its reply.
     writes: Histogram,
@@ -150,18 +151,18 @@ impl Metrics {
         Statistics { connections: connections.total, commands, rejected_connections, input_bytes, output_bytes }
     }
 
-    /// Call this about once a second.
+    /// Samples the counters for [`recent`](Self::recent). Call this about once a second.
     pub fn note_tick(&mut self, connections: &Connections, now: Time) {
         self.at_ticks = [self.at_ticks[1], (now, self.totals(connections))];
     }
 
-    /// The growth of the counters in the last one or two seconds, and that time.
+    /// Returns how much the counters have grown in the last one to two seconds, and the exact length of that interval.
     pub fn recent(&self, connections: &Connections, now: Time) -> (Statistics, Duration) {
         let (at, totals) = self.at_ticks[0];
         (self.totals(connections).since(totals), now.since(at))
     }
 
-    /// The keys that have expired since the start, or since the reset.
+    /// The number of keys that have expired since startup, or since the last `CONFIG RESETSTAT`.
     pub fn expired_keys(&self, node: &Node) -> u64 {
         node.member.keyspace().expired_keys().saturating_sub(self.expired_at_reset.get())
     }
@@ -180,7 +181,7 @@ impl Metrics {
         keyspace.statistics().reset();
     }
 
-    /// Lets the [`statistics`](Self::statistics) begin at zero again.
+    /// Resets the [`statistics`](Self::statistics) to zero.
     pub fn reset_statistics(&self, connections: &Connections) {
         self.at_reset.set(self.totals(connections));
     }
@@ -200,7 +201,8 @@ impl Metrics {
         self.note_delay(Event::Sync, latency);
     }
 
-    /// The time until [`Tls::expires_at`], which is negative afterwards. `None` without TLS.
+    /// The seconds until the certificate [expires](Tls::expires_at); negative if it has expired, and `None` without
+    /// TLS.
     pub(super) fn certificate_expiry_seconds(&self) -> Option<i64> {
         Some(self.tls.as_ref()?.expires_at()?.saturating_sub_unsigned(machine::unix_time().as_secs()))
     }
@@ -276,7 +278,7 @@ impl Metrics {
         let lease = consensus.lease_left().unwrap_or_default();
         let age = node.staleness().map_or(f64::INFINITY, |age| age.as_secs_f64());
         let (open, waiting_for_members) = links.stats();
-        let buffers: usize = connections.iter().map(|it| it.measured_usage.bytes()).sum();
+        let buffers: usize = connections.iter().map(|connection| connection.measured_usage.bytes()).sum();
         let ((voters, learners), space) = (voters_and_learners(node), &node.directory.space);
         let resident = machine::resident_bytes().map_or(f64::NAN, |bytes| bytes as f64);
         let expiry = self.certificate_expiry_seconds().map_or(f64::INFINITY, |seconds| seconds as f64);

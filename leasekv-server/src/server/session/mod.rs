@@ -6,13 +6,13 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`client`] | the state of a client's connection |
-//! | `monitors` | the clients that have sent `MONITOR`, and the lines that are held back from them |
+//! | `monitors` | the clients that have sent `MONITOR`, and the output that is queued for them |
 //! | `closings` | logs why connections are closed |
 //! | [`connections`] | the connections that clients and other members have opened |
-//! | [`delays`] | the events that have taken long |
+//! | [`delays`] | the samples of the latency monitor (`LATENCY`) |
 //! | [`metrics`] | counters and durations |
 //! | `shared` | the state that all connections share |
-//! | `places` | limits the number of connections, and keeps places for operators |
+//! | `places` | limits the number of connections, and reserves connection slots for operators |
 //! | [`greeting`] | distinguishes clients from other members |
 //! | [`http`] | serves metrics and health checks |
 //! | [`commands`] | runs a request: answers it, or submits it to the member |
@@ -20,7 +20,7 @@
 //! | `admission` | decides whether a request runs, is held or is refused |
 //! | `look_ahead` | prefetches the keys of a pipeline |
 //! | [`serving`] | parses a client's requests, and carries out the decision on each |
-//! | `released` | what remains only because it was released |
+//! | `released` | deprecated methods that earlier releases made public |
 
 mod admission;
 pub mod client;

@@ -1,4 +1,5 @@
-//! The clients that have sent `MONITOR`, and the lines that are held back from them.
+//! The clients that have sent `MONITOR`, and the output that is queued for them. `commands::monitor` explains why lines
+//! are queued.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,23 +11,26 @@ use leasekv::consensus::Time;
 
 #[derive(Debug, Default)]
 pub(crate) struct Monitors {
-    /// The IDs of their connections.
+    /// The connection IDs of the monitors.
     pub(super) ids: BTreeSet<u64>,
-    /// The indices of those that are to be closed, because they have missed a line.
+    /// The connection indices of the monitors that read too slowly. They have missed a line, so they must be closed.
     pub(super) slow: BTreeSet<usize>,
-    /// The lines of unanswered transactions, and those behind them.
+    /// The lines that cannot be sent yet, oldest first: those of unanswered transactions, and the lines queued after
+    /// them.
     pub(super) held: VecDeque<Lines>,
+    /// The memory used by `held`, in bytes.
     pub(super) held_bytes: usize,
 }
 
-/// The line of a request or a call, or the lines of a transaction.
+/// The `MONITOR` output for one request, one command called by a script, or all commands of one transaction.
 #[derive(Debug)]
 pub(super) struct Lines {
     pub(super) texts: SmallVec<[Vec<u8>; 1]>,
     pub(super) viewers: Viewers,
-    /// The ID of the connection that has sent the request. If that is a monitor, it has the line already.
+    /// The ID of the connection that sent the request. If the sender is itself a monitor, it has already received the
+    /// line.
     pub(super) sender: Option<u64>,
-    /// For a transaction: the outcome, and the time of `EXEC`.
+    /// For a transaction: whether it ran (unknown until it is answered), and the time of `EXEC`.
     pub(super) transaction: Option<(HasRun, Time)>,
 }
 

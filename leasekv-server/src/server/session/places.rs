@@ -1,8 +1,18 @@
-//! Limits the number of connections. Each has a place of one kind, until it has shown that it comes from a member.
+//! Limits the number of connections, in a way that still lets operators and other members connect when applications
+//! have used up `--max-clients`.
 //!
-//! The places for operators come on top of `--max-clients`. A new connection cannot show in advance who has opened it,
-//! so it gets one if the clients' places are taken. It loses that place by sending an application's command, or to a
-//! newer connection if it takes too long.
+//! Every incoming connection occupies a slot of one kind (see [`Place`]), and each kind has its own limit. A connection
+//! frees its slot when it closes, or when its handshake proves that it comes from another member.
+//!
+//! The server cannot know who opened a connection until it has read from it. So when all client slots are taken, every
+//! new connection at `--listen` gets one of the operator slots, which are in addition to `--max-clients`. Three rules
+//! keep applications from filling those slots as well:
+//!
+//! - A connection that sends a command other than an operator's (see [`is_for_operators`]) needs a client slot. If none
+//!   is free, it gets an error and is closed.
+//! - When all operator slots are taken, a new connection evicts an old one whose grace period is over (see
+//!   [`yields_at`]). The same rule applies to the slots for HTTP.
+//! - A connection in an operator slot is closed after [`IDLE_TIMEOUT`] without a command.
 
 use std::time::Duration;
 
@@ -13,16 +23,17 @@ use crate::redis;
 use crate::redis::op::Op;
 use leasekv::consensus::Time;
 
-/// How long a connection keeps a place that another one needs: if it has sent nothing, if it has sent something, and
-/// after a request of this project's tools.
+/// The grace period of a connection that has sent nothing, counted from when it was accepted.
 const SILENT_GRACE: Duration = Duration::from_millis(20);
+/// The grace period of a connection that has sent something, counted from when it was accepted.
 const GREETING_GRACE: Duration = Duration::from_millis(200);
+/// The grace period after an authenticated request from one of leasekv's own tools.
 const TOOL_GRACE: Duration = Duration::from_secs(1);
-/// An idle connection without a client's place is closed after this time.
+/// An idle connection without a client slot is closed after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Place {
-    /// The number of places of this kind.
+    /// The number of slots of this kind.
     fn limit(self, max_clients: usize) -> usize {
         match self {
             Place::Client => max_clients,
@@ -31,12 +42,14 @@ impl Place {
         }
     }
 
+    /// Whether a slot of this kind is free.
     pub(crate) fn is_free(self, shared: &Shared) -> bool {
         shared.connections.places.of(self).len() < self.limit(shared.settings.max_clients)
     }
 }
 
-/// Counts a connection as a client, if it has a client's place or one is free. Returns whether it does.
+/// Counts a connection as a client if it already has a client slot or can take a free one. Returns whether it was
+/// counted.
 pub(super) fn count_as_client(id: u64, shared: &mut Shared) -> bool {
     let has_place = shared.connections.places.of(Place::Client).contains(&id) || Place::Client.is_free(shared);
     if has_place {
@@ -46,7 +59,7 @@ pub(super) fn count_as_client(id: u64, shared: &mut Shared) -> bool {
     has_place
 }
 
-/// Whether a client in an operator's place may send this request. Any other needs a client's place.
+/// Whether a client in an operator slot may send this request. All other requests need a client slot.
 pub(super) fn is_for_operators(args: &[&[u8]]) -> bool {
     use Op::*;
     // The tools begin with `AUTH` or `PING`.
@@ -57,17 +70,19 @@ pub(super) fn is_for_operators(args: &[&[u8]]) -> bool {
     })
 }
 
-/// Whether `member`, `--join` or `--dump` sends this command after its greeting.
+/// Whether the tools `member`, `--join` or `--dump` send this command after their initial `AUTH` or `PING`.
 fn is_of_tool(command: &str) -> bool {
     command.starts_with("leasekv.") || command == "dbsize"
 }
 
-/// Whether a client waits for the server.
+/// Whether the server still owes the client a reply or a dump.
 fn is_served(client: &Client) -> bool {
     client.waiting() > 0 || client.export.is_some()
 }
 
-/// From when on a connection must leave its place to a new one, if that is not a client's place.
+/// Returns the end of a connection's grace period, after which it may be evicted to free its slot for a new connection.
+/// A connection that is waiting for a reply is not evicted. This does not apply to client slots, which are never freed
+/// by eviction.
 pub(crate) fn yields_at(connection: &Connection) -> Time {
     match &connection.remote {
         Remote::Client(client) if is_served(client) => Time::NEVER,
@@ -81,7 +96,7 @@ pub(crate) fn yields_at(connection: &Connection) -> Time {
     }
 }
 
-/// Whether a connection has been idle for too long to stay without a client's place.
+/// Whether a connection without a client slot has been idle for so long that it must be closed.
 pub(crate) fn is_overdue(connection: &Connection, now: Time) -> bool {
     let idle_since = match &connection.remote {
         Remote::Unknown { is_over_limit: true } => connection.since,
@@ -103,7 +118,7 @@ mod tests {
         Time::from_epoch(Duration::from_millis(ms))
     }
 
-    /// A client in an operator's place, whose last `command` has come after 100 ms.
+    /// A client in an operator slot that sent its last `command` at 100 ms.
     fn operator(command: &'static str, change: fn(&mut Client)) -> Remote {
         let mut client = Client::new(true, at(0));
         (client.is_counted, client.last_command) = (false, (command, at(100)));
@@ -112,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_connection_yields_its_place_soon_and_is_closed_after_five_seconds() {
+    fn an_idle_connection_yields_its_slot_soon_and_is_closed_after_five_seconds() {
         const READ: PendingRequest =
             PendingRequest { at: Time::ZERO, is_write: false, blocking_bytes: None, reply_bytes: 0 };
         for (remote, input, yields, idle_since_ms) in [
@@ -140,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn operators_have_48_places_for_the_commands_that_the_manual_lists() {
+    fn operators_have_48_slots_for_the_commands_that_the_manual_lists() {
         let places = [Place::Client, Place::Operator, Place::Surplus, Place::Http];
         assert_eq!(places.map(|place| place.limit(7)), [7, 48, 16, 16]);
         let is_allowed = |line: &str| is_for_operators(&Vec::from_iter(line.split(' ').map(str::as_bytes)));

@@ -1,4 +1,4 @@
-//! What remains only because it was released.
+//! Deprecated methods that are kept only because earlier releases made them public.
 
 use super::client::{Client, PendingRequest};
 use crate::server::process::stream::Output;

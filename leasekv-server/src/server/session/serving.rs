@@ -1,4 +1,10 @@
-//! The path of a request: [`serve`] parses it, asks `admission::decide`, and then runs, holds or refuses it.
+//! The path of a client's request. [`serve`] repeats these steps for each request of a pipeline:
+//!
+//! 1. `admit` checks whether the client must wait, whatever its next request is. If so, the connection is paused.
+//! 2. The request is parsed. A script's SHA-1 and the token of `ONCE` are rewritten where necessary.
+//! 3. `decide` determines whether the request runs, is held or is refused.
+//! 4. The decision is carried out. A held request is not consumed: it stays in the input, and is parsed and decided
+//!    again when the client no longer has to wait.
 
 use std::mem::take;
 use std::time::Duration;
@@ -24,10 +30,11 @@ pub use super::commands::submitting::refusal;
 /// without cluster support: they ignore `MOVED`, but look up the leader again when they reconnect.
 const REDIRECTED_FOR: Duration = Duration::from_secs(1);
 
-/// How long `SELECT` waits for the other members of a new cluster. Some clients ignore a refusal, and go on in database 0.
+/// How long `SELECT` waits for a new cluster to enable databases other than 0, which happens once all members have
+/// connected. Waiting is safer than an error, because some clients ignore the error and continue in database 0.
 const DATABASES_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A read of this many bytes suggests that more of a pipeline follows.
+/// If one read from the socket returns at least this many bytes, the client is probably still sending a pipeline.
 const LONG_READ_BYTES: usize = 4 << 10;
 
 /// Processes requests from the start of `bytes`, and returns the number of bytes consumed. If a request must wait,
@@ -59,6 +66,8 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
             connection.is_paused = true;
             break;
         }
+        // Once the catch-up read is answered, this member has caught up for all requests in `bytes`, because they
+        // arrived before that read was submitted.
         has_caught_up |= caller.client.waiting() == 0 && take(&mut caller.client.is_catching_up);
         if at >= prefetched && caller.client.is_authenticated {
             prefetched = at + look_ahead::prefetch(&bytes[at..], caller.client.database, shared.keyspace());
@@ -83,6 +92,8 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
         let args = replaced.as_deref().unwrap_or(sent);
         let spec = redis::look_up(args).and_then(|spec| standalone::check(caller.client, spec, args));
         let request = Request { sent, args, spec, has_caught_up };
+        // A client in an operator slot has sent an application's command. Move it to a client slot if one is free.
+        // Otherwise `decide` refuses the request.
         if !caller.client.is_counted && admission == Admission::Run && !places::is_for_operators(sent) {
             caller.client.is_counted = places::count_as_client(caller.connection_id, shared);
         }
@@ -95,7 +106,8 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                 note_command(caller.client, &request, now);
                 is_closing = dispatch::run(caller, spec, args, sent, shared, now);
                 shared.metrics.commands += 1;
-                // For `XREAD`, `$` means the moment at which the request has arrived, also if this member was busy.
+                // For a blocking `XREAD`, the ID `$` refers to the moment at which the request reached the socket. If
+                // this follower was busy, that was some time ago, so pass the delay to the member.
                 if spec.may_block() && spec.kind == Kind::Read && !shared.member().is_leader() {
                     let (delay, now) = (system::time_since_input(stream.socket()), shared.node.now());
                     shared.node.member.note_read_late(ConnectionId(caller.connection_id), delay, now);
@@ -126,7 +138,8 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     at
 }
 
-/// What replaces the token, if this is a named user's `ONCE`.
+/// If this is a `ONCE` request from a named user, returns the per-user token that replaces the one in the request. This
+/// keeps one user from getting another user's stored reply by sending the same token.
 fn own_token(client: &Client, sent: &[&[u8]]) -> Option<Vec<u8>> {
     client.user().filter(|_| sent[0].eq_ignore_ascii_case(b"once"))?.own_token(sent.get(1)?)
 }
@@ -139,31 +152,33 @@ fn limits(client: &Client, shared: &Shared) -> Limits {
     }
 }
 
+/// Replies to a request that could not be parsed, and records the reason for closing the connection.
 fn report_protocol_error(caller: &mut Caller<'_>, error: &Error, shared: &Shared) {
     shared.statistics().note_error(error.text());
     caller.client.reply_mode.begin_request();
-    caller.client.closing_reason = Some(format!("its request is refused: {error}"));
+    caller.client.closing_reason = Some(format!("it sent an invalid or oversized request: {error}"));
     match caller.client.is_refused() {
         true => caller.client.refuse(),
         false => caller.reply(|reply| reply.error(error)),
     }
 }
 
-/// Records the client's present command, for `CLIENT LIST` and the statistics.
+/// Records the client's current command, for `CLIENT LIST` and the statistics.
 fn note_command(client: &mut Client, request: &Request<'_>, now: Time) {
     if let Ok(spec) = request.spec {
         (client.last_command, client.command) = ((spec.name, now), spec.number);
     }
 }
 
-/// Records in the client what its next request waits for. [`admit`] finds it there.
+/// Records in the client what its held request is waiting for. [`admit`] reads these fields, and pauses the client
+/// until the wait is over.
 fn hold(caller: &mut Caller<'_>, request: &Request<'_>, reason: Hold, shared: &mut Shared, now: Time) {
     match reason {
         Hold::Memory { reply_bytes } => caller.client.wanted_bytes = reply_bytes,
         Hold::Databases => caller.client.awaits_databases_until = Some(now + DATABASES_TIMEOUT),
         Hold::Start => caller.client.awaits_start = true,
         Hold::Switch => caller.client.awaits_switch = true,
-        // The read for catching up would pass a costly one.
+        // The catch-up read would overtake the client's queued expensive read, so wait for that reply first.
         Hold::CatchUp if caller.client.awaits_costly_read() => caller.client.must_drain = true,
         Hold::CatchUp => {
             submitting::catch_up(caller, shared, now);
@@ -176,7 +191,7 @@ fn hold(caller: &mut Caller<'_>, request: &Request<'_>, reason: Hold, shared: &m
     }
 }
 
-/// Replies with an error. Returns whether the connection ends after it.
+/// Replies to a refused request with an error. Returns whether the connection must be closed after the reply.
 fn refuse(
     caller: &mut Caller<'_>,
     request: &Request<'_>,
@@ -190,8 +205,10 @@ fn refuse(
             transactions::note_refusal(caller.client, request.sent[0]);
             shared.statistics().note_rejected(request.sent, NO_ROOM.text());
             let limit = shared.settings.max_buffer_bytes;
-            // A client that has switched its replies off would miscount all later ones.
-            match caller.client.reply_mode.is_silent() || request.spec.as_ref().is_ok_and(|it| it.op == Op::ClientReply)
+            // If replies are off (`CLIENT REPLY`), an unexpected error would make the client match all later replies to
+            // the wrong requests. A refused `CLIENT REPLY` has the same effect. So close the connection instead.
+            match caller.client.reply_mode.is_silent()
+                || request.spec.as_ref().is_ok_and(|spec| spec.op == Op::ClientReply)
             {
                 true => caller.client.note_unseen_refusal(no_room(limit).to_string().as_bytes()),
                 false => caller.client.refuse_at(limit),
@@ -219,14 +236,16 @@ fn refuse(
     false
 }
 
-/// Whether the client has been redirected for so long that it is disconnected. After a single `MOVED`, it may well have
-/// gone to the leader.
+/// Whether the client keeps ignoring `MOVED`, and must be disconnected (see [`REDIRECTED_FOR`]).
+///
+/// A single redirect does not count, because the client may have followed it on another connection. A client that is
+/// still sending a pipeline gets ten times as long, because it may not have read any reply yet.
 fn ignores_redirects(client: &Client, now: Time) -> bool {
     let is_amid_pipeline = client.pipelined_at.is_some_and(|at| now.since(at) < REDIRECTED_FOR);
-    let patience = if is_amid_pipeline { 10 * REDIRECTED_FOR } else { REDIRECTED_FOR };
+    let timeout = if is_amid_pipeline { 10 * REDIRECTED_FOR } else { REDIRECTED_FOR };
     client.is_redirected_again
         && !client.follows_redirects
-        && client.redirected_since.is_some_and(|since| now.since(since) >= patience)
+        && client.redirected_since.is_some_and(|since| now.since(since) >= timeout)
 }
 
 #[cfg(test)]

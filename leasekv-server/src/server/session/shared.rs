@@ -23,12 +23,14 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// This member's statistics of commands.
+    /// This member's command statistics.
     pub fn statistics(&self) -> &Statistics {
         self.keyspace().statistics()
     }
 
-    /// Whether only operators may see and close the connections of operators. Otherwise all have the same password.
+    /// Whether operators' connections are hidden from other clients, for example in `CLIENT LIST` and `CLIENT KILL`.
+    /// This is the case only if applications have their own credentials. Otherwise every client has the operators'
+    /// password.
     pub(super) fn hides_operators(&self) -> bool {
         self.connections.users.is_some() || !self.settings.standalone_passwords.is_empty()
     }

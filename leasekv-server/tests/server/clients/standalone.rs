@@ -75,7 +75,7 @@ fn operators_and_members_are_sent_to_the_other_port() {
     member.send(b"\0leasekv\x01\0\0\0").expect("it is open");
     let mut refusal = Vec::new();
     std::io::Read::read_to_end(member.stream(), &mut refusal).expect("it is closed");
-    assert!(String::from_utf8_lossy(&refusal).contains("members need that of --listen"));
+    assert!(String::from_utf8_lossy(&refusal).contains("members must use the --listen port"));
 }
 
 fn a_pipeline_at_a_follower_runs_in_order(transport: Transport) {

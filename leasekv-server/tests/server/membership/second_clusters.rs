@@ -224,7 +224,7 @@ fn former_listed_members_end_and_join_with_empty_directories() {
 /// Starts the recovered third member, and checks that the others go on after it has refused them.
 fn assert_the_others_go_on(cluster: &mut Cluster) {
     cluster.restart(2);
-    (0..2).for_each(|position| cluster.await_log(position, "it is of cluster"));
+    (0..2).for_each(|position| cluster.await_log(position, "it has cluster ID"));
     cluster.kill(2);
     assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
 }

@@ -72,7 +72,7 @@ fn a_member_with_a_wrong_password_or_of_another_cluster_is_refused() {
     cluster.terminate(2);
     std::fs::remove_dir_all(cluster.data_dir(2)).expect("it was there");
     cluster.restart_with(2, &["--password-file", &file("right"), "--cluster", "abc"]);
-    both_say(&cluster, "it is of cluster 00000000000000000000000000000abc");
+    both_say(&cluster, "it has cluster ID 00000000000000000000000000000abc");
 }
 
 #[test]

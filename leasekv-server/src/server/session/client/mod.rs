@@ -1,10 +1,15 @@
 //! The state of a client's connection: its settings, and the requests that have no reply yet.
 //!
+//! Redis clients match replies to requests by their order, but replies do not become ready in that order. A write is
+//! answered only once it is committed, while the server can answer a later `PING` at once. So [`Client`] keeps a queue
+//! of the requests that were submitted to the member. A reply that is ready early is held back, and is sent right after
+//! the reply to the preceding request. This is enough because the member answers each connection's requests in order.
+//!
 //! | file | contents |
 //! | --- | --- |
-//! | `replying` | its mode of `CLIENT REPLY` |
+//! | `replying` | the client's `CLIENT REPLY` mode |
 //! | `subscriptions` | its channels and patterns |
-//! | `tracking` | its options of `CLIENT TRACKING` |
+//! | `tracking` | its `CLIENT TRACKING` options |
 //! | `transaction` | its commands since `MULTI` |
 //! | `wait` | its unanswered `WAIT` |
 //! | this one | [`Client`], which keeps the replies in order |
@@ -44,6 +49,7 @@ const REFUSED_AT_ONCE: usize = 10_000;
 /// A publisher waits for its replies after causing this many messages for subscribers, so that other clients get a turn.
 const MAX_DELIVERIES: Budget = Budget { usual: 100_000, least: 2 };
 
+/// The error [`NO_ROOM`], extended with the value of the limit.
 pub(super) fn no_room(max_buffer_bytes: usize) -> Error {
     Error::new(format!("{NO_ROOM}: the limit is {max_buffer_bytes} bytes"))
 }
@@ -56,50 +62,53 @@ pub struct Client {
     pub protocol: Protocol,
     /// Whether the client has sent the password, or needs none.
     pub is_authenticated: bool,
-    /// The user of `--users-file` as whom it has logged in.
+    /// The user from `--users-file` that the client has logged in as.
     user: Option<Arc<User>>,
-    /// Which password of the cluster port it has sent, if there were two at that time.
+    /// Which of the members' passwords the client logged in with at `--listen`, if two were configured at that time.
     pub(super) login_password: Option<Position>,
-    /// What goes with its scripts, once it has sent one.
+    /// The client's label and permissions, which are passed along with its scripts. Created when the first script is
+    /// sent.
     requester: Option<Arc<Requester>>,
     /// Whether the client has connected to the standalone port.
     pub is_standalone: bool,
-    /// Whether it counts towards `--max-clients`. If not, it has an operator's place.
+    /// Whether the client counts towards `--max-clients`. If not, it occupies an operator slot.
     pub(crate) is_counted: bool,
-    /// Whether its later requests must wait until all earlier ones are answered.
+    /// Whether the client's later requests must wait until all earlier ones are answered.
     pub must_drain: bool,
-    /// Whether its last request is a read that the server has added, and whose reply is dropped.
+    /// Whether the client's last submitted request is a catch-up read. The server inserts that read to wait until this
+    /// member is up to date, and drops its reply.
     pub is_catching_up: bool,
-    /// Whether its requests wait while this leader switches to a later log version.
+    /// Whether the client's requests wait while this leader switches to a later log version.
     pub(super) awaits_switch: bool,
-    /// Whether its requests wait while this server finds out if it may serve.
+    /// Whether the client's requests wait until the server's startup check is over.
     pub(super) awaits_start: bool,
     /// Whether the client has sent `READONLY`, which allows a follower to answer its reads.
     pub is_readonly: bool,
     /// Whether the client has sent a request that only the leader answers.
     pub needs_leader: bool,
-    /// Since when all of the client's reads and writes have been redirected to the leader; `None` if the last one was
-    /// not.
+    /// The time since which all of the client's reads and writes have been redirected to the leader; `None` if the last
+    /// one was not redirected.
     pub redirected_since: Option<Time>,
     /// Whether more than one request has been redirected since then.
     pub(super) is_redirected_again: bool,
-    /// Whether it has sent `CLUSTER` or `READONLY`, as only a library that understands `MOVED` does.
+    /// Whether the client has sent `CLUSTER` or `READONLY`. Only libraries that understand `MOVED` send these commands.
     pub(super) follows_redirects: bool,
-    /// When a read has last suggested that more of a pipeline follows.
+    /// The last time at which the input suggested that the client was in the middle of sending a pipeline.
     pub(super) pipelined_at: Option<Time>,
     /// The commands since `MULTI`; `None` outside a transaction.
     pub transaction: Option<Box<Transaction>>,
     /// The client's active `WATCH` requests, serialized for inclusion in its next
     /// [transaction](crate::redis::transaction).
     pub watches: Vec<u8>,
-    /// The databases and keys in those requests, and their number with repetitions.
+    /// The set of watched (database, key) pairs, and the number of keys in `watches` including duplicates.
     pub(super) watched: (BTreeSet<(usize, Vec<u8>)>, usize),
     /// The number of the selected database.
     pub database: usize,
-    /// The database that is selected if the client's last request, a transaction, runs. Later requests wait until that
-    /// is known.
+    /// Set while a transaction that changes the selected database is unanswered. If the transaction runs, this database
+    /// becomes the selected one. Later requests wait until the outcome is known.
     pub next_database: Option<usize>,
-    /// Until when a `SELECT` waits for a new cluster to get its databases. Only a connection's first one waits.
+    /// The deadline of the client's wait for a new cluster to enable several databases. It is never reset, so a
+    /// connection waits at most once.
     pub awaits_databases_until: Option<Time>,
     /// The estimated length of the reply to a request that waits for memory; 0 if there is no such request.
     pub wanted_bytes: usize,
@@ -110,11 +119,11 @@ pub struct Client {
     pub subscriptions: Subscriptions,
     /// `None` unless the client has sent `CLIENT TRACKING ON`.
     pub(crate) tracking: Option<Box<Tracking>>,
-    /// Whether the member has yet to learn of a change of `tracking`.
+    /// Whether `tracking` has changed, and the change has not been passed to the member yet.
     pub(super) has_changed_tracking: bool,
     /// Whether the client has sent `MONITOR`.
     pub(super) is_monitor: bool,
-    /// An upper bound on the invalidations in its output, in bytes.
+    /// An upper bound on the size of the invalidation messages in the connection's output, in bytes.
     pub(super) invalidation_bytes: usize,
     /// The name that the client has given to the connection.
     pub name: String,
@@ -124,24 +133,27 @@ pub struct Client {
     pub last_command: (&'static str, Time),
     /// The address to which the client has connected.
     pub local_address: Option<SocketAddr>,
-    /// A log index that is not below that of the client's last answered write.
+    /// An upper bound on the log index of the client's last answered write. `WAIT` counts the members that store this
+    /// index.
     pub written: Index,
-    /// Its unanswered `WAIT` or `WAITAOF`.
+    /// The client's unanswered `WAIT` or `WAITAOF`.
     pub wait: Option<Wait>,
-    /// The IDs of the connections that its `CLIENT KILL` has named, until they are closed.
+    /// The IDs of the connections that the client's `CLIENT KILL` matched, and that are not closed yet.
     pub killed: BTreeSet<u64>,
     /// The [number](crate::redis::Spec::number) of the command that is being served.
     pub(super) command: u16,
-    /// The last error that was passed to [`reply`](Self::reply), encoded, until it is counted. Otherwise empty.
+    /// The last error that was passed to [`reply`](Self::reply), in its encoded form. It is cleared once the statistics
+    /// have counted it.
     pub(super) error: Vec<u8>,
     /// A pending export of the whole keyspace to this client. It is sent after all earlier replies.
     pub export: Option<Export>,
     pub(super) reply_mode: ReplyMode,
-    /// Why the server closes the connection, if that belongs in the log. No further request runs.
+    /// The reason to log for closing the connection. Once it is set, no further request runs.
     pub(crate) closing_reason: Option<String>,
-    /// When the connection is closed, even if replies are still missing.
+    /// A deadline at which the connection is closed, even if some replies have not been sent.
     pub(crate) closes_at: Option<Time>,
-    /// The bytes of its output that were sent before the end of this turn.
+    /// The number of bytes that were sent early, during a burst of messages, and not at the end of the event loop's
+    /// turn. The event loop counts and resets it when it next flushes the connection.
     pub(crate) sent_early: usize,
     backlog: Backlog,
 }
@@ -153,9 +165,10 @@ struct Backlog {
     pending: VecDeque<Unanswered>,
     /// How many of them are reads.
     reads: usize,
-    /// Whether the last of them is a costly read, which other requests could pass.
+    /// Whether the newest unanswered request is an expensive read, which other requests could overtake.
     ends_with_costly_read: bool,
-    /// The packed words of the last of them, if it is a named user's and may block. Otherwise empty.
+    /// The packed arguments of the newest unanswered request, if it is a blocking request from a named user. Otherwise
+    /// empty. They are needed to check the request again if the user's permissions change.
     blocking_request: Vec<u8>,
     /// How many messages the client has caused for subscribers since it last had no unanswered request.
     deliveries: usize,
@@ -171,11 +184,12 @@ struct Backlog {
     /// The number of requests that were refused for lack of memory and still need an error reply. These are always the
     /// client's most recent requests.
     refused: usize,
-    /// Their error, if it has more than [`NO_ROOM`].
+    /// The error for the refused requests. If it is `None`, they get [`NO_ROOM`].
     refusal: Option<Error>,
     /// The number of requests that have left `pending`.
     answered: usize,
-    /// The unanswered transactions that monitors wait for, each with the value of `answered` after its reply.
+    /// The unanswered transactions whose outcome `MONITOR` needs. Each is identified by the value that `answered` will
+    /// have after its reply.
     observed: VecDeque<(usize, HasRun)>,
 }
 
@@ -186,11 +200,13 @@ struct Unanswered {
     /// `+PONG\r\n` is ready first but must wait, so `SET` has 7.
     following: usize,
     command: u16,
-    /// Whether its reply is dropped.
+    /// Whether the reply is dropped because of `CLIENT REPLY`.
     is_silent: bool,
 }
 
-/// Whether a transaction has run. It is set by the reply. If the request is dropped instead, so is its reference.
+/// The outcome of a transaction, shared between its client and the queued `MONITOR` lines. The reply to `EXEC` sets it
+/// to whether the transaction ran. If the request is dropped without a reply, it stays unset, and the client's
+/// reference is dropped.
 pub(super) type HasRun = Arc<OnceLock<bool>>;
 
 impl Backlog {
@@ -319,11 +335,13 @@ impl Client {
         }
     }
 
-    /// Whether the client has sent the members' password to `--listen`, or has yet to log in there.
+    /// Whether the client is connected to `--listen`, and is not logged in as a user from `--users-file`. So it has
+    /// either sent the members' password, or has not logged in yet.
     pub(super) fn is_operator(&self) -> bool {
         !self.is_standalone && self.user.is_none()
     }
 
+    /// Which monitors may see this client's requests. An operator's requests are shown only to other operators.
     pub(super) fn viewers(&self) -> Viewers {
         if self.is_operator() { Viewers::Operators } else { Viewers::All }
     }
@@ -336,7 +354,7 @@ impl Client {
         (self.user, self.requester) = (user, None);
     }
 
-    /// Whether `rights` allow its subscriptions, its monitoring and its tracking.
+    /// Whether `rights` still allow the client's current subscriptions, `MONITOR` and `CLIENT TRACKING`.
     pub(crate) fn may_stay_with(&self, rights: &Rights) -> bool {
         let may_run = |args: &[&[u8]]| look_up(args).is_ok_and(|spec| rights.check(spec, args).is_ok());
         self.subscriptions.channels.iter().all(|name| may_run(&[b"subscribe", name]))
@@ -346,7 +364,7 @@ impl Client {
             && (self.tracking.is_none() || may_run(&[b"client", b"tracking", b"on"]))
     }
 
-    /// Gives the client the new rights of its `user`, and cancels a blocking request that they do not allow.
+    /// Applies the new permissions of the client's `user`, and cancels its blocking request if they no longer allow it.
     pub(crate) fn change_rights(&mut self, user: &Arc<User>, id: ConnectionId, from: SocketAddr, member: &mut Member) {
         self.set_user(Some(Arc::clone(user)));
         if let Some(transaction) = &mut self.transaction {
@@ -361,14 +379,14 @@ impl Client {
         }
     }
 
-    /// Keeps the words of its newest request, which may block, for [`change_rights`](Self::change_rights).
+    /// Saves the arguments of a blocking request, so that [`change_rights`](Self::change_rights) can check it again.
     pub(super) fn note_blocking(&mut self, args: &[&[u8]]) {
         if self.user.is_some() {
             pack(args, &mut self.backlog.blocking_request);
         }
     }
 
-    /// The rights that its scripts must keep to; `None` if they may call anything.
+    /// The permissions that restrict the client's scripts; `None` if the scripts may call any command.
     pub(super) fn restrictions(&self) -> Option<&Arc<Rights>> {
         self.user().map(|user| &user.rights).filter(|rights| rights.are_restricted())
     }
@@ -384,7 +402,7 @@ impl Client {
         self.user().map_or(DEFAULT_USER, User::name)
     }
 
-    /// Names the client, which has connected `from` this address, for the log.
+    /// Describes the client for the log. `from` is its address.
     pub(super) fn label(&self, from: SocketAddr) -> String {
         format!("{from} (user {}{})", self.user_name(), if self.is_operator() { ", operator" } else { "" })
     }
@@ -407,7 +425,8 @@ impl Client {
         self.backlog.reads
     }
 
-    /// Whether only costly reads may be submitted now. They wait in a queue of their own, which other requests would pass.
+    /// Whether the client is waiting for an expensive read. If so, it may submit only more expensive reads. Those wait
+    /// in a separate queue, and any other request would overtake them.
     pub(super) fn awaits_costly_read(&self) -> bool {
         self.backlog.ends_with_costly_read
     }
@@ -416,13 +435,14 @@ impl Client {
         self.backlog.ends_with_costly_read = true;
     }
 
-    /// Counts the receivers of a message that the client has just published.
+    /// Counts the receivers of a message that the client has just published. At [`MAX_DELIVERIES`], the client must
+    /// wait for its replies.
     pub(super) fn note_deliveries(&mut self, count: usize) {
         self.backlog.deliveries += count;
         self.must_drain |= self.backlog.deliveries >= MAX_DELIVERIES.get();
     }
 
-    /// The arrival of the oldest request that the Raft layer has not answered yet.
+    /// The arrival time of the oldest request that the Raft layer has not answered yet.
     pub fn waiting_since(&self) -> Option<Time> {
         Some(self.backlog.pending.front()?.request.at)
     }
@@ -475,10 +495,10 @@ impl Client {
     pub fn queued_bytes(&self) -> usize {
         self.blocking_bytes().unwrap_or(0)
             + self.subscriptions.bytes
-            + self.tracking.as_ref().map_or(0, |it| it.bytes)
+            + self.tracking.as_ref().map_or(0, |tracking| tracking.bytes)
             + 2 * self.watches.len()
             + self.watched.1 * size_of::<(usize, Vec<u8>)>()
-            + self.transaction.as_ref().map_or(0, |it| it.bytes())
+            + self.transaction.as_ref().map_or(0, |transaction| transaction.bytes())
     }
 
     /// Adds a request to the queue of unanswered requests. For a write, `request_bytes` is an upper bound on the size
@@ -496,7 +516,7 @@ impl Client {
         });
     }
 
-    /// Returns the future outcome of the newest request, which is an unanswered transaction.
+    /// Returns a handle that will hold the outcome of the newest request, which must be an unanswered transaction.
     pub(super) fn observe_transaction(&mut self) -> HasRun {
         let (backlog, has_run) = (&mut self.backlog, HasRun::default());
         backlog.observed.push_back((backlog.answered + backlog.pending.len(), Arc::clone(&has_run)));
@@ -518,13 +538,15 @@ impl Client {
         }
     }
 
-    /// Ends the session, which is the only way to tell of a refusal while replies are off.
+    /// Marks the connection for closing, because a request was refused while replies are off. Closing is the only way
+    /// to let the client notice.
     pub(super) fn note_unseen_refusal(&mut self, error: &[u8]) {
         let error = excerpt(String::from_utf8_lossy(error).trim_end(), 200).to_string();
         self.closing_reason = Some(format!("its replies are off, and a request was refused: {error}"));
     }
 
-    /// Like [`reply`](Self::reply), for what `CLIENT REPLY` does not switch off.
+    /// Like [`reply`](Self::reply), but ignores `CLIENT REPLY`. Used for output that is always sent, such as Pub/Sub
+    /// messages.
     pub(super) fn reply_in_any_mode(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
         let buffer = if self.backlog.pending.is_empty() { output.buffer_mut() } else { &mut self.backlog.held_replies };
         let before = buffer.len();
@@ -538,7 +560,8 @@ impl Client {
         }
     }
 
-    /// Calls `run`, whose replies are not held back behind unanswered requests. They must go to a separate buffer.
+    /// Calls `run` as if the client had no unanswered requests and replies were on. Its replies are therefore written
+    /// at once, so `run` must write them to a separate buffer, not to the connection's output.
     pub fn out_of_turn(&mut self, run: impl FnOnce(&mut Client)) {
         let before = (std::mem::take(&mut self.backlog.pending), std::mem::take(&mut self.reply_mode));
         run(self);
@@ -551,16 +574,21 @@ impl Client {
         match self.backlog.held_replies.len() == self.backlog.held_offset {
             true => write(&mut Reply::new(self.protocol, output.buffer_mut())),
             false => {
-                // The message must not wait for a blocking request, which may never end. No reply follows that one.
-                let blocking =
-                    self.backlog.pending.pop_back_if(|it| it.request.blocking_bytes.is_some() && it.following == 0);
+                // The message must not wait for a blocking request, which may never end. A blocking request is always
+                // the newest one, so take it off the queue for a moment, and queue the message before it.
+                let blocking = self
+                    .backlog
+                    .pending
+                    .pop_back_if(|last| last.request.blocking_bytes.is_some() && last.following == 0);
                 self.reply_in_any_mode(output, write);
                 self.backlog.pending.extend(blocking);
             }
         }
     }
 
-    /// Like [`push_message`](Self::push_message), for a message that ends with the encoded bytes `shared`.
+    /// Like [`push_message`](Self::push_message), for a long message whose encoded payload `shared` goes to several
+    /// subscribers. `write_start` writes the part before the payload. The payload is copied only if the message is held
+    /// back.
     pub(crate) fn push_long_message(
         &mut self,
         output: &mut Output,
@@ -584,7 +612,7 @@ impl Client {
     pub fn answer_with(&mut self, reply: Cow<'_, [u8]>, output: &mut Output) -> Option<PendingRequest> {
         let Unanswered { request, following, is_silent, .. } = self.backlog.pop()?;
         let answered = self.backlog.answered;
-        if let Some((_, has_run)) = self.backlog.observed.pop_front_if(|it| it.0 == answered) {
+        if let Some((_, has_run)) = self.backlog.observed.pop_front_if(|entry| entry.0 == answered) {
             has_run.get_or_init(|| Shape::of(&reply) == Shape::Array);
         }
         self.must_drain &= !self.backlog.pending.is_empty();
@@ -595,6 +623,7 @@ impl Client {
             self.database = database;
         }
         match is_silent {
+            // This is the reply to the catch-up read, which the client did not send.
             _ if self.is_catching_up && self.backlog.pending.is_empty() => {}
             false => output.append(reply),
             true if replying::is_refusal(&reply) => {

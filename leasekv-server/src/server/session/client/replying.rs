@@ -2,15 +2,15 @@
 
 use crate::redis::Error;
 
-/// What applies to the client's newest request.
+/// The reply mode that applies to the client's newest request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ReplyMode {
     #[default]
     On,
     Off,
-    /// It is `CLIENT REPLY SKIP`.
+    /// The newest request is `CLIENT REPLY SKIP`. Neither it nor the next request gets a reply.
     SkipNext,
-    /// It follows that.
+    /// The newest request directly follows `CLIENT REPLY SKIP`, so it gets no reply.
     Skip,
 }
 
@@ -19,6 +19,7 @@ impl ReplyMode {
         self != ReplyMode::On
     }
 
+    /// Advances the mode at the start of each request.
     pub(crate) fn begin_request(&mut self) {
         *self = match *self {
             ReplyMode::On | ReplyMode::Skip => ReplyMode::On,
@@ -27,6 +28,7 @@ impl ReplyMode {
         };
     }
 
+    /// Runs `CLIENT REPLY ON`, `OFF` or `SKIP`.
     pub(crate) fn set(&mut self, word: &[u8]) -> Result<(), Error> {
         *self = match (&word.to_ascii_lowercase()[..], *self) {
             (b"on", _) => ReplyMode::On,
@@ -37,7 +39,7 @@ impl ReplyMode {
         Ok(())
     }
 
-    /// Runs `RESET`, whose own reply can be skipped.
+    /// Turns replies back on for `RESET`. A preceding `CLIENT REPLY SKIP` still suppresses the reply to `RESET` itself.
     pub(crate) fn reset(&mut self) {
         if *self == ReplyMode::Off {
             *self = ReplyMode::On;
@@ -45,7 +47,9 @@ impl ReplyMode {
     }
 }
 
-/// Whether a reply refuses a request because of this server's state. Dropping it would hide a lost write.
+/// Whether a reply is an error that is caused by this server's state, such as a redirect, and not by the request. Such
+/// an error must not be dropped silently while replies are off, because the client would not notice that its writes are
+/// lost.
 pub(super) fn is_refusal(reply: &[u8]) -> bool {
     let error = reply.strip_prefix(b"-EXECABORT Transaction discarded because of: ").or(reply.strip_prefix(b"-"));
     let codes = ["MOVED ", "CLUSTERDOWN ", "TRYAGAIN ", "MISCONF "];

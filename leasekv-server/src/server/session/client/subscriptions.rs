@@ -36,6 +36,8 @@ impl Subscriptions {
     }
 }
 
+/// Removes the connection with the ID `number` from the subscribers of `name`. Also removes `name` if that was its last
+/// subscriber.
 pub(crate) fn leave(subscribers: &mut Subscribers, name: &[u8], number: u64) {
     if let Some(numbers) = subscribers.get_mut(name)
         && numbers.remove(&number)

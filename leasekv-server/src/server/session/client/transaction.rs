@@ -34,15 +34,17 @@ pub struct Transaction {
     needs_entry: bool,
     /// Whether any command could not be queued. `EXEC` then runs nothing.
     is_aborted: bool,
-    /// Whether it has a command that the server answers itself: see [`is_own`].
+    /// Whether the transaction contains a command that the server answers itself (see [`is_own`]).
     has_own: bool,
-    /// Whether its user's rights have changed since `MULTI`.
+    /// Whether the user's permissions have changed since `MULTI`. If so, `EXEC` checks the queued commands again.
     pub(crate) has_new_rights: bool,
-    /// The numbers, from 1 on, of the commands in which a script's source has replaced its SHA-1.
+    /// The positions, counted from 1, of the queued commands that were rewritten from `EVALSHA` to `EVAL`. Permissions
+    /// must be checked against the command that the client sent.
     pub(crate) with_source: Vec<usize>,
 }
 
-/// Whether this is a command about the server or the connection that the keyspace cannot answer in a transaction.
+/// Whether this is a command about the server or the connection, such as `INFO`, that the keyspace cannot run as part
+/// of a transaction. `EXEC` runs such commands at this server before it submits the transaction.
 fn is_own(spec: &Spec) -> bool {
     use Op::{Echo, Ping, ScriptExists, ScriptFlush, ScriptLoad, Select, Unwatch};
     spec.kind == Kind::Connection
@@ -90,7 +92,8 @@ impl Transaction {
         Ok((spec, args))
     }
 
-    /// Like [`replace_commands`](Self::replace_commands), for those about the server or the connection.
+    /// Like [`replace_commands`](Self::replace_commands), but replaces exactly the commands for which [`is_own`] is
+    /// true.
     pub(crate) fn replace_own_commands(&mut self, mut replace: impl FnMut(&Spec, &[&[u8]], &mut Vec<u8>) -> bool) {
         if self.has_own {
             self.replace_commands(|args, packed| {
@@ -99,7 +102,9 @@ impl Transaction {
         }
     }
 
-    /// `replace` packs a new command, and returns whether that is a write. With `None`, the old command stays.
+    /// Calls `replace` for each queued command. To replace the command, `replace` appends a packed command to the
+    /// buffer, and returns whether the new command is a write. To keep the command, it returns `None`. The transaction
+    /// is aborted if it grows beyond [`MAX_BYTES`].
     pub(crate) fn replace_commands(&mut self, mut replace: impl FnMut(&[&[u8]], &mut Vec<u8>) -> Option<bool>) {
         let queued = take(&mut self.packed);
         let mut rest = &queued[..];
@@ -120,7 +125,7 @@ impl Transaction {
         self.packed = Vec::new();
     }
 
-    /// Records that the last command was sent with a SHA-1 in place of its script.
+    /// Records that the last queued command was rewritten from `EVALSHA` to `EVAL`.
     pub(crate) fn note_source(&mut self) {
         self.with_source.extend((!self.is_aborted).then_some(self.count));
     }
@@ -140,7 +145,8 @@ impl Transaction {
             Kind::Read | Kind::Write => self.database,
         };
         match (spec.op, spec.kind) {
-            // Its words would name the write that it is in later log versions.
+            // In a log version without functions, `FUNCTION FLUSH` only replies `OK`. Queue that reply instead of the
+            // command, because the keyspace would look the command up by name and find the write of later log versions.
             (Op::FunctionFlush, Kind::Connection) => pack(&[b"echo", b"", b"+OK\r\n"], &mut self.packed),
             _ if database == 0 => pack(args, &mut self.packed),
             _ => pack(&with_prefix(database, args), &mut self.packed),

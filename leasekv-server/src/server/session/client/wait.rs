@@ -8,20 +8,21 @@ use crate::redis::{Error, Reply, Spec};
 use crate::server::process::node::Node;
 use leasekv::consensus::{Index, Time};
 
-/// A longer timeout counts as none.
+/// A longer timeout is treated as no timeout.
 const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
 
-/// A request that waits for copies of its connection's writes. The connection's later requests wait behind it.
+/// A request that waits until the connection's earlier writes are stored on enough members. The connection's later
+/// requests wait until it is answered.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
-    /// For `WAITAOF`, whether this member's own disk is needed. `None` for `WAIT`.
+    /// For `WAITAOF`, whether the writes must also be on this member's own disk. `None` for `WAIT`.
     local: Option<bool>,
     replicas: i64,
     pub since: Time,
     pub deadline: Option<Time>,
 }
 
-/// The disks that have an entry.
+/// Where a log entry is durable: whether on this member's disk, and on how many other members.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Copies {
     is_local: bool,
@@ -45,7 +46,7 @@ impl Wait {
                 let local @ (0 | 1) = integer(args[1]).ok_or(Error::NOT_INTEGER)? else {
                     return Err(Error::constant("ERR value is out of range, value must between 0 and 1"));
                 };
-                let replicas = integer(args[2]).filter(|it| *it >= 0);
+                let replicas = integer(args[2]).filter(|count| *count >= 0);
                 (Some(local == 1), replicas.ok_or(Error::constant("ERR value is out of range, must be positive"))?)
             }
         };

@@ -43,7 +43,8 @@ pub fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Sha
     }
 }
 
-/// Runs the command and writes its reply, unless there is an error.
+/// Runs a command that needs only read access to `shared`, and writes its reply unless there is an error. `EXEC` also
+/// calls this for the commands in a transaction.
 ///
 /// # Errors
 ///
@@ -154,12 +155,13 @@ pub(super) fn answer(
 
         Op::Commands | Op::CommandCount | Op::CommandDocs | Op::CommandGetkeys | Op::CommandInfo | Op::CommandList
         | Op::Help
-        // No request gets here with the rest. These need a subcommand,
+        // The remaining commands never get here, and are listed only to make the match exhaustive. The following ones
+        // always have a subcommand.
         | Op::Acl | Op::Client | Op::Cluster | Op::Config | Op::Container | Op::Function | Op::Pubsub | Op::Script
         | Op::Sentinel | Op::Slowlog
-        // `run` answers these,
+        // `run` answers the following ones.
         | Op::LeasekvDump | Op::LeasekvMember | Op::SentinelFailover
-        // and the member gets these.
+        // The following ones are submitted to the member.
         | Op::Exec | Op::Watch | Op::FunctionDelete | Op::FunctionLoad
         | handler_ops!() | read_ops!() | write_ops!() | internal_ops!() => {
             caller.reply(|reply| redis::answer_command(spec, args, reply));

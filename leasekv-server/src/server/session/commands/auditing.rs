@@ -1,5 +1,5 @@
-//! Logs who has sent a flush, or a command that changes settings, functions or members. The line comes before the command
-//! runs, so it also shows attempts that fail.
+//! The audit log of commands: records who sent a flush, or a command that changes settings, functions or members. The
+//! line is written before the command runs, so failed attempts are logged too.
 
 use super::caller::Caller;
 use super::config;
@@ -11,6 +11,7 @@ use crate::server::session::shared::Shared;
 
 const MAX_SHOWN_WORDS: usize = 8;
 
+/// Logs the request if it is an audited command. For `ONCE`, this looks at the wrapped command.
 #[inline]
 pub(super) fn note_request(caller: &Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &Shared) {
     let (spec, args) = match spec.op {
@@ -43,20 +44,22 @@ fn log(topic: Topic, caller: &Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &
     let transaction = caller.client.transaction.as_ref();
     let mut text = spec.name.replace('|', " ").to_uppercase();
     if spec.op == Op::Flushdb {
-        text += &format!(" for database {}", transaction.map_or(caller.client.database, |it| it.database()));
+        text += &format!(" for database {}", transaction.map_or(caller.client.database, |open| open.database()));
     }
     for word in shown_words(spec, args) {
         text += &format!(" {word}");
     }
     let mut audit = shared.statistics().audit();
-    // The tools repeat a request until its goal is reached, also on new connections.
+    // The `member` tool repeats a request until the change is complete, also on new connections. Do not log the
+    // repetitions.
     if spec.op != Op::LeasekvMember || !audit.is_repeated(format!("{} {text}", caller.from.ip())) {
-        let place = if transaction.is_some() { " in a transaction" } else { "" };
-        audit.log(topic, format!("{} has sent {text}{place}", caller.label()));
+        let context = if transaction.is_some() { " in a transaction" } else { "" };
+        audit.log(topic, format!("{} has sent {text}{context}", caller.label()));
     }
 }
 
-/// The arguments that say what changes. Others could be passwords, as in `CONFIG SET requirepass`.
+/// Returns the arguments to log, which are those that identify the change. The others are left out because they could
+/// be secrets, as in `CONFIG SET requirepass`.
 fn shown_words(spec: &Spec, args: &[&[u8]]) -> Vec<String> {
     match spec.op {
         Op::LeasekvMember => args[1..].iter().take(MAX_SHOWN_WORDS).map(|word| quoted(word)).collect(),

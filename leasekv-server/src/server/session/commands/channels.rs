@@ -28,9 +28,9 @@ const MAX_NAME_BYTES: usize = 4_096;
 const OVERHEAD_BYTES: usize = 200;
 /// A subscriber is disconnected if its unread messages exceed this many bytes. Redis has the same limit.
 const MAX_UNREAD_BYTES: usize = 32 << 20;
-/// In a burst, a connection's messages are sent after this many bytes at the latest.
+/// During a burst of messages, a connection's output is flushed each time it has grown by at most this many bytes.
 const BURST_STEP_BYTES: usize = 64 << 10;
-/// The subscribers share one copy of a message of at least this length.
+/// A message of at least this size is encoded once and shared by all subscribers, instead of being copied for each.
 const MIN_SHARED_BYTES: usize = 16 << 10;
 
 /// Whether this is `SUBSCRIBE`, `PSUBSCRIBE` or `SSUBSCRIBE`.
@@ -140,7 +140,7 @@ pub(super) fn describe(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared:
                 .keys()
                 .map(|name| &**name)
                 .chain(all.channels_elsewhere(kind).take_while(|_| is_standalone));
-            let names: BTreeSet<&[u8]> = names.filter(|name| pattern.iter().all(|it| matches(it, name))).collect();
+            let names: BTreeSet<&[u8]> = names.filter(|name| pattern.iter().all(|glob| matches(glob, name))).collect();
             reply.array(names.len());
             names.iter().for_each(|name| reply.bulk(name));
         }
@@ -155,12 +155,18 @@ pub fn announce(before: Id, shared: &Shared) {
     }
 }
 
-/// Decides whether connections have room for messages that they have not asked for one by one.
+/// Limits the memory for pushed messages: Pub/Sub messages, invalidations and `MONITOR` lines.
+///
+/// Replies can be limited by pausing the client's requests, but pushed messages are caused by other clients. So a
+/// receiver that reads too slowly is disconnected. That happens if its unread messages exceed [`MAX_UNREAD_BYTES`], or
+/// if all clients together exceed `--max-buffers` and this client uses more than its fair share.
 #[derive(Debug)]
 pub(crate) struct Allowance {
+    /// The value of `--max-buffers`.
     room: usize,
+    /// The memory that the output of all clients currently uses.
     used: usize,
-    /// What a connection may hold once all room is used.
+    /// Each client's fair share of `room`. It applies only once `used` exceeds `room`.
     share: usize,
     /// The indices of the connections that must be closed, because they have missed a message.
     pub(crate) slow: BTreeSet<usize>,
@@ -172,9 +178,12 @@ impl Allowance {
         Allowance { room, used, share: room / connections.clients.max(1), slow: BTreeSet::new() }
     }
 
-    /// Lets `write` add a message for a client. If too much is then unread, the client gets nothing more.
+    /// Calls `write` to add a message to a client's output. If the client's unread messages then exceed a limit, its
+    /// output is discarded, it is added to `slow`, and it gets no further messages.
     ///
-    /// Only what the socket has refused counts as unread, so a burst is sent while it is copied.
+    /// The output is flushed to the socket at regular steps, and before a client is judged to be slow. So only the
+    /// bytes that the socket does not accept count as unread, and a large burst alone does not disconnect a fast
+    /// reader.
     pub(super) fn deliver(&mut self, connection: &mut Connection, write: impl FnOnce(&mut Client, &mut Output)) {
         let index = Connections::index_of(connection.id);
         let Connection { remote: Remote::Client(client), output, stream, .. } = connection else { return };
@@ -190,7 +199,7 @@ impl Allowance {
             return;
         }
         self.used = self.used.saturating_sub(output.own_len());
-        // An error comes again at the end of the turn.
+        // A socket error can be ignored here. It occurs again when the event loop flushes the connection.
         let _ = output.send(stream);
         client.sent_early += after - output.len();
         self.used += output.own_len();
@@ -201,15 +210,17 @@ impl Allowance {
         }
     }
 
-    /// Says which limit a client's unread messages exceed. The last of them has `last_bytes`.
+    /// If the client's unread messages exceed a limit, returns the reason for the log. `last_bytes` is the size of the
+    /// newest message.
     fn excess(&self, client: &Client, output: &Output, last_bytes: usize) -> Option<String> {
         let unread = match client.subscriptions.count() {
-            // Escaping can make a single line longer than the limit.
+            // Do not count a monitor's newest line, because escaping can make a single line longer than the limit.
             _ if client.is_monitor => (output.len() + client.finished_bytes()).saturating_sub(last_bytes),
-            // The replies of a client that only tracks have their own limits.
+            // For a client that uses only tracking, count just the invalidations. Its replies have their own limits.
             0 => client.invalidation_bytes.min(output.len()),
             _ => output.len() + client.finished_bytes(),
         };
+        // Of a payload that several subscribers share, count only this client's part.
         let own = unread.saturating_sub(output.len() - output.own_len());
         let limit = match unread > MAX_UNREAD_BYTES {
             true => format!("the limit is {MAX_UNREAD_BYTES}"),
@@ -238,14 +249,16 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     for (position, (kind, channel, text)) in all.take_messages().enumerate() {
         let (is_announcement, is_event) =
             (position >= published, kind == ChannelKind::Ordinary && sentinel::is_event(&channel));
-        // All references exist from the beginning, so that the first receiver is charged as little as the last.
+        // Each receiver is charged the size of a shared payload divided by the number of references to it. Create all
+        // references first, so that the first receiver is charged as little as the last.
         let mut references = Vec::new();
         if text.len() >= MIN_SHARED_BYTES {
             let mut encoded = Vec::new();
             Reply::new(Protocol::Resp2, &mut encoded).bulk(&text);
             references.resize(all.receivers_of(kind, &channel).count(), Arc::new(encoded));
         }
-        // The whole copy counts at once. Each receiver then takes its share over.
+        // Count the whole payload as used now. In the loop, each receiver's part is subtracted again, because
+        // `Allowance::deliver` adds it as part of that receiver's output.
         let share = text.len().checked_div(references.len()).unwrap_or(0);
         allowance.used += share * references.len();
         for (number, pattern) in all.receivers_of(kind, &channel) {
@@ -254,7 +267,8 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             let Some(connection) = connections.by_id(number) else {
                 continue;
             };
-            // At `--listen`, a Sentinel's channels have only this server's announcements. The standalone port has none.
+            // On Sentinel's event channels, clients of `--listen` get only this server's own announcements, so that a
+            // `PUBLISH` cannot fake a failover. Clients of the standalone port get only the published messages.
             let is_hidden = is_event && connection.is_standalone == is_announcement;
             if is_hidden {
                 continue;

@@ -33,7 +33,8 @@ pub(super) fn members(shared: &Shared) -> Vec<NodeInfo> {
     ids.into_iter().map(|id| node_info(node, id)).collect()
 }
 
-/// Like [`members`], but the last leader counts as failed if this member is cut off, even if it is that leader.
+/// Like [`members`], but marks the last known leader as failed if this member is cut off from the cluster. That also
+/// applies if this member was the leader.
 fn shard(shared: &Shared) -> Vec<NodeInfo> {
     let mut members = members(shared);
     members[0].is_reachable &= !is_cut_off(shared);

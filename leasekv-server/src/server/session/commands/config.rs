@@ -31,7 +31,7 @@ const ENCODINGS: [(&str, &str); 15] = [
     ("stream-node-max-entries", "100"),
 ];
 
-/// A setting of this member that `CONFIG SET` can change, until the process ends.
+/// An integer setting that `CONFIG SET` can change. The change applies only to this member, and is lost at a restart.
 struct Number {
     name: &'static str,
     min: i64,
@@ -49,7 +49,7 @@ static NUMBERS: [Number; 4] = [
     Number {
         name: "slowlog-log-slower-than",
         min: -1,
-        get: |shared| shared.statistics().slow_log().threshold().map_or(-1, |it| it.as_micros() as i64),
+        get: |shared| shared.statistics().slow_log().threshold().map_or(-1, |threshold| threshold.as_micros() as i64),
         set: |shared, micros| shared.statistics().set_slow_threshold(micros.try_into().ok().map(Duration::from_micros)),
     },
     Number {
@@ -77,9 +77,13 @@ impl Number {
     }
 }
 
-/// Runs `CONFIG SET`, which changes all settings or none. Only [`NUMBERS`] can change here, and the caller must put a
-/// [`new_event_setting`] into the log. Settings that the server ignores ([`ENCODINGS`]) may have any value. For all
-/// others, the new value must equal the current one.
+/// Runs `CONFIG SET`, which changes either all of the given settings or none. There are four kinds of setting:
+///
+/// - The settings in [`NUMBERS`] are changed here.
+/// - `notify-keyspace-events` is only validated here. It is replicated, so the caller must submit the
+///   [`new_event_setting`] as a write.
+/// - The settings in [`ENCODINGS`] accept any value, and are ignored.
+/// - All other settings are immutable, and accept only their current value.
 pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Result<(), Error> {
     let (pairs, []) = words.as_chunks() else {
         return Err(Error::SYNTAX);
@@ -93,7 +97,7 @@ pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Resu
     let mut changes: Vec<(&Number, i64)> = Vec::new();
     for [name, value] in pairs {
         let is_named = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
-        if let Some(number) = NUMBERS.iter().find(|it| is_named(it.name)) {
+        if let Some(number) = NUMBERS.iter().find(|setting| is_named(setting.name)) {
             changes.push((number, number.parse(value)?));
             continue;
         }
@@ -119,10 +123,15 @@ pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Resu
 
 /// Whether `CONFIG SET` can change the setting of this name.
 pub(super) fn can_change(name: &[u8]) -> bool {
-    NUMBERS.iter().map(|it| it.name).chain([events::SETTING_NAME]).any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+    NUMBERS
+        .iter()
+        .map(|setting| setting.name)
+        .chain([events::SETTING_NAME])
+        .any(|setting| name.eq_ignore_ascii_case(setting.as_bytes()))
 }
 
-/// The value for `notify-keyspace-events`, if this is a `CONFIG SET` with one. That setting is the whole cluster's.
+/// Returns the new value of `notify-keyspace-events`, if this is a `CONFIG SET` that sets it. Unlike the other
+/// settings, this one applies to the whole cluster.
 pub(crate) fn new_event_setting<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
     let (pairs, _) = args.get(2..).filter(|_| spec.op == Op::ConfigSet)?.as_chunks();
     let [_, letters] = pairs.iter().rfind(|[name, _]| name.eq_ignore_ascii_case(events::SETTING_NAME.as_bytes()))?;
@@ -133,7 +142,7 @@ pub(crate) fn new_event_setting<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'
 pub(super) fn get(patterns: &[&[u8]], is_standalone: bool, shared: &Shared, reply: &mut Reply<'_>) {
     let mut all = parameters(is_standalone, shared);
     all.extend(ENCODINGS.map(|(name, value)| (name, value.to_owned())));
-    all.extend(NUMBERS.iter().map(|it| (it.name, (it.get)(shared).to_string())));
+    all.extend(NUMBERS.iter().map(|setting| (setting.name, (setting.get)(shared).to_string())));
     all.retain(|(name, _)| {
         let mut patterns = patterns.iter().map(|pattern| pattern.to_ascii_lowercase());
         patterns.any(|pattern| redis::glob::matches(&pattern, name.as_bytes()))

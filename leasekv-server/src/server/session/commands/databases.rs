@@ -45,7 +45,8 @@ fn has_databases(shared: &Shared) -> bool {
     }
 }
 
-/// Whether a new cluster may be about to get its databases, which it does once all members have met.
+/// Whether this is a new cluster that has only database 0, but may soon have more. A new cluster switches to a log
+/// version with several databases once all members have connected to each other.
 pub fn are_awaited(shared: &Shared) -> bool {
     let member = shared.member();
     member.keyspace().is_empty()
@@ -54,7 +55,8 @@ pub fn are_awaited(shared: &Shared) -> bool {
         && !has_databases(shared)
 }
 
-/// Whether a request selects a database that [may soon exist](are_awaited). `CONFIG SET` may need the same log version.
+/// Whether a request should wait for a [new cluster's switch](are_awaited) to a later log version. This applies to a
+/// `SELECT` of a database other than 0, and to a `CONFIG SET` of `notify-keyspace-events`.
 pub fn selects_awaited(args: &[&[u8]], shared: &Shared) -> bool {
     let needs_version = match args {
         [name, number] => name.eq_ignore_ascii_case(b"select") && *number != b"0",
@@ -64,6 +66,7 @@ pub fn selects_awaited(args: &[&[u8]], shared: &Shared) -> bool {
     needs_version && are_awaited(shared)
 }
 
+/// Whether the log is still at version 1, and the members do not allow a later one, as with `--hold-version`.
 fn is_held_back(shared: &Shared) -> bool {
     let node = &shared.node;
     node.peers.log_version() == LogVersion::FIRST && !node.member.has_upgraded_format()
@@ -90,8 +93,10 @@ pub fn flush_refusal(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<Err
     ))
 }
 
-/// Whether `--refuse-flush` forbids a request. The leader's trial checks the calls of a script. Before log version 5 there
-/// are no trials, so a script is refused if it names a flush.
+/// Whether `--refuse-flush` forbids a request.
+///
+/// From log version 5 on, the leader runs a script before logging its writes, and refuses a flush when the script calls
+/// it. In earlier versions that is not possible, so a script is refused if its source or arguments mention a flush.
 pub(in crate::server::session) fn is_forbidden_flush(spec: &Spec, args: &[&[u8]], shared: &Shared) -> bool {
     shared.member().keyspace().refuses_flushes() && {
         let (spec, args) = spec.inner(args);
@@ -99,6 +104,7 @@ pub(in crate::server::session) fn is_forbidden_flush(spec: &Spec, args: &[&[u8]]
     }
 }
 
+/// Whether any argument contains `FLUSHDB` or `FLUSHALL` as a whole word.
 fn names_flush(args: &[&[u8]]) -> bool {
     let is_flush = |word: &[u8]| word.eq_ignore_ascii_case(b"flushdb") || word.eq_ignore_ascii_case(b"flushall");
     args.iter().any(|arg| arg.split(|byte| !byte.is_ascii_alphabetic()).any(is_flush))

@@ -1,4 +1,4 @@
-//! Queues a request in a transaction, submits it to the member, or answers it.
+//! Routes an admitted request: queues it in the client's transaction, submits it to the member, or answers it directly.
 
 use super::caller::Caller;
 use super::submitting::submit;
@@ -9,8 +9,8 @@ use crate::redis::{Error, Kind, Spec};
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
-/// Runs `args`, which is the request that the client has `sent`, or a replacement. Returns whether the connection ends
-/// after the reply.
+/// Runs a request, and returns whether the connection must be closed after the reply. `sent` is the request as the
+/// client sent it, and `args` is the request to run, which may have been rewritten.
 pub(crate) fn run(
     caller: &mut Caller<'_>,
     spec: &'static Spec,
@@ -55,14 +55,14 @@ pub(crate) fn run(
     if shared.connections.monitors.are_present() {
         monitor::show_request(caller, spec, sent, shared);
     }
-    // A submitted request is counted with its reply.
+    // If the request was answered here, count its reply now. A submitted request is counted when its reply arrives.
     if caller.client.waiting() == waiting {
         shared.statistics().note_reply(spec.number, &std::mem::take(&mut caller.client.error));
     }
     ends
 }
 
-/// Replies to a request that is not run.
+/// Replies with an error to a request that was refused before it ran, and counts it as rejected.
 pub(crate) fn reject(caller: &mut Caller<'_>, args: &[&[u8]], error: &Error, shared: &Shared) {
     caller.reply(|reply| reply.error(error));
     caller.client.error = Vec::new();
@@ -78,7 +78,8 @@ fn run_own(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Sh
     ends
 }
 
-/// Runs a `CONFIG SET` that has these `letters` for `notify-keyspace-events`, which is a write.
+/// Runs a `CONFIG SET` that sets `notify-keyspace-events` to `letters`. That setting is replicated, so it is submitted
+/// as a write.
 fn set_events(
     caller: &mut Caller<'_>,
     args: &[&[u8]],

@@ -1,4 +1,8 @@
-//! `EXEC`.
+//! `EXEC`: turns a client's queued commands into a single request, and submits it to the member.
+//!
+//! The keyspace cannot run commands about the server or the connection, such as `INFO`. So they run here first, and
+//! each is replaced in the transaction by its finished reply, in the internal form `ECHO "" reply`. The keyspace copies
+//! that reply to the right position in the result of `EXEC`.
 
 use std::mem::take;
 
@@ -19,7 +23,9 @@ pub(super) fn run(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) -> Re
     let mut transaction = transactions::end(caller.client)?;
     transaction.apply_new_rights(caller, shared);
     let shown = shared.connections.monitors.are_present().then(|| monitor::queued_lines(caller, &transaction));
-    // The transaction may change the tracking between two reads. In doubt, a read is tracked.
+    // A `CLIENT TRACKING` or `CLIENT CACHING` inside the transaction may change tracking between two reads, but the
+    // whole request has only one setting. Track all reads if any might need it: an extra invalidation is harmless,
+    // while a missing one leaves a stale cache.
     let was_tracked = tracking::interest(caller.client, shared).tracks_reads;
     transaction.answer_own_commands(caller, shared, now);
     let may_be_tracked = was_tracked || caller.client.has_changed_tracking;
@@ -38,7 +44,7 @@ pub(super) fn run(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) -> Re
     match submitted {
         Ok(()) => {
             let selected = Some(transaction.database());
-            caller.client.next_database = selected.filter(|it| *it != caller.client.database);
+            caller.client.next_database = selected.filter(|database| *database != caller.client.database);
             if let Some(lines) = shown {
                 monitor::show_queued(caller, lines, shared);
             }
@@ -49,7 +55,8 @@ pub(super) fn run(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) -> Re
 }
 
 impl Transaction {
-    /// Replaces each command that has lost its right by an error. As in Redis, the others still run.
+    /// If the user's permissions have changed since `MULTI`, replaces each command that is no longer allowed by an
+    /// error reply. As in Redis, the other commands still run.
     fn apply_new_rights(&mut self, caller: &Caller<'_>, shared: &Shared) {
         let Some(user) = caller.client.user().filter(|_| self.has_new_rights) else {
             return;
@@ -65,7 +72,8 @@ impl Transaction {
             must_abort |= versions::needs_rights(caller.client, spec, &sent, shared);
             let denial = user.rights.check(spec, &sent).err()?;
             shared.statistics().audit().note_denial(caller.label(), spec.name, denial);
-            // Without `SELECT`, later commands would change the wrong database. Old log versions cannot hold a reply.
+            // Abort the whole transaction in two cases. If `SELECT` is denied, the later commands would use the wrong
+            // database. And old log versions cannot store a finished reply in place of a command.
             must_abort |= spec.op == Op::Select || !shared.member().has_trials();
             pack(&[b"echo", b"", format!("-{}\r\n", denial.error_at_exec(&user.rights)).as_bytes()], packed);
             Some(false)
@@ -75,7 +83,8 @@ impl Transaction {
         }
     }
 
-    /// Runs the commands about the server and the connection, and replaces each one by its reply.
+    /// Runs the queued commands about the server and the connection, and replaces each one by its reply. A `CONFIG SET`
+    /// of `notify-keyspace-events` is replaced by a write instead, because that setting is replicated.
     pub fn answer_own_commands(&mut self, caller: &mut Caller<'_>, shared: &Shared, now: Time) {
         self.replace_own_commands(|spec, args, packed| {
             let mut output = Output::with_idle_capacity(0);

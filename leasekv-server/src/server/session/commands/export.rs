@@ -55,6 +55,17 @@ pub fn directory_id(directory: &Path) -> io::Result<String> {
 /// - `LEASEKV.DUMP DIRECTORY id` lets the client check that it has reached the right server. The command fails unless
 ///   `id` is the [`directory_id`] of this server's data directory.
 /// - `LEASEKV.DUMP KEYS n` exports all keys as Redis commands, of at most `n` bytes each where possible. The reply is a
+///   series of bulk strings that ends with an empty one. Earlier releases of `--dump` store this reply as backup format
+///   1, so it must not change.
+/// - `LEASEKV.DUMP FULL n` does the same for backup formats 2 and 3. The first bulk string contains the format and the
+///   backup's label. Only the leader accepts it, or a member whose files were removed and whose memory may hold the
+///   last copy of the data.
+/// - `LEASEKV.DUMP BACKUP n` is like `FULL`, but omits the format. Earlier releases of `--dump` send it, and always
+///   mark the result as format 2. They still get all data, because a backup that only a later release can import is
+///   better than no backup.
+/// - `LEASEKV.DUMP LAST` returns the applied index if this member's memory may hold the last copy, and otherwise `no`.
+///   `id` is the [`directory_id`] of this server's data directory.
+/// - `LEASEKV.DUMP KEYS n` exports all keys as Redis commands, of at most `n` bytes each where possible. The reply is a
 ///   series of bulk strings that ends with an empty one. Released programs seal it as format 1, so it must not change.
 /// - `LEASEKV.DUMP FULL n` is the same for formats 2 and 3. The first bulk string has the format and the label. Only a
 ///   leader answers it, and a member whose memory may be the last copy, because files were removed.
@@ -127,7 +138,7 @@ pub(super) struct Receiver {
     pub from: SocketAddr,
     pub since: Time,
     pub client: Box<Client>,
-    /// Another handle of its socket.
+    /// A duplicate of the socket's file descriptor, with which `CLIENT KILL` can shut the connection down.
     socket: OwnedFd,
 }
 
@@ -138,7 +149,7 @@ pub(super) fn receivers() -> MutexGuard<'static, Vec<Receiver>> {
 }
 
 impl Receiver {
-    /// Ends the dump: its thread fails at the next write.
+    /// Aborts the dump by shutting down the socket. The export thread then fails at its next write.
     pub(super) fn disconnect(&self) {
         // The connection may be broken already.
         let _ = rustix::net::shutdown(&self.socket, Shutdown::Both);
@@ -155,7 +166,7 @@ pub fn send(connection: Connection, registry: &Registry) {
         return;
     };
     let label = client.label(from);
-    let forget = move || receivers().retain(|it| it.id != id);
+    let forget = move || receivers().retain(|receiver| receiver.id != id);
     let copy = move |stream| {
         machine::lower_thread_priority();
         let copied = copy(&export, stream, STALL_TIMEOUT);
@@ -178,6 +189,7 @@ pub fn send(connection: Connection, registry: &Registry) {
     }
 }
 
+/// Writes the whole export to the connection, followed by the empty bulk string that marks its end.
 fn copy(export: &Export, stream: Stream, stall_timeout: Duration) -> io::Result<()> {
     let mut bulks = Bulks { stream, output: Output::with_idle_capacity(2 * PART_BYTES), stall_timeout };
     if let Some(heading) = export.heading() {
@@ -185,7 +197,8 @@ fn copy(export: &Export, stream: Stream, stall_timeout: Duration) -> io::Result<
     }
     let mut to = BufWriter::with_capacity(PART_BYTES, &mut bulks);
     let written = export.write(&mut to).and_then(|()| to.flush());
-    // Dropping the buffer would write to a failed connection again.
+    // Discard what is still buffered. Simply dropping the `BufWriter` would flush it, and so write to a connection that
+    // has already failed.
     drop(to.into_parts());
     written.and_then(|()| bulks.send(b""))
 }
@@ -198,7 +211,8 @@ struct Bulks {
 }
 
 impl Bulks {
-    /// Sends a bulk string. A socket's own timeout would not do: each write that has sent a part restarts it.
+    /// Sends a bulk string, and fails if the receiver accepts no bytes for `stall_timeout`. The socket's send timeout
+    /// cannot measure that, because it restarts after every partial write.
     fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         let buffer = self.output.buffer_mut();
         write!(buffer, "${}\r\n", bytes.len())?;
@@ -212,7 +226,8 @@ impl Bulks {
                 self.stream.abort();
                 return Err(io::Error::other(format!("it has read nothing for {} s", self.stall_timeout.as_secs())));
             }
-            // A socket takes bytes long before it counts as writable, so try again after a while in any case.
+            // A socket accepts more bytes long before `poll` reports it as writable. Use a short timeout and retry, so
+            // that a slow receiver is not mistaken for a stalled one.
             system::wait_until_writable(self.stream.socket(), self.stall_timeout / 60)?;
         }
         Ok(())

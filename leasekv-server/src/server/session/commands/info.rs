@@ -1,4 +1,5 @@
-//! The `INFO` command. It reports those fields of Redis that have a true value here, plus some that only leasekv has.
+//! The `INFO` command. It reports the Redis fields that have a meaningful value in this server, plus some that only
+//! leasekv has.
 
 use std::fmt::{self, Display, Write};
 
@@ -31,7 +32,7 @@ impl Lines {
         write!(self.0, "{name}:{value}\r\n").expect("a string takes anything");
     }
 
-    /// Adds a size, and the same for people.
+    /// Adds a size in bytes, and a second field with the suffix `_human`, such as `used_memory_human:1.50M`.
     fn add_bytes(&mut self, name: &str, bytes: u64) {
         self.add(name, bytes);
         let human = match bytes.max(1).ilog(1_024) {
@@ -66,7 +67,8 @@ pub(super) fn text(args: &[&[u8]], mode: &str, caller: &Client, shared: &Shared)
     let names = |name: &str| args[1..].iter().any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
     let (wants_all, wants_default) = (names("all") || names("everything"), args.len() == 1 || names("default"));
     let mut lines = Lines(String::with_capacity(4_096));
-    // Ray takes any server with this section for a Sentinel, and goes on to the address that it names.
+    // The Ray framework treats any server that has a `Sentinel` section as a Sentinel, and connects to the master
+    // address in it. So include that section only for a Sentinel client, or if a cluster is asked for it by name.
     let is_sentinel = mode == "sentinel" || mode == "cluster" && names("sentinel");
     for (name, write) in sections.into_iter().filter(|(name, _)| *name != "Sentinel" || is_sentinel) {
         if wants_all || wants_default && !EXTRA.contains(&name) || names(name) {
@@ -102,7 +104,7 @@ fn server(mode: &str, caller: &Client, shared: &Shared, to: &mut Lines) {
 fn clients(is_counted: bool, shared: &Shared, to: &mut Lines) {
     let numbers = shared.member().stats();
     let count = |is_meant: fn(&Client) -> bool| {
-        shared.connections.iter().filter(|it| it.client().is_some_and(is_meant)).count()
+        shared.connections.iter().filter(|connection| connection.client().is_some_and(is_meant)).count()
     };
     to.add("connected_clients", shared.connections.clients);
     to.add("maxclients", shared.settings.max_clients);
@@ -135,7 +137,7 @@ fn persistence(shared: &Shared, to: &mut Lines) {
     to.add("aof_enabled", 1);
     to.add("aof_rewrite_in_progress", u8::from(directory.is_compacting()));
     to.add("aof_rewrite_scheduled", 0);
-    // A failed write ends the process.
+    // These are always `ok`, because the process exits if a disk write fails.
     to.add("rdb_last_bgsave_status", "ok");
     to.add("aof_last_bgrewrite_status", "ok");
     to.add("aof_last_write_status", "ok");
@@ -223,7 +225,8 @@ fn errors(shared: &Shared, to: &mut Lines) {
 fn percentiles(shared: &Shared, to: &mut Lines) {
     let all = shared.statistics().commands().map(|(spec, usage)| (spec.name, usage.durations()));
     for (name, durations) in all.filter(|(_, durations)| durations.count() > 0) {
-        let values = [50.0, 99.0, 99.9].map(|it| format!("p{it}={:.3}", durations.percentile(it).as_secs_f64() * 1e6));
+        let values =
+            [50.0, 99.0, 99.9].map(|rank| format!("p{rank}={:.3}", durations.percentile(rank).as_secs_f64() * 1e6));
         to.add(format_args!("latency_percentiles_usec_{name}"), values.join(","));
     }
 }
@@ -277,7 +280,7 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
         }
         to.add("slave_read_repl_offset", log.last_index());
         to.add("slave_repl_offset", node.member.stats().applied);
-        // As in Redis, 0 means that it never becomes the master.
+        // As in Redis, priority 0 means that this replica is never promoted to master.
         to.add("slave_priority", if node.member.is_voter() { 100 } else { 0 });
         to.add("slave_read_only", 1);
         to.add("connected_slaves", 0);

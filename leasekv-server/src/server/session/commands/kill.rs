@@ -10,7 +10,7 @@ use crate::server::session::client::Client;
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
-/// The conditions that a client must all meet. `None` allows any value.
+/// The filters of `CLIENT KILL`. A client must match all of them, and `None` matches any value.
 #[derive(Debug, Default)]
 struct Filter<'a> {
     id: Option<u64>,
@@ -25,11 +25,12 @@ struct Filter<'a> {
 impl<'a> Filter<'a> {
     fn parse(words: &[&'a [u8]], shared: &Shared) -> Result<Filter<'a>, Error> {
         let mut filter = Filter::default();
+        // The old form, `CLIENT KILL addr:port`, can also close the caller's own connection.
         if let [address] = words {
             return Ok(Filter { address: Some(address), includes_caller: true, ..filter });
         }
         let positive = |number: Option<i64>, problem| {
-            number.filter(|it| *it > 0).map(i64::cast_unsigned).ok_or(Error::constant(problem))
+            number.filter(|value| *value > 0).map(i64::cast_unsigned).ok_or(Error::constant(problem))
         };
         for pair in words.chunks(2) {
             let &[name, value] = pair else {
@@ -40,7 +41,8 @@ impl<'a> Filter<'a> {
                 b"addr" => filter.address = Some(value),
                 b"laddr" => filter.local_address = Some(value),
                 b"type" => filter.is_of_type = Some(own::client_type(value)?),
-                // Without the file, every client is `default`. With it, an operator is none of its users.
+                // Without `--users-file`, every client is the user `default`, so this filter matches all clients. With
+                // the file, it never matches an operator, because an operator is not one of the file's users.
                 b"user" if users::exists(value, shared) => {
                     filter.user = shared.connections.users.as_ref().and(Some(value))
                 }
@@ -68,20 +70,22 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Replies, and notes the [connections to close](Client::killed).
+/// Runs `CLIENT KILL`. It replies and records the [connections to close](Client::killed), which the event loop then
+/// closes. A connection that is receiving a dump has left the event loop, so it is shut down here.
 pub(super) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {
     let filter = Filter::parse(&args[2..], shared)?;
     let own = filter.includes_caller.then_some((caller.connection_id, caller.from, caller.since, &*caller.client));
-    let others = shared.connections.iter().filter_map(|it| Some((it.id, it.from, it.since, it.client()?)));
+    let others =
+        shared.connections.iter().filter_map(|other| Some((other.id, other.from, other.since, other.client()?)));
     let dumps = super::export::receivers();
-    let others = others.chain(dumps.iter().map(|it| (it.id, it.from, it.since, &*it.client)));
+    let others = others.chain(dumps.iter().map(|dump| (dump.id, dump.from, dump.since, &*dump.client)));
     let found = others.chain(own).filter(|&(id, from, since, client)| {
         filter.matches(id, from, now.since(since).as_secs(), client)
             && standalone::may_see(caller.client, client, shared)
             && !caller.client.killed.contains(&id)
     });
     let found: Vec<u64> = found.map(|(id, ..)| id).collect();
-    dumps.iter().filter(|it| found.contains(&it.id)).for_each(|it| it.disconnect());
+    dumps.iter().filter(|dump| found.contains(&dump.id)).for_each(|dump| dump.disconnect());
     caller.reply(|reply| match (args.len(), found.len()) {
         (3, 0) => reply.error(&Error::constant("ERR No such client")),
         (3, _) => reply.ok(),

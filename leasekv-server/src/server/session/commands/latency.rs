@@ -1,4 +1,4 @@
-//! `SLOWLOG` and `LATENCY`.
+//! The commands `SLOWLOG` and `LATENCY`, which report slow requests and latency spikes at this member.
 
 use std::fmt::Write;
 
@@ -13,12 +13,14 @@ use crate::server::session::shared::Shared;
 /// The length of the longest bar in `LATENCY GRAPH`.
 const BAR_COLUMNS: u64 = 60;
 
-/// Adds the time and the client to the new entries of the slow log. `caller` is not in `connections` while it is served.
+/// Fills in the timestamp and the client's address and name in new slow log entries, which at first have only a
+/// connection ID. Pass `caller` while a client is being served, because its connection is not in `shared.connections`
+/// then.
 pub(crate) fn complete_slow_log(shared: &Shared, caller: Option<&Caller<'_>>) {
     shared.statistics().slow_log().complete(|id| {
-        let own = caller.filter(|it| it.connection_id == id).map(|it| (it.from, &*it.client));
-        let other = shared.connections.get(Connections::index_of(id)).filter(|it| it.id == id);
-        let found = own.or(other.and_then(|it| Some((it.from, it.client()?))));
+        let own = caller.filter(|served| served.connection_id == id).map(|served| (served.from, &*served.client));
+        let other = shared.connections.get(Connections::index_of(id)).filter(|connection| connection.id == id);
+        let found = own.or(other.and_then(|connection| Some((connection.from, connection.client()?))));
         let (address, name) = found.map(|(from, client)| (from.to_string(), client.name.clone())).unwrap_or_default();
         let is_public = !shared.hides_operators() || found.is_some_and(|(_, client)| !client.is_operator());
         (Sender { unix_seconds: unix_time().as_secs(), address, name }, is_public)
@@ -43,7 +45,9 @@ pub(super) fn answer(spec: &Spec, args: &[&[u8]], shared: &Shared, reply: &mut R
                 let last = history.samples.back().copied().unwrap_or_default();
                 reply.array(4);
                 reply.bulk(event.name().as_bytes());
-                [last.unix_seconds, last.ms, history.max_ms].iter().for_each(|it| reply.integer(it.cast_signed()));
+                [last.unix_seconds, last.ms, history.max_ms]
+                    .iter()
+                    .for_each(|value| reply.integer(value.cast_signed()));
             }
         }
         "latency|history" => {
@@ -68,11 +72,12 @@ pub(super) fn answer(spec: &Spec, args: &[&[u8]], shared: &Shared, reply: &mut R
     }
 }
 
-/// Replies with the histograms of these commands and their subcommands, or of all if there are no names.
+/// Replies to `LATENCY HISTOGRAM` for the named commands and their subcommands, or for all commands if `names` is
+/// empty.
 fn histograms(names: &[&[u8]], statistics: &Statistics, reply: &mut Reply<'_>) {
     let is_wanted = |spec: &Spec| {
         let own = [spec.name, spec.name.split('|').next().unwrap_or_default()];
-        names.is_empty() || names.iter().any(|name| own.iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes())))
+        names.is_empty() || names.iter().any(|name| own.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes())))
     };
     let all = statistics.commands().map(|(spec, usage)| (spec, usage.durations()));
     let all: Vec<_> = all.filter(|(spec, histogram)| histogram.count() > 0 && is_wanted(spec)).collect();
@@ -92,7 +97,7 @@ fn histograms(names: &[&[u8]], statistics: &Statistics, reply: &mut Reply<'_>) {
     }
 }
 
-/// A line for each sample, under the same heading as in Redis.
+/// Builds the reply to `LATENCY GRAPH`: the same heading as in Redis, followed by one bar per sample.
 fn graph(event: Event, history: &History) -> String {
     let lengths = || history.samples.iter().map(|sample| sample.ms);
     let (high, low) = (lengths().max().unwrap_or(1), lengths().min().unwrap_or(1));
@@ -106,6 +111,7 @@ fn graph(event: Event, history: &History) -> String {
     text
 }
 
+/// Builds the reply to `LATENCY DOCTOR`.
 fn report(delays: &Delays) -> String {
     let mut text = match (delays.threshold_ms, delays.events.is_empty()) {
         (0, _) => {

@@ -1,4 +1,8 @@
-//! Answers the requests of `leasekv-server member` and of new members. A follower redirects them to the leader.
+//! Implements the internal command `LEASEKV.MEMBER`, which `leasekv-server member` and joining servers send. A follower
+//! redirects most requests to the leader.
+//!
+//! A membership change takes several steps, but a request never blocks. It advances the change as far as possible, and
+//! gets `TRYAGAIN` until the change is complete. The sender repeats the request until then.
 //!
 //! | request | reply |
 //! | --- | --- |
@@ -6,17 +10,21 @@
 //! | `JOIN address ticket id cluster` (the last two may be empty) | member ID, cluster ID and key hash seed, in hex |
 //! | `ADD new`, `REMOVE old`, `REPLACE old new` | a sentence for the operator |
 //! | `MOVE id address cluster`, from a learner that has received nothing | empty |
-//! | `CLAIM id address cluster`, from a learner with `--members` | a sentence for its log, once it has a vote |
-//! | `STATE`, from an empty server with `--members` | `member`, or `empty ADDRESS LIST` with its own options |
+//! | `CLAIM id address cluster`, from a learner with `--members` | a message for its log, once it is a voter |
+//! | `STATE`, from an empty server with `--members` | `member`, or `empty ADDRESS LIST` with its address and that list |
 //! | `SUCCESSOR` | the ID of a voter that could take over |
-//! | `TRANSFER id` | a sentence for the operator, once that member leads |
+//! | `TRANSFER id` | a sentence for the operator, once that member is the leader |
 //! | `CHECKPOINT id` | a line with the ID and the address of each member |
-//! | `DIGEST member id question` | `ready INDEX answer`, `busy INDEX`, or `applied INDEX` without that checkpoint |
+//! | `DIGEST member id question` | `ready INDEX answer`, `busy INDEX`, or `applied INDEX` (see below) |
 //!
 //! In `JOIN`, `ticket` is a random number that lets the leader recognize a retry.
 //!
-//! `STATE` and `DIGEST` are not redirected. The question in `DIGEST` is `SUMMARY`, the numbers of buckets with commas
-//! between them, or `FORGET`.
+//! `STATE` and `DIGEST` are about the server that receives them, so they are not redirected.
+//!
+//! `member verify` uses the last two requests to compare the members' keys. `CHECKPOINT` appends a checkpoint with the
+//! given ID to the log, and `DIGEST` queries one member's keys as of that checkpoint. Its `question` is `SUMMARY`, a
+//! comma-separated list of bucket numbers whose keys are to be listed, or `FORGET` to release the checkpoint. The reply
+//! is `busy` while the answer is being computed, and `applied` if the member does not have that checkpoint.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -35,15 +43,16 @@ use leasekv::id::Id;
 
 /// The command that asks a server to list or change the cluster's members.
 pub(crate) const COMMAND: &str = "LEASEKV.MEMBER";
-/// An error reply with this prefix tells the client to retry its request.
+/// An error reply with this prefix asks the client to retry its request.
 pub(crate) const TRY_AGAIN: &str = "TRYAGAIN ";
-/// The most differing keys that `member verify` names. At most as many buckets are listed to find them.
+/// The maximum number of differing keys that `member verify` prints. It is also the maximum number of buckets that one
+/// `DIGEST` request lists.
 pub(crate) const MAX_NAMED: usize = 10;
 
 /// The reply to `STATE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum State {
-    /// The server has no data, and is willing to found a cluster of `members`, with `address` as its own.
+    /// The server has no data, and is ready to bootstrap a cluster of `members`. Its own address is `address`.
     Empty { address: String, members: Vec<String> },
     /// The server belongs to a cluster.
     Member,
@@ -67,7 +76,9 @@ impl State {
     fn of(shared: &Shared) -> State {
         let member = shared.member();
         let is_founder = !shared.settings.members.is_empty() && !shared.node.identity.initial_members.is_empty();
-        // A candidate may count a vote that the asking server has given before it lost its directory.
+        // A candidate does not report itself as empty, even without a log. It may be counting a vote that the asking
+        // server cast before losing its data directory. If that server bootstrapped again, it could vote twice in one
+        // term.
         match is_founder && !member.has_log() && member.consensus().role() != RoleName::Candidate {
             true => State::empty(&shared.settings),
             false => State::Member,
@@ -88,7 +99,7 @@ impl fmt::Display for State {
 pub(crate) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) -> Result<(), Error> {
     let words = args[1..].iter().map(|arg| str::from_utf8(arg).unwrap_or_default());
     let member = shared.member();
-    let is_own = args.get(1).is_some_and(|it| it == b"DIGEST" || it == b"STATE");
+    let is_own = args.get(1).is_some_and(|request| request == b"DIGEST" || request == b"STATE");
     let leader = member.leader().filter(|id| *id != member.id() && !is_own);
     let answer = match leader.and_then(|id| member.address(id)) {
         Some(address) => Err(Error::moved(0, address)),
@@ -106,6 +117,7 @@ pub(crate) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) 
     answer.map(|text| caller.reply(|reply| reply.bulk(text.as_bytes())))
 }
 
+/// Runs one request from the table at the top of this file, and returns the text of the reply.
 fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
     let invalid = || GoalError::Refused("syntax error".to_owned());
     let id = |text: &str| read_id(text).ok_or_else(invalid);
@@ -114,7 +126,8 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
         None => id(text),
     };
     let own = format!("{:032x}", shared.node.identity.cluster);
-    // A sole voter may remove the learner that rejects it.
+    // A server that is not serving refuses most requests. `REMOVE` is allowed, so that a sole voter can remove the
+    // learner whose rejection has stopped it.
     if shared.node.standing != Standing::Serving && !matches!(words, ["STATE" | "LIST" | "REMOVE", ..]) {
         let (address, reason) = (shared.node.peers.own_address(), shared.node.problem().unwrap_or_default());
         return Err(GoalError::Waiting(format!("the server at {address} says: {reason}")));
@@ -184,11 +197,12 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
     })
 }
 
-/// Logs a checkpoint, and lists the members.
+/// Handles `CHECKPOINT`: proposes a checkpoint entry, and returns the ID and the address of each member.
 fn checkpoint(id: u64, node: &mut Node) -> Result<String, GoalError> {
-    let is_held = !node.member.keyspace().clock().log_version().max(node.peers.log_version()).has_checkpoints();
-    // Only a leader that has applied its log knows the version.
-    if is_held && node.member.is_leader() && node.staleness().is_some() {
+    let lacks_checkpoints =
+        !node.member.keyspace().clock().log_version().max(node.peers.log_version()).has_checkpoints();
+    // Refuse only at a leader that has applied its log. Any other member may not know the current log version yet.
+    if lacks_checkpoints && node.member.is_leader() && node.staleness().is_some() {
         return Err(GoalError::Refused(
             "the cluster's data format has no checkpoints yet, at which members could be compared. It switches once all members \
              have started on this release, and none has --hold-version"
@@ -202,7 +216,7 @@ fn checkpoint(id: u64, node: &mut Node) -> Result<String, GoalError> {
     Ok(ids(node).into_iter().map(line).collect())
 }
 
-/// Answers a question about this member's keys at a checkpoint.
+/// Handles `DIGEST`: answers a query about this member's keys at a checkpoint.
 fn digest(member: Id, id: u64, question: &str, node: &mut Node) -> Result<String, GoalError> {
     let own = node.identity.id;
     if member != own {
@@ -215,7 +229,7 @@ fn digest(member: Id, id: u64, question: &str, node: &mut Node) -> Result<String
         }
         "SUMMARY" => Question::Summary,
         buckets => {
-            let buckets = buckets.splitn(MAX_NAMED, ',').map(|it| it.parse().ok());
+            let buckets = buckets.splitn(MAX_NAMED, ',').map(|bucket| bucket.parse().ok());
             let buckets = buckets.collect::<Option<_>>();
             Question::List(buckets.ok_or_else(|| GoalError::Refused("syntax error".to_owned()))?)
         }
@@ -242,7 +256,7 @@ fn ids(node: &Node) -> Vec<Id> {
 /// A previous member with the same address may still be in the configuration. So the search skips the member being
 /// replaced (`old`) and all unreachable voters.
 fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, GoalError> {
-    let members = node.member.configuration().into_iter().flat_map(|it| &it.seats);
+    let members = node.member.configuration().into_iter().flat_map(|configuration| &configuration.seats);
     let there = members.filter(|(id, member)| member.address == address && Some(**id) != old);
     let found = there
         .filter(|(id, member)| !member.is_voter || node.is_reachable(**id))
@@ -270,6 +284,7 @@ fn check_growth(address: &str, shared: &Shared) -> Result<(), String> {
     }
 }
 
+/// Builds the table that `member list` prints.
 fn list(node: &Node) -> String {
     let member = &node.member;
     let (members, ids) = (member.members(), ids(node));

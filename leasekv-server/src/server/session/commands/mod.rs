@@ -9,7 +9,7 @@
 //! | `cluster` | `CLUSTER` |
 //! | `sentinel` | `SENTINEL` and `ROLE` |
 //! | [`channels`] | subscriptions and their messages |
-//! | `standalone` | what differs at the standalone port |
+//! | `standalone` | the behaviour that is specific to the standalone port |
 //! | `tracking` | `CLIENT TRACKING` and its invalidations |
 //! | `monitor` | `MONITOR` |
 //! | `config` | `CONFIG` |
@@ -25,9 +25,9 @@
 //! | `sizes` | refuses values that are too long |
 //! | `submitting` | passes a read or a write to the member |
 //! | [`transactions`] | `MULTI`, `WATCH`, and the queue of a transaction |
-//! | `answering` | picks among these for a command that the server answers itself |
+//! | `answering` | calls the handler of a command that the server answers itself |
 //! | `exec` | `EXEC` |
-//! | `auditing` | logs who has sent a flush, or changes settings, functions or members |
+//! | `auditing` | logs who sent a flush, or a change of settings, functions or members |
 //! | `dispatch` | queues, submits or answers a request |
 
 mod answering;

@@ -1,6 +1,11 @@
 //! `MONITOR`: shows the requests of this member's clients as they arrive, and the calls of scripts that run here.
 //!
-//! The commands of a transaction are shown only if it runs, which its reply tells. Later lines wait behind them.
+//! The commands of a transaction must be shown only if it runs, and that is known only when `EXEC` is answered. So its
+//! lines are held in a queue until then. Later lines join that queue, to keep the order of arrival. The reply to `EXEC`
+//! decides whether the transaction's lines are sent or dropped.
+//!
+//! One slow transaction must not stall all output. So later lines overtake it after [`MAX_HOLD`], or once the queue
+//! exceeds [`MAX_HELD_BYTES`].
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -25,14 +30,15 @@ use crate::server::session::monitors::Lines;
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
-/// Later lines overtake those of an unanswered transaction after this time, or when the held lines exceed this size.
+/// The longest time for which an unanswered transaction delays later lines.
 const MAX_HOLD: Duration = Duration::from_secs(1);
+/// If the queued lines exceed this size, unanswered transactions no longer delay later lines.
 const MAX_HELD_BYTES: usize = 16 << 20;
 
 /// Redis' reply to a monitor that reads or writes keys.
 pub(crate) const NO_KEYS: Error = Error::constant("ERR Replica can't interact with the keyspace");
 
-/// Makes the caller a monitor, or an ordinary client.
+/// Turns `MONITOR` mode on or off for the caller.
 pub(super) fn switch(is_on: bool, caller: &mut Caller<'_>, shared: &mut Shared) {
     let ids = &mut shared.connections.monitors.ids;
     caller.client.is_monitor = is_on;
@@ -42,7 +48,7 @@ pub(super) fn switch(is_on: bool, caller: &mut Caller<'_>, shared: &mut Shared) 
     };
 }
 
-/// Shows a request that the server has taken.
+/// Shows a request to the monitors, followed by any commands that scripts have called in the meantime.
 pub(crate) fn show_request(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Shared) {
     if let Some(text) = line(caller.client.database, caller.from, spec, args) {
         show_own([text].into(), None, caller, shared);
@@ -74,6 +80,8 @@ pub(crate) fn show_queued(caller: &mut Caller<'_>, lines: Vec<Vec<u8>>, shared: 
     }
 }
 
+/// Shows lines for the caller's own request. If the caller is a monitor, it gets them directly, because its connection
+/// is not in `shared.connections` while it is being served.
 fn show_own(
     texts: SmallVec<[Vec<u8>; 1]>,
     transaction: Option<(HasRun, Time)>,
@@ -87,6 +95,7 @@ fn show_own(
     show(Lines { texts, viewers, sender, transaction }, shared);
 }
 
+/// Shows the commands that scripts have called since the last call of this function.
 fn show_calls(shared: &mut Shared) {
     for (viewers, calls) in shared.node.member.take_calls() {
         for (spec, args) in calls.iter() {
@@ -98,6 +107,7 @@ fn show_calls(shared: &mut Shared) {
     }
 }
 
+/// Sends lines to the monitors, or queues them if they belong to a transaction or earlier lines are still queued.
 fn show(lines: Lines, shared: &mut Shared) {
     let monitors = &mut shared.connections.monitors;
     if monitors.held.is_empty() && lines.transaction.is_none() {
@@ -117,7 +127,8 @@ fn release(shared: &mut Shared) {
             None => true,
             Some((has_run, since)) => match has_run.get() {
                 Some(has_run) => *has_run,
-                // Its client is gone, and it may still run.
+                // The client has disconnected, so the outcome will never be known. Show the transaction, because it may
+                // still run.
                 None if Arc::strong_count(has_run) == 1 => true,
                 None => {
                     let holds_up = shared.node.now().since(*since) < MAX_HOLD && monitors.held_bytes <= MAX_HELD_BYTES;
@@ -162,11 +173,9 @@ pub(crate) fn end_turn(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<
     release(shared);
     let mut monitors = std::mem::take(&mut shared.connections.monitors);
     for id in &monitors.ids {
-        if let Some(connection) = shared
-            .connections
-            .by_id(*id)
-            .filter(|it| !it.output.is_empty() || it.client().is_some_and(|it| it.sent_early > 0))
-        {
+        if let Some(connection) = shared.connections.by_id(*id).filter(|monitor| {
+            !monitor.output.is_empty() || monitor.client().is_some_and(|client| client.sent_early > 0)
+        }) {
             mark_dirty(connection, dirty);
         }
     }

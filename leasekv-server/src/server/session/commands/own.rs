@@ -20,7 +20,7 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
         Some(&b"2") => Protocol::Resp2,
         Some(&b"3") => Protocol::Resp3,
         Some(version) => {
-            let is_number = str::from_utf8(version).is_ok_and(|it| it.parse::<i64>().is_ok());
+            let is_number = str::from_utf8(version).is_ok_and(|digits| digits.parse::<i64>().is_ok());
             return Err(Error::constant(match is_number {
                 true => "NOPROTO unsupported protocol version",
                 false => "ERR Protocol version is not an integer or out of range",
@@ -79,6 +79,7 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
     Ok(())
 }
 
+/// Restores a client's settings to their defaults for `RESET`, and logs it out.
 pub(super) fn reset(client: &mut Client, shared: &Shared) {
     client.protocol = Protocol::Resp2;
     client.reply_mode.reset();
@@ -93,6 +94,7 @@ pub(super) fn reset(client: &mut Client, shared: &Shared) {
     tracking::switch_off(client);
 }
 
+/// Runs `CLIENT SETINFO`.
 pub(super) fn set_info(caller: &mut Caller<'_>, args: &[&[u8]]) -> Result<(), Error> {
     let value = client_name(args[3])?;
     match args[2].to_ascii_lowercase().as_slice() {
@@ -107,6 +109,7 @@ pub(super) fn set_info(caller: &mut Caller<'_>, args: &[&[u8]]) -> Result<(), Er
     Ok(())
 }
 
+/// Runs `CLIENT SETNAME`.
 pub(super) fn set_name(caller: &mut Caller<'_>, args: &[&[u8]]) -> Result<(), Error> {
     caller.client.name = client_name(args[2])?;
     caller.reply(|reply| reply.ok());
@@ -141,18 +144,18 @@ pub(super) fn list(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now
     if is_wanted(caller.connection_id, caller.client) {
         lines.push((caller.connection_id, own_line(caller, args, now)));
     }
-    for it in shared.connections.iter() {
-        if let Some(client) = it.client()
-            && is_wanted(it.id, client)
+    for other in shared.connections.iter() {
+        if let Some(client) = other.client()
+            && is_wanted(other.id, client)
             && standalone::may_see(caller.client, client, shared)
         {
-            let line = line(it.id, it.from, it.since, it.measured_usage, 0, client, now);
-            lines.push((it.id, line));
+            let line = line(other.id, other.from, other.since, other.measured_usage, 0, client, now);
+            lines.push((other.id, line));
         }
     }
-    for it in super::export::receivers().iter() {
-        if is_wanted(it.id, &it.client) && standalone::may_see(caller.client, &it.client, shared) {
-            lines.push((it.id, line(it.id, it.from, it.since, BufferUsage::default(), 0, &it.client, now)));
+    for dump in super::export::receivers().iter() {
+        if is_wanted(dump.id, &dump.client) && standalone::may_see(caller.client, &dump.client, shared) {
+            lines.push((dump.id, line(dump.id, dump.from, dump.since, BufferUsage::default(), 0, &dump.client, now)));
         }
     }
     lines.sort_unstable();
@@ -181,7 +184,7 @@ fn filter(words: &[&[u8]]) -> Result<impl Fn(u64, &Client) -> bool, Error> {
     })
 }
 
-/// Returns the test for the clients of a type.
+/// Returns a predicate for the `TYPE` filter of `CLIENT LIST` and `CLIENT KILL`.
 pub(super) fn client_type(name: &[u8]) -> Result<fn(&Client) -> bool, Error> {
     match name.to_ascii_lowercase().as_slice() {
         b"normal" => Ok(|client| client.subscriptions.count() == 0),
@@ -192,8 +195,9 @@ pub(super) fn client_type(name: &[u8]) -> Result<fn(&Client) -> bool, Error> {
     }
 }
 
+/// Formats the caller's own line for `CLIENT LIST` and `CLIENT INFO`.
 fn own_line(caller: &mut Caller<'_>, args: &[&[u8]], now: Time) -> String {
-    // As in Redis, the request that is being served counts as input, in its usual encoding.
+    // As in Redis, the current request counts towards the input buffer. Compute its size as a RESP array.
     let header_bytes = |number: usize| number.to_string().len() + 3;
     let encoded: usize = args.iter().map(|arg| header_bytes(arg.len()) + arg.len() + 2).sum();
     let requests = header_bytes(args.len()) + encoded;
@@ -209,13 +213,14 @@ fn flags(client: &Client) -> String {
         (client.transaction.is_some(), 'x'),
         (client.blocking_bytes().is_some() || client.wait.is_some(), 'b'),
     ];
-    let tracking = client.tracking.iter().flat_map(|it| it.flags());
+    let tracking = client.tracking.iter().flat_map(|options| options.flags());
     let all = states.into_iter().chain(tracking).chain([(client.is_readonly, 'r')]);
     let letters: String = all.filter_map(|(is_set, letter)| is_set.then_some(letter)).collect();
     if letters.is_empty() { "N".to_owned() } else { letters }
 }
 
-/// The fields that describe buffers of Redis which do not exist here are 0, and `fd` is the connection's slot.
+/// Formats a client's line for `CLIENT LIST`. Fields for Redis buffers that this server does not have are 0. `fd` is
+/// not a file descriptor, but the connection's index in the table plus 1.
 fn line(
     id: u64,
     from: SocketAddr,
@@ -230,11 +235,11 @@ fn line(
     let (channels, patterns) = (&client.subscriptions.channels, &client.subscriptions.patterns);
     let (slot, flags, redirect) = (Connections::index_of(id) + 1, flags(client), tracking::redirect_number(client));
     let protocol = if client.protocol == Protocol::Resp3 { 3 } else { 2 };
-    let local = client.local_address.map(|it| it.to_string()).unwrap_or_default();
+    let local = client.local_address.map(|address| address.to_string()).unwrap_or_default();
     let (name, (library, version)) = (&client.name, &client.library);
     let (BufferUsage { requests, replies }, user) = (held, client.user_name());
     let (queued, queued_bytes) =
-        client.transaction.as_ref().map_or((-1, 0), |it| (it.count().cast_signed(), it.bytes()));
+        client.transaction.as_ref().map_or((-1, 0), |open| (open.count().cast_signed(), open.bytes()));
     format!(
         "id={id} addr={from} laddr={local} fd={slot} name={name} age={age} idle={idle} flags={flags} db={} sub={} psub={} \
          ssub={} multi={queued} qbuf={requests} qbuf-free=0 argv-mem={argument_bytes} multi-mem={queued_bytes} rbs=0 rbp=0 \

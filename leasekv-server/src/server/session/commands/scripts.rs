@@ -40,7 +40,8 @@ pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Op
     }
     let keyspace = shared.keyspace();
     match find(name)?.op {
-        // The leader does not know a script that `EVAL_RO` has run here.
+        // From log version 5 on, the leader looks the script up itself. Rewrite the request only if the script is known
+        // just to this member, for example because an `EVAL_RO` ran here.
         Op::Evalsha if has_trials => keyspace.own_script_text(&lower_case(script)),
         _ if has_trials => None,
         Op::Evalsha | Op::EvalshaRo => keyspace.script_cache().get(&lower_case(script)),
@@ -64,19 +65,20 @@ pub fn with_source<'a>(args: &[&'a [u8]], text: &'a [u8]) -> Args<'a> {
     args
 }
 
-/// Whether [`with_source`] has made `args` of the request that was `sent`.
+/// Whether `args` is the result of rewriting the request `sent` with [`with_source`].
 pub(super) fn has_got_source(args: &[&[u8]], sent: &[&[u8]]) -> bool {
     !std::ptr::eq(args, sent) && args.get(name_position(args)) != sent.get(name_position(sent))
 }
 
-/// Puts back the command's name that [`with_source`] has replaced.
+/// Restores the command name that [`with_source`] replaced, so that permissions are checked for the original command.
 pub(super) fn restore_name(args: &mut [&[u8]]) {
     let position = name_position(args);
     args[position] = if args[position] == b"eval" { b"evalsha" } else { b"evalsha_ro" };
 }
 
-/// Whether the member must handle this command in the order of the connection's reads and writes. A leader logs `SCRIPT
-/// LOAD` and `SCRIPT FLUSH`, so that all members learn of them.
+/// Whether a `SCRIPT` subcommand must be submitted to the member, which runs it in order with the connection's reads
+/// and writes. The leader appends `SCRIPT LOAD` and `SCRIPT FLUSH` to the log, so that they reach all members.
+/// `SCRIPT EXISTS` is submitted if it could otherwise miss an earlier `SCRIPT LOAD`.
 pub fn is_for_member(spec: &Spec, caller: &Caller<'_>, shared: &Shared) -> bool {
     let member = shared.member();
     let is_ordered = match spec.op {

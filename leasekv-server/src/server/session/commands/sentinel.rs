@@ -1,4 +1,4 @@
-//! `SENTINEL` and `ROLE`: tell the leader's address to clients that do not support Redis Cluster.
+//! `SENTINEL` and `ROLE`: report the leader's address to clients that do not support Redis Cluster.
 //!
 //! Each member answers like a Redis Sentinel that monitors one master, which is the leader. While a member knows no
 //! leader that can reach a majority, it gives no address and reports the master as down. Clients then ask the other
@@ -22,7 +22,9 @@ const NAME: &str = "mymaster";
 
 const NO_LEADER: Error = Error::constant("IDONTKNOW this member knows no leader now");
 
-/// Records whether a client uses its connection for a Sentinel or a cluster, judging by a command about the server.
+/// Infers from a command whether the client treats this server as a Sentinel, and whether it understands cluster
+/// redirects. A client counts as a Sentinel client if it has sent `SENTINEL`, and none of `CLUSTER`, `READONLY`,
+/// `CONFIG` and `SELECT`.
 pub(super) fn note_command(client: &mut Client, spec: &Spec) {
     match spec.name.split('|').next() {
         Some("sentinel") => client.is_for_sentinel = client.is_for_sentinel.or(Some(true)),
@@ -32,8 +34,8 @@ pub(super) fn note_command(client: &mut Client, spec: &Spec) {
     }
 }
 
-/// The server's mode in `INFO`. StackExchange.Redis asks for it after its first `SENTINEL`, and refuses a sentinel that
-/// reports another mode.
+/// The server's mode in `INFO`. A Sentinel client gets `sentinel`, because StackExchange.Redis checks the mode after
+/// its first `SENTINEL` command, and rejects a Sentinel that reports any other mode.
 pub(super) fn mode(client: &Client, shared: &Shared) -> &'static str {
     match client.is_for_sentinel == Some(true) && !client.needs_leader {
         _ if client.is_standalone => "standalone",
@@ -54,9 +56,12 @@ pub(super) fn check_name(name: &[u8]) -> Result<(), Error> {
     }
 }
 
-/// Whether `SENTINEL GET-MASTER-ADDR-BY-NAME` closes the connection without a reply, so that the client asks the next
-/// member. No reply does that for all libraries: redis-rb 4 gives up after an error, and Predis after null. The last
-/// leader's address is no better: if that member is frozen, ioredis waits for it without a timeout.
+/// Whether to close the connection instead of answering `SENTINEL GET-MASTER-ADDR-BY-NAME`. This is done when the
+/// member knows no working leader, so that the client asks the next member.
+///
+/// There is no reply that has this effect on all client libraries: redis-rb 4 gives up after an error, and Predis gives
+/// up after a null reply. Returning the last leader's address does not work either, because ioredis waits without a
+/// timeout if that member is frozen.
 pub(super) fn must_close(name: &[u8], client: &Client, shared: &Shared) -> bool {
     check_name(name).is_ok() && !client.is_standalone && !shared.node.has_working_leader()
 }
@@ -65,8 +70,9 @@ pub(super) fn must_close(name: &[u8], client: &Client, shared: &Shared) -> bool 
 ///
 /// # Errors
 ///
-/// If the name is unknown, or this member is cut off. node-redis sends this together with `SENTINEL MASTER`, and asks the next
-/// member only after an error, not if the master is down.
+/// If the name is unknown, or this member is cut off. The second error is for node-redis, which sends this command
+/// together with `SENTINEL MASTER`. It tries the next member only after an error, and not when the master is reported
+/// as down.
 pub(super) fn replicas(name: &[u8], caller: &mut Caller<'_>, shared: &Shared) -> Result<(), Error> {
     check_name(name)?;
     if cluster::is_cut_off(shared) {
@@ -90,11 +96,13 @@ pub(super) fn address(name: &[u8], shared: &Shared, reply: &mut Reply<'_>) {
     reply.bulk(leader.port.to_string().as_bytes());
 }
 
-/// Runs `SENTINEL FAILOVER`: begins a hand-over, or asks the leader to. As in Redis, it does not wait for the end.
+/// Runs `SENTINEL FAILOVER`. The leader starts a leadership transfer, and a follower asks the leader to start one. As
+/// in Redis, the reply does not wait for the failover to finish.
 ///
 /// # Errors
 ///
-/// Redis Sentinel's error: the name is unknown, the leader is changing already, or no other member can lead.
+/// If the name is unknown, a leader change is already in progress, no other member can become the leader, or the
+/// leader's release does not support the request.
 pub(super) fn failover(name: &[u8], node: &mut Node) -> Result<(), Error> {
     const IN_PROGRESS: Error = Error::constant("INPROG Failover already in progress");
     const NO_SUCCESSOR: Error = Error::constant("NOGOODSLAVE No suitable replica to promote");
@@ -180,7 +188,8 @@ pub(super) fn sentinels(shared: &Shared, reply: &mut Reply<'_>) {
     }
 }
 
-/// Whether clients take a message on this channel for a Sentinel's news of a master, a replica or another Sentinel.
+/// Whether this is one of the channels on which Redis Sentinel publishes events about masters, replicas and other
+/// Sentinels, such as `+switch-master`.
 pub(super) fn is_event(channel: &[u8]) -> bool {
     const EVENTS: &str = "switch-master reset-master elected-leader failover-end failover-end-for-timeout slave replica \
                           sentinel sdown odown reboot role-change convert-to-slave fix-slave-config slave-reconf-done \

@@ -1,6 +1,7 @@
-//! Refuses values and bit offsets beyond the size of a string before they are logged.
+//! Refuses a value or a bit offset that exceeds the maximum size of a string, before the request enters the Raft log.
 //!
-//! The commands refuse them too. But their errors cannot name the limit, because `ONCE` and scripts store those texts.
+//! The commands themselves also check these limits, but their errors do not state the limit. Those texts cannot change,
+//! because `ONCE` and scripts can store them in the replicated state, which must be the same on all releases.
 
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::redis::number::integer;
@@ -8,9 +9,9 @@ use crate::redis::{Error, Group, Kind, Spec};
 
 pub(super) fn check(spec: &Spec, args: &[&[u8]]) -> Result<(), Error> {
     let (spec, args) = spec.inner(args);
-    // A script need not store its arguments.
+    // Scripts are exempt, because a script does not necessarily store its arguments.
     let is_too_long = spec.kind == Kind::Write
-        && args.iter().any(|it| it.len() > MAX_VALUE_BYTES)
+        && args.iter().any(|arg| arg.len() > MAX_VALUE_BYTES)
         && spec.properties.group != Group::Scripting;
     let problem = if is_too_long {
         "string exceeds maximum allowed size (proto-max-bulk-len)"
@@ -22,6 +23,7 @@ pub(super) fn check(spec: &Spec, args: &[&[u8]]) -> Result<(), Error> {
     Err(Error::new(format!("ERR {problem}: a value can have up to {MAX_VALUE_BYTES} bytes (no option raises that)")))
 }
 
+/// The highest bit offset in a `GETBIT`, `SETBIT`, `BITFIELD` or `BITFIELD_RO` request; 0 for other commands.
 fn highest_bit_offset(spec: &Spec, args: &[&[u8]]) -> usize {
     let of_field = |pair: &[&[u8]]| match pair {
         [[b'i' | b'u', bits @ ..], [b'#', index @ ..]] => unsigned(index).saturating_mul(unsigned(bits)),
@@ -35,9 +37,9 @@ fn highest_bit_offset(spec: &Spec, args: &[&[u8]]) -> usize {
     }
 }
 
-/// 0 for other words, which are left to the command.
+/// Parses a non-negative integer. Returns 0 for any other argument, so that the command itself reports the error.
 fn unsigned(word: &[u8]) -> usize {
-    integer(word).and_then(|it| it.try_into().ok()).unwrap_or(0)
+    integer(word).and_then(|number| number.try_into().ok()).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! What differs at the standalone port, where a member looks like one ordinary Redis server.
+//! The behaviour that is specific to the standalone port (`--listen-standalone`). At that port, every member looks like
+//! a single Redis server without cluster support, and forwards requests to the leader when necessary.
 
 use std::net::SocketAddr;
 
@@ -10,8 +11,9 @@ use crate::redis::{Error, Kind, Reply, Spec, find};
 use crate::server::session::client::Client;
 use crate::server::session::shared::Shared;
 
-/// How many unanswered reads a write may follow at a follower that has not caught up. So many of the longest values fit
-/// into [`max_reply_bytes`](crate::member::Options::max_reply_bytes).
+/// At a follower, a write that follows this many unanswered reads must first wait for the member to catch up (see
+/// [`must_catch_up`]). The number is chosen so that this many values of the maximum size fit into
+/// [`max_reply_bytes`](crate::member::Options::max_reply_bytes).
 const UNCHECKED_READS: Budget = Budget { usual: 32, least: 1 };
 
 const NO_CLUSTER: Error = Error::constant("ERR This instance has cluster support disabled");
@@ -22,7 +24,8 @@ const FOR_OPERATORS: Error =
 ///
 /// # Errors
 ///
-/// The reply: that of an ordinary Redis to the commands of clusters and Sentinels, or a refusal of an operator's command.
+/// For cluster and Sentinel commands, the error that a standalone Redis returns. For operators' commands, an error that
+/// points to `--listen`.
 pub(crate) fn check(client: &Client, spec: &'static Spec, args: &[&[u8]]) -> Result<&'static Spec, Error> {
     if !client.is_standalone || !client.is_authenticated {
         return Ok(spec);
@@ -41,9 +44,17 @@ pub(super) fn may_see(caller: &Client, other: &Client, shared: &Shared) -> bool 
     caller.is_operator() || !other.is_operator() || !shared.hides_operators()
 }
 
-/// Whether a request must wait until this member is up to date. There are three reasons:
+/// Whether a request at the standalone port must wait until this member has applied all committed entries. There are
+/// four cases:
 ///
-/// - It separates earlier messages from later ones. A follower could otherwise deliver a message from before a
+/// - The request changes subscriptions, or is a subscriber's `PING`. Clients rely on its reply to separate earlier
+///   messages from later ones. A lagging follower could otherwise deliver a message that was published before
+///   `SUBSCRIBE`, or miss one that was published before `UNSUBSCRIBE`.
+/// - The request may write, and follows many unanswered reads at a follower. Once the write is submitted, those reads
+///   can no longer be paused. Their replies were estimated from values that may be outdated, so they could take far
+///   more memory than expected.
+/// - The request is a `CONFIG GET` of `notify-keyspace-events`, which is replicated.
+/// - The request is `PUBSUB`, which counts the subscribers of all members.
 ///   subscription, or withhold one from before its end.
 /// - It may write, and follows many reads. These could then no longer be paused, and were admitted by sizes of keys that
 ///   may be outdated.
@@ -63,12 +74,12 @@ pub(crate) fn must_catch_up(client: &Client, args: &[&[u8]], is_leader: impl FnO
         op if spec.kind == Kind::Read || op == Op::Multi => false,
         _ if follows_many_reads => true,
         Op::Config => args.len() == 3 && args[2].eq_ignore_ascii_case(SETTING_NAME.as_bytes()),
-        // The wait also lets the other members' news of their subscribers arrive.
+        // During the wait, the other members' updates about their subscribers also arrive.
         _ => spec.name == "pubsub",
     })
 }
 
-/// The address at which a client has connected.
+/// The listening address of the port that a client is connected to.
 pub(super) fn address(is_standalone: bool, shared: &Shared) -> SocketAddr {
     shared.settings.listen_standalone.filter(|_| is_standalone).unwrap_or(shared.settings.listen)
 }

@@ -1,4 +1,9 @@
 //! Passes reads and writes to the member, which produces their replies.
+//!
+//! A request is first checked against the server's state, and may be refused with an error such as `CLUSTERDOWN`.
+//! Otherwise it joins the client's queue of unanswered requests, with an estimate of its reply's size. That estimate
+//! counts towards `--max-buffers` until the reply exists, so that a pipeline of short requests with long replies is
+//! slowed down before it exhausts the memory.
 
 use super::caller::Caller;
 use super::{databases, sizes, tracking};
@@ -24,7 +29,8 @@ const LOST_FILES: Error = Error::constant(
 
 const STOPPED: Error = Error::constant(STOPPED_REPLY);
 
-/// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now.
+/// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now. Also records
+/// in `client` whether the request needs the leader and is being redirected.
 pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
     let needs_leader = client.needs_leader_for(spec);
     client.needs_leader |= needs_leader;
@@ -34,10 +40,11 @@ pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared
     obstacle(client, spec, args, shared, now)
 }
 
-/// Like [`refusal`], but does not record that the client has asked.
+/// Like [`refusal`], but does not update the client's state.
 fn obstacle(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
     let member = shared.member();
-    // A member that stores no entries falls behind, unless it is the only voter.
+    // A member whose files were removed stores no more entries, so it refuses writes. It also refuses reads that must
+    // be up to date, because it may fall behind. A sole voter cannot fall behind, so it still answers reads.
     let needs_commit = || spec.kind == Kind::Write || !client.is_readonly && !member.is_sole_voter();
     let refusal = if shared.node.may_hold_last_copy() && needs_commit() {
         Some(LOST_FILES)
@@ -73,6 +80,7 @@ pub(super) fn submit(
     submit_with(caller, spec, args, tracking::interest(caller.client, shared), shared, now)
 }
 
+/// Like [`submit`], but takes the `interest` from the caller, and does not check the sizes of values.
 pub(super) fn submit_with(
     caller: &mut Caller<'_>,
     spec: &'static Spec,
@@ -88,17 +96,19 @@ pub(super) fn submit_with(
     Ok(())
 }
 
-/// Whether the member takes the read of [`catch_up`] now.
+/// Whether the member would accept the read of [`catch_up`] now.
 pub(crate) fn can_catch_up(client: &Client, shared: &Shared, now: Time) -> bool {
     obstacle(client, &CATCH_UP, CATCH_UP_ARGS, shared, now).is_none()
 }
 
-/// Submits a read whose reply is dropped. Once it is answered, this member has applied all that was committed before now.
+/// Submits a catch-up read: a dummy read that serves as a barrier, and whose reply is dropped. Once it is answered,
+/// this member has applied every entry that was committed when the read was submitted.
 pub(crate) fn catch_up(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) {
     (caller.client.command, caller.client.is_catching_up) = (CATCH_UP.number, true);
     pass_on(caller, &CATCH_UP, CATCH_UP_ARGS, Interest::default(), shared, now);
 }
 
+/// Adds a request to the client's unanswered requests, and submits it to the member.
 fn pass_on(
     caller: &mut Caller<'_>,
     spec: &'static Spec,
@@ -119,6 +129,8 @@ fn pass_on(
     };
     let is_write = spec.kind == Kind::Write;
     let keyspace = shared.keyspace();
+    // A read that is answered at once needs no estimate, because its actual reply is counted. A read behind unanswered
+    // writes may return one of their values, so its estimate is at least the size of the longest write.
     let has_long_reply = match is_write {
         true => returns_values,
         false => client.longest_write() > 0 || !shared.member().reads_at_once(),
@@ -148,7 +160,8 @@ fn pass_on(
     };
     let requester = has_script.then(|| client.requester(caller.from));
     shared.node.member.submit_with(request, interest, requester, args);
-    // A `CONFIG GET` behind the new setting would not wait by itself.
+    // After a change of `notify-keyspace-events`, hold later requests until the change is applied. Otherwise a
+    // pipelined `CONFIG GET`, which the server answers at once, would return the old value.
     client.must_drain = spec.op == Op::SetEvents;
     if client.is_standalone && is_costly_read(spec, args) && shared.member().has_waiting(request.connection) {
         client.note_costly_read();
@@ -159,7 +172,7 @@ fn pass_on(
     }
 }
 
-/// Whether a request from the standalone port joins the member's queue of costly reads.
+/// Whether a request from the standalone port goes into the member's separate queue for expensive reads.
 pub(crate) fn is_costly_read(spec: &Spec, args: &[&[u8]]) -> bool {
     spec.kind == Kind::Read && spec.op != Op::Script && spec.is_costly(args)
 }

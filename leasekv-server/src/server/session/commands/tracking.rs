@@ -1,4 +1,5 @@
-//! `CLIENT TRACKING` and its relatives, and the messages to clients with caches. The member decides what to invalidate.
+//! Client-side caching: `CLIENT TRACKING`, `CLIENT CACHING` and related commands, and the delivery of invalidation
+//! messages. The member decides which keys to invalidate.
 
 use super::caller::Caller;
 use super::channels::Allowance;
@@ -14,17 +15,22 @@ use crate::server::session::shared::Shared;
 
 /// The channel on which a RESP2 client gets the invalidations that are redirected to it.
 pub(crate) const CHANNEL: &[u8] = b"__redis__:invalidate";
-/// The most prefixes of a client, and the most bytes of each.
+/// The maximum number of `BCAST` prefixes per client.
 const MAX_PREFIXES: usize = 1_024;
+/// The maximum length of a prefix, in bytes.
 const MAX_PREFIX_BYTES: usize = 1_024;
-/// The approximate memory of a prefix besides its bytes.
+/// The approximate memory that a prefix uses in addition to its own bytes.
 const PREFIX_OVERHEAD_BYTES: usize = 200;
 
-/// What the member must observe of a client's next request.
+/// Returns what the member must record while it runs the client's next request: the keys that it reads, for tracking,
+/// and the commands that its scripts call, for `MONITOR`.
 #[inline]
 pub(crate) fn interest(client: &Client, shared: &Shared) -> Interest {
-    let tracks_reads =
-        |it: &Tracking| !it.is_broadcast() && if it.has_exception { !it.is_opt_out } else { !it.is_opt_in };
+    // `BCAST` mode tracks prefixes instead of reads. Otherwise reads are tracked by default, except with `OPTIN`.
+    // `CLIENT CACHING` reverses the default of `OPTIN` or `OPTOUT`.
+    let tracks_reads = |options: &Tracking| {
+        !options.is_broadcast() && if options.has_exception { !options.is_opt_out } else { !options.is_opt_in }
+    };
     Interest {
         is_of_tracker: client.tracking.is_some(),
         tracks_reads: client.tracking.as_deref().is_some_and(tracks_reads),
@@ -32,10 +38,11 @@ pub(crate) fn interest(client: &Client, shared: &Shared) -> Interest {
     }
 }
 
-/// Passes a change of the client's tracking on to the member. Commands cannot do that, because they only read `shared`.
+/// Passes a change of the client's tracking options to the member. The command handlers cannot do this themselves,
+/// because they have only read access to `shared`.
 pub(crate) fn update_member(caller: &mut Caller<'_>, shared: &mut Shared) {
     if std::mem::take(&mut caller.client.has_changed_tracking) {
-        let mode = caller.client.tracking.as_ref().map(|it| it.mode.clone());
+        let mode = caller.client.tracking.as_ref().map(|tracking| tracking.mode.clone());
         shared.node.member.track(ConnectionId(caller.connection_id), mode, shared.settings.max_buffer_bytes);
     }
 }
@@ -52,11 +59,13 @@ pub(super) fn info(caller: &mut Caller<'_>) {
     caller.client.tracking = tracking;
 }
 
-/// The ID to which a client redirects; 0 if there is none, and -1 if it does not track.
+/// The ID of the connection to which the client redirects its invalidations; 0 without a redirect, and -1 if tracking
+/// is off.
 pub(super) fn redirect_number(client: &Client) -> i64 {
-    client.tracking.as_ref().map_or(-1, |it| it.redirect.unwrap_or(0).cast_signed())
+    client.tracking.as_ref().map_or(-1, |tracking| tracking.redirect.unwrap_or(0).cast_signed())
 }
 
+/// Runs `CLIENT TRACKING ON` or `OFF`.
 pub(super) fn switch(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let (mut new, mut is_broadcast, mut prefixes) = (Tracking::default(), false, Vec::new());
     let mut words = args[3..].iter().copied();
@@ -115,14 +124,19 @@ pub(super) fn switch(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -
 /// Checks the argument of `REDIRECT`.
 fn receiver(word: &[u8], caller: &Caller<'_>, shared: &Shared) -> Result<u64, Error> {
     let id = integer(word).ok_or(Error::NOT_INTEGER)?.cast_unsigned();
-    let other = shared.connections.get(Connections::index_of(id)).filter(|it| it.id == id).and_then(|it| it.client());
+    let other = shared
+        .connections
+        .get(Connections::index_of(id))
+        .filter(|target| target.id == id)
+        .and_then(|target| target.client());
     match id == caller.connection_id || other.is_some_and(|other| standalone::may_see(caller.client, other, shared)) {
         true => Ok(id),
         false => Err(Error::constant("ERR The client ID you want redirect to does not exist")),
     }
 }
 
-/// Returns a client's prefixes with those `added`, sorted. Adding none stands for the empty prefix.
+/// Returns the sorted union of the `old` and the `added` prefixes. If `added` is empty, the empty prefix is added,
+/// which matches all keys.
 fn with_prefixes(old: &[Key], added: &[&[u8]]) -> Result<Vec<Key>, Error> {
     if old.len() + added.len() > MAX_PREFIXES || added.iter().any(|prefix| prefix.len() > MAX_PREFIX_BYTES) {
         return Err(Error::new(format!(
@@ -131,7 +145,7 @@ fn with_prefixes(old: &[Key], added: &[&[u8]]) -> Result<Vec<Key>, Error> {
     }
     for (at, prefix) in added.iter().enumerate() {
         let overlaps = |other: &&[u8]| other.starts_with(prefix) || prefix.starts_with(other);
-        let existing = old.iter().map(|it| &**it).find(overlaps).map(|other| (other, "an existing"));
+        let existing = old.iter().map(|known| &**known).find(overlaps).map(|other| (other, "an existing"));
         let provided = || added[at + 1..].iter().copied().find(overlaps).map(|other| (other, "another provided"));
         if let Some((other, which)) = existing.or_else(provided) {
             let text = "ERR Prefix '%' overlaps with % prefix '%'. Prefixes for a single client must not overlap.";
@@ -145,6 +159,7 @@ fn with_prefixes(old: &[Key], added: &[&[u8]]) -> Result<Vec<Key>, Error> {
     Ok(all)
 }
 
+/// Runs `CLIENT CACHING YES` or `NO`.
 pub(super) fn make_exception(client: &mut Client, word: &[u8]) -> Result<(), Error> {
     let tracking = client.tracking.as_mut().ok_or(Error::constant(
         "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
@@ -160,17 +175,17 @@ pub(super) fn make_exception(client: &mut Client, word: &[u8]) -> Result<(), Err
 
 fn describe(tracking: Option<&Tracking>, redirect: i64, reply: &mut Reply<'_>) {
     let off = Tracking::default();
-    let it = tracking.unwrap_or(&off);
+    let options = tracking.unwrap_or(&off);
     let flags = [
         (tracking.is_none(), "off"),
         (tracking.is_some(), "on"),
-        (it.is_broadcast(), "bcast"),
-        (it.is_opt_in, "optin"),
-        (it.is_opt_in && it.has_exception, "caching-yes"),
-        (it.is_opt_out, "optout"),
-        (it.is_opt_out && it.has_exception, "caching-no"),
-        (it.mode.skips_own_writes, "noloop"),
-        (it.is_redirect_broken, "broken_redirect"),
+        (options.is_broadcast(), "bcast"),
+        (options.is_opt_in, "optin"),
+        (options.is_opt_in && options.has_exception, "caching-yes"),
+        (options.is_opt_out, "optout"),
+        (options.is_opt_out && options.has_exception, "caching-no"),
+        (options.mode.skips_own_writes, "noloop"),
+        (options.is_redirect_broken, "broken_redirect"),
     ];
     let flags = flags.iter().filter(|(is_set, _)| *is_set);
     reply.map(3);
@@ -180,13 +195,14 @@ fn describe(tracking: Option<&Tracking>, redirect: i64, reply: &mut Reply<'_>) {
     reply.bulk(b"redirect");
     reply.integer(redirect);
     reply.bulk(b"prefixes");
-    reply.array(it.mode.prefixes.len());
-    it.mode.prefixes.iter().for_each(|prefix| reply.bulk(prefix));
+    reply.array(options.mode.prefixes.len());
+    options.mode.prefixes.iter().for_each(|prefix| reply.bulk(prefix));
 }
 
 /// Writes an invalidation for the client `tracker` to the connection that gets its invalidations.
 ///
-/// It never waits behind unanswered requests, which may block: the replies that it invalidates are already written.
+/// The message is written at once, and is not queued behind unanswered requests, which may block for a long time. This
+/// keeps the right order, because the replies that it invalidates are already in the output.
 pub(crate) fn deliver(
     tracker: u64,
     invalidation: &Invalidation,
@@ -194,10 +210,11 @@ pub(crate) fn deliver(
     allowance: &mut Allowance,
     dirty: &mut Vec<usize>,
 ) {
-    let tracking = connections.by_id(tracker).and_then(|it| it.client()?.tracking.as_deref());
-    let Some(redirect) = tracking.map(|it| it.redirect) else {
+    let tracking = connections.by_id(tracker).and_then(|connection| connection.client()?.tracking.as_deref());
+    let Some(redirect) = tracking.map(|options| options.redirect) else {
         return;
     };
+    // If the target of the redirect has disconnected, notify the tracking client itself with `tracking-redir-broken`.
     let lost = redirect.filter(|id| connections.by_id(*id).is_none());
     let Some(connection) = connections.by_id(redirect.filter(|_| lost.is_none()).unwrap_or(tracker)) else {
         return;
@@ -214,6 +231,7 @@ pub(crate) fn deliver(
         Invalidation::Keys(keys) => Some(keys),
         Invalidation::All => None,
     };
+    // RESP2 has no push messages, so an invalidation can only be sent as a Pub/Sub message to a subscribed connection.
     if protocol == Protocol::Resp2 && !is_subscriber {
         return;
     }
@@ -240,8 +258,12 @@ pub(crate) fn deliver(
     mark_dirty(connection, dirty);
 }
 
-/// The IDs of the connections that track, each with the one that gets its invalidations.
+/// Returns a pair of connection IDs for each client with tracking on: its own, and that of the connection that receives
+/// its invalidations.
 pub(crate) fn trackers(shared: &Shared) -> Vec<(u64, u64)> {
     let all = shared.connections.iter().take_while(|_| shared.member().tracking_stats().clients > 0);
-    all.filter_map(|it| Some((it.id, it.client()?.tracking.as_ref()?.redirect.unwrap_or(it.id)))).collect()
+    all.filter_map(|connection| {
+        Some((connection.id, connection.client()?.tracking.as_ref()?.redirect.unwrap_or(connection.id)))
+    })
+    .collect()
 }

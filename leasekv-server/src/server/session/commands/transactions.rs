@@ -17,9 +17,10 @@ use leasekv::consensus::Time;
 
 pub use crate::server::session::client::transaction::{Transaction, discarded};
 
-/// The maximum total length of one client's watched keys, in bytes. They share a message with its transaction.
+/// The maximum total length of one client's watched keys, in bytes. They are sent in the same Raft message as the
+/// client's transaction.
 const MAX_WATCHED_BYTES: usize = 1 << 20;
-/// One client may use half of a database's room for watches.
+/// The maximum number of keys that one client may watch. It is half of the limit for a whole database.
 const MAX_WATCHED_KEYS: usize = 32_768;
 
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
@@ -135,7 +136,8 @@ pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
     submit_unwatch(member::NOBODY_DIRECT, watches, member, now);
 }
 
-/// Like [`unwatch`], but takes the same way to the leader as the requests of `client`.
+/// Like [`unwatch`], but uses the same route as the requests of `client`. For a client of the standalone port, the
+/// request is forwarded to the leader.
 pub(crate) fn unwatch_for(client: &Client, watches: &[u8], member: &mut Member, now: Time) {
     match client.is_standalone {
         true => submit_unwatch(member::forwarding::NOBODY, watches, member, now),
@@ -180,17 +182,20 @@ pub fn queue(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, 
     queued
 }
 
+/// Checks whether a command may be queued in a transaction.
 fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {
     if spec.kind == Kind::Connection {
         return match spec.op {
             Op::Ping | Op::Echo | Op::Select | Op::Unwatch => Ok(()),
-            // A transaction has the rights of one user.
+            // All commands of a transaction must run as the same user.
             Op::Auth if shared.connections.users.is_some() => Err(NOT_ALLOWED),
             // These change how replies are encoded, or have no single reply.
             Op::Hello | Op::Shutdown | Op::SentinelFailover | Op::LeasekvDump | Op::LeasekvMember => Err(NOT_ALLOWED),
             Op::ClientReply | Op::Monitor => Err(NOT_ALLOWED),
             op if channels::changes_subscriptions(op) => Err(NOT_ALLOWED),
-            // In earlier log versions, a transaction enters the log as it is, and older members could not run it.
+            // The remaining commands are replaced by their replies at `EXEC`. That needs a log version in which the
+            // leader runs a transaction first and logs only its writes. In earlier versions, the transaction is logged
+            // unchanged, and members on older releases could not run it.
             _ if shared.member().has_trials() => Ok(()),
             _ => Err(NOT_ALLOWED),
         };

@@ -1,4 +1,4 @@
-//! `AUTH` and `ACL`.
+//! The commands `AUTH` and `ACL`. Users are defined in `--users-file`, so `ACL` has only subcommands that read them.
 
 use super::caller::Caller;
 use super::latency;
@@ -24,13 +24,18 @@ pub(super) fn auth(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> 
     Ok(())
 }
 
-/// After an error, the client keeps its earlier login.
+/// Logs a client in, for `AUTH` and `HELLO`. After an error, the client keeps its previous login.
+///
+/// At `--listen`, the user `default` with the members' password logs in as an operator, to whom no rules of
+/// `--users-file` apply. If that file is in use, every other login needs an enabled user from it. At the standalone
+/// port, the port's password logs in as the file's user `default`.
 pub(super) fn log_in(caller: &mut Caller<'_>, name: &[u8], password: &[u8], shared: &Shared) -> Result<(), Error> {
     let client = &*caller.client;
     let of_port = shared.settings.client_passwords(client.is_standalone);
     let has_port_password =
-        name == DEFAULT_USER.as_bytes() && (of_port.is_empty() || of_port.iter().any(|it| it.matches(password)));
+        name == DEFAULT_USER.as_bytes() && (of_port.is_empty() || of_port.iter().any(|known| known.matches(password)));
     let fail = || {
+        // Log the name only if such a user exists. An unknown name could be a password that was sent by mistake.
         let shown = str::from_utf8(name).ok().filter(|_| exists(name, shared));
         shared.statistics().audit().note_failed_login(caller.from, shown);
         Error::constant("WRONGPASS invalid username-password pair or user is disabled.")
@@ -43,21 +48,23 @@ pub(super) fn log_in(caller: &mut Caller<'_>, name: &[u8], password: &[u8], shar
         _ if has_port_password => None,
         _ => return Err(fail()),
     };
-    if client.is_authenticated && client.user().map(User::name) != user.map(|it| it.name()) {
+    if client.is_authenticated && client.user().map(User::name) != user.map(|new| new.name()) {
         if client.subscriptions.count() > 0 || client.is_monitor || client.tracking.is_some() {
             return Err(Error::constant(
                 "ERR a client cannot change its user while it is subscribed, monitors or tracks keys",
             ));
         }
+        // Attribute the client's new slow log entries before its user changes.
         latency::complete_slow_log(shared, Some(caller));
     }
     let of_members = shared.settings.password.as_ref().filter(|_| has_port_password && !client.is_standalone);
-    caller.client.login_password = of_members.and_then(|it| it.position_of(password));
+    caller.client.login_password = of_members.and_then(|passwords| passwords.position_of(password));
     caller.client.is_authenticated = true;
     caller.client.set_user(user.cloned());
     Ok(())
 }
 
+/// Whether a user with this name exists. The user `default` always does.
 pub(super) fn exists(name: &[u8], shared: &Shared) -> bool {
     name == DEFAULT_USER.as_bytes() || shared.connections.users.as_ref().is_some_and(|users| users.get(name).is_some())
 }
@@ -70,7 +77,7 @@ pub(super) fn who_am_i(caller: &mut Caller<'_>) {
 
 /// Replies to `ACL USERS`.
 pub(super) fn list(caller: &mut Caller<'_>, shared: &Shared) {
-    reply_names(caller, shared.connections.users.as_ref().map_or(vec![DEFAULT_USER], |it| it.names().collect()));
+    reply_names(caller, shared.connections.users.as_ref().map_or(vec![DEFAULT_USER], |users| users.names().collect()));
 }
 
 /// Replies to `ACL CAT [category]`.
@@ -78,9 +85,9 @@ pub(super) fn categories(caller: &mut Caller<'_>, args: &[&[u8]]) -> Result<(), 
     let names = match &args[2..] {
         [] => CATEGORIES.into(),
         [category] => {
-            let position = CATEGORIES.iter().position(|it| category.eq_ignore_ascii_case(it.as_bytes()));
+            let position = CATEGORIES.iter().position(|name| category.eq_ignore_ascii_case(name.as_bytes()));
             let position = position.ok_or_else(|| Error::from_template("ERR Unknown category '%'", &[category]))?;
-            table::all().iter().filter(|it| it.properties.has_category(position)).map(|it| it.name).collect()
+            table::all().iter().filter(|spec| spec.properties.has_category(position)).map(|spec| spec.name).collect()
         }
         _ => return Err(Error::wrong_subcommand(args)),
     };

@@ -1,4 +1,9 @@
-//! What clients see of the log's version: the reported version of Redis, and the refusal of commands that are too new.
+//! How the log version affects clients: it determines the reported Redis version, and which commands are available.
+//!
+//! During a rolling upgrade, members on the older release could not apply a new command. So a command is available only
+//! once the cluster has switched to a log version that includes it. The switch is a log entry, and members apply it at
+//! different times. A client that has seen the switch at one member must not get an error from another member that lags
+//! behind. So a member that may have missed the switch first catches up, or leaves the decision to the leader.
 
 use crate::redis::op::Op;
 use crate::redis::transaction::EMPTY_FUNCTION_FLUSH;
@@ -7,8 +12,11 @@ use crate::server::session::client::Client;
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
-/// The version of Redis in `INFO` and `HELLO`. Some libraries ask only once, so a member that has just started answers
-/// for its whole log, which it may not have applied yet. The only voter switches before it runs any request.
+/// The Redis version that `INFO` and `HELLO` report, which follows from the log version.
+///
+/// Some libraries ask only once, so they should not get an outdated version just after a restart. A member that has not
+/// caught up yet therefore reports the version of its stored log, including entries that it has not applied. A sole
+/// voter reports the version that it is about to switch to, because it switches before it runs any request.
 pub(super) fn reported(shared: &Shared) -> &'static str {
     let member = shared.member();
     let version = match member.staleness(shared.node.now()) {
@@ -19,23 +27,25 @@ pub(super) fn reported(shared: &Shared) -> &'static str {
     version.redis_version().0
 }
 
-/// What the log's version makes of a request.
+/// The result of checking a request against the log version.
 #[derive(Debug)]
 pub(crate) enum Verdict {
-    /// It runs as this command.
+    /// The request runs as this command.
     Run(&'static Spec),
-    /// It waits for the switch that this leader has proposed.
+    /// The request waits until this leader has applied the switch that it has proposed.
     AwaitSwitch,
-    /// It waits until this member is up to date, because its client may know of the switch from another member. If
-    /// the member cannot catch up, it gets this error.
+    /// The request waits until this member has caught up, because the client may have seen the switch at another
+    /// member. If the member cannot catch up, the request gets this error.
     CatchUp(Error),
     Refuse(Error),
 }
 
-/// Checks a request against the log's version. `has_caught_up` says that the member has, since the request arrived.
+/// Checks a request against the log version. `has_caught_up` says whether this member has caught up since the request
+/// arrived.
 ///
-/// A request at the standalone port is forwarded, perhaps to an earlier release, so this member must have applied the
-/// switch. One at the other port is left to the leader if this member may have missed the switch.
+/// A request at the standalone port is forwarded to the leader, which may run an earlier release. So a new command is
+/// accepted there only once this member has applied the switch. At `--listen`, a member that may have missed the switch
+/// lets the request through, and the leader decides.
 #[inline]
 pub(crate) fn check(
     client: &Client,
@@ -54,19 +64,22 @@ pub(crate) fn check(
         return Verdict::Run(spec);
     }
     let checked = spec.check_version(args, applied);
-    // A write follows the switch in the log anyway.
+    // During a switch, reads and new commands wait for it. Other writes need not wait, because they come after the
+    // switch in the log anyway.
     if member.is_switching() && (checked.is_err() || spec.kind == Kind::Read) {
         return Verdict::AwaitSwitch;
     }
     let Err(error) = checked else {
         return Verdict::Run(spec);
     };
-    // Tools send this to clear a server, and there are no libraries yet.
+    // Tools send `FUNCTION FLUSH` to clear a server. Before the log version with functions, there are no libraries to
+    // delete, so it succeeds without doing anything.
     let is_flush = spec.op == Op::FunctionFlush;
+    // Whether this member is sure that the cluster's log version, and not just its own view of it, lacks the command.
     let knows_version = match client.is_standalone {
         true => has_caught_up,
         false => {
-            // A new cluster switches once its members have met.
+            // A new cluster switches as soon as all members have connected, so its current version is about to change.
             let is_new = !member.has_upgraded_format() && !shared.settings.holds_version;
             let is_current = member.is_fresh(now) || member.is_leader();
             is_current && (is_flush || !is_new) && spec.check_version(args, member.stored_log_version()).is_err()
@@ -80,14 +93,15 @@ pub(crate) fn check(
     }
 }
 
-/// Whether this is a restricted user's script, and this member has not applied the switch after which every leader checks
-/// its calls.
+/// Whether the request is a script from a restricted user that cannot run safely yet. That is the case until this
+/// member has applied the switch to the log version in which every leader enforces permissions inside scripts.
 #[inline]
 pub(crate) fn needs_rights(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared) -> bool {
     spec.is_script(args) && client.restrictions().is_some() && !LogVersion::new(shared.member().version()).has_rights()
 }
 
-/// The verdict on a request that [`needs_rights`]. It never runs, even if this member may only have missed the switch.
+/// The verdict for a request for which [`needs_rights`] is true. Unlike a new command, it is never left to the leader,
+/// because a leader on an earlier release would run the script without checking permissions.
 fn before_rights(client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool, shared: &Shared) -> Verdict {
     let member = shared.member();
     let error = match client.is_standalone || member.is_leader() && !member.stored_log_version().has_rights() {

@@ -1,4 +1,5 @@
-//! `WAIT` and `WAITAOF`. A write is on a quorum's disks when it is answered, so they only wait for further members.
+//! `WAIT` and `WAITAOF`. A write is already durable on a quorum when it is acknowledged, so these commands have to wait
+//! only if they ask for more copies than that.
 
 use super::caller::Caller;
 use crate::redis::{Error, Spec};
@@ -11,14 +12,14 @@ use leasekv::consensus::Time;
 
 pub use crate::server::session::client::wait::Wait;
 
-/// Begins to wait. The event loop [ends](end) that.
+/// Starts the client's wait. The event loop finishes it by calling [`end`].
 pub(super) fn begin(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {
     check_role(client, spec, shared)?;
     client.wait = Some(Wait::parse(spec, args, now)?);
     Ok(())
 }
 
-/// Replies without waiting, as in a transaction.
+/// Replies at once with the current number of copies. This is how the commands behave inside a transaction.
 pub(super) fn answer(
     caller: &mut Caller<'_>,
     spec: &Spec,
@@ -42,12 +43,13 @@ fn check_role(client: &Client, spec: &Spec, shared: &Shared) -> Result<(), Error
     )))
 }
 
-/// Whether the client's earlier requests are answered, and its wait lacks copies.
+/// Whether the client is blocked only by its `WAIT`: all earlier requests are answered, but there are too few copies.
 pub(crate) fn is_blocked(client: &Client, node: &Node) -> bool {
     client.waiting() == 0 && client.wait.is_some_and(|wait| !wait.is_met(Copies::of(client.written, node)))
 }
 
-/// Replies to the client's wait if all its earlier requests are answered, and there are enough copies or it `is_over`.
+/// Replies to the client's `WAIT` once all earlier requests are answered and there are enough copies. If `is_over` is
+/// true, for example after the timeout, it replies even with too few copies.
 pub(crate) fn end(client: &mut Client, output: &mut Output, node: &Node, is_over: bool) {
     if let Some(wait) = client.wait.filter(|_| client.waiting() == 0) {
         let copies = Copies::of(client.written, node);
