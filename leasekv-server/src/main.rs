@@ -279,7 +279,7 @@ fn member(mut arguments: Arguments) -> Result<ExitCode, String> {
     let done = if command == ["recover"] {
         if found.contains_key("at") {
             return Err(
-                "--at cannot be used with `member recover`: it works in the directory --data, not at a running server"
+                "--at cannot be used with `member recover`: it works on the directory in --data, not on a running server"
                     .to_owned(),
             );
         }

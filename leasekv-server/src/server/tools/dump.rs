@@ -1,7 +1,7 @@
 //! `--dump`: prints all keys as Redis requests, which restore the keys in any Redis-compatible server.
 //!
-//! The keys are copied from the leader. If no server uses the directory, they are read from its files. Those
-//! of a past moment come from the [`history`].
+//! The keys are normally copied from the leader. If no server is running on the data directory, they are read from its
+//! files instead. With `--until`, they are rebuilt from the member's [`history`].
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -52,19 +52,21 @@ pub fn from_member(settings: &Settings, timeout: Duration, to: impl Write) -> Re
     };
     let path = std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone());
     warn(&format!(
-        "this backup is read from {}. If its cluster has gone on since, these keys are old: --dump --at HOST:PORT,... \
-         copies the present ones",
+        "this backup is read from {}. If the cluster has accepted writes since then, these keys are out of date. To copy \
+         the current keys, use --dump --at HOST:PORT,...",
         label::directory(&path, &identity, keys.clock())
     ));
     let label = label::text(machine::unix_time(), &identity, index, keys.clock(), Origin::Directory(&path));
     write_keys(&keys, label, settings, to)
 }
 
-/// Dumps the keys as they were before the moment `until`, which is an index or a time. The member may be running.
+/// Dumps the keys as they were at the moment `until`, which is a log index (exclusive) or a time (inclusive). The
+/// member may be running.
 ///
 /// # Errors
 ///
-/// An error message: the moment is invalid or not covered, the directory cannot be read, or `to` cannot be written.
+/// An error message: `until` is invalid or outside the history, the directory cannot be read, or `to` cannot be
+/// written.
 pub fn from_history(settings: &Settings, until: &str, to: impl Write) -> Result<(), String> {
     let Rewound { mut keys, identity, index } = history::rewind(settings, until)?;
     let (now, clock) = (machine::unix_time(), keys.clock());
@@ -72,7 +74,8 @@ pub fn from_history(settings: &Settings, until: &str, to: impl Write) -> Result<
     let origin = Origin::History { path: &path, skipped: &settings.skipped_entries, read_at: now };
     let label = label::text(Duration::from_millis(clock.unix_ms()), &identity, index, clock, origin);
     write_keys(&keys, label, settings, to)?;
-    // Keys that had expired at that moment do not count.
+    // Report how many keys have expired between that moment and now. Keys that had already expired at that moment are
+    // removed first, so that they are not counted.
     expire(&mut keys, clock.ms());
     match expire(&mut keys, clock.to_log_ms(now.as_millis() as u64)) {
         0 => {}
@@ -102,12 +105,14 @@ fn write_keys(keys: &Keyspace, label: String, settings: &Settings, to: impl Writ
 ///
 /// # Errors
 ///
-/// An error message: there are two clusters, no leader is found within `timeout`, it refuses, or the copy breaks off.
+/// An error message: the addresses belong to different clusters, no leader is found within `timeout`, a server refuses
+/// the request, or the copy is interrupted.
 pub fn from_cluster(at: Vec<String>, settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
     asking::through_members(leaders::of_one_cluster(at, settings)?, settings, timeout)?.copy(to)
 }
 
-/// Writes a backup, whose requests come from `write`. It gets its checksum only if that succeeds.
+/// Writes a backup whose requests are produced by `write`. The closing checksum is appended only if `write` succeeds,
+/// so an incomplete backup cannot be mistaken for a complete one.
 fn seal<W: Write>(
     heading: Option<&str>,
     to: W,

@@ -1,6 +1,7 @@
-//! Reads a member's history: lists its writes, and rebuilds the keys of a past moment.
+//! Reads a member's history, which consists of its current and its retained older log segments and snapshots. The
+//! history is used to list past writes, and to rebuild the keys as they were at a past *moment*: a log index or a time.
 //!
-//! Nothing is locked or changed, and no server is asked. So the member may be running, stopped or gone.
+//! These tools only read files. They take no lock and contact no server, so the member may be running, stopped or lost.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -8,7 +9,7 @@
 //! | `timeline` | decides which stored entries are committed, and puts them in order |
 //! | `coverage` | the ranges of moments whose keys can be rebuilt |
 //! | `listing` | `--list-writes` |
-//! | `rewinding` | finds the entry that a moment means, and rebuilds the keys before it |
+//! | `rewinding` | resolves a moment to a log index, and rebuilds the keys as of that index |
 
 mod coverage;
 mod listing;

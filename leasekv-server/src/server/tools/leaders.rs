@@ -1,4 +1,9 @@
-//! Checks that a tool's addresses lead to one cluster. It sends only requests that the manual's backup user may send.
+//! Checks that the addresses given to a tool all belong to one cluster.
+//!
+//! After a split brain, a tool would otherwise use whichever cluster answers first, and might back up the wrong keys.
+//! So each address is followed to its leader, which must answer a linearizable read (`DBSIZE`) and list its voters
+//! (`CLUSTER NODES`). Two leaders are in the same cluster only if each lists the other. Only these two commands are
+//! used, because the backup user that the manual describes is allowed to send them.
 
 use super::remote::{ErrorReply, SURVEY_TIMEOUT, Server, survey, warn};
 use crate::member::peers::split_brain::STOPPED_REPLY;
@@ -6,13 +11,15 @@ use crate::server::config::settings::Settings;
 
 /// A leader that has just answered a linearizable read.
 struct Leader {
-    /// The tool's address that has led to it.
+    /// The address, of those given to the tool, through which this leader was found.
     through: String,
-    /// The node ID and the address of each voter, its own first. Single servers all have the same ID.
+    /// The node ID and the address of each voter, beginning with the leader itself. The address is needed because all
+    /// single servers have the same ID.
     voters: Vec<String>,
 }
 
-/// Returns the addresses `at`, first those that lead to a working leader. Warns of servers that have stopped serving.
+/// Returns the addresses `at`, reordered so that those through which a working leader was found come first. Prints a
+/// warning for each server that has stopped serving to prevent a split brain.
 ///
 /// # Errors
 ///
@@ -24,12 +31,12 @@ pub(super) fn of_one_cluster(mut at: Vec<String>, settings: &Settings) -> Result
     let find = || survey(&at, settings, find_leader);
     let mut leaders = find();
     if sides(&leaders).len() > 1 {
-        // A leader may have been replaced between two answers.
+        // Check again: a failover between two replies can make one cluster look like two.
         leaders = find();
     }
     if let sides @ [_, _, ..] = &sides(&leaders)[..] {
         let dumps: Vec<String> =
-            sides.iter().map(|it| format!("`leasekv-server --dump --at {}`", it.through)).collect();
+            sides.iter().map(|side| format!("`leasekv-server --dump --at {}`", side.through)).collect();
         return Err(format!(
             "split brain: these addresses lead to {} separate clusters, whose leaders do not list each other. \
              `leasekv-server status` shows them. Save each side to a file of its own, with {}",
@@ -41,11 +48,12 @@ pub(super) fn of_one_cluster(mut at: Vec<String>, settings: &Settings) -> Result
     Ok(at)
 }
 
-/// One leader of each cluster.
+/// Returns one leader for each distinct cluster.
 fn sides(leaders: &[Leader]) -> Vec<&Leader> {
     let mut sides: Vec<&Leader> = Vec::new();
     for leader in leaders {
-        if !sides.iter().any(|it| it.voters.contains(&leader.voters[0]) && leader.voters.contains(&it.voters[0])) {
+        if !sides.iter().any(|side| side.voters.contains(&leader.voters[0]) && leader.voters.contains(&side.voters[0]))
+        {
             sides.push(leader);
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | [`asking`] | for operators and new members: retries a request until the leader has carried it out |
-//! | `enrolling` | `--members`: founds or joins a cluster, and gets a vote |
+//! | [`asking`] | sends a membership request, and retries it until the leader has carried it out |
+//! | `enrolling` | `--members`: founds or joins a cluster, and becomes a voter |
 //! | [`recovery`] | makes a new cluster from the directory of a stopped member |
 //! | `original` | the copy of the directory that is kept when entries are skipped |
 //! | [`verifying`] | `member verify`, which compares the members' keys |

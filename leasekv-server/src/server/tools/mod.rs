@@ -1,14 +1,15 @@
-//! The operator's tools. They run in a process of their own, and work on a running server or on a stopped one's directory.
+//! The operator's tools. Each runs as a separate process, and either connects to running servers or reads a data
+//! directory. A server also uses some of this code, to found or join a cluster.
 //!
 //! | file | contents |
 //! | --- | --- |
 //! | `resp` | the RESP client, and the parser of `INFO` |
 //! | [`remote`] | a connection to a member: TLS, the password, and the meaning of its errors |
 //! | `leaders` | checks that several addresses lead to one cluster |
-//! | [`history`] | `--list-writes`, and the keys of a past moment: reads a member's history |
+//! | [`history`] | reads a member's history, for `--list-writes` and `--dump --until` |
 //! | [`dump`] | `--dump`: prints all keys as a backup |
 //! | [`members`] | `member`, `--join` and `--members`: lists, changes and compares the members |
-//! | [`status`] | `status`: says whether the cluster is healthy |
+//! | [`status`] | `status`: reports whether the cluster is healthy |
 //! | [`import`] | `import`: copies the keys of a Redis or of a backup into a cluster |
 
 pub mod dump;

@@ -1,4 +1,5 @@
-//! A blocking connection to a server, for `--dump`, `--join`, `member`, `status` and `import`.
+//! A blocking connection to a server, for `--dump`, `--join`, `member`, `status` and `import`. It sets up TLS,
+//! authenticates, and classifies error replies, so that each tool can decide whether to retry.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -15,35 +16,38 @@ use crate::server::process::tls;
 
 /// The maximum size of a reply that is read into memory, in bytes.
 const MAX_BYTES: usize = 16 << 10;
-/// The same for `INFO`, which can have a line for each command and each database.
+/// The maximum size of a reply to `INFO`, which can have a line for each command and each database.
 const MAX_INFO_BYTES: usize = 1 << 20;
 
 /// The error of a connection on which a read or a write has timed out.
 pub(super) const NO_REPLY: &str = "it does not reply";
 
-/// The longest wait for servers that are asked only as a precaution, and may well be down.
+/// The longest wait in a [`survey`]. It is short, because the servers are queried only as an extra check, and some may
+/// be down.
 pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The most reasons that [`Reported`] remembers.
 const MAX_REPORTED: usize = 256;
 
-/// The reasons for waiting that a tool has printed. It asks the members in turn, so the same ones come again and again.
+/// The reasons for waiting that a tool has already printed. A tool tries the members in turn and gets the same errors
+/// repeatedly, so this set is used to print each only once.
 #[derive(Debug, Default)]
 pub(super) struct Reported(BTreeSet<String>);
 
 impl Reported {
-    /// Adds a reason, and returns whether it is new.
+    /// Adds a reason, and returns whether it is new. When the set is full, no reason counts as new.
     pub(super) fn add(&mut self, reason: &str) -> bool {
         self.0.len() < MAX_REPORTED && self.0.insert(reason.to_owned())
     }
 }
 
-/// The addresses that have failed with [`RequestError::Tls`]. Waiting helps only while there is another one.
+/// The addresses that have failed with [`RequestError::Tls`]. Retrying does not fix such an error, so a tool can give
+/// up as soon as every address has failed in this way.
 #[derive(Debug, Default)]
 pub(super) struct TlsFailures(BTreeSet<String>);
 
 impl TlsFailures {
-    /// Adds an address, and returns whether `all` have failed by now.
+    /// Records a failure at `address`, and returns whether every address in `all` has now failed.
     pub(super) fn add(&mut self, address: &str, all: &VecDeque<String>) -> bool {
         self.0.retain(|it| all.contains(it));
         self.0.insert(address.to_owned());
@@ -114,7 +118,7 @@ impl ErrorReply<'_> {
             ("NOGROUP", _) => ErrorReply::NoGroup,
             ("ERR", reason) if reason.starts_with("no such key") => ErrorReply::NoSuchKey,
             ("ERR", reason) if reason.starts_with("max number of clients") => ErrorReply::TooManyClients,
-            // As Redis says since and before version 6.
+            // The first text is that of Redis 6 and later, and the second that of earlier versions.
             ("ERR", reason) if reason.starts_with("AUTH") || reason.contains("no password is set") => {
                 ErrorReply::NeedsNoPassword
             }
@@ -165,7 +169,7 @@ pub(super) fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
     Ok(found.map_err(|error| error.to_string())?.collect())
 }
 
-/// Runs `ask` for all addresses at once, each on a thread of its own. The channel ends with the last thread.
+/// Runs `ask` for all addresses concurrently, each on its own thread. The channel is closed when the last thread ends.
 fn ask_each<'a, T: Send + 'static>(
     addresses: impl IntoIterator<Item = &'a String>,
     settings: &Settings,
@@ -179,7 +183,8 @@ fn ask_each<'a, T: Send + 'static>(
     Ok(answers)
 }
 
-/// Returns the answers of [`ask_each`] that arrive within [`SURVEY_TIMEOUT`]; none if a thread cannot be started.
+/// Runs `ask` for all addresses concurrently, and returns the results that arrive within [`SURVEY_TIMEOUT`]. Returns no
+/// results if a thread cannot be started.
 pub(super) fn survey<'a, T: Send + 'static>(
     addresses: impl IntoIterator<Item = &'a String>,
     settings: &Settings,
@@ -194,7 +199,7 @@ pub(super) fn survey<'a, T: Send + 'static>(
 pub(super) struct Server {
     pub address: SocketAddr,
     pub client: Client,
-    /// Another handle of the socket in `client`.
+    /// A second handle for the socket in `client`, used to change its timeout.
     socket: TcpStream,
 }
 
@@ -247,7 +252,8 @@ impl Server {
             None => server.request(&["PING"]),
         };
         match reply {
-            // Ignore this error: the password may just happen to be set in our environment.
+            // The server needs no password. That is not an error, because the password may come from an environment
+            // variable that was set for another server.
             Err(RequestError::Reply(problem)) if ErrorReply::parse(&problem) == ErrorReply::NeedsNoPassword => {
                 Ok(server)
             }

@@ -1,7 +1,8 @@
 //! The tools' blocking RESP client, and their parser of `INFO`.
 //!
-//! It speaks RESP2. Of RESP3, it reads what tracking needs: pushes and maps, both as lists, and null. A server's text is
-//! returned unchanged, so whoever prints it must escape it.
+//! The client speaks RESP2. It also reads the RESP3 types that client tracking needs: null, pushes and maps. Pushes and
+//! maps are returned as flat lists. Text from a server is returned unchanged, so callers must escape it before
+//! printing.
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
@@ -10,14 +11,14 @@ use std::time::Duration;
 
 use crate::server::backup::requests::request;
 
-/// How a TLS server's reply to plain text begins.
+/// The first bytes of a TLS alert record, which a TLS server sends when it receives plain text.
 const TLS_ALERT: &[u8] = &[21, 3];
 
 /// The errors for a reply that has arrived, but cannot be read.
 pub(super) const TOO_LONG: &str = "its reply is too long";
 pub(super) const NOT_RESP: &str = "its reply is not in Redis' protocol";
 
-/// The cause of an error at a server that has replied with a TLS alert.
+/// The error for a server that has replied to plain text with a TLS alert.
 #[derive(Debug)]
 pub(super) struct UsesTls;
 
@@ -88,11 +89,12 @@ impl Value {
     }
 }
 
-/// The largest reply that a caller takes.
+/// Limits on the size of a reply, so that a server cannot exhaust the tool's memory.
 pub(crate) struct Limits {
     pub line_bytes: u64,
     pub text_bytes: usize,
-    /// How much of a longer string is kept, while its rest is skipped. With `None`, such a string is an error.
+    /// How many bytes are kept of a string that exceeds `text_bytes`; the rest is skipped. With `None`, such a string
+    /// is an error.
     pub kept_bytes: Option<usize>,
     pub reply_bytes: usize,
     /// How deeply lists may be nested.
@@ -106,7 +108,7 @@ impl Limits {
     }
 }
 
-/// Connects to `address`. `timeout` holds for connecting, and for each read or write.
+/// Connects to `address`. `timeout` applies to connecting, and to each read or write.
 pub(crate) fn open_socket(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     let socket = TcpStream::connect_timeout(&address, timeout)?;
     socket.set_read_timeout(Some(timeout))?;
@@ -122,7 +124,8 @@ impl<T: Read + Write> Wire for T {}
 pub(crate) struct Client {
     wire: BufReader<Box<dyn Wire>>,
     line: Vec<u8>,
-    /// The memory that the last reply takes, including the parts that were skipped.
+    /// The approximate memory needed for the last reply. It includes list items that were dropped because of
+    /// [`Limits::reply_bytes`].
     pub reply_bytes: usize,
 }
 
@@ -156,7 +159,7 @@ impl Client {
         self.copy_rest(length as u64, to).map(|()| length as u64)
     }
 
-    /// Returns a line's first byte, its text after that, and the number that this text is.
+    /// Reads a line. Returns its type byte, the text after that byte, and the text as a number if it is one.
     fn read_line(&mut self, limits: &Limits) -> io::Result<(u8, &[u8], Option<i64>)> {
         self.line.clear();
         (&mut self.wire).take(limits.line_bytes).read_until(b'\n', &mut self.line)?;
@@ -164,6 +167,7 @@ impl Client {
             return Err(io::Error::new(ErrorKind::InvalidData, UsesTls));
         }
         let [mark, text @ .., b'\r', b'\n'] = &self.line[..] else {
+            // An unfinished line that begins like RESP was cut off. Anything else is another protocol.
             let is_cut =
                 self.line.last() != Some(&b'\n') && self.line.first().is_none_or(|it| b"+-:$*>%_".contains(it));
             return Err(if is_cut { closed() } else { invalid() });
@@ -200,7 +204,7 @@ impl Client {
         let mut text = vec![0; if is_long { limits.kept_bytes.ok_or_else(too_long)? } else { length as usize }];
         self.wire
             .read_exact(&mut text)
-            .map_err(|it| if it.kind() == ErrorKind::UnexpectedEof { closed() } else { it })?;
+            .map_err(|error| if error.kind() == ErrorKind::UnexpectedEof { closed() } else { error })?;
         self.reply_bytes = self.reply_bytes.saturating_add(text.len());
         self.copy_rest(length - text.len() as u64, &mut io::sink())?;
         Ok(if is_long { Value::LongText(text) } else { Value::Text(text) })

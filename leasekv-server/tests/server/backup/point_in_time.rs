@@ -134,7 +134,7 @@ fn a_flush_is_undone_by_index_by_time_or_by_skipping_it() {
     assert_eq!(present(&backup, "first brief later"), "first");
     assert!(said.contains(&format!("before entry {flush};")) && !said.contains("expired"), "{said}");
     let (backup, said) = run(&data, &["--dump", "--until", &time]);
-    assert!(said.contains(&format!("its last entry is {brief}, of {time}")), "{said}");
+    assert!(said.contains(&format!("its last entry is {brief}, written at {time}")), "{said}");
     assert!(said.contains("has exactly this time") && said.contains("1 key has expired since"), "{said}");
     let label = run_with_input(PROGRAM, "--check-backup -", backup.as_bytes(), 0);
     for expected in [format!("time: {}Z\n", &time[..19]), format!("log index: {brief}\n"), "history of member".into()] {
@@ -194,7 +194,7 @@ fn a_moment_that_is_not_covered_is_refused_with_those_that_are() {
     let missing = said.split_once("a gap: the entries ").and_then(|it| it.1.split(' ').nth(2)).expect("a gap");
     let said = refused(&data, &["--dump", "--until", missing]);
     assert!(said.contains("a gap: the entries ") && said.matches("\n  --until ").count() == 2, "{said}");
-    assert!(refused(&data, &["--dump", "--until", "now", "--skip-entry", &first]).contains("does not lead"));
+    assert!(refused(&data, &["--dump", "--until", "now", "--skip-entry", &first]).contains("the whole range"));
 
     fs::remove_dir_all(history).expect("a history");
     assert!(refused(&data, &["--dump", "--until", &time]).contains("It covers:\n  --until "));
@@ -264,7 +264,10 @@ fn skipping_an_entry_warns_of_the_writes_that_run_on_other_data() {
     }
     let [flush, other, last] = ["FLUSHALL", "other", "last"].map(|text| find(&data, text).0);
     let said = run(&data, &["--dump", "--until", "now", "--skip-entry", &flush]).1;
-    assert!(said.contains("warning: 4 later writes ran on other data") && said.contains("Pops that found"), "{said}");
+    assert!(
+        said.contains("warning: 4 later writes ran on different data") && said.contains("A pop that originally found"),
+        "{said}"
+    );
     let said = run(&data, &["--dump", "--until", &last, "--skip-entry", &flush, "--skip-entry", &other]).1;
     assert!(said.contains("warning: 2 later writes"), "{said}");
     assert!(!run(&data, &["--dump", "--until", "now", "--skip-entry", &last]).1.contains("warning"));

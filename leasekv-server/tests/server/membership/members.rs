@@ -238,7 +238,7 @@ fn mistakes_are_explained_and_change_nothing() {
         ("add 127.0.0.1", 2, "or HOST:PORT"),
         ("list --timeout 0", 2, "a time above 0"),
         ("list --tiemout 5", 2, "--tiemout"),
-        ("recover", 2, "not at a running server"),
+        ("recover", 2, "not on a running server"),
         ("remove 9", 1, "there is no member 0009"),
         ("add 9", 1, "there is no member 0009"),
         ("replace 2 9", 1, "there is no member 0009"),

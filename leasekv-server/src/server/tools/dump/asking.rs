@@ -1,4 +1,12 @@
 //! Finds the leader of a running cluster, and copies its keys.
+//!
+//! A backup must include every acknowledged write, so it is taken from the leader. The known addresses are tried in
+//! turn, following `MOVED` redirects, until one server answers a linearizable read. That server is asked for its keys.
+//!
+//! There is one exception. If members' files were deleted while they were running, and the others are not a majority,
+//! the cluster cannot commit, and the memory of those members may be the *last copy* of the keys. After every address
+//! has been tried, the backup is then taken from the one with the highest applied index. A warning says that it may
+//! lack acknowledged writes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Write};
@@ -13,7 +21,7 @@ use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
 use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server, TlsFailures, own_address};
 use leasekv::text::printable;
 
-/// The longest wait for each part of the keys.
+/// The read timeout while the keys are being copied.
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest wait for a connection or a reply, after which another member is tried.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,7 +38,8 @@ pub(super) struct Download {
 ///
 /// # Errors
 ///
-/// An error message: that server refuses, or it or a leader is not found within `timeout`.
+/// An error message: that server refuses the request, or either that server or the leader cannot be reached within
+/// `timeout`.
 pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Result<Download, String> {
     let (directory, listen) = (settings.data.display(), settings.listen);
     let own = &settings.own_address(Identity::read(settings)?.id, None);
@@ -38,8 +47,8 @@ pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Resu
     let mut waiting = Waiting::new(timeout);
     let unreachable = |error: RequestError| {
         format!(
-            "a server uses {directory}, but cannot be reached at --listen {listen}: {error}. Unless it is starting, use the \
-             same --listen and TLS files as it was started with, or stop it: then its files are read"
+            "a server uses {directory}, but cannot be reached at --listen {listen}: {error}. Unless it is starting, give the \
+             same --listen and TLS files that it was started with. Or stop it, so that --dump can read its files"
         )
     };
     loop {
@@ -52,7 +61,7 @@ pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Resu
             Err(error) => return Err(unreachable(error)),
             Ok(Err(RequestError::Reply(error))) if ErrorReply::parse(&error) == ErrorReply::UnknownCommand => {
                 return Err(format!(
-                    "the server at {listen} runs another release, which cannot send its keys: stop it, then its files are read"
+                    "the server at {listen} runs another release, which cannot send its keys. Stop it, so that --dump can read its files"
                 ));
             }
             Ok(Err(error)) => {
@@ -75,7 +84,7 @@ pub(super) fn through_members(at: Vec<String>, settings: &Settings, timeout: Dur
     search(at, settings, Waiting::new(timeout), |name, wait| Server::resolve_and_connect(name, settings, wait))
 }
 
-/// The time for finding the leader, and what the operator was told about it.
+/// The time limit for finding the leader, and the reasons for waiting that have been printed so far.
 struct Waiting {
     start: Instant,
     timeout: Duration,
@@ -93,7 +102,8 @@ impl Waiting {
         ATTEMPT_TIMEOUT.min(self.timeout)
     }
 
-    /// Waits for the next attempt, or fails if the time is over. A new reason is printed at once, a known one now and then.
+    /// Sleeps until the next attempt, or fails if the timeout has passed. A new `reason` is printed at once. A repeated
+    /// one is printed only if nothing has been printed for [`ATTEMPT_TIMEOUT`].
     fn pause(&mut self, reason: &str) -> Result<(), String> {
         if self.start.elapsed() >= self.timeout {
             return Err(format!("no leader was found in {} s (--timeout): {reason}", self.timeout.as_secs_f64()));
@@ -107,8 +117,8 @@ impl Waiting {
     }
 }
 
-/// Tries the members in turn, and follows their redirects. If files were removed and there is no majority, takes the
-/// memory of the member that has applied most, once all had their turn.
+/// Tries the members in turn and follows their redirects, until a download starts. It starts at the leader, or at the
+/// most recent last copy (see the module comment).
 fn search(
     at: Vec<String>,
     settings: &Settings,
@@ -116,13 +126,14 @@ fn search(
     connect: impl Fn(&str, Duration) -> Result<Server, RequestError>,
 ) -> Result<Download, String> {
     let (mut addresses, wait) = (VecDeque::from(at), waiting.attempt_timeout());
-    let mut reason = "the members name different leaders".to_owned();
-    // One redirect is no reason to wait.
+    let mut reason = "the members disagree about who the leader is".to_owned();
+    // The first redirect is followed without a pause or a message, because it is normal to start at a follower.
     let mut is_redirected = false;
     let mut tls_failures = TlsFailures::default();
+    // `last_copies` has the applied index of each member that may hold the last copy, by address.
     let (mut last_copies, mut unasked) = (BTreeMap::new(), addresses.clone());
     loop {
-        let address = addresses.front().ok_or("no member is named")?.clone();
+        let address = addresses.front().ok_or("no member address was given")?.clone();
         addresses.rotate_left(1);
         unasked.retain(|other| *other != address && addresses.contains(other));
         let attempt = connect(&address, wait).and_then(|mut server| {
@@ -133,17 +144,19 @@ fn search(
                 server.request(&["DBSIZE"])?;
                 return Download::begin(server, settings.max_request_bytes).map(Some);
             };
+            // Use a last copy only on the second visit, when all other addresses have been tried and none has applied
+            // more.
             let is_best = seen.is_some() && unasked.is_empty() && last_copies.values().all(|other| *other <= applied);
             last_copies.insert(address.clone(), applied);
             if !is_best {
                 return Ok(None);
             }
             warn(&format!(
-                "files of the member at {address} were removed, and no majority can store writes. This backup is its memory \
-                 as of entry {applied}, and may lack later writes that were acknowledged"
+                "files of the member at {address} were removed, and no majority can store writes. This backup is taken from \
+                 its memory as of entry {applied}, and may lack later writes that were acknowledged"
             ));
             let mut others: BTreeSet<String> = addresses.iter().cloned().chain(known_members(&mut server)).collect();
-            others.retain(|it| !last_copies.contains_key(it) && connect(it, wait).is_ok_and(has_files));
+            others.retain(|other| !last_copies.contains_key(other) && connect(other, wait).is_ok_and(has_files));
             for other in others {
                 warn(&format!(
                     "the member at {other} still has its files, which may have later writes. Run `leasekv-server --data DIR --dump \
@@ -178,7 +191,7 @@ fn search(
                 _ => return Err(explained(&error, &address)),
             },
         }
-        // A last copy is worth more than the time limit.
+        // Ignore the timeout while a last copy is known: giving up could lose the only remaining copy of the keys.
         waiting.pause(&reason).or_else(|problem| if last_copies.is_empty() { Err(problem) } else { Ok(()) })?;
     }
 }
@@ -187,19 +200,21 @@ fn search(
 fn last_copy(server: &mut Server) -> Result<Option<u64>, RequestError> {
     match server.request(&[COMMAND, "LAST"]) {
         Ok(reply) => Ok(reply.parse().ok()),
-        // Earlier releases do not know the request. Any other error comes again with the next one.
+        // Earlier releases reject this request. Any other error reply will be repeated for the caller's next request,
+        // and is handled there.
         Err(RequestError::Reply(_)) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// The addresses of the members that a server knows. It needs no leader for that.
+/// Returns the addresses of the members that a server knows. This request works without a leader.
 fn known_members(server: &mut Server) -> Vec<String> {
     let nodes = server.request(&["CLUSTER", "NODES"]).unwrap_or_default();
     nodes.split(' ').filter_map(|word| read_address(word.split_once('@')?.0)).take(MAX_ADDRESSES).collect()
 }
 
-/// Whether a server is a member that reports no loss of files. Earlier releases do not know the request.
+/// Whether a server does not claim to hold a last copy, and so presumably still has its files. An earlier release
+/// replies with a syntax error, and is also assumed to have them.
 fn has_files(mut server: Server) -> bool {
     match server.request(&[COMMAND, "LAST"]) {
         Err(RequestError::Reply(error)) => ErrorReply::parse(&error) == ErrorReply::Syntax,
@@ -211,7 +226,8 @@ impl Download {
     fn begin(mut server: Server, max_request_bytes: usize) -> Result<Download, RequestError> {
         server.set_timeout(COPY_TIMEOUT)?;
         let max_request_bytes = max_request_bytes.to_string();
-        // Earlier releases know only the later forms in this list.
+        // Try the newest form of the request first. Earlier releases reject it with a syntax error, and support only
+        // `BACKUP` or, before that, only `KEYS`.
         for (form, beginning) in [("FULL", ""), ("BACKUP", Format::Second.beginning())] {
             match server.request(&[COMMAND, form, &max_request_bytes]) {
                 Err(RequestError::Reply(error)) if ErrorReply::parse(&error) == ErrorReply::Syntax => {}

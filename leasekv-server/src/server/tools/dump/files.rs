@@ -14,31 +14,32 @@ use leasekv::consensus::Index;
 use leasekv::disk;
 use leasekv::stored::opening;
 
-/// The contents of a directory.
+/// The keys and the identity that were read from a data directory.
 pub(super) struct Stored {
     pub keys: Keyspace,
     pub identity: Identity,
-    /// The last entry of its log.
+    /// The index of the last entry in the directory's log.
     pub index: Index,
 }
 
-/// Where a dump gets the keys of a directory.
+/// The source from which a dump must take the keys of a data directory.
 pub(super) enum Source {
     Files(Box<Stored>),
-    /// A server is using the directory.
+    /// A server is running on the directory, so the keys must be requested over the network.
     Server,
-    /// The newest snapshot already has the result of an entry that is to be skipped.
+    /// The newest snapshot already includes an entry that is to be skipped, so the keys must be rebuilt from an older
+    /// state in the history.
     History,
 }
 
-/// Reads all keys from the data directory, if they can be had there.
+/// Reads all keys from the data directory, or returns the other source that must be used.
 ///
 /// One member's files do not show which of the last log entries are committed. So the result may include writes that
 /// were never acknowledged. Entries that are skipped are described on stderr.
 ///
 /// # Errors
 ///
-/// An error message: the directory contains no data of a server, cannot be read, or has no such entry to skip.
+/// An error message: the directory has no data or cannot be read, or an entry in `--skip-entry` cannot be skipped.
 pub(super) fn open(settings: &Settings) -> Result<Source, String> {
     let (path, skipped) = (&settings.data, &settings.skipped_entries);
     let problem = |problem: &dyn std::fmt::Display| format!("--data {}: {problem}", path.display());

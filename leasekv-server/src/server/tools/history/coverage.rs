@@ -1,4 +1,9 @@
-//! The ranges of moments whose keys can be rebuilt from a history.
+//! Computes the ranges of log indexes and times at which a history can rebuild the keys. They are shown to the operator
+//! when `--until` is outside all of them, or when `--list-writes` finds nothing.
+//!
+//! A range starts at a snapshot or at the beginning of the log, and extends over the consecutive committed entries that
+//! follow. For example, entries 1 and 2, a snapshot at index 7 and entry 8 give the ranges 0 to 2 and 7 to 8. `--until`
+//! is exclusive, so these are printed as `--until 1 to 3` and `--until 8 to 9`.
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -19,10 +24,11 @@ pub(super) struct Range {
 #[derive(Debug)]
 pub(super) struct Coverage {
     pub ranges: Vec<Range>,
-    /// The first of the log's last entries that are not known to be committed.
+    /// The index from which the tail of the log is not known to be committed.
     unconfirmed: Option<Index>,
-    /// The first entry after the last range that cannot be reached.
+    /// The first stored entry after the last range, if a gap separates it from that range.
     unreachable: Option<Index>,
+    /// Messages about files and entries that cannot be read.
     flaws: Vec<String>,
 }
 
@@ -39,7 +45,8 @@ impl Coverage {
     }
 
     fn add(&mut self, event: Event<'_>) {
-        /// A newer release may have written any number of entries that this one cannot read.
+        /// Limits the output, because a newer release may have written any number of entries that this release cannot
+        /// read.
         const MAX_FLAWS: usize = 10;
         match event {
             Event::Snapshot(index, stamp) => {
@@ -64,7 +71,7 @@ impl Coverage {
     }
 }
 
-/// Says which entries a history lacks.
+/// Describes a gap in the history, from `first` through `last`.
 pub(super) fn gap(first: Index, last: Index) -> String {
     match first == last {
         true => format!("a gap: entry {} is missing", first.0),
@@ -86,7 +93,10 @@ impl fmt::Display for Coverage {
             }
         }
         match (end, self.unreachable, self.unconfirmed) {
-            (None, ..) => write!(f, "\n  nothing: it has no snapshot, and no committed beginning of the log")?,
+            (None, ..) => write!(
+                f,
+                "\n  nothing: it has no snapshot, and the log's first entry is missing or not known to be committed"
+            )?,
             (Some(end), Some(next), _) => write!(f, "\n  {}, and no snapshot follows", gap(end, Index(next.0 - 1)))?,
             (_, _, Some(index)) => write!(f, "\n  from entry {} on, the log is not known to be committed", index.0)?,
             _ => {}

@@ -1,7 +1,8 @@
 //! `--list-writes`: prints a line for each write in a range of the history.
 //!
-//! The log has what scripts and transactions have written, so these writes are listed like any others. Values are never
-//! shown.
+//! For scripts and transactions, the log stores the writes that they made (their *outcome*), so these are listed like
+//! any other writes. A large outcome is split over several entries. It is reassembled, and listed at the index of its
+//! last part. Values are never shown.
 
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::ops::ControlFlow::{Break, Continue};
@@ -21,13 +22,13 @@ use leasekv::consensus::{Index, Payload};
 /// The most bytes that are shown of a key.
 const MAX_KEY_BYTES: usize = 1_000;
 
-/// Prints the writes in the history of `settings.data` to `to`. `since` and `until` are indexes or times. Gaps are named
-/// on stderr.
+/// Prints the writes in the history of `settings.data` to `to`. `since` and `until` are indexes or times. Gaps in the
+/// history are reported on stderr.
 ///
 /// # Errors
 ///
-/// An error message: a moment is invalid, the directory cannot be read, or `to` cannot be written. It is no error if the
-/// reader of `to` has gone.
+/// An error message: `since` or `until` is invalid, the directory cannot be read, or `to` cannot be written. A broken
+/// pipe, as with `| head`, is not an error.
 pub fn list_writes(
     settings: &Settings,
     since: Option<&str>,
@@ -104,7 +105,7 @@ struct Listing<W: Write> {
     range: Range,
     /// The last entry or snapshot so far.
     last: (Index, Stamp),
-    /// The parts of an unfinished outcome, and their number.
+    /// The concatenated parts of an outcome whose last part has not been read yet. `parts` counts them.
     outcome: Vec<u8>,
     parts: u64,
     lines: u64,
@@ -120,6 +121,8 @@ impl<W: Write> Listing<W> {
             Event::Snapshot(index, stamp) => self.advance(index, (index, stamp)),
             Event::Entry(step) => {
                 let (Index(index), (since, until)) = (step.index, self.range.times);
+                // Orders times as before, within or after the range. If the clock steps back from one of these to an
+                // earlier one, the range does not select one contiguous run of entries.
                 let side = |stamp| (stamp >= since, stamp > until);
                 if step.is_reachable && side(step.stamp) < side(self.last.1) {
                     self.remark(&format!(
@@ -133,7 +136,8 @@ impl<W: Write> Listing<W> {
         }
     }
 
-    /// Moves on to `next`, and names the gap if entries through `before` are missing.
+    /// Records `next` as the current position. If the previous position is earlier than `before`, the entries between
+    /// them are missing, and the gap is reported if it overlaps the range.
     fn advance(&mut self, before: Index, next: (Index, Stamp)) -> io::Result<()> {
         let (last, stamp) = std::mem::replace(&mut self.last, next);
         if before <= last {
@@ -147,11 +151,13 @@ impl<W: Write> Listing<W> {
         }
     }
 
+    /// Prints a message to stderr. The listing is flushed first, so that a terminal shows both in order.
     fn remark(&mut self, text: &str) -> io::Result<()> {
         self.to.flush().map(|()| say(text))
     }
 
-    /// The writes of an outcome are listed with its last part, because they take effect there.
+    /// Prints the writes of an entry that is in the range. The writes of a split outcome are printed with its last
+    /// part, because that is where they take effect.
     fn add_entry(&mut self, step: &Step<'_>) -> io::Result<()> {
         let Payload::Command(batch) = step.payload else { return Ok(()) };
         let is_listed = self.range.meets(self.last, self.last);
@@ -192,7 +198,7 @@ impl<W: Write> Listing<W> {
     }
 }
 
-/// Adds the database, the command and the keys of each write in a logged request to `lines`.
+/// Adds a line to `lines` for each write in a logged request. It has the database, the command, the keys and `note`.
 fn describe(request: &[&[u8]], note: &str, lines: &mut Vec<String>) {
     let (database, outer) = split_prefix(request);
     let Some(wrapper) = find_write(outer[0]).filter(|_| !Mark::is_one(outer)) else { return };
@@ -209,7 +215,7 @@ fn describe(request: &[&[u8]], note: &str, lines: &mut Vec<String>) {
         Op::KeepLibrary => "function load",
         Op::ForgetLibraries if args.len() > 1 => "function delete",
         Op::ForgetLibraries => "function flush",
-        // These change nothing that a backup has.
+        // These change nothing that a backup contains.
         Op::Watch | Op::KeepToken | Op::KeepScript => return,
         _ => spec.name,
     };
@@ -225,7 +231,8 @@ fn describe(request: &[&[u8]], note: &str, lines: &mut Vec<String>) {
     lines.push(line + note);
 }
 
-/// A key as it is, or else in quotes and escaped, as `redis-cli` reads it.
+/// Formats a key for the listing. It is quoted and escaped, in the syntax of `redis-cli`, if it is empty, has spaces or
+/// special characters, or could be mistaken for a remark in parentheses. A long key is truncated.
 fn shown(key: &[u8]) -> String {
     let (start, rest) = key.split_at(key.len().min(MAX_KEY_BYTES));
     let escaped = start.escape_ascii().to_string();

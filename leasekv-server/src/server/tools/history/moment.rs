@@ -1,4 +1,9 @@
-//! The values of `--since` and `--until`: an index, or a time as people type it and as programs print it.
+//! Parses the values of `--since` and `--until`: a log index, `now`, or a time.
+//!
+//! Operators often copy a time from a log or from another program, so many formats are accepted: RFC 3339, `@` with a
+//! Unix time, a relative time such as `10 minutes ago`, and free-form words such as `Thu Jan 31 14:05 UTC`. A wrong
+//! guess would restore the wrong data, so an ambiguous value is rejected. Examples are a time without a zone, and a
+//! local time that occurs twice when daylight saving time ends.
 
 use std::fmt;
 
@@ -22,7 +27,7 @@ const MONTHS: &str = "january february march april may june july august septembe
 pub(super) struct Stamp(pub u64);
 
 impl Stamp {
-    /// The time of a log before its first stamped entry.
+    /// No time is known, because no entry so far has carried a wall-clock time.
     pub(super) const NONE: Stamp = Stamp(0);
 
     pub(super) fn now() -> Stamp {
@@ -52,7 +57,7 @@ pub(super) enum Moment {
 }
 
 impl Moment {
-    /// Reads the value of the option `name`, by this machine's clock and time zone.
+    /// Parses the value of the option `name`. Relative and local times use this machine's clock and time zone.
     pub(super) fn read(name: &str, text: &str) -> Result<Moment, String> {
         let now = Stamp::now().timestamp().unwrap_or_default();
         let parsed = Moment::parse(text, now, TimeZone::try_system().ok().as_ref());
@@ -60,7 +65,7 @@ impl Moment {
     }
 
     fn parse(text: &str, now: Timestamp, local: Option<&TimeZone>) -> Result<Moment, String> {
-        // The server's log has a bracket before its times.
+        // Lines of the server's log begin with `[` and the time, and operators may copy both.
         let text = text.trim().trim_start_matches('[').to_lowercase();
         let time = if text == "now" {
             return Ok(Moment::Now);
@@ -76,7 +81,9 @@ impl Moment {
             before(now, &length.trim().replace(" and ", " "))
         } else if let Ok(time) = text.parse() {
             if text.contains('[') && text.parse::<Zoned>().is_err() && !jiff::tz::db().is_definitively_empty() {
-                return Err("the zone in brackets is unknown here, or has another offset at that time".to_owned());
+                return Err(
+                    "the time zone in brackets is unknown on this machine, or does not match the offset".to_owned()
+                );
             }
             Some(time)
         } else {
@@ -86,7 +93,7 @@ impl Moment {
     }
 }
 
-/// Goes back from `now` by a length such as `10m`, `1 hour 30 minutes` or `a day`.
+/// Subtracts a duration such as `10m`, `1 hour 30 minutes` or `a day` from `now`.
 fn before(now: Timestamp, length: &str) -> Option<Timestamp> {
     if let Some(duration) = read_duration(length) {
         return now.checked_sub(duration).ok();
@@ -96,7 +103,7 @@ fn before(now: Timestamp, length: &str) -> Option<Timestamp> {
     Some(now.to_zoned(TimeZone::UTC).checked_sub(span).ok()?.timestamp())
 }
 
-/// The words of a time, in any order.
+/// The fields of a free-form date and time. Its words may come in any order.
 #[derive(Debug, Default)]
 struct Fields<'t> {
     year: Option<i16>,
@@ -107,7 +114,7 @@ struct Fields<'t> {
     days_ago: Option<i8>,
     time: Option<Time>,
     is_afternoon: Option<bool>,
-    /// Some programs print two, as in `+0100 CET`.
+    /// The time zones. Some programs print two, as in `+0100 CET`; both must then give the same instant.
     zones: Vec<&'t str>,
 }
 
@@ -155,9 +162,10 @@ impl<'t> Fields<'t> {
         }
     }
 
-    /// Adds a date, a time of day or a plain number, with whatever is attached to it.
+    /// Adds a word that begins with a digit: a date, a time of day, a year or a day of the month. A suffix, such as the
+    /// zone in `14:05z`, is parsed as a further word.
     fn add_numbers(&mut self, word: &'t str) -> Option<()> {
-        let end_of = |allowed: &str| word.find(|it: char| !it.is_ascii_digit() && !allowed.contains(it));
+        let end_of = |allowed: &str| word.find(|next: char| !next.is_ascii_digit() && !allowed.contains(next));
         let split = |allowed| word.split_at(end_of(allowed).unwrap_or(word.len()));
         let (number, rest) = split("");
         match (number.len(), rest.chars().next()) {
@@ -192,7 +200,8 @@ impl<'t> Fields<'t> {
         }
     }
 
-    /// A time without a date, or a date without a year, means the last time that it was so in the zone `name`.
+    /// Converts the fields to an instant in the time zone `name`. A time without a date, or a date without a year,
+    /// means its most recent occurrence.
     fn resolve_in(&self, name: &str, now: Timestamp, local: Option<&TimeZone>) -> Result<Timestamp, String> {
         let unknown = || format!("{:?} is unknown here, or ambiguous. A time zone is {ZONES}", excerpt(name, 80));
         let named = read_zone(name);
@@ -214,18 +223,19 @@ impl<'t> Fields<'t> {
         let date = date.map_err(|_| "there is no such date")?;
         if self.weekday.is_some_and(|weekday| weekday != date.weekday().to_monday_zero_offset()) {
             return Err(format!(
-                "the weekday does not fit: {}. Give the date that you mean",
+                "the weekday does not match the date: {}. Give the date that you mean",
                 date.strftime("%F is a %A")
             ));
         }
         let civil = zone.to_ambiguous_timestamp(date.to_datetime(time));
         if named.is_none() && name != "local" {
-            // An abbreviation such as IST has several meanings, so it counts only if this machine uses it.
+            // An abbreviation such as IST has several meanings, so it is accepted only if this machine's time zone uses
+            // it at that time.
             let is_own = |time: &Timestamp| zone.to_offset_info(*time).abbreviation().eq_ignore_ascii_case(name);
             return [civil.earlier(), civil.later()].into_iter().flatten().find(is_own).ok_or_else(unknown);
         }
         if civil.is_ambiguous() {
-            return Err("the clocks were changed at that time: give an offset such as +01:00".to_owned());
+            return Err("that local time is ambiguous or does not exist, because the clocks were changed: give an offset such as +01:00".to_owned());
         }
         civil.unambiguous().map_err(|_| EXPECTED.to_owned())
     }
@@ -240,7 +250,7 @@ impl<'t> Fields<'t> {
     }
 }
 
-/// Reads a zone that means the same on all machines.
+/// Parses a time zone that does not depend on this machine's settings: an IANA name, UTC, or a fixed offset.
 fn read_zone(name: &str) -> Option<TimeZone> {
     if name.contains('/') {
         return TimeZone::get(name).ok();
@@ -361,8 +371,8 @@ mod tests {
             ("yesterday", "has no zone"),
             ("Saturday 13:01:44 UTC", "2030-01-31 is a Thursday"),
             ("Thu 14:31 UTC", "2030-01-30 is a Wednesday"),
-            ("Fri Jan 31 14:05:00 UTC 2030", "weekday does not fit"),
-            ("Thu yesterday 14:05 UTC", "weekday does not fit"),
+            ("Fri Jan 31 14:05:00 UTC 2030", "weekday does not match"),
+            ("Thu yesterday 14:05 UTC", "weekday does not match"),
             ("Wed Thu 14:05 UTC", "expected"),
             ("last Thursday 14:05 UTC", "\"last\" is unknown"),
             ("14:05 IST", "unknown here"),

@@ -1,4 +1,20 @@
-//! Finds the entry that a moment means, and rebuilds the keys as they were before it.
+//! Rebuilds the keys as they were at a past moment, for `--dump --until`.
+//!
+//! The moment is first resolved to the last log entry to include:
+//!
+//! - For an index N, that is entry N - 1.
+//! - For a time, it is the entry before the first one with a later time. If the wall clock was set back across that
+//!   time, there are several such entries, and the time is rejected.
+//! - For `now`, it is the last entry that is known to be committed.
+//!
+//! Then the newest readable snapshot at or before that entry is loaded, and the entries after the snapshot are
+//! replayed. With `--skip-entry`, the snapshot must also precede the first skipped entry. Only committed entries are
+//! replayed, with no gap, and replay is deterministic. So unless entries are skipped, the result is a state that the
+//! cluster really had.
+//!
+//! The member may be running, which has two consequences. It stores its commit index only with its next write, so the
+//! tool may have to wait for that write. It may also remove old files while they are being read, and the tool then
+//! starts again.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow::{Break, Continue};
@@ -18,36 +34,37 @@ use crate::server::storage::read_only::LOCK;
 use crate::server::storage::replay::skipping::{self, Found};
 use leasekv::consensus::{Index, Payload};
 
-/// A member that has not written for this long is taken for stopped. An idle leader appends an entry every five seconds,
-/// with which the members store their commit index.
-const MAX_SILENCE: Duration = Duration::from_secs(8);
+/// A member that has not written to its log for this long is assumed to have stopped. An idle leader appends an entry
+/// every five seconds, and each member stores its commit index along with that entry.
+const MAX_WRITE_INTERVAL: Duration = Duration::from_secs(8);
 /// The longest wait for a running member to store that an entry is committed.
 const MAX_WAIT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How often to begin again because the member has removed files meanwhile.
+/// The maximum number of restarts because the member's files changed while they were being read.
 const MAX_RESTARTS: usize = 3;
-/// The most places that are named for an ambiguous time.
+/// The maximum number of entries that the error message for an ambiguous time lists.
 const MAX_CROSSINGS: usize = 10;
-/// An index from here on is probably meant as a Unix time.
-const UNIX_TIMES: u64 = 1_000_000_000;
+/// An index of at least this value was probably meant as a Unix time.
+const MIN_UNIX_TIME: u64 = 1_000_000_000;
 
 /// The keys of a past moment.
 #[derive(Debug)]
 pub(crate) struct Rewound {
     pub keys: Keyspace,
     pub identity: Identity,
-    /// The last entry that they include.
+    /// The last entry that was applied to `keys`.
     pub index: Index,
 }
 
-/// Where a moment is in a history.
+/// The log position to which a moment resolves.
 #[derive(Debug, Default)]
-pub(super) struct Place {
+pub(super) struct Position {
     /// The last entry before the moment. `None` if the history does not cover the moment.
     pub last: Option<Index>,
-    /// If more entries would help, the one that has to be committed.
+    /// An entry that is not yet known to be committed, or that must be followed by another, before the result is final.
+    /// `None` if waiting for the member cannot change the result.
     awaited: Option<Index>,
-    /// What the operator should know about the result.
+    /// A note about the result, to be printed for the operator.
     remark: Option<String>,
 }
 
@@ -58,29 +75,31 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
     loop {
         let timeline = Timeline::open(&settings.data)?;
         let modified = timeline.files.modified();
-        let place = match moment {
+        let position = match moment {
             Moment::Index(index) => find_index(&timeline, Index(index.0 - 1)),
             Moment::Time(time) => {
                 check_crossings(&timeline, time)?;
-                // A copy of a history has no lock file, and its member may have gone on without it.
+                // Without a lock file, this is a copy of a history, and the member may have later entries that the copy
+                // lacks.
                 find_time(&timeline, time, settings.data.join(LOCK).exists())
             }
             Moment::Now => find_end(&timeline),
         };
-        // A busy log always has newer entries to wait for, so only the first one counts.
-        let is_early = place.awaited.is_some_and(|index| place.last < Some(*awaited.get_or_insert(index)));
+        // Wait only for the entry that was awaited first. Under load, the log always ends with entries that are not
+        // known to be committed, so waiting for the newest one would never end.
+        let is_early = position.awaited.is_some_and(|index| position.last < Some(*awaited.get_or_insert(index)));
         if is_early && started.elapsed() < MAX_WAIT && await_write(&timeline, modified) {
             continue;
         }
         let mut flaws = Vec::new();
-        if let Some(index) = place.last
+        if let Some(index) = position.last
             && let Some((keys, dropped)) = rebuild(&timeline, index, &settings.skipped_entries, &mut flaws)?
         {
             timeline.flaws.iter().chain(&flaws).for_each(|flaw| say(&format!("warning: {flaw}")));
             dropped.iter().for_each(|text| say(text));
             warn_of_later_writes(&timeline, &settings.skipped_entries, index);
             say(&summary(index, Stamp(keys.clock().unix_ms())));
-            place.remark.iter().for_each(|remark| say(remark));
+            position.remark.iter().for_each(|remark| say(remark));
             return Ok(Rewound { keys, identity: timeline.identity, index });
         }
         restarts += 1;
@@ -90,14 +109,15 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
     }
 }
 
+/// Warns if writes were replayed after a skipped entry, because their results may differ from the original ones.
 fn warn_of_later_writes(timeline: &Timeline, skipped: &BTreeSet<Index>, last: Index) {
     let ends = skipped.iter().skip(1).map(|next| Index(next.0 - 1)).chain([last]);
     let between = skipped.iter().zip(ends).filter(|(entry, end)| *entry < end);
     let count: u64 = between.map(|(entry, end)| count_writes(timeline, *entry, end)).sum();
     if let Some(Index(first)) = skipped.first().filter(|_| count > 0) {
         say(&format!(
-            "warning: {count} later {} ran on other data than the first time. Pops that found nothing then now remove \
-             elements, which no client has got. After a flush, use --until {first} without --skip-entry, and import \
+            "warning: {count} later {} ran on different data than the first time. A pop that originally found nothing may now \
+             remove an element that no client has received. To undo a flush, use --until {first} without --skip-entry, and import \
              with --existing keep",
             if count == 1 { "write" } else { "writes" }
         ));
@@ -108,10 +128,11 @@ fn summary(last: Index, stamp: Stamp) -> String {
     let text = format!("this backup has the keys as they were before entry {}", last.next().0);
     match stamp {
         Stamp::NONE => text,
-        _ => format!("{text}; its last entry is {}, of {stamp}", last.0),
+        _ => format!("{text}; its last entry is {}, written at {stamp}", last.0),
     }
 }
 
+/// Builds the error message for a moment that the history does not cover. It lists the ranges that are covered.
 fn refusal(timeline: &Timeline, until: &str, moment: Moment, skipped: &BTreeSet<Index>, flaws: &[String]) -> String {
     let until = match moment {
         Moment::Time(time) if time.to_string() != until => format!("--until {time}"),
@@ -119,10 +140,13 @@ fn refusal(timeline: &Timeline, until: &str, moment: Moment, skipped: &BTreeSet<
     };
     let problem = match skipped.first() {
         None => format!("{until}: the history does not cover that moment"),
-        Some(first) => format!("--skip-entry {}: the history does not lead from before that entry to {until}", first.0),
+        Some(first) => format!(
+            "--skip-entry {}: the history does not cover the whole range from before that entry to {until}",
+            first.0
+        ),
     };
     let hint = match moment {
-        Moment::Index(index) if index.0 >= UNIX_TIMES => ". A Unix time needs an @ before it",
+        Moment::Index(index) if index.0 >= MIN_UNIX_TIME => ". A Unix time needs an @ before it",
         _ => "",
     };
     let flaws: Vec<String> = flaws.iter().map(|flaw| format!("\n  {flaw}")).collect();
@@ -132,8 +156,8 @@ fn refusal(timeline: &Timeline, until: &str, moment: Moment, skipped: &BTreeSet<
 
 /// Waits until the log is written again. Returns `false` if its member seems to have stopped.
 fn await_write(timeline: &Timeline, modified: Option<SystemTime>) -> bool {
-    let silence = modified.map_or(MAX_SILENCE, |at| at.elapsed().unwrap_or_default());
-    let deadline = Instant::now() + MAX_SILENCE.saturating_sub(silence);
+    let silence = modified.map_or(MAX_WRITE_INTERVAL, |at| at.elapsed().unwrap_or_default());
+    let deadline = Instant::now() + MAX_WRITE_INTERVAL.saturating_sub(silence);
     while Instant::now() < deadline {
         thread::sleep(POLL_INTERVAL);
         if timeline.files.modified() != modified {
@@ -143,20 +167,22 @@ fn await_write(timeline: &Timeline, modified: Option<SystemTime>) -> bool {
     false
 }
 
-pub(super) fn find_index(timeline: &Timeline, last: Index) -> Place {
-    let covered = || Place { last: Some(last), ..Place::default() };
-    let place = timeline.walk(timeline.start(last), |event| match event {
+/// Checks whether the keys after the entry `last` can be rebuilt, now or once that entry is known to be committed.
+pub(super) fn find_index(timeline: &Timeline, last: Index) -> Position {
+    let covered = || Position { last: Some(last), ..Position::default() };
+    let position = timeline.walk(timeline.start(last), |event| match event {
         Event::Snapshot(index, _) if index == last => Break(covered()),
-        Event::Snapshot(index, _) if index > last => Break(Place::default()),
-        Event::Entry(step) if !step.is_reachable => Break(Place::default()),
+        Event::Snapshot(index, _) if index > last => Break(Position::default()),
+        Event::Entry(step) if !step.is_reachable => Break(Position::default()),
         Event::Entry(step) if step.index >= last && step.is_committed => Break(covered()),
-        Event::Entry(step) if step.index >= last => Break(Place { awaited: Some(last), ..Place::default() }),
+        Event::Entry(step) if step.index >= last => Break(Position { awaited: Some(last), ..Position::default() }),
         _ => Continue(()),
     });
-    place.unwrap_or_default()
+    position.unwrap_or_default()
 }
 
-/// Refuses a time across which the stamps step back. The log does not tell which of them were wrong.
+/// Rejects `time` if the entries' times cross it more than once, which happens when the wall clock is set back. The log
+/// does not show which of those times were wrong.
 fn check_crossings(timeline: &Timeline, time: Stamp) -> Result<(), String> {
     let (mut is_later, mut crossings) = (false, Vec::new());
     timeline.walk(Index::ZERO, |event| {
@@ -172,18 +198,21 @@ fn check_crossings(timeline: &Timeline, time: Stamp) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "--until {time}: the time of day has jumped, so the log passes that time more than once:{}\n\
+        "--until {time}: the wall clock was set back, so the log passes that time more than once:{}\n\
          Give --until an index, or now. --list-writes shows the indexes",
         crossings.concat()
     ))
 }
 
-/// `is_complete` says that the member has no later entries than these.
-fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> Place {
+/// Finds the entry before the first one whose time is later than `time`. `is_complete` means that the files are the
+/// member's own directory and not a copy, so the member has no later entries.
+fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> Position {
     // The last entry so far, if the keys after it can be rebuilt, and its time.
     let (mut last, mut stamp) = (None, Stamp::NONE);
     let mut in_future = None;
     let (mut is_committed, mut is_sole_voter, mut first_at_time) = (true, false, None);
+    // `Some(true)`: a later entry directly follows entries with known times. `Some(false)`: `time` is in a gap or
+    // before the history begins. `None`: the log ends without a later entry.
     let later = timeline.walk(Index::ZERO, |event| {
         match event {
             Event::Snapshot(_, at) if at > time => return Break(false),
@@ -207,46 +236,47 @@ fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> Place {
         format!("entry {index} has exactly this time, so it is included. --until {index} leaves it out")
     });
     let remark = remark.or(in_future.map(|(index, at)| {
-        format!(
-            "warning: entry {index} is left out for its time, {at}, which is still to come: a clock is or was wrong"
-        )
+        format!("warning: entry {index} is left out because its time, {at}, is in the future: a clock is or was wrong")
     }));
     match later {
-        Some(true) if is_committed => Place { last, awaited: None, remark },
-        Some(true) => Place { awaited: last, ..Place::default() },
-        None if time > Stamp::now() || stamp == Stamp::NONE => Place::default(),
-        // An idle server appends nothing if it is the only voter.
-        None if is_complete && is_sole_voter => Place { last, awaited: None, remark },
-        None => Place { awaited: last, ..Place::default() },
-        Some(false) => Place::default(),
+        Some(true) if is_committed => Position { last, awaited: None, remark },
+        Some(true) => Position { awaited: last, ..Position::default() },
+        None if time > Stamp::now() || stamp == Stamp::NONE => Position::default(),
+        // A sole voter appends nothing while it is idle, so its last entry is still current. In a larger cluster, the
+        // other members may have committed more, so wait for a later entry.
+        None if is_complete && is_sole_voter => Position { last, awaited: None, remark },
+        None => Position { awaited: last, ..Position::default() },
+        Some(false) => Position::default(),
     }
 }
 
-fn find_end(timeline: &Timeline) -> Place {
-    let mut place = Place::default();
+/// Finds the last entry that is known to be committed, for `--until now`.
+fn find_end(timeline: &Timeline) -> Position {
+    let mut position = Position::default();
     timeline.walk(timeline.start(Index(u64::MAX)), |event| {
         match event {
-            Event::Snapshot(index, _) => place.last = Some(index),
-            Event::Entry(step) if !step.is_reachable => place = Place::default(),
-            Event::Entry(step) if step.is_committed => place.last = Some(step.index),
-            Event::Entry(step) if has_writes(&step) => place.awaited = Some(step.index),
+            Event::Snapshot(index, _) => position.last = Some(index),
+            Event::Entry(step) if !step.is_reachable => position = Position::default(),
+            Event::Entry(step) if step.is_committed => position.last = Some(step.index),
+            Event::Entry(step) if has_writes(&step) => position.awaited = Some(step.index),
             Event::Entry(_) => {}
-            Event::Flaw(flaw) => place.remark = Some(format!("warning: {flaw}")),
+            Event::Flaw(flaw) => position.remark = Some(format!("warning: {flaw}")),
         }
         Continue::<()>(())
     });
-    if let (Some(Index(index)), None) = (place.awaited, &place.remark) {
-        place.remark =
+    if let (Some(Index(index)), None) = (position.awaited, &position.remark) {
+        position.remark =
             Some(format!("later writes, through entry {index}, are not known to be committed, and are left out"));
     }
-    place
+    position
 }
 
 fn has_writes(step: &Step<'_>) -> bool {
     matches!(step.payload, Payload::Command(batch) if batch.part().is_some() || batch.requests().next().is_some())
 }
 
-/// Returns the keys after the entry `last`, and descriptions of the skipped entries. `None` if the files do not lead there.
+/// Returns the keys after the entry `last`, and descriptions of the skipped entries. Returns `None` if no readable
+/// snapshot is followed by committed entries through `last` without a gap. Errors in snapshots are added to `flaws`.
 pub(super) fn rebuild(
     timeline: &Timeline,
     last: Index,
@@ -257,9 +287,9 @@ pub(super) fn rebuild(
         return Err(format!("--skip-entry {}: it cannot be skipped: the backup ends with entry {}", late.0, last.0));
     }
     let limit = skipped.first().map_or(last, |first| Index(first.0.saturating_sub(1)));
-    // An older snapshot can stand in for a damaged one.
+    // If a snapshot is damaged, fall back to an older one.
     let mut loaded = timeline.starts(limit).map(|start| timeline.load(start).map(|keys| (start, keys)));
-    let Some((start, mut keys)) = loaded.find_map(|it| it.map_err(|flaw| flaws.push(flaw)).ok()) else {
+    let Some((start, mut keys)) = loaded.find_map(|result| result.map_err(|flaw| flaws.push(flaw)).ok()) else {
         return Ok(None);
     };
     let mut found = Found::default();
@@ -330,16 +360,16 @@ mod tests {
     }
 
     /// The last entry before a moment, and the one that is awaited; 0 for none.
-    fn indexes(place: Place) -> [u64; 2] {
-        [place.last, place.awaited].map(|index| index.map_or(0, |it| it.0))
+    fn indexes(position: Position) -> [u64; 2] {
+        [position.last, position.awaited].map(|index| index.map_or(0, |it| it.0))
     }
 
     #[test]
     fn a_moment_has_only_committed_entries_and_includes_those_of_its_very_time() {
         let (_data, timeline) = stored(false, &[(1, &[100, 200, 999], 1), (3, &[300, 400], 3)]);
         assert_eq!([2, 3, 4, 5].map(|it| indexes(find_index(&timeline, Index(it)))), [[2, 0], [3, 0], [0, 4], [0, 0]]);
-        let places = [99, 199, 200, 399, 400].map(|ms| indexes(find_time(&timeline, Stamp(ms), true)));
-        assert_eq!(places, [[0, 0], [1, 0], [2, 0], [3, 0], [0, 4]]);
+        let positions = [99, 199, 200, 399, 400].map(|ms| indexes(find_time(&timeline, Stamp(ms), true)));
+        assert_eq!(positions, [[0, 0], [1, 0], [2, 0], [3, 0], [0, 4]]);
         assert_eq!((indexes(find_end(&timeline)), check_crossings(&timeline, Stamp(500))), ([3, 4], Ok(())));
         let keys = |last, skipped: &[u64]| {
             let rebuilt =
@@ -355,8 +385,11 @@ mod tests {
     #[test]
     fn a_single_server_covers_the_time_after_its_log_but_no_time_that_it_passes_twice() {
         let (_data, timeline) = stored(true, &[(1, &[100, 300, 200, 400], 0)]);
-        let places = [(500, true), (500, false), (u64::MAX, true)];
-        assert_eq!(places.map(|(ms, is_complete)| indexes(find_time(&timeline, Stamp(ms), is_complete))[0]), [4, 0, 0]);
+        let positions = [(500, true), (500, false), (u64::MAX, true)];
+        assert_eq!(
+            positions.map(|(ms, is_complete)| indexes(find_time(&timeline, Stamp(ms), is_complete))[0]),
+            [4, 0, 0]
+        );
         assert_eq!(
             [199, 200, 299, 300].map(|ms| check_crossings(&timeline, Stamp(ms)).is_ok()),
             [true, false, false, true]

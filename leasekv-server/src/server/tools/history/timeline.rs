@@ -1,10 +1,19 @@
-//! Decides which stored entries are committed, and puts them in order.
+//! Reads a member's log files, decides which entries are committed, and yields them in index order.
 //!
-//! The log on disk also has entries that a later leader has replaced. An entry counts as committed if:
+//! The log on disk is append-only, so it also contains uncommitted entries that a later leader has overwritten.
+//! Replaying those would produce keys that never existed. A *walk* over the log therefore reads the frames (the units
+//! in which the log is written) in order, and keeps each entry in a pending queue. A truncation removes entries from
+//! that queue, as it did from the member's Raft log. A pending entry is passed on as committed if one of these holds:
 //!
-//! - a commit index that was stored after it covers it, with no snapshot from a leader and no missing frame in between;
-//! - a snapshot covers its index, and names its term for that index; or
-//! - the member is the only voter.
+//! - A commit index that was stored after the entry covers it. No frame may be missing between the two, and no snapshot
+//!   from a leader may have been installed between them, because either could have replaced the entry.
+//! - A snapshot covers the index of this or a later pending entry, and records the same term for it. By Raft's log
+//!   matching property, the pending entries up to that one are then the committed ones.
+//! - The member is the only voter, so that every entry that it has stored is committed.
+//!
+//! For example, suppose the files contain entries 1 to 3 of term 1, a truncation after entry 2, entries 3 and 4 of term
+//! 2, and the commit index 3. The walk yields entries 1 and 2 and the second entry 3 as committed, and entry 4 as not
+//! known to be committed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
@@ -25,56 +34,61 @@ use leasekv::stored::codec;
 use leasekv::stored::jobs::ATTACHMENT_KEY;
 use leasekv::stored::opening::Recoverable;
 
-/// The files of a member's history, as they were listed at one time.
+/// The files of a member's history, as they were listed by [`Timeline::open`]. A running member may add or remove files
+/// later.
 #[derive(Debug)]
 pub(super) struct Timeline {
     pub files: History,
     pub identity: Identity,
-    /// In ascending order.
+    /// The readable snapshots, by ascending index.
     snapshots: Vec<Snapshot>,
-    /// Says which files are ignored, and why.
+    /// Messages that say which files are ignored, and why.
     pub flaws: Vec<String>,
 }
 
-/// What is known of a snapshot without loading it.
+/// A snapshot's metadata, which can be read without loading its keys.
 #[derive(Debug)]
 struct Snapshot {
     index: Index,
-    /// The first entry of each of the last terms.
+    /// The first entry of each recent term. This gives the term of any index from the first of them through `index`.
     term_starts: Vec<LogId>,
     configuration: Option<Configuration>,
     clock: Clock,
-    /// The entries in earlier frames were replaced by a snapshot from a leader.
+    /// The number of the first valid log frame. The entries in earlier frames were replaced by a snapshot from a
+    /// leader.
     log_from: u64,
 }
 
-/// What a walk meets, in the order of the indexes.
+/// An item that a walk yields. Snapshots and entries come in index order.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event<'a> {
-    /// After missing entries, a snapshot has the keys as they were after this index.
+    /// A snapshot of the keys after this index, with its time. It is yielded only where the preceding entries do not
+    /// already lead to that state: at the start of a walk, or after a gap.
     Snapshot(Index, Stamp),
     Entry(Step<'a>),
-    /// Says why a part of the log cannot be read.
+    /// A message that says why a part of the log cannot be read.
     Flaw(&'a str),
 }
 
-/// A valid entry.
+/// A log entry that was decoded successfully, and what the walk knows about it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Step<'a> {
     pub index: Index,
-    /// An entry without a time of its own has that of the one before.
+    /// The entry's wall-clock time. An entry that carries no time gets that of the previous entry.
     pub stamp: Stamp,
     pub payload: &'a Payload<Batch>,
-    /// False if that is not known, which holds only for the log's last entries.
+    /// True if the entry is known to be committed. It can be false only at the tail of the log.
     pub is_committed: bool,
-    /// Whether a snapshot, or the log's beginning, leads to this entry without a gap.
+    /// Whether all entries since a snapshot or since the beginning of the log are present, so that the keys after this
+    /// entry can be rebuilt.
     pub is_reachable: bool,
     /// Whether the member is the only voter after this entry.
     pub is_sole_voter: bool,
 }
 
 impl Timeline {
-    /// Lists the files in a member's directory and its history, or in a history alone.
+    /// Lists the files of a history. `data` is either a member's data directory, whose history subdirectory is
+    /// included, or a history directory by itself.
     pub(super) fn open(data: &Path) -> Result<Timeline, String> {
         let problem = |problem: &dyn std::fmt::Display| format!("--data {}: {problem}", data.display());
         fs::read_dir(data).map_err(|error| problem(&error))?;
@@ -83,18 +97,19 @@ impl Timeline {
         if kept.is_dir() {
             match (files.incarnation(), History::list(vec![kept.clone()])?.incarnation()) {
                 (Some(own), Some(other)) if own != other => flaws.push(format!(
-                    "{} is from an earlier life of the directory. To read it, name it with --data",
+                    "{} is ignored, because it was written before this data directory was created anew. To read it, pass it as --data",
                     kept.display()
                 )),
                 _ => files = History::list(vec![data.to_owned(), kept])?,
             }
         }
         let owner = files.owner()?.ok_or_else(|| problem(&"there is no store and no history in this directory"))?;
-        // Early formats store no seed. It is derived from the founders, like the cluster's ID.
+        // Early disk formats store no hash seed. There, the seed is the low half of the cluster ID, which is derived
+        // from the initial members.
         let seed = owner.seed.unwrap_or(owner.cluster as u64);
         let identity = Identity { id: owner.replica, cluster: owner.cluster, seed, initial_members: BTreeMap::new() };
         let read = files.snapshots().map(|index| Snapshot::read(&files, index));
-        let snapshots = read.filter_map(|it| it.map_err(|flaw| flaws.push(flaw)).ok()).collect();
+        let snapshots = read.filter_map(|result| result.map_err(|flaw| flaws.push(flaw)).ok()).collect();
         Ok(Timeline { files, identity, snapshots, flaws })
     }
 
@@ -103,7 +118,7 @@ impl Timeline {
         self.snapshots.iter().rev().map(|it| it.index).filter(move |index| *index <= limit).chain([Index::ZERO])
     }
 
-    /// The first of [`starts`](Self::starts).
+    /// The latest index up to `limit` after which a replay can start.
     pub(super) fn start(&self, limit: Index) -> Index {
         self.starts(limit).next().unwrap_or(Index::ZERO)
     }
@@ -128,8 +143,8 @@ impl Timeline {
         keys.load_chunk(&partial).map(|()| keys)
     }
 
-    /// Passes all that follows one of the [`starts`](Self::starts) to `visit`, beginning with its snapshot. Returns the
-    /// value with which `visit` has ended the walk.
+    /// Calls `visit` for the snapshot at `start`, if any, and for every event after it. `start` must be one of the
+    /// [`starts`](Self::starts). Returns the value with which `visit` breaks, or `None` if the log ends first.
     pub(super) fn walk<B>(&self, start: Index, visit: impl FnMut(Event<'_>) -> ControlFlow<B>) -> Option<B> {
         let mut walk = Walk {
             timeline: self,
@@ -156,7 +171,8 @@ impl Timeline {
         configuration.map_or_else(|| self.identity.is_only_initial_member(own), |it| it.voters().eq([own]))
     }
 
-    /// Whether an entry is the committed one at its index. `None` if no snapshot tells.
+    /// Whether `entry` has the term of the committed entry at its index, according to the first snapshot that covers
+    /// the index. `None` if there is no such snapshot, or it does not record that term.
     fn confirms(&self, entry: LogId) -> Option<bool> {
         let covering = self.snapshots.get(self.snapshots.partition_point(|it| it.index < entry.index))?;
         let start = covering.term_starts.iter().rfind(|start| start.index <= entry.index)?;
@@ -179,6 +195,7 @@ impl Snapshot {
     }
 }
 
+/// The state of one [`Timeline::walk`]. To *pass* an entry or a snapshot is to hand it to `visit`.
 struct Walk<'t, V> {
     timeline: &'t Timeline,
     visit: V,
@@ -190,7 +207,7 @@ struct Walk<'t, V> {
     clock: Clock,
     is_reachable: bool,
     is_sole_voter: bool,
-    /// The number of the present frame.
+    /// The number of the frame that is being read.
     frame: Option<u64>,
     /// Consecutive entries that are not known to be committed yet.
     pending: VecDeque<(LogId, Payload<Batch>)>,
@@ -201,11 +218,14 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
         self.pass_snapshots(start)?;
         let timeline = self.timeline;
         timeline.files.read_log(start.0, |logged| self.read(logged))?;
+        // A snapshot from a leader that was installed after the last frame has replaced the pending entries.
         if timeline.snapshots.iter().any(|it| Some(it.log_from) > self.frame) {
             self.drop_pending()?;
         }
         self.pass_confirmed()?;
         self.pass_snapshots(Index(u64::MAX))?;
+        // No commit index covers the remaining entries. They are committed only if this member is the only voter, both
+        // before and after the entry, and no entry is missing before it.
         while let Some((id, payload)) = self.pending.pop_front() {
             if timeline.confirms(id) == Some(false) {
                 break;
@@ -221,12 +241,13 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
         match logged {
             Logged::Frame(number) => {
                 let follows = self.frame.replace(number).is_some_and(|before| before.checked_add(1) == Some(number));
+                // A missing frame or a snapshot from a leader may have replaced the pending entries.
                 if !follows || self.timeline.snapshots.iter().any(|it| it.log_from == number) {
                     self.drop_pending()?;
                 }
             }
             Logged::Entry(entry) => self.add(entry)?,
-            // This follows a snapshot from a leader.
+            // The whole log is truncated when a snapshot from a leader is installed.
             Logged::TruncateAfter(0) => self.drop_pending()?,
             Logged::TruncateAfter(index) => self.truncate_after(Index(index)),
             Logged::Metadata(ATTACHMENT_KEY, bytes) => {
@@ -263,26 +284,29 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
         self.pending.truncate(self.pending.partition_point(|(id, _)| id.index <= index));
     }
 
+    /// Handles a stored commit index: passes the pending entries up to `index` as committed.
     fn commit(&mut self, index: Index) -> ControlFlow<B> {
         let count = self.pending.partition_point(|(id, _)| id.index <= index);
         let Some(&(last, _)) = count.checked_sub(1).and_then(|at| self.pending.get(at)) else {
             return Continue(());
         };
-        // If the index does not fit these entries, it refers to a snapshot from a leader.
+        // If no pending entry has exactly this index, or a snapshot shows another term for it, the commit index refers
+        // to a snapshot from a leader, and proves nothing about the pending entries.
         match last.index == index && self.timeline.confirms(last) != Some(false) {
             true => self.pass_pending(count),
             false => self.drop_pending(),
         }
     }
 
-    /// Forgets the pending entries, because later commit indexes may not refer to them.
+    /// Passes the pending entries that a snapshot confirms, and discards the rest. This is called when they may have
+    /// been overwritten, so that a later commit index could refer to different entries.
     fn drop_pending(&mut self) -> ControlFlow<B> {
         self.pass_confirmed()?;
         self.pending.clear();
         Continue(())
     }
 
-    /// Passes on the pending entries that a snapshot confirms.
+    /// Passes the pending entries up to the last one whose term a snapshot confirms.
     fn pass_confirmed(&mut self) -> ControlFlow<B> {
         let last = self.pending.iter().rposition(|(id, _)| self.timeline.confirms(*id) == Some(true));
         self.pass_pending(last.map_or(0, |at| at + 1))
@@ -304,7 +328,8 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
         }
         if before > self.last {
             (self.is_reachable, self.is_sole_voter) = (false, false);
-            // The missing entries have set the time of day. The next snapshot has the best guess for it.
+            // Entries are missing here, and they may have set the wall-clock time. The best estimate is the next
+            // snapshot's offset between log time and wall-clock time.
             if let Some(next) = self.ahead.first() {
                 self.clock.set_unix_time(next.clock.to_unix_ms(self.clock.ms()));
             }

@@ -21,9 +21,9 @@ use leasekv::text::printable;
 
 /// The pause before a membership request is retried.
 const PAUSE: Duration = Duration::from_millis(40);
-/// The pause between a leader's hand-over and its removal. Meanwhile it redirects its clients, which may know no other
-/// present member.
-const REDIRECTING: Duration = Duration::from_secs(1);
+/// The pause between a leader's handover and the retry that removes it. During the pause, the former leader redirects
+/// its clients, which may not know the address of any other current member.
+const HANDOVER_PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait for a connection or a reply, after which another member is tried.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a new member keeps trying to join the cluster.
@@ -34,7 +34,7 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3_600);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of member addresses that are remembered for retries.
 pub(crate) const MAX_ADDRESSES: usize = 64;
-/// The beginning of the error for a request that was not done in time. The reason follows.
+/// The prefix of the error message for a request that has timed out. The last reason for waiting follows it.
 pub(super) const TIMED_OUT: &str = "timed out, and it is safe to try again: ";
 
 /// Sends an operator's membership request to the cluster, and returns the reply. `at` lists the addresses to try.
@@ -78,8 +78,9 @@ fn bootstrap_warning(address: &str, settings: &Settings) -> Option<String> {
     info_field(info.as_bytes(), bootstrap_risk::FIELD).map(str::to_owned)
 }
 
-/// Tells the cluster in `--join` the address of a learner that has received nothing yet. The address with which it has
-/// joined may have been wrong. This runs on a thread of its own, and logs a failure.
+/// Sends this learner's address to the cluster in `--join`. This is for a learner that has received nothing from the
+/// leader yet, possibly because it joined with a wrong address. The request runs on its own thread, and a failure is
+/// logged.
 ///
 /// # Errors
 ///
@@ -131,7 +132,8 @@ fn joining_address(settings: &Settings) -> String {
 
 /// Stores a new member's identity in its empty directory.
 pub(crate) fn create_directory(files: RealFiles, owner: DirectoryOwner) -> Result<(), Fatal> {
-    // The header must hold the seed. The format is raised further only if the cluster's log needs that.
+    // Use the oldest disk format whose header can store the hash seed. The format is upgraded later only if the
+    // cluster's log requires it.
     let seeded = disk::Settings { first_format: SEEDED_FORMAT, ..disk::Settings::default() };
     Directory::open_in(files, owner, seeded, |_| Ok(())).map(drop).map_err(Fatal::from)
 }
@@ -153,22 +155,24 @@ pub(super) struct Cluster<'s> {
     /// The deadline for the request, including all retries.
     until: Instant,
     connection_errors: Reported,
-    /// Present until the first reply, if the client gives up when TLS fails at all addresses.
+    /// `Some` if the client gives up once TLS has failed at all addresses. The first successful request sets it to
+    /// `None`, because that proves the TLS options correct.
     tls_failures: Option<TlsFailures>,
 }
 
 impl<'s> Cluster<'s> {
-    /// Creates a client that goes on trying up to `until`, also while no member is reachable.
+    /// Creates a client that retries until the deadline `until`, even while no member is reachable. Servers use this.
     pub(super) fn patient(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
         Cluster { addresses: at.into(), settings, until, connection_errors: Reported::default(), tls_failures: None }
     }
 
-    /// Like [`patient`](Self::patient), but does not wait if the options for TLS suit no member.
+    /// Like [`patient`](Self::patient), but fails at once if TLS fails at every address.
     pub(super) fn for_operator(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
         Cluster { tls_failures: Some(TlsFailures::default()), ..Cluster::patient(at, settings, until) }
     }
 
-    /// Makes this server a learner, and returns its identity. A retry must have the same `ticket`.
+    /// Adds this server to the cluster as a learner, and returns its identity. `ticket` is a random number by which the
+    /// leader recognizes a retry, so every retry must use the same one.
     pub(super) fn join(&mut self, ticket: u64, report: impl Fn(&str)) -> Result<DirectoryOwner, String> {
         let (address, ticket) = (joining_address(self.settings), ticket.to_string());
         let wanted = self.settings.id.map_or(String::new(), |id| id.to_string());
@@ -177,6 +181,8 @@ impl<'s> Cluster<'s> {
         read_owner(&reply).ok_or_else(|| format!("unexpected reply {reply:?}"))
     }
 
+    /// Sends `request` to one member after another, following redirects, until it succeeds, is rejected, or the
+    /// deadline passes. `report` receives the reasons for waiting.
     pub(super) fn submit_with_retries(&mut self, request: &[&str], report: impl Fn(&str)) -> Result<String, String> {
         let request = [&[COMMAND], request].concat();
         let mut reported = (Instant::now(), String::new());
@@ -204,6 +210,8 @@ impl<'s> Cluster<'s> {
                     if self.connection_errors.add(&problem) {
                         report(&problem);
                     }
+                    // A member's reply explains the delay better than a connection error. So keep the earlier reason,
+                    // unless every address has failed since then.
                     if failures >= self.addresses.len() || reason.is_empty() {
                         reason = problem;
                     }
@@ -214,7 +222,7 @@ impl<'s> Cluster<'s> {
                         ErrorReply::Moved(leader) => self.prefer(leader),
                         ErrorReply::TryAgain(waiting) => {
                             if waiting.starts_with(HANDING_OVER) {
-                                pause = REDIRECTING;
+                                pause = HANDOVER_PAUSE;
                             }
                             waiting.clone_into(&mut reason);
                         }

@@ -1,15 +1,22 @@
 //! `--members`: how a server with an empty directory becomes a voter.
 //!
-//! It asks all listed servers for their state, in rounds:
+//! All servers can be started with the same options, so an empty server must find out by itself whether the cluster is
+//! new or already exists. Founding a second cluster by mistake would be a split brain. The server therefore asks all
+//! other listed servers for their state, in repeated rounds:
 //!
-//! - If all are empty and have the same list, it becomes a *founder*. Its ID is its position in the sorted list.
-//! - If one belongs to a cluster, it joins that as a learner under a new ID. Then it asks for a vote, in place of the
-//!   voter that had its address.
-//!   But it waits while they name different clusters, as when an outdated name leads to another one with the same password.
-//! - Otherwise it waits. A server whose history has data does not count as empty.
+//! - If all are empty and have the same list, it becomes a *founder*, one of the initial members. Its ID is its
+//!   position in the sorted list.
+//! - If any of them belongs to a cluster, it joins that cluster as a learner, under a new ID. It then asks the leader
+//!   to make it a voter, replacing the voter that had its address.
+//! - If they belong to different clusters, it waits. This can happen when a stale DNS name points to another cluster
+//!   that has the same password.
+//! - In all other cases, such as an unreachable server, it waits too. A server whose history has data does not count as
+//!   empty.
 //!
-//! A founder answers that it is empty until it has a log, and the first election needs all founders. So the founders
-//! need not decide at the same moment, and one that loses its directory before that election can found again.
+//! Founding requires an answer from every listed server, so it cannot happen while any of them has the cluster's data.
+//! A founder keeps reporting that it is empty until it has a log, and the first election requires all founders. So the
+//! founders need not decide at the same moment, and a founder that loses its directory before that election can become
+//! a founder again.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -44,8 +51,9 @@ const JOINER_TIMEOUT: Duration = Duration::from_secs(15);
 /// A listed address, and the state of its server or the reason why that is unknown.
 type Answer<'a> = (&'a str, Result<State, String>);
 
-/// The listed servers that have asked to join this empty one, each with the time of its last request. With `--join`, a server
-/// does not listen until it has joined, so its requests are the only sign of it.
+/// The servers in `--members` that have asked to join this server while it is still empty, each with the time of its
+/// last request. A server with `--join` cannot be asked for its state until it has joined, so its requests are the only
+/// evidence that it is running. This is used to explain why the two servers are waiting for each other.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Joiners(Arc<Mutex<BTreeMap<String, Instant>>>);
 
@@ -61,8 +69,11 @@ impl Joiners {
     }
 }
 
-/// Runs rounds until this server has an identity, as a founder or a learner. `report` gets the reason for each delay.
-/// With a `refusal` to found a cluster, it only joins one. `password` returns the present one, which a reload may change.
+/// Runs rounds until this server has an identity, as a founder or a learner.
+///
+/// - `refusal`: if present, the reason why this server must not found a cluster. It may still join one.
+/// - `password`: returns the current password, which a reload may change between rounds.
+/// - `report`: receives the reason for waiting after each unsuccessful round.
 pub(crate) fn find_identity(
     settings: &Settings,
     refusal: Option<&str>,
@@ -112,11 +123,12 @@ fn round(settings: &Settings, refusal: Option<&str>, joiners: &Joiners, ticket: 
         }
         reason
     })?;
-    info!("joined as member {}, which gets its vote when it has caught up", owner.replica);
+    info!("joined as member {}, which becomes a voter when it has caught up", owner.replica);
     Ok(owner)
 }
 
-/// Takes each address with the ID of its cluster. A server that shows none, such as an old release, contradicts nobody.
+/// Checks that the servers, given as pairs of address and cluster ID, do not belong to different clusters. A server
+/// that reports no cluster ID, such as one of an old release, is ignored.
 fn check_one_cluster<'a>(servers: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Result<(), String> {
     let mut clusters = BTreeMap::<_, Vec<_>>::new();
     for (address, id) in servers.filter_map(|(address, id)| Some((address, id?))) {
@@ -162,19 +174,21 @@ pub(crate) struct OtherMember {
     pub uptime_seconds: u64,
 }
 
-/// Why the answers of a server do not tell whether it serves another cluster.
+/// The reason why a server that replies cannot be checked for a split brain.
 #[derive(Debug)]
 pub(crate) enum CheckError {
-    /// It refuses this server's password or TLS.
+    /// The server rejects this server's password, or the TLS handshake fails.
     Refused(String),
+    /// The reply cannot be parsed, or is an unexpected error.
     Unreadable(String),
 }
 
-/// Returns the member at `address`, unless it has stopped serving, or is the process with this `run_id`, which may have
-/// several names.
+/// Looks for another cluster member at `address`, for the split-brain check. Returns `None` if there is no member, if
+/// it has stopped serving, or if it is this process itself. A process can be reachable under several names, so it is
+/// recognized by its `run_id`.
 ///
 /// # Errors
-/// If a server answers there, but cannot be checked. One that is down or still loading is no error.
+/// If a server replies at `address`, but cannot be checked. A server that is down or still loading is not an error.
 pub(crate) fn find_other_member(
     address: &str,
     settings: &Settings,
@@ -184,7 +198,7 @@ pub(crate) fn find_other_member(
     server.and_then(|server| other_member(server, run_id)).or_else(|error| judge_failure(error).map(|()| None))
 }
 
-/// `Ok` if the failure of a request shows that no member serves at its address.
+/// Classifies a failed request. Returns `Ok` if the failure means that no member is serving at that address.
 fn judge_failure(error: RequestError) -> Result<(), CheckError> {
     match error {
         RequestError::Tls(problem) => Err(CheckError::Refused(problem)),
@@ -200,9 +214,11 @@ fn judge_failure(error: RequestError) -> Result<(), CheckError> {
     }
 }
 
-/// Whether a server has keys, or has had some and has received a write since its start. One for locks is mostly empty.
+/// Whether clients are using a server: it has keys now, or it has had keys and has received a write since it started.
+/// The second case covers a server that is used for locks, which is empty most of the time.
 ///
-/// `called` are the commands that clients have sent. The peak of its memory alone may come from replaying the log.
+/// `peak_bytes` is the peak memory use of its keys, and `called` lists the commands that clients have sent. The peak
+/// alone is not enough, because replaying the log at startup raises it too.
 pub(crate) fn is_used(has_keys: bool, peak_bytes: usize, mut called: impl Iterator<Item = &'static Spec>) -> bool {
     has_keys || peak_bytes > 0 && called.any(|spec| spec.kind == Kind::Write)
 }
@@ -215,7 +231,7 @@ fn other_member(mut server: Server, run_id: &[u8]) -> Result<Option<OtherMember>
     if State::parse(&server.request(&[COMMAND, "STATE"])?).ok_or_else(unknown)? != State::Member {
         return Ok(None);
     }
-    // A server that is starting holds commands on keys, but answers `INFO`.
+    // Use `INFO`, because a starting server replies to it at once, whereas it delays commands that access keys.
     member_in(&server.info(&["server", "replication", "keyspace", "memory", "commandstats"])?, run_id)
 }
 
@@ -234,7 +250,7 @@ fn member_in(info: &str, run_id: &[u8]) -> Result<Option<OtherMember>, RequestEr
 fn ask(address: &str, settings: &Settings) -> Result<(State, Option<String>), String> {
     let ask = |mut server: Server| {
         let state = State::parse(&server.request(&[COMMAND, "STATE"])?);
-        // On the same connection, because the name may lead elsewhere by now.
+        // Use the same connection, because the host name may resolve to another server by now.
         let info = (state == Some(State::Member)).then(|| server.info(&["replication"]).ok()).flatten();
         let cluster_id = info.and_then(|info| info_field(info.as_bytes(), "cluster_id").map(str::to_owned));
         Ok(state.map(|state| (state, cluster_id)))
@@ -251,7 +267,7 @@ fn ask(address: &str, settings: &Settings) -> Result<(State, Option<String>), St
     }
 }
 
-/// Why an answer does not allow this server to found a cluster.
+/// Returns the reason why this answer prevents founding a cluster, or `None` if it does not.
 fn obstacle((asked, state): &Answer<'_>, settings: &Settings, joiners: &Joiners) -> Option<String> {
     match state {
         Err(_) if joiners.contains(asked, Instant::now()) => Some(format!(
@@ -271,8 +287,11 @@ fn obstacle((asked, state): &Answer<'_>, settings: &Settings, joiners: &Joiners)
     }
 }
 
-/// Asks the leader for this member's vote until it has one, on a thread of its own. A member that has joined does so at
-/// each start, because a vote in its own log may not be committed.
+/// Starts a thread that asks the leader to make this member a voter, and retries until that is done.
+///
+/// Only a member with `--members` that has joined an existing cluster does this; a founder is a voter from the start,
+/// and has no join ticket. The request is repeated at every start, even if the member's own log shows it as a voter,
+/// because that configuration entry may not be committed.
 ///
 /// # Errors
 ///
@@ -294,7 +313,7 @@ pub(crate) fn claim_vote(settings: &Settings, node: &Node) -> io::Result<()> {
             if let Some(Ok(Some(new))) = settings.password.as_ref().map(read_again) {
                 settings.password = Some(new);
             }
-            // A member that hangs takes up a whole round, so each round begins with another one.
+            // An unresponsive member uses up the time of a whole round, so start each round with a different member.
             members.rotate_left(1);
             let mut leader = Cluster::patient(members.clone(), &settings, Instant::now() + ROUND);
             match leader.submit_with_retries(&["CLAIM", &id, &address, &cluster], |_| ()) {

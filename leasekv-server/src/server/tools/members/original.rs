@@ -1,4 +1,4 @@
-//! The copy of a directory that `member recover` keeps before it drops entries.
+//! The copy of a directory that `member recover` keeps before it skips entries (`--skip-entry`).
 //!
 //! The copy is a subdirectory, which servers ignore. It is a data directory itself, with one more file that lists the
 //! skipped entries.

@@ -1,14 +1,18 @@
 //! `member recover`: when a cluster has lost its majority, turns a stopped member into a new one-member cluster.
 //!
-//! The command first replays the log. Then it changes the member's data directory in these steps, and can be rerun if
-//! interrupted between them:
+//! The lost members may come back, and must then never mix their log with that of the recovered member. Unless
+//! `--force` is given, the command also refuses to run while any of them accepts connections.
 //!
-//! 1. If entries are skipped, it keeps a copy of the directory.
-//! 2. Without `--force`, it stores how to recognize the other members, so that they end when they call.
-//! 3. It sets a new cluster ID, so that they can never take part again.
-//! 4. It appends a configuration entry that removes them.
-//! 5. If entries are skipped, it stores a snapshot that covers them. So no start applies them, and no new member gets
-//!    them.
+//! The command first replays the log. Then it changes the member's data directory in these steps, and can be rerun if
+//! it is interrupted between them:
+//!
+//! 1. If entries are skipped (`--skip-entry`), it keeps a copy of the directory.
+//! 2. Without `--force`, it records the old cluster's identity. The recovered member uses this to recognize former
+//!    members that connect to it, and makes them exit.
+//! 3. It sets a new cluster ID, so that the former members can never take part again.
+//! 4. It appends a configuration entry that removes the former members.
+//! 5. If entries are skipped, it stores a snapshot that covers them. So they are not replayed at the next start, and
+//!    are not replicated to new members.
 
 use std::collections::BTreeSet;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -40,7 +44,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// # Errors
 ///
 /// If the directory has no data, is in use by a server, or cannot be read or written. Also if an entry cannot be
-/// skipped, or if a former member answers and `--force` is not given.
+/// skipped, or if a former member is reachable and `--force` is not given.
 pub fn recover(settings: &Settings) -> Result<String, String> {
     let no_data = || format!("--data {}: there is no data in this directory", settings.data.display());
     if !identity::exists(settings) {
@@ -59,7 +63,8 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
         .map_err(|error| identity::with_remedy(error, &settings.data))?;
     let Recovered { consensus: log, store, attachment } = contents.recovered.map(Replay::finish).ok_or_else(no_data)?;
     let snapshot = log.snapshot.as_ref().ok_or_else(no_data)?;
-    // A forced recovery may be that of a copy, which must not end the members of the original.
+    // With `--force`, this directory may be a copy from a cluster that is still in use. That cluster's members must not
+    // be made to exit, so no former cluster is recorded.
     let mut former = FormerClusters::default();
     let has_others = has_others(&log, &identity);
     if !settings.is_forced {
@@ -95,7 +100,7 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
     report += &format!(
         "Member {} is now the only member of the new cluster {cluster:032x}.\n\
          It has {} keys. Its log ends with entry {}, and the last write in it is {} s old.\n\
-         Later writes may be missing, even acknowledged ones: the lost members may have stored them without this one.\n\
+         Later writes may be missing, even acknowledged ones: the lost members may have committed them without this member.\n\
          The last writes in this log take effect even if they were never acknowledged.\n\
          Stop all other former members. Then start this one, and add members with --members or --join, and new directories.\n\
          Keep the former members' directories until you have checked the data.\n",
@@ -107,10 +112,10 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
     if settings.is_forced {
         report += "Because of --force, former members go on serving even if they reach this one.\n";
     } else if has_others {
-        report += "A former member ends when it reaches this one. It keeps its data, and starts again once this one is stopped.\n";
+        report += "A former member exits when it connects to this one. It keeps its data, and can start again once this member is stopped.\n";
     }
     if settings.cluster.is_some() {
-        report += "Remove the option `cluster` before the start, also for new members: it names the old cluster.\n";
+        report += "Remove the option `cluster` before you start this member or new ones: it names the old cluster.\n";
     }
     Ok(report)
 }
@@ -125,8 +130,8 @@ fn has_others(log: &Restored<Batch>, identity: &Identity) -> bool {
 
 /// Checks that no other member runs, at its stored address or at the one in the options.
 ///
-/// An accepted connection counts as an answer. So the check needs no password or certificate, and also finds a member
-/// that hangs, and may go on later.
+/// A member counts as running if its address accepts a TCP connection. So the check needs no password or certificate,
+/// and it also detects a frozen member, which could resume later.
 fn check_others_stopped(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -> Result<(), String> {
     let configuration = log.snapshot.as_ref().and_then(|it| it.configuration.as_ref());
     let seats = configuration.into_iter().flat_map(|it| &it.seats);
@@ -136,7 +141,7 @@ fn check_others_stopped(log: &Restored<Batch>, identity: &Identity, settings: &S
     let founders = identity.initial_members.iter().filter(|_| configuration.is_none());
     let others: BTreeSet<_> = stored.chain(given).chain(founders).filter(|(id, _)| **id != identity.id).collect();
     if others.is_empty() && configuration.is_none() && !log.hard_state.peer_incarnations.is_empty() {
-        return Err("the log does not name the other members, so they cannot be asked whether they run: give --peers, or --force".to_owned());
+        return Err("the log does not list the other members, so it is not possible to check that they have stopped: give --peers, or --force".to_owned());
     }
     let answering = std::thread::scope(|scope| -> Result<Vec<String>, Fatal> {
         let probe = |(id, address)| {
@@ -150,9 +155,9 @@ fn check_others_stopped(log: &Restored<Batch>, identity: &Identity, settings: &S
     match answering.is_empty() {
         true => Ok(()),
         false => Err(format!(
-            "nothing is changed, because former members still answer: {}. Two clusters could grant the same lock. If the others work, \
-             start this member or replace it instead. Otherwise stop them first. Use --force only for a copy that is to be a separate \
-             cluster, or if other servers have these addresses now",
+            "nothing is changed, because former members still answer: {}. Two clusters could grant the same lock. If the other members \
+             are working, start or replace this member instead of recovering it. Otherwise stop them first. Use --force only to turn a copy \
+             into a separate cluster, or if other servers have these addresses now",
             answering.join(", ")
         )),
     }

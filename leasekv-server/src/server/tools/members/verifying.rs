@@ -1,8 +1,17 @@
 //! `member verify`: compares the keys of all members at one index of the log.
 //!
-//! The leader logs a checkpoint. Each member that applies it keeps its keys of that moment, and this command asks each
-//! for their digest. If a member has missed the checkpoint, for example because it got a snapshot
-//! instead, the command begins again.
+//! Members apply the log at different speeds, so their current keys cannot be compared while clients write. But
+//! replicas that have applied the same entries must have the same keys. So the comparison has these steps:
+//!
+//! 1. The leader appends a checkpoint entry to the log. Each member that applies it keeps a frozen view of its keys at
+//!    that index.
+//! 2. Each member is asked for a *summary*: its number of keys, and one digest for each hash bucket of keys.
+//! 3. If the summaries differ, each member is asked for the digests of the individual keys in a few of the differing
+//!    buckets, so that the report can give examples.
+//! 4. The members are asked to release the checkpoint.
+//!
+//! If a member has missed the checkpoint, for example because it installed a snapshot instead of applying that entry,
+//! the command starts again with a new checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,9 +30,10 @@ use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server};
 const PAUSE: Duration = Duration::from_millis(40);
 /// The longest wait for a connection or a reply.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the checkpoint may take to reach any member, and the least time for a question after the comparison.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// The longest reply of a member.
+/// How long to wait for the first member to apply the checkpoint. It is also the minimum time allowed for the requests
+/// that follow the summaries, even if the overall timeout has passed.
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
+/// The maximum size of a member's reply.
 const MAX_REPLY_BYTES: usize = 32 << 20;
 
 /// The result of a comparison.
@@ -63,7 +73,7 @@ pub fn verify(
         let id = rand::random::<u64>().to_string();
         let members =
             cluster.submit_with_retries(&["CHECKPOINT", &id], &report).map_err(|problem| match problem.as_str() {
-                "syntax error" => "a member runs an older release: update all members first".to_owned(),
+                "syntax error" => "a member runs an older release: upgrade all members first".to_owned(),
                 _ => problem,
             })?;
         let round = Round {
@@ -75,15 +85,15 @@ pub fn verify(
         let summaries = round.ask_all("SUMMARY", until, |_| true, &report);
         let is_final = !summaries.contains(&Err(Unanswered::Missed)) || Instant::now() >= until;
         let verdict = is_final.then(|| round.judge(&summaries, until, &report));
-        round.ask_all("FORGET", Instant::now() + PATIENCE, |position| summaries[position].is_ok(), |_| ());
+        round.ask_all("FORGET", Instant::now() + GRACE_PERIOD, |position| summaries[position].is_ok(), |_| ());
         match verdict {
             Some(verdict) => return Ok(verdict),
-            None => report("a member has missed the checkpoint, so another one is logged"),
+            None => report("a member has missed the checkpoint, so the comparison starts again with a new one"),
         }
     }
 }
 
-/// The questions about one checkpoint.
+/// One attempt to compare the members, at one checkpoint.
 struct Round<'r> {
     id: String,
     /// Each member's ID and address.
@@ -94,7 +104,8 @@ struct Round<'r> {
 }
 
 impl Round<'_> {
-    /// Asks the members at the chosen positions at the same time. The others count as having missed the checkpoint.
+    /// Sends `question` concurrently to the members whose positions in `members` satisfy `is_chosen`. Returns one
+    /// result for each member; those that were not chosen get [`Unanswered::Missed`].
     fn ask_all(
         &self,
         question: &str,
@@ -123,13 +134,19 @@ impl Round<'_> {
         })
     }
 
-    /// Repeats a question until the member has the answer. Each new obstacle goes to `delays`.
+    /// Polls one member until it has computed the answer to `question`. Each new reason for waiting is sent to
+    /// `delays`.
+    ///
+    /// The member replies `ready INDEX ANSWER`, `busy INDEX` while it computes the answer, or `applied N` if it does
+    /// not have the checkpoint. `INDEX` is the checkpoint's index, and `N` is the member's applied index. If `N` has
+    /// reached the checkpoint's index, the member has missed the checkpoint.
     fn ask(&self, (member, address): (&str, &str), question: &str, until: Instant, delays: &Sender<String>) -> Answer {
         let request = [COMMAND, "DIGEST", member, &self.id, question];
         let started = Instant::now();
         let (mut connection, mut reported) = (None, Reported::default());
         loop {
-            // Read the index first: a member's reply shows only what it had applied before this moment.
+            // Use the checkpoint's index as it was known before this request. Another thread may learn the index while
+            // the request is in flight.
             let index = self.index.load(Ordering::Relaxed);
             let obstacle = match self.request(&mut connection, address, &request) {
                 Ok(reply) => {
@@ -140,13 +157,14 @@ impl Round<'_> {
                         (Some("applied"), Some(applied)) if applied >= index => {
                             return Err(Unanswered::Missed);
                         }
-                        // The leader may have lost its office, and the entry with it.
-                        (Some("applied"), Some(_)) if index == u64::MAX && started.elapsed() > PATIENCE => {
+                        // No member has reported the checkpoint so far. The leader may have been deposed before it
+                        // committed the entry.
+                        (Some("applied"), Some(_)) if index == u64::MAX && started.elapsed() > GRACE_PERIOD => {
                             return Err(Unanswered::Missed);
                         }
                         (Some("applied"), Some(_)) => {}
                         _ => {
-                            return Err(Unanswered::Failed("its reply is not understood".to_owned()));
+                            return Err(Unanswered::Failed("its reply cannot be parsed".to_owned()));
                         }
                     }
                     if state == Some("ready") {
@@ -188,9 +206,11 @@ impl Round<'_> {
         Ok(reply)
     }
 
+    /// Builds the report from the members' summaries. If they differ, it fetches the keys of some differing buckets as
+    /// examples.
     fn judge(&self, answers: &[Answer], until: Instant, report: impl Fn(&str)) -> Verdict {
         let summaries: Vec<&str> = answers.iter().flatten().map(String::as_str).collect();
-        let usual = most_common(&summaries);
+        let most_common_summary = most_common(&summaries);
         let (mut text, mut are_equal) = (String::new(), !summaries.is_empty());
         for ((member, address), answer) in self.members.iter().zip(answers) {
             let count = |summary: &str| match summary.split(' ').next().unwrap_or_default() {
@@ -198,12 +218,12 @@ impl Round<'_> {
                 count => format!("{count} keys"),
             };
             let state = match answer {
-                Ok(summary) if usual == Some(summary) => format!("has {}", count(summary)),
+                Ok(summary) if most_common_summary == Some(summary) => format!("has {}", count(summary)),
                 Ok(summary) => format!("DIFFERS, with {}", count(summary)),
                 Err(Unanswered::Missed) => "was NOT COMPARED: it has missed the checkpoint".to_owned(),
                 Err(Unanswered::Failed(problem)) => format!("was NOT COMPARED: {problem}"),
             };
-            are_equal &= answer.as_deref().is_ok_and(|it| usual == Some(it));
+            are_equal &= answer.as_deref().is_ok_and(|it| most_common_summary == Some(it));
             text += &format!("member {member} at {address} {state}\n");
         }
         let (index, buckets) = (self.index.load(Ordering::Relaxed), differing_buckets(&summaries));
@@ -213,13 +233,17 @@ impl Round<'_> {
             text += "Not all members could be compared.\n";
         } else {
             let buckets: Vec<String> = buckets.iter().map(usize::to_string).collect();
-            let until = until.max(Instant::now() + PATIENCE);
+            let until = until.max(Instant::now() + GRACE_PERIOD);
             let lists = self.ask_all(&buckets.join(","), until, |position| answers[position].is_ok(), report);
             let lists: Vec<&str> = lists.iter().flatten().map(String::as_str).collect();
             text += &format!("The keys differ at entry {index}");
-            text += if usual.is_none() { ", and no contents are the most common.\n" } else { ".\n" };
+            text += if most_common_summary.is_none() {
+                ", and it is unclear which version is correct, because none is the most common.\n"
+            } else {
+                ".\n"
+            };
             if lists.is_empty() {
-                text += "  The members have dropped the checkpoint during the wait. To see the keys, repeat this with --timeout 30\n";
+                text += "  The members have discarded the checkpoint in the meantime. To see which keys differ, run the command again with --timeout 30\n";
             }
             for key in differing_keys(&lists).iter().take(MAX_NAMED) {
                 text += &format!("  for example {key}\n");
@@ -229,7 +253,7 @@ impl Round<'_> {
     }
 }
 
-/// Returns the text that occurs more often than any other.
+/// Returns the text that occurs more often than any other, or `None` if there is a tie.
 fn most_common<'t>(texts: &[&'t str]) -> Option<&'t str> {
     let count = |text: &str| texts.iter().filter(|it| **it == text).count();
     let most = texts.iter().copied().max_by_key(|it| count(it))?;
@@ -251,7 +275,7 @@ fn differing_keys<'t>(lists: &[&'t str]) -> BTreeSet<&'t str> {
     for (digest, key) in lists.iter().flat_map(|it| it.lines()).filter_map(|it| it.split_once(' ')) {
         keys.entry(key).or_default().push(digest);
     }
-    // A list that was cut off does not show that a key is missing.
+    // A key that is absent from a truncated list may still exist on that member.
     let are_complete = lists.iter().all(|it| it.lines().count() < MAX_LISTED);
     keys.retain(|_, digests| are_complete && digests.len() < lists.len() || digests.iter().any(|it| *it != digests[0]));
     keys.keys().filter_map(|key| Some(key.split_once(' ')?.1)).collect()

@@ -1,4 +1,5 @@
-//! What one server says about itself and its cluster. Earlier releases lack some fields.
+//! One server's replies to `INFO` and to the request behind `member list`, and accessors for them. Any field may be
+//! missing, because earlier releases report fewer fields.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,10 @@ pub(super) type Answers = BTreeMap<String, Result<Answer, Failure>>;
 pub(super) enum Failure {
     /// The connection has not failed, but there is no recent reply.
     Silent,
+    /// The server cannot be reached, or is not ready to reply.
     Unavailable(String),
-    /// The server refuses this tool, which says nothing about its health.
+    /// The server rejects this tool's requests, for example because of a wrong password. The server itself may be
+    /// healthy.
     Refused(String),
 }
 
@@ -25,7 +28,7 @@ pub(super) struct Answer {
     pub(super) list: Result<String, String>,
 }
 
-/// A member as another one sees it.
+/// A member as it appears in a server's list of members. `state` is known only if the list is the leader's table.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Listed<'a> {
     pub(super) id: &'a str,
@@ -52,7 +55,7 @@ impl Answer {
         self.field("raft_role") == Some("leader") && self.list.is_ok()
     }
 
-    /// Whether this server leads, and a majority of the voters works.
+    /// Whether this server is the leader, and lists a majority of the voters as up to date or catching up.
     pub(super) fn has_majority(&self) -> bool {
         let mut voters = self.members();
         voters.retain(|member| member.role != Some("learner"));
@@ -60,17 +63,19 @@ impl Answer {
         self.leads() && working > voters.len() / 2
     }
 
-    /// Highest for the best informed server of a cluster: the latest leader, or else one of its followers.
+    /// A sort key that is highest for the server with the most current view of its cluster. The highest term wins.
+    /// Within a term, the leader comes before followers that hear from it, and those come before other servers.
     pub(super) fn rank(&self) -> impl Ord + use<> {
         (self.number("term"), self.leads(), self.heard_leader().is_some(), self.members().len())
     }
 
-    /// The ID of the leader from which this follower has just heard. A busy leader still sends heartbeats.
+    /// The ID of the leader, if this follower has heard from it within the last second. A leader that is too busy to
+    /// reply to this tool still sends heartbeats.
     pub(super) fn heard_leader(&self) -> Option<&str> {
         self.field("leader").filter(|id| *id != "-" && self.number("master_last_io_seconds_ago") == Some(0))
     }
 
-    /// The members that this server names. A follower of an earlier release names only its leader.
+    /// The members that this server knows. A follower of an earlier release reports only its leader.
     pub(super) fn members(&self) -> Vec<Listed<'_>> {
         match &self.list {
             Ok(table) => table.lines().skip(1).filter_map(read_line).take(MAX_MEMBERS).collect(),

@@ -1,4 +1,15 @@
-//! Makes the report from the servers' answers.
+//! Builds the report of `status` from the servers' replies, without I/O.
+//!
+//! The servers are first grouped by cluster; more than one cluster is reported as a split brain. Within a cluster, the
+//! reply of the server with the most current information, normally the leader, is the *view*. It supplies the list of
+//! members and their lag. Each member's row shows at most one problem: that it has not replied, or else a problem that
+//! it reports itself, or else a missing link or a long lag.
+//!
+//! The verdict is:
+//!
+//! - *not serving*, if there is no leader, the leader has no working majority, or commits are stuck;
+//! - *serving with a problem*, if any row has a problem, or followers hear from a leader that has not replied;
+//! - *healthy* otherwise.
 
 use std::collections::BTreeSet;
 
@@ -8,13 +19,13 @@ use crate::member::peers::split_brain::UNCHECKED_FIELD;
 use crate::server::process::bootstrap_risk;
 use crate::server::storage::disk_space;
 
-/// A follower with this lag has a problem.
+/// A follower that lags by at least this much is reported as a problem.
 const LONG_LAG_MS: u64 = 5_000;
-/// A leader whose oldest uncommitted entry has this age has a problem.
+/// Commits are reported as slow if the leader's oldest uncommitted entry is at least this old.
 pub(super) const SLOW_COMMIT_MS: u64 = 1_000;
-/// From this age of that entry on, the cluster is not serving.
+/// The cluster is reported as not serving if the leader's oldest uncommitted entry is at least this old.
 const STUCK_COMMIT_MS: u64 = 10_000;
-/// A certificate gets a note if fewer days are left.
+/// The report has a note for a certificate that expires in fewer days than this.
 const CERTIFICATE_DAYS: i64 = 14;
 
 pub(super) fn judge(answers: &Answers) -> Report {
@@ -42,10 +53,12 @@ fn judge_cluster(answers: &Answers) -> Report {
             rows.push(member_row(member, answer, view, answers));
         }
     }
-    // A config file may name former members, so an address that is not listed counts only if a server answers there.
+    // Add rows for the addresses that the view does not list. A config file may still have the addresses of former
+    // members, so such an address gets a row only if a server replies there, or if no server replies at all. `run_id`
+    // identifies a process that is reached at several addresses.
     for (address, result) in answers {
         let (answer, problem) = match result {
-            Err(_) if view.is_none() => (None, Some(absence(result, None))),
+            Err(_) if view.is_none() => (None, Some(describe_absence(result, None))),
             Ok(answer) if shown.insert(answer.field("run_id")) => match view.is_some_and(Answer::leads) {
                 true => (Some(answer), Some("no member: the leader does not list this server".to_owned())),
                 false => (Some(answer), own_problem(answer)),
@@ -61,11 +74,11 @@ fn judge_cluster(answers: &Answers) -> Report {
     let fields = [bootstrap_risk::FIELD, UNCHECKED_FIELD];
     let risks =
         answers.values().flatten().flat_map(|it| fields.map(|name| it.field(name))).flatten().map(str::to_owned);
-    let of_files = answers
+    let file_notes = answers
         .values()
         .flatten()
         .flat_map(|it| [reload_note(it), issuer_note(it), algorithm_note(it), certificate_note(it)]);
-    let notes: BTreeSet<String> = risks.chain(of_files.flatten()).collect();
+    let notes: BTreeSet<String> = risks.chain(file_notes.flatten()).collect();
     Report { rows, notes: notes.into_iter().collect(), verdict, reason }
 }
 
@@ -107,12 +120,13 @@ fn certificate_note(answer: &Answer) -> Option<String> {
 fn refuses_clients(answer: &Answer) -> bool {
     match answer.number("maxclients_reached") {
         Some(reached) => reached == 1,
-        // Up to 0.7.0 there is only this count, which may include this tool.
+        // Releases up to 0.7.0 report only the number of clients, which may include this tool's connection.
         None => answer.number("maxclients").is_some_and(|max| answer.number("connected_clients") >= Some(max)),
     }
 }
 
-/// A member may answer at another address than the listed one, as behind a forwarded port.
+/// Finds a member's reply by its ID. The listed address is tried first, but the member may have been reached at another
+/// one, for example through a forwarded port.
 fn answer_of<'a>(member: Listed<'_>, answers: &'a Answers) -> Option<&'a Answer> {
     let mut candidates = answers.get(member.address).into_iter().chain(answers.values()).flatten();
     candidates.find(|answer| answer.field("member") == Some(member.id))
@@ -131,19 +145,21 @@ fn member_row(member: Listed<'_>, answer: Option<&Answer>, view: &Answer, answer
         false => view.by_member(name).get(member.id)?.parse::<u64>().ok(),
     };
     let (lag_entries, lag_ms) = match lag("follower_lag_entries") {
-        // A leader counts its whole log for a member that has been absent since the election.
+        // If a member has been down since the election, the leader does not know its log, and reports all committed
+        // entries as its lag. Show that as unknown.
         entries if answer.is_none() && entries == view.number("commit_index") => (None, None),
         entries => (entries, lag("follower_lag_ms")),
     };
+    // Whether the server of the view receives messages from this member; `None` if that is unknown.
     let is_heard = match member.state {
         Some(state) => Some(state != "unreachable"),
         None if view.heard_leader() == Some(member.id) => Some(true),
         None => view.field("unlinked_members").map(|ids| !ids.contains(member.id)),
     };
     let problem = match answer {
-        None => Some(absence(answers.get(member.address).unwrap_or(&Err(Failure::Silent)), is_heard)),
+        None => Some(describe_absence(answers.get(member.address).unwrap_or(&Err(Failure::Silent)), is_heard)),
         Some(answer) => own_problem(answer).or_else(|| {
-            // A member that is down or not ready has its own line.
+            // Ignore links to a member that is down or not ready, because that member's own row reports the cause.
             let is_unlinked = |other: &Listed<'_>| {
                 answer.field("unlinked_members").is_some_and(|ids| ids.contains(other.id))
                     && answer_of(*other, answers).is_some_and(|answer| answer.number("ready") != Some(0))
@@ -161,8 +177,9 @@ fn member_row(member: Listed<'_>, answer: Option<&Answer>, view: &Answer, answer
     Row { id: Some(member.id.to_owned()), role, lag_entries, lag_ms, problem, ..own }
 }
 
-/// Why a member has not answered. A busy one keeps in touch with the others from a thread, and a frozen one does not.
-fn absence(result: &Result<Answer, Failure>, is_heard: Option<bool>) -> String {
+/// Describes why a member has not replied. A busy member still sends keep-alive messages to its peers from a separate
+/// thread, and a frozen one does not. So `is_heard` distinguishes the two.
+fn describe_absence(result: &Result<Answer, Failure>, is_heard: Option<bool>) -> String {
     let text = match (result, is_heard) {
         (Ok(_), _) => "unreachable: another server has its address",
         (Err(Failure::Unavailable(reason) | Failure::Refused(reason)), _) => reason.as_str(),
@@ -173,8 +190,9 @@ fn absence(result: &Result<Answer, Failure>, is_heard: Option<bool>) -> String {
     text.to_owned()
 }
 
+/// Returns the most important problem that a server reports about itself in `INFO`.
 fn own_problem(answer: &Answer) -> Option<String> {
-    // Writes are refused before the keys reach the limit.
+    // Memory counts as full from 99 % of the limit, because writes are refused before the limit is reached exactly.
     let full = answer.number("maxmemory").filter(|bytes| *bytes > 0).map(|bytes| bytes - bytes / 100);
     let missing = answer.number("disk_missing_bytes").filter(|bytes| *bytes > 0).map(disk_space::advice_to_free);
     if answer.number("ready") == Some(0) {
@@ -208,9 +226,10 @@ fn verdict(view: &Answer, rows: &[Row]) -> (Verdict, String) {
         };
     }
     let leader = view.field("member").unwrap_or("-");
-    let sick: Vec<&str> = rows.iter().filter(|row| row.problem.is_some()).filter_map(|row| row.id.as_deref()).collect();
+    let with_problems: Vec<&str> =
+        rows.iter().filter(|row| row.problem.is_some()).filter_map(|row| row.id.as_deref()).collect();
     if !view.has_majority() {
-        // A sole voter is its own majority, so the cause lies with itself.
+        // A sole voter is a majority by itself, so the cause is local. Report its own reason for not being ready.
         let is_sole_voter = view.number("voters") == Some(1);
         match view.field("not_ready_reason").filter(|_| is_sole_voter) {
             Some(reason) => (Verdict::NotServing, reason.to_owned()),
@@ -218,10 +237,10 @@ fn verdict(view: &Answer, rows: &[Row]) -> (Verdict, String) {
         }
     } else if view.number("commit_wait_ms") >= Some(STUCK_COMMIT_MS) {
         (Verdict::NotServing, format!("member {leader} leads, but completes no write in time"))
-    } else if sick.is_empty() {
+    } else if with_problems.is_empty() {
         (Verdict::Healthy, format!("member {leader} leads"))
     } else {
-        (Verdict::Problem, format!("member {leader} leads; look at {}", sick.join(", ")))
+        (Verdict::Problem, format!("member {leader} leads; look at {}", with_problems.join(", ")))
     }
 }
 
@@ -364,7 +383,7 @@ mod tests {
 
     #[test]
     fn a_silent_member_is_busy_only_if_others_hear_it() {
-        let kind = |is_heard| absence(&Err(Failure::Silent), is_heard).split(':').next().map(str::to_owned);
+        let kind = |is_heard| describe_absence(&Err(Failure::Silent), is_heard).split(':').next().map(str::to_owned);
         assert_eq!([Some(true), Some(false), None].map(kind), ["busy", "frozen", "no reply"].map(|it| Some(it.into())));
     }
 

@@ -1,11 +1,11 @@
-//! `leasekv-server status`: asks all members, and says whether the cluster is healthy.
+//! `leasekv-server status`: queries all members, and reports whether the cluster is healthy.
 //!
 //! | file | contents |
 //! | --- | --- |
 //! | this one | the report, as a table and as JSON |
-//! | `polling` | finds the members, and asks them until the cluster is healthy or the time is over |
-//! | `answer` | what one server says |
-//! | `sides` | sorts the answers by cluster, in case there is a split brain |
+//! | `polling` | discovers the members, and polls them until the cluster is healthy or the timeout passes |
+//! | `answer` | the replies of one server |
+//! | `sides` | groups the servers by cluster, to detect a split brain |
 //! | `judging` | makes the report from the answers, without I/O |
 
 mod answer;
@@ -27,7 +27,7 @@ pub struct Report {
     reason: String,
 }
 
-/// The values are the exit statuses.
+/// The overall state of the cluster. The discriminants are the tool's exit statuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Healthy = 0,
@@ -35,7 +35,8 @@ enum Verdict {
     NotServing = 3,
 }
 
-/// The line of one server. `None` is unknown, or no problem.
+/// One server's row in the table. In `problem`, `None` means that there is no problem; in the other columns it means
+/// unknown.
 #[derive(Debug, Default)]
 struct Row {
     id: Option<String>,
@@ -45,7 +46,8 @@ struct Row {
     lag_entries: Option<u64>,
     lag_ms: Option<u64>,
     problem: Option<String>,
-    /// `first` or `second`, if the server accepts another password besides that of this tool.
+    /// During a password change, a server accepts two passwords. This says whether the tool's password is its `first`
+    /// or its `second`.
     password: Option<String>,
 }
 

@@ -1,4 +1,9 @@
-//! Asks each server on a thread of its own, so that no frozen member or slow name lookup delays the report.
+//! Polls the servers until the cluster is healthy or the timeout passes.
+//!
+//! Each address is polled by its own thread, so a frozen member or a slow DNS lookup does not hold up the others.
+//! Members that appear in a reply are polled too. The main thread keeps the latest result from each address, and
+//! evaluates them all whenever one arrives. A healthy report ends the polling early. Any other report is returned only
+//! at the timeout, so that a brief problem, such as an election, has time to clear.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -13,9 +18,10 @@ use crate::server::tools::members::asking::{MAX_ADDRESSES, TIMEOUT, explained};
 use crate::server::tools::remote::{ErrorReply, NO_REPLY, RequestError, Server};
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// How long an answer counts. Also how long a silent address that is no member's delays the report.
+/// A server whose latest reply is older than this counts as silent. This is also how long the first evaluation waits
+/// for addresses that have not replied, and how long a slow commit is remembered.
 const MAX_AGE: Duration = Duration::from_secs(2);
-/// A commit that has waited for longer may turn out to be slow.
+/// Polling does not end early while a commit has been pending for this long, because it may turn out to be slow.
 const QUICK_COMMIT_MS: u64 = 100;
 
 /// Asks the servers in `at`, and the members that they name, until the cluster is healthy or `timeout` has passed.
@@ -64,7 +70,12 @@ pub fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -> Resul
     }
 }
 
-/// The leader's wait begins anew with each commit, so a short one does not prove that slow commits are over.
+/// Prevents a healthy verdict between two slow commits.
+///
+/// `commit_wait_ms` is the age of the leader's oldest uncommitted entry, so it drops with each commit. If every commit
+/// takes three seconds, successive polls may see 2900, 100 and 300 ms, and the low values look healthy. So the last
+/// report with a slow commit is kept for [`MAX_AGE`]. During that time polling continues, and at the timeout the kept
+/// report replaces a healthy one.
 #[derive(Default)]
 struct SlowCommits {
     last_seen: Option<(Duration, Report)>,
@@ -85,7 +96,7 @@ impl SlowCommits {
     }
 }
 
-/// Asks one server until it refuses, or nobody receives the results.
+/// Polls one server until it rejects the tool's requests, or the receiver of `results` is dropped.
 fn poll(address: &str, settings: &Settings, results: &SyncSender<(String, Result<Answer, Failure>)>) {
     let mut connection = None;
     loop {

@@ -1,4 +1,17 @@
-//! Sorts the servers by cluster. Terms and member IDs mean something only within one cluster.
+//! Groups the servers that have replied by cluster, to detect a split brain. Each group is called a *side*.
+//!
+//! Terms and member IDs can be compared only within one cluster, so this must happen before the replies are evaluated.
+//! Cluster IDs alone are not enough: a new cluster and old releases report none, and separate clusters can have the
+//! same ID. Two servers count as separate if any of these holds:
+//!
+//! - They report different cluster IDs.
+//! - One has no cluster ID, and a reason for not being ready shows that they belong to different clusters.
+//! - Each leads a working cluster, and they do not both list each other as members.
+//!
+//! The servers are processed in order of how reliable their information is, working leaders first. A server starts a
+//! new side if it is separate from the first server of every existing side. Otherwise it joins the side for which
+//! [`closeness`] is highest. A deposed leader therefore does not cause a false alarm merely by still claiming to lead:
+//! it also has to report a working majority, and a list of members that conflicts with the new leader's.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,14 +21,15 @@ use crate::member::peers::OF_ANOTHER_CLUSTER;
 use crate::member::peers::split_brain::REMEMBERS_ANOTHER;
 use crate::server::tools::resp::info_lines;
 
-/// Returns the answers once for each cluster, with the other clusters' servers as unreachable.
+/// Returns one copy of `answers` for each cluster. In each copy, the servers of the other clusters are marked as
+/// unreachable.
 pub(super) fn split(answers: &Answers) -> Vec<Answers> {
     let mut servers: Vec<_> = answers.iter().filter_map(|(address, it)| Some((address, it.as_ref().ok()?))).collect();
     servers.sort_by_cached_key(|(_, answer)| Reverse((is_complete(answer), answer.rank())));
     let foreign = Failure::Unavailable("unreachable: a server of another cluster has its address".to_owned());
     let mut none = answers.clone();
     none.values_mut().filter(|it| it.is_ok()).for_each(|it| *it = Err(foreign.clone()));
-    // Each side with its best informed server.
+    // Each side is stored with the reply of its first server, which has the most reliable information.
     let mut sides: Vec<(&Answer, Answers)> = Vec::new();
     for (address, answer) in servers {
         if sides.iter().all(|(view, _)| are_separate(view, answer)) {
@@ -27,15 +41,18 @@ pub(super) fn split(answers: &Answers) -> Vec<Answers> {
     sides.into_iter().map(|(_, side)| side).collect()
 }
 
-/// The evidence that `other` is in the cluster of `view`, the strongest first. With `--peers`, two clusters list the same
-/// members, and the newer one has no ID while it lacks one of them.
+/// The evidence that `other` is in the same cluster as `view`, as a sort key with the strongest evidence first.
+///
+/// Several kinds are needed because, with `--peers`, two clusters can list the same members, and the newer cluster has
+/// no cluster ID until all of those members have joined it.
 fn closeness(view: &Answer, other: &Answer) -> [bool; 4] {
     let is_same = |name| view.field(name) == other.field(name);
     let follows = other.heard_leader().is_some() && is_same("leader") && is_same("term");
     [!are_separate(view, other), lists(view, other), follows, is_same("cluster_id")]
 }
 
-/// Whether a server leads a whole cluster. A single server does, even if it has stopped serving.
+/// Whether a server leads a working cluster: it has a majority, or it is the only member. A single server counts even
+/// if it has stopped serving.
 fn is_complete(answer: &Answer) -> bool {
     answer.has_majority() || answer.leads() && answer.members().len() == 1
 }
@@ -58,7 +75,7 @@ fn lists(view: &Answer, other: &Answer) -> bool {
     own.is_some_and(|own| view.members().iter().any(|it| (it.id, it.address) == (own.id, own.address)))
 }
 
-/// Names the servers of one side, and its number of keys.
+/// Formats the addresses of one side's servers, and the number of keys on the server that has applied the most entries.
 pub(super) fn describe(side: &Answers) -> String {
     let by_process: BTreeMap<_, _> =
         side.iter().filter_map(|(at, it)| Some((it.as_ref().ok()?.field("run_id"), &**at))).collect();
@@ -68,7 +85,8 @@ pub(super) fn describe(side: &Answers) -> String {
     let counts = info_lines(view.info.as_bytes())
         .filter_map(|(_, line)| line.strip_prefix("keys=")?.split(',').next()?.parse().ok());
     let keys = match counts.fold(0, u64::saturating_add) {
-        // After a restart without a leader, a member with all the data may count no key.
+        // A member that has restarted and has no leader may not have applied its log. It can then report zero keys
+        // although it has all the data.
         _ if view.field("state_age_ms") == Some("-1") => {
             "an unknown number of keys (its log is not applied yet)".to_owned()
         }
