@@ -1,4 +1,4 @@
-//! Reads and checks where a server listens, and how it finds its cluster.
+//! Reads and checks the address options: where a server listens, and how it finds the other members of its cluster.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -28,7 +28,8 @@ pub(super) fn read(given: &mut GivenOptions, settings: &mut Settings) -> Result<
     Ok(())
 }
 
-/// Checks that the options describe one cluster, in which this server can be reached.
+/// Checks that the options for the cluster are consistent, and that the other members can reach this server. Also sorts
+/// `--members`, so that all members derive the same IDs from it.
 pub(super) fn check(settings: &mut Settings, purpose: Purpose) -> Result<(), String> {
     if !settings.members.is_empty() && purpose == Purpose::Serve {
         check_members(settings)?;
@@ -41,13 +42,14 @@ pub(super) fn check(settings: &mut Settings, purpose: Purpose) -> Result<(), Str
     }
 }
 
-/// Checks the list in `--members` of a server. It must contain this member's address, which becomes `advertise`.
+/// Checks a server's `--members`. The list must contain this member's own address, which is then stored in
+/// `settings.advertise`.
 fn check_members(settings: &mut Settings) -> Result<(), String> {
     let Settings { members, listen, .. } = &*settings;
     let conflicts = [
         (settings.id.is_some(), "--id: the ID is chosen at the first start, and kept in the directory"),
-        (!settings.peers.is_empty(), "--peers: it names the members of a new cluster itself"),
-        (!settings.join.is_empty(), "--join: it joins an existing cluster itself"),
+        (!settings.peers.is_empty(), "--peers: --members already lists the members of a new cluster"),
+        (!settings.join.is_empty(), "--join: --members already joins an existing cluster"),
         (settings.is_learner, "--learner: every listed member gets a vote. Start a learner with --join"),
     ];
     if let Some((_, conflict)) = conflicts.iter().find(|(is_given, _)| *is_given) {
@@ -81,7 +83,8 @@ pub(super) fn other_peers(settings: &Settings) -> usize {
     settings.peers.keys().filter(|peer| **peer != settings.id.unwrap_or(Id(1))).count()
 }
 
-/// Checks that the other members can learn an address at which they reach this one.
+/// Checks that this member has an address to advertise. A wildcard IP or port 0 in `--listen` is of no use to the other
+/// members, so the address must then come from `--advertise` or `--peers`.
 fn check_reachable(settings: &Settings) -> Result<(), String> {
     let (listen, own) = (settings.listen, settings.id.unwrap_or(Id(1)));
     if (listen.ip().is_unspecified() || listen.port() == 0) && settings.advertise.is_none() {
@@ -96,6 +99,8 @@ fn check_reachable(settings: &Settings) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks that `--listen-standalone` and `--http` do not conflict with `--listen`. A wildcard IP conflicts with every
+/// IP of its family. Port 0 never conflicts, because the system then picks a free port.
 pub(super) fn check_ports_differ(settings: &Settings) -> Result<(), String> {
     let listen = settings.listen;
     let overlaps = |other: &SocketAddr| {

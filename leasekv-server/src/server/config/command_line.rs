@@ -1,6 +1,7 @@
-//! The command line of `leasekv-server`, as clap reads it, and the texts of `--help` and `--version`.
+//! Defines and parses the command line of `leasekv-server` with clap, including the texts of `--help` and `--version`.
 //!
-//! Values stay texts here, because a config file can supply them too. [`settings`](super::settings) checks them.
+//! Option values remain strings here, because a config file can supply them too. They are parsed and validated when the
+//! [`settings`](super::settings) are built.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -148,7 +149,7 @@ const COMMAND_LINE_OPTIONS: &[OptionSpec] = &[
     SKIP_ENTRY,
 ];
 
-/// The hidden option with which a package is built.
+/// The hidden option that writes the man page and the shell completions. It is used when a package is built.
 const WRITE_MANUALS: &str = "write-manuals";
 
 /// The options of `status`, in addition to those of a server.
@@ -184,7 +185,7 @@ const MEMBER_OPTIONS: &[OptionSpec] = &[
     SKIP_ENTRY,
 ];
 
-/// The options of a server that `member --help` lists.
+/// The server options that `member --help` also lists.
 const SHARED_WITH_MEMBER: [&str; 3] = ["data", "password-file", "tls-ca"];
 
 /// The options of `import`, in addition to those of a server.
@@ -206,10 +207,10 @@ const IMPORT_OPTIONS: &[OptionSpec] = &[
     option("source-key", "FILE", "The key of --source-cert"),
 ];
 
-/// The options of a server that `import --help` and `status --help` list.
+/// The server options that `import --help` and `status --help` also list.
 const SHARED_WITH_CLIENTS: [&str; 2] = ["password-file", "tls-ca"];
 
-/// The ID of the operand of `import`.
+/// clap's ID for the operand of `import`.
 const SOURCE: &str = "URL|FILE";
 const EXCLUDE: &str = "exclude";
 
@@ -222,7 +223,7 @@ const CLUSTER_OPTIONS: &[OptionSpec] = &[
     option("keep", "DIR", "Store the servers' data in this directory, and keep it [default: a temporary directory]"),
 ];
 
-/// The ID of the hidden argument that collects surplus operands.
+/// clap's ID for the hidden argument that collects any extra operands of a `member` command.
 const SURPLUS: &str = "surplus";
 
 /// What a command line asks for.
@@ -251,14 +252,17 @@ pub struct Arguments {
     pub operands: Vec<String>,
 }
 
-/// Whether a clap command includes the arguments that are accepted but not documented.
+/// Selects which arguments a clap command includes. The subcommands accept all server options, but document only the
+/// relevant ones.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
+    /// All arguments that are accepted. Used for parsing.
     Accepted,
+    /// Only the documented arguments. Used for `--help`, the man page and the completions.
     Documented,
 }
 
-/// Parses the program's arguments. Those of `cluster` go to [`parse_cluster`] instead.
+/// Parses the program's arguments. For the `cluster` command, call [`parse_cluster`] instead.
 ///
 /// # Errors
 ///
@@ -288,7 +292,8 @@ pub fn parse(arguments: &[String]) -> Result<Invocation, String> {
     Arguments::default().with(&matches, COMMAND_LINE_OPTIONS).map(Invocation::Server)
 }
 
-/// Moves a command in front of a leading `--config FILE`, which the Docker image puts before all arguments.
+/// Rewrites `--config FILE status ...` to `status --config FILE ...`, and likewise for `member` and `import`. This is
+/// needed because the Docker image puts `--config FILE` before all of the user's arguments.
 fn with_command_first(arguments: &[String]) -> Vec<String> {
     let mut arguments = arguments.to_vec();
     let position = match arguments.first().map(String::as_str) {
@@ -318,7 +323,8 @@ fn parse_member(arguments: &[String]) -> Result<Arguments, String> {
     parsed.operands.push(name.to_owned());
     let ids = MEMBER_COMMANDS.iter().filter(|command| command.0 == name).flat_map(|command| command.1);
     for operand in ids.chain(&[SURPLUS]).flat_map(|id| after.get_many::<String>(id)).flatten() {
-        // An address may begin with a hyphen, so clap takes an unknown option for an operand.
+        // Operands may begin with a hyphen, because an address may. As a result, clap treats an unknown option as an
+        // operand, and it must be rejected here.
         if operand.starts_with("--") {
             return Err(unexpected(operand, &member(Scope::Accepted)));
         }
@@ -349,8 +355,8 @@ fn parse_import(arguments: &[String]) -> Result<Invocation, String> {
     }
 }
 
-/// Whether the arguments ask for help. That holds anywhere on the line, even after an invalid argument or in the place
-/// of a value, where clap would not see it.
+/// Whether the arguments contain `--help` or `-h`. This is checked without clap, so that it also works after an invalid
+/// argument, or where an option's value is expected.
 pub fn asks_for_help(arguments: &[String]) -> bool {
     arguments.iter().any(|argument| argument == "--help" || argument == "-h")
 }
@@ -375,11 +381,13 @@ fn version() -> String {
 }
 
 impl Arguments {
-    /// Adds the options that clap has found: those of a server, and those in `own`.
+    /// Adds the options that clap has parsed. Those listed in `own`, the command's own options, go into `self.own`. The
+    /// server options go into `self.given`.
     pub(super) fn with(mut self, matches: &ArgMatches, own: &[OptionSpec]) -> Result<Arguments, String> {
         for option in all_options(own) {
             let name = option.name;
-            // A pattern may contain a comma, but no argument contains a null byte.
+            // The values of a repeated option are joined into one string. `--exclude` uses a null byte as the
+            // separator, because a pattern may contain a comma, but no argument can contain a null byte.
             let separator = if name == EXCLUDE { "\0" } else { "," };
             let value = match option.value {
                 "" => matches.get_flag(name).then(|| "yes".to_owned()),
@@ -437,8 +445,8 @@ fn member(scope: Scope) -> Command {
     let is_listed = |name: &str| SHARED_WITH_MEMBER.contains(&name) || MEMBER_OPTIONS.iter().any(|it| it.name == name);
     let options: Vec<Arg> =
         arguments(MEMBER_OPTIONS).filter(|it| scope == Scope::Accepted || is_listed(it.get_id().as_str())).collect();
-    // Options may stand before and after the command. They are not global, because clap would then keep only the
-    // values from one side. The caller checks the operands.
+    // Options may appear before and after the subcommand, so they are defined on both levels. They are not marked as
+    // global, because clap would then keep only the values from one side. The caller checks the operands.
     let commands = MEMBER_COMMANDS.map(|(name, operands, about)| {
         let operand = |id: &'static str| Arg::new(id).allow_hyphen_values(true).value_hint(ValueHint::Other);
         let surplus = (scope == Scope::Accepted).then(|| operand(SURPLUS).num_args(1..));
@@ -472,7 +480,8 @@ fn cluster(scope: Scope) -> Command {
         .args(arguments(CLUSTER_OPTIONS).take(count))
 }
 
-/// An empty command. Its `--help` is only there to be listed: see [`asks_for_help`].
+/// Creates a clap command without options, except for `--help`. That option is defined only so that the help text lists
+/// it; [`asks_for_help`] is what detects it.
 fn command(name: &'static str) -> Command {
     let help = argument(&option("help", "", "Print this help")).short('h').display_order(usize::MAX);
     Command::new(name).disable_help_flag(true).disable_help_subcommand(true).arg(help)
@@ -483,7 +492,9 @@ fn all_options(own: &[OptionSpec]) -> impl Iterator<Item = &OptionSpec> {
     own.iter().chain(SERVER_OPTIONS.iter().filter(|option| own.iter().all(|other| other.name != option.name)))
 }
 
-/// Describes [`all_options`] to clap. Most options in `own` may be repeated, and then the last value counts.
+/// Converts [`all_options`] to clap arguments. A server option and `--check-backup` may be given only once.
+/// `--skip-entry` and `--exclude` collect all their values. The other options in `own` may be repeated, and the last
+/// value wins.
 pub(super) fn arguments(own: &[OptionSpec]) -> impl Iterator<Item = Arg> {
     all_options(own).enumerate().map(|(position, option)| match option.name {
         name if position >= own.len() || name == "check-backup" => argument(option),
@@ -503,7 +514,8 @@ pub(super) fn argument(option: &OptionSpec) -> Arg {
     argument.value_name(option.value).value_hint(hint).allow_hyphen_values(true)
 }
 
-/// Lets clap parse the arguments. An error is worded like those for a config file, in one line.
+/// Parses the arguments with clap. An error is turned into a one-line message, in the style of the errors for a config
+/// file.
 pub(super) fn matches(command: Command, arguments: &[String]) -> Result<ArgMatches, String> {
     command.clone().no_binary_name(true).try_get_matches_from(arguments).map_err(|error| {
         let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
@@ -512,7 +524,7 @@ pub(super) fn matches(command: Command, arguments: &[String]) -> Result<ArgMatch
         let (name, placeholder) = culprit.split_once(' ').unwrap_or((&culprit, ""));
         match error.kind() {
             ErrorKind::UnknownArgument if culprit.starts_with('-') && !culprit.starts_with("--") => {
-                // Of `-data`, clap names only `-d`.
+                // For `-data`, clap reports only `-d`, so look up the whole argument.
                 unexpected(
                     arguments.iter().find(|argument| argument.starts_with(&culprit)).unwrap_or(&culprit),
                     &command,
@@ -537,7 +549,8 @@ fn unexpected(argument: &str, command: &Command) -> String {
     }
 }
 
-/// Names the right command for a word that other programs have as one.
+/// Returns a hint for an unexpected argument. Words such as `backup` are subcommands in other programs, so the hint
+/// shows the equivalent here.
 fn advice(word: &str) -> &'static str {
     match word {
         "backup" | "dump" => "make a backup with `leasekv-server --dump --at HOST:PORT > FILE`",

@@ -1,4 +1,5 @@
-//! The error with which a server ends. It keeps its cause until it is printed.
+//! The error that makes a server exit. Besides the message, it records a [`Cause`], which determines the exit status.
+//! Under systemd, the status tells the service manager whether a restart may help.
 
 use std::fmt::{self, Display};
 use std::io::{self, ErrorKind};
@@ -7,7 +8,7 @@ use std::path::PathBuf;
 use leasekv::disk::OpenError;
 use leasekv::stored::opening::RecoveryError;
 
-/// The reason why a server cannot start, or cannot go on.
+/// The reason why a server cannot start, or cannot continue.
 #[derive(Clone, Debug)]
 pub struct Fatal {
     pub(crate) cause: Cause,
@@ -16,15 +17,16 @@ pub struct Fatal {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// Every start fails until somebody changes the options or the directory.
+    /// A permanent error: every start fails until somebody changes the options or the data directory.
     Lasting,
-    /// Likewise, because a file of the directory is damaged.
+    /// A permanent error: a file in the data directory is damaged.
     Damaged,
-    /// A later start may succeed: a file or an address may still come, or another server may answer.
+    /// A transient error: a later start may succeed. For example, a missing file or network address may appear, or
+    /// another server may start to answer.
     Passing,
-    /// Likewise, because the system has refused an operation on this file of the directory.
+    /// A possibly transient error: an I/O operation has failed on this file in the data directory.
     File(PathBuf),
-    /// The disk has failed after the start.
+    /// The disk has failed while the server was running.
     Failed,
 }
 
@@ -39,8 +41,10 @@ impl Fatal {
         ))
     }
 
-    /// The system's `error` for what an option names. A taken port lasts: a server that waited for it would get it
-    /// when its owner restarts.
+    /// Wraps an I/O `error` for the file or address that an option names.
+    ///
+    /// The error counts as transient, except for a port that is in use. A server that kept retrying would take the port
+    /// away from its rightful owner as soon as that process restarts.
     pub fn of_option(option: impl Display, error: &io::Error) -> Fatal {
         let cause = if error.kind() == ErrorKind::AddrInUse { Cause::Lasting } else { Cause::Passing };
         Fatal { cause, text: format!("{option}: {error}") }
@@ -55,7 +59,7 @@ impl Display for Fatal {
 
 impl std::error::Error for Fatal {}
 
-/// A refusal of the server's own.
+/// A plain message comes from one of the server's own checks, and counts as a permanent error.
 impl From<String> for Fatal {
     fn from(text: String) -> Fatal {
         Fatal { cause: Cause::Lasting, text }

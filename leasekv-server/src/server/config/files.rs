@@ -1,4 +1,7 @@
-//! Copies of files in memory, so that a reload parses exactly the bytes that it has compared.
+//! In-memory copies of the files with passwords, users and certificates.
+//!
+//! A reload compares the files with their previous contents, and then parses them. If it read them twice, a file could
+//! change in between. So it reads each file once into [`Copies`], and uses those bytes for both steps.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -28,26 +31,30 @@ impl Source<'_> {
     }
 }
 
-/// What one read of some files has found. Its debug output has only their paths.
+/// The contents of several files, or the errors from reading them. The debug output shows only the paths, because the
+/// contents are secret.
 #[derive(PartialEq, Eq)]
 pub(crate) struct Copies(BTreeMap<PathBuf, Found>);
 
 #[derive(PartialEq, Eq)]
 enum Found {
     Bytes(Vec<u8>),
-    /// A pipe or a device gives its contents only once, and may block.
+    /// The path is not a regular file, and was not read. A pipe or a device yields its contents only once, and reading
+    /// it may block.
     NotRegular,
     Error(String),
 }
 
 impl Copies {
-    /// Follows symbolic links anew at each call. A file with more than `max_bytes` counts as unreadable.
+    /// Reads all `paths`. Symbolic links are resolved again at each call. A file with more than `max_bytes` is recorded
+    /// as unreadable.
     pub(crate) fn read<'a>(paths: impl IntoIterator<Item = &'a PathBuf>, max_bytes: u64) -> Copies {
         let found = |path| find(path, max_bytes).unwrap_or_else(|error| Found::Error(error.to_string()));
         Copies(paths.into_iter().map(|path| (path.clone(), found(path))).collect())
     }
 
-    /// Refuses pipes, devices and directories.
+    /// Returns the copies as a [`Source`] for the parsers. Fails if any path was not a regular file, such as a pipe, a
+    /// device or a directory.
     pub(crate) fn source(&self) -> Result<Source<'_>, String> {
         match self.0.iter().find(|(_, found)| **found == Found::NotRegular) {
             Some((path, _)) => Err(format!("{path:?} is not a regular file")),
@@ -57,11 +64,12 @@ impl Copies {
 }
 
 fn find(path: &Path, max_bytes: u64) -> io::Result<Found> {
-    // Merely opening a pipe would release its writer.
+    // Check the type before opening, because merely opening a named pipe would unblock a process that waits to write to
+    // it.
     if !path.metadata()?.is_file() {
         return Ok(Found::NotRegular);
     }
-    // A pipe may have taken the file's place since.
+    // The file may have been replaced by a pipe since that check. So open it without blocking, and check again.
     let file = File::options().read(true).custom_flags(OFlags::NONBLOCK.bits().cast_signed()).open(path)?;
     let (metadata, mut bytes) = (file.metadata()?, Vec::new());
     if !metadata.is_file() {

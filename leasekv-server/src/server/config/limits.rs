@@ -10,7 +10,7 @@ use super::values::{read_bytes, read_seconds};
 /// fits into one message between members.
 const MAX_REQUEST_BYTES_LIMIT: usize = 32 << 20;
 
-/// A limit that is not given keeps its value in `settings`.
+/// Reads the limits into `settings`. A limit whose option is not given keeps its default.
 pub(super) fn read(given: &mut GivenOptions, settings: &mut Settings) -> Result<(), String> {
     let bytes = |range: RangeInclusive<usize>| move |value: &str| read_bytes(value).filter(|it| range.contains(it));
     let clients = |value: &str| value.parse().ok().filter(|it| (1..=1_000_000).contains(it));

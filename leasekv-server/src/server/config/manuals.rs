@@ -34,8 +34,8 @@ pub fn write(share: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// With a hyphen in the program's name, clap_complete's script completes nothing after a subcommand. So the script is
-/// generated for another name, and then registered for the real one.
+/// Generates the bash completions. If the program's name contains a hyphen, clap_complete's script completes nothing
+/// after a subcommand. So the script is generated for a name with an underscore, and then registered for the real name.
 fn bash_completions() -> Vec<u8> {
     let script = completions(Shell::Bash, "leasekv_server");
     String::from_utf8_lossy(&script).replace(" leasekv_server\n", &format!(" {PROGRAM}\n")).into_bytes()
@@ -69,7 +69,7 @@ fn sections(command: &Command) -> io::Result<String> {
     let (man, mut text) = (Man::new(command.clone()), Vec::new());
     man.render_synopsis_section(&mut text)?;
     man.render_description_section(&mut text)?;
-    // clap_mangen's own list refers to a separate page for each command.
+    // List the subcommands here, because clap_mangen's list would refer to a separate man page for each of them.
     let mut list = Roff::new();
     for inner in command.get_subcommands() {
         let about = inner.get_about().map(ToString::to_string).unwrap_or_default();

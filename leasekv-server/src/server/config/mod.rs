@@ -1,20 +1,20 @@
-//! What the server is told by its command line and its config file.
+//! The server's configuration, from its command line and its config file.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | [`fatal`] | the error with which a server ends |
+//! | [`fatal`] | the error that makes a server exit |
 //! | [`options`] | the options, and the format of the config file |
 //! | [`command_line`] | the command line, `--help` and `--version` |
 //! | [`manuals`] | the man page and the shell completions |
 //! | `released` | functions of earlier releases that the program no longer calls |
 //! | `values` | parses addresses, sizes and times |
-//! | `files` | copies of files in memory, for reloads |
+//! | `files` | in-memory copies of files, for reloads |
 //! | `password` | passwords and their files |
-//! | [`settings`] | the checked values of the options |
-//! | `addresses` | reads where a server listens, and how it finds its cluster |
+//! | [`settings`] | the validated values of the options |
+//! | `addresses` | reads the listening addresses and the addresses of the other members |
 //! | `security` | reads the passwords and the files for TLS |
 //! | `limits` | reads the limits |
-//! | `reading` | makes the settings from these three parts |
+//! | `reading` | builds the settings, using `addresses`, `security` and `limits` |
 //! | [`safeguards`] | the settings for the history, for flushes, for reads and for reloads |
 //! | [`users`] | reads the file with named users |
 

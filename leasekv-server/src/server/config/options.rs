@@ -88,7 +88,7 @@ impl GivenOptions {
     pub fn parse_file(&mut self, file: &str, bytes: &[u8]) -> Result<(), String> {
         let file = text::printable(file);
         let text = text::decode(bytes).map_err(|problem| format!("{file}: {problem}"))?;
-        let mut here = GivenOptions::default();
+        let mut in_file = GivenOptions::default();
         let lines = text.lines().flat_map(|line| line.trim_end_matches('\r').split('\r'));
         for (line, number) in lines.zip(1..) {
             let line = line.trim();
@@ -99,8 +99,8 @@ impl GivenOptions {
             let pair = line.split_once('=');
             let (name, value) = pair.ok_or_else(|| format!("{origin}: expected OPTION = VALUE, but found {line:?}"))?;
             let name = name.trim();
-            let word = SERVER_OPTIONS.iter().find(|word| word.name == name);
-            let word = word.ok_or_else(|| {
+            let spec = SERVER_OPTIONS.iter().find(|spec| spec.name == name);
+            let spec = spec.ok_or_else(|| {
                 format!(
                     "{origin}: unknown option {}{}",
                     shown(name),
@@ -111,22 +111,23 @@ impl GivenOptions {
             let value = without_comment(value.trim()).ok_or_else(|| {
                 format!("{origin} {}: a quoted value must end with its closing quote", shown(value.trim()))
             })?;
-            here.insert(word, value.to_owned(), origin)?;
+            in_file.insert(spec, value.to_owned(), origin)?;
         }
-        for (name, said) in here.0 {
-            self.0.entry(name).or_insert(said);
+        for (name, given) in in_file.0 {
+            self.0.entry(name).or_insert(given);
         }
         Ok(())
     }
 
-    pub(super) fn insert(&mut self, word: &OptionSpec, value: String, origin: String) -> Result<(), String> {
-        match self.0.insert(word.name, (value, origin)) {
+    pub(super) fn insert(&mut self, spec: &OptionSpec, value: String, origin: String) -> Result<(), String> {
+        match self.0.insert(spec.name, (value, origin)) {
             None => Ok(()),
-            Some(_) => Err(format!("{} is given twice", self.0[word.name].1)),
+            Some(_) => Err(format!("{} is given twice", self.0[spec.name].1)),
         }
     }
 
-    /// Says how the values are read that are valid, but probably not meant so.
+    /// Returns a warning for each value that is valid but probably a mistake. For example, `--max-memory 512` means 512
+    /// bytes, not megabytes.
     pub fn warnings(&self) -> Vec<String> {
         let warning = |(name, (value, origin)): (&&str, &(String, String))| {
             let reading = match (*name, value.parse::<u64>()) {
@@ -157,7 +158,7 @@ impl GivenOptions {
         expected: &str,
         read: impl FnOnce(&str) -> Option<T>,
     ) -> Result<Option<T>, String> {
-        debug_assert!(SERVER_OPTIONS.iter().any(|word| word.name == name), "{name}");
+        debug_assert!(SERVER_OPTIONS.iter().any(|spec| spec.name == name), "{name}");
         let Some((value, origin)) = self.0.remove(name) else {
             return Ok(None);
         };
@@ -168,7 +169,9 @@ impl GivenOptions {
     }
 }
 
-/// Suggests the `known` name that is nearest to a mistyped one, behind `dashes`. `None` if none is near.
+/// Returns a "did you mean" hint with the `known` name that is closest to a mistyped one, prefixed with `dashes`.
+/// Returns `None` if no name is close. A name is close if it needs at most one edit per four characters, or if the user
+/// typed at least four characters and the name starts with them.
 pub(super) fn suggestion<'a>(typed: &str, dashes: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
     let typed = typed.trim_start_matches('-').to_lowercase().replace('_', "-");
     let near =
@@ -202,12 +205,12 @@ fn without_comment(text: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    fn said(arguments: &[&str]) -> Result<GivenOptions, String> {
-        let mut said = GivenOptions::default();
+    fn given(arguments: &[&str]) -> Result<GivenOptions, String> {
+        let mut given = GivenOptions::default();
         let arguments = arguments.iter().map(|&argument| argument.to_owned());
         #[expect(deprecated, reason = "it is tested here")]
-        said.parse_arguments(arguments, &[])?;
-        Ok(said)
+        given.parse_arguments(arguments, &[])?;
+        Ok(given)
     }
 
     fn text(value: &str) -> Option<String> {
@@ -216,10 +219,10 @@ mod tests {
 
     #[test]
     fn the_command_line_counts_before_the_file() {
-        let mut said = said(&["--id", "2", "--data=a=b", "--insecure"]).expect("sound");
+        let mut given = given(&["--id", "2", "--data=a=b", "--insecure"]).expect("valid");
         let file = "# a comment\n\n id = 3\nhttp = 127.0.0.1:80\n";
-        said.parse_file("a.conf", file.as_bytes()).expect("sound");
-        let mut take = |name| said.take(name, "", text).expect("it is understood");
+        given.parse_file("a.conf", file.as_bytes()).expect("valid");
+        let mut take = |name| given.take(name, "", text).expect("it is understood");
         assert_eq!(take("id").as_deref(), Some("2"));
         assert_eq!(take("data").as_deref(), Some("a=b"));
         assert_eq!(take("insecure").as_deref(), Some("yes"));
@@ -230,9 +233,9 @@ mod tests {
     #[test]
     fn files_are_read_as_editors_save_them() {
         let file = "\u{feff}id = \"1\"\r\ndata = /a#b 'c'  # where\r\nhttp = '# \"' # none\r\npeers=\t#\r\n";
-        let mut said = GivenOptions::default();
-        said.parse_file("a.conf", file.as_bytes()).expect("sound");
-        let mut take = |name| said.take(name, "", text).expect("it is understood");
+        let mut given = GivenOptions::default();
+        given.parse_file("a.conf", file.as_bytes()).expect("valid");
+        let mut take = |name| given.take(name, "", text).expect("it is understood");
         assert_eq!(take("id").as_deref(), Some("1"));
         assert_eq!(take("data").as_deref(), Some("/a#b 'c'"));
         assert_eq!(take("http").as_deref(), Some("# \""));
@@ -268,9 +271,9 @@ mod tests {
             (&["-i"], "unknown option -i; see --help"),
         ];
         for (arguments, expected) in cases {
-            assert_eq!(said(arguments).expect_err("a mistake"), expected);
+            assert_eq!(given(arguments).expect_err("a mistake"), expected);
         }
-        let mut said = said(&["--id", "x"]).expect("each has a value");
+        let mut given = given(&["--id", "x"]).expect("each has a value");
         let cases = [
             ("id = 1\nid 2", "a.conf:2: expected OPTION = VALUE, but found \"id 2\""),
             ("port = 1", "a.conf:1: unknown option port"),
@@ -280,9 +283,9 @@ mod tests {
             ("id = '1' 2", "a.conf:1: id '1' 2: a quoted value must end with its closing quote"),
         ];
         for (file, expected) in cases {
-            assert_eq!(said.parse_file("a.conf", file.as_bytes()).expect_err("a mistake"), expected);
+            assert_eq!(given.parse_file("a.conf", file.as_bytes()).expect_err("a mistake"), expected);
         }
-        let problem = said.take("id", "a number", |value| value.parse::<u8>().ok());
+        let problem = given.take("id", "a number", |value| value.parse::<u8>().ok());
         assert_eq!(problem, Err("--id x: expected a number".to_owned()));
     }
 }

@@ -1,4 +1,4 @@
-//! A password, and the second one that is accepted while it is being changed.
+//! Reads and compares passwords. During a password rotation, a server accepts a second password besides its own.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -13,7 +13,7 @@ use leasekv::text;
 /// The environment variable that may contain the password.
 pub const PASSWORD_VARIABLE: &str = "LEASEKV_PASSWORD";
 
-/// The same for the standalone port.
+/// The environment variable that may contain the passwords for the standalone port.
 pub const STANDALONE_PASSWORD_VARIABLE: &str = "LEASEKV_STANDALONE_PASSWORD";
 
 /// The environment variable that may contain the second password.
@@ -23,38 +23,40 @@ const SECOND_VARIABLE: &str = "LEASEKV_SECOND_PASSWORD";
 #[derive(Clone)]
 pub struct Password {
     text: String,
-    /// The user as whom a tool logs in with it.
+    /// The user name that a command-line tool sends with this password (`--user`).
     pub(crate) user: Option<String>,
     file: Option<PathBuf>,
     /// Another password that is accepted, but never sent.
     second: Option<String>,
     second_file: Option<PathBuf>,
-    /// What is probably a mistake in either password.
+    /// Warnings about probable mistakes in either password, such as trailing white space.
     warnings: Vec<String>,
 }
 
 /// One of the two passwords that a member accepts during a rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
-    /// The one that it also sends.
+    /// The main password, which the member also sends to other members.
     First,
     Second,
 }
 
 impl Password {
-    /// Checks a password that begins in `line` of `origin`, which names a file or a variable in messages.
+    /// Validates a password. `origin` names the file or variable that it came from, and `line` is the line on which it
+    /// begins there. Both are only used in messages.
     fn new(origin: &str, line: usize, text: &str) -> Result<Password, String> {
         if text.is_empty() || text.len() > 512 {
             return Err(format!("{origin}: expected a password of 1 to 512 bytes"));
         }
-        let of_lines = || {
+        let multiline_warning = || {
             lines(text).nth(1).map(|_| format!("{origin}: line 2 has more text, which counts as part of the password"))
         };
-        let warnings = white_space_warning(origin, line, text).or_else(of_lines).into_iter().collect();
+        let warnings = white_space_warning(origin, line, text).or_else(multiline_warning).into_iter().collect();
         Ok(Password { text: text.to_owned(), user: None, file: None, second: None, second_file: None, warnings })
     }
 
-    /// Reads the password of `--listen`. All lines of the text are one password.
+    /// Reads the password for the `--listen` port from `file`, or else from `variable`. The whole text is one password,
+    /// even if it has several lines. Only trailing line breaks are removed.
     pub(super) fn read(
         source: Source<'_>,
         file: Option<&Path>,
@@ -65,7 +67,8 @@ impl Password {
         Ok(password.transpose()?.map(|it| Password { file: file.map(Path::to_owned), ..it }))
     }
 
-    /// Adds the second password to `first`. An empty text means that there is none.
+    /// Reads the second password, and adds it to `first`. A blank file or variable means that there is no second
+    /// password.
     pub(super) fn with_second(
         first: Option<Password>,
         source: Source<'_>,
@@ -93,7 +96,8 @@ impl Password {
         }
     }
 
-    /// Reads the files again. `None` if the passwords come from no file.
+    /// Reloads the password files. A password that came from an environment variable keeps its value. Returns `None` if
+    /// neither password came from a file.
     pub(crate) fn read_again(&self, source: Source<'_>) -> Result<Option<Password>, String> {
         if self.file.is_none() && self.second_file.is_none() {
             return Ok(None);
@@ -122,7 +126,8 @@ impl Password {
         is(&self.text) | self.second.as_ref().is_some_and(is)
     }
 
-    /// Which of two different passwords a client has logged in with. `None` if there is only one.
+    /// Which of the two passwords a client has logged in with. `accepted` must already have passed
+    /// [`matches`](Self::matches). Returns `None` if there is no second password, or if both are equal.
     pub(crate) fn position_of(&self, accepted: &[u8]) -> Option<Position> {
         self.second.as_ref().filter(|second| **second != self.text)?;
         Some(if self.text.as_bytes().ct_eq(accepted).into() { Position::First } else { Position::Second })
@@ -134,7 +139,8 @@ impl Password {
     }
 }
 
-/// Reads the text of a file, or else of an environment variable. Returns it behind its origin, for error messages.
+/// Reads a secret from a file if one is given, or else from an environment variable. Returns `(origin, text)`, where
+/// `origin` names the file or variable for error messages.
 fn read_secret(
     source: Source<'_>,
     (option, file): (&str, Option<&Path>),
@@ -149,7 +155,8 @@ fn read_secret(
     }))
 }
 
-/// Reads the file that `option` names. Returns its text behind its origin.
+/// Reads the file that `option` names. Returns `(origin, text)`, where `origin` has the option and the path for error
+/// messages.
 pub(super) fn read_text(source: Source<'_>, option: &str, path: &Path) -> Result<(String, String), Fatal> {
     let origin = format!("{option} {}", text::printable(&path.to_string_lossy()));
     let bytes = source.read(path).map_err(|error| Fatal::of_option(&origin, &error))?;
@@ -187,8 +194,8 @@ fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().flat_map(|line| line.trim_end_matches('\r').split('\r'))
 }
 
-/// Names the first line of a password with white space that an editor does not show. The password begins in
-/// `first_line` of `origin`.
+/// Returns a warning about the first line of a password that is blank, or begins or ends with white space. Such white
+/// space is easy to miss in an editor. `first_line` is the line of `origin` on which the password begins.
 pub(crate) fn white_space_warning(origin: &str, first_line: usize, password: &str) -> Option<String> {
     lines(password).zip(first_line..).find_map(|(line, number)| {
         let flaw = if line.trim().is_empty() {

@@ -1,4 +1,4 @@
-//! Makes the settings from the options. All is checked before a port or the data directory is opened.
+//! Builds the [`Settings`] from the options. Everything is validated before a port or the data directory is opened.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -16,9 +16,10 @@ use crate::redis::RequestLimits;
 impl Settings {
     /// Reads the settings from the options. `variable` returns the value of an environment variable.
     ///
-    /// For a server, first take out the [`Safeguards`](super::safeguards::Safeguards) and the
-    /// [`UsersFile`](super::users::UsersFile). Otherwise `users-file` is an error, and each safeguard is dropped with a
-    /// warning: in the log, or on stderr if no logger takes it.
+    /// To run a server, first remove the options of [`Safeguards`](super::safeguards::Safeguards) and
+    /// [`UsersFile`](super::users::UsersFile) from `given`, with their `take` functions. If they are left in,
+    /// `--users-file` causes an error, and each safeguard option is ignored with a warning. The warning goes to the
+    /// log, or to stderr if warnings are not logged.
     ///
     /// # Errors
     ///
@@ -31,7 +32,7 @@ impl Settings {
         Ok(Settings::from_options(given, variable, purpose)?)
     }
 
-    /// Like [`read`](Self::read), with an error that keeps its cause.
+    /// Like [`read`](Self::read), but returns a [`Fatal`], which also records whether a retry may help.
     ///
     /// # Errors
     ///
@@ -47,7 +48,8 @@ impl Settings {
         let data = data.or((purpose == Purpose::Client).then(PathBuf::new));
         settings.data =
             data.ok_or("--data DIR is needed: it names the directory for all data; see --help".to_owned())?;
-        // Earlier releases have created a directory of that name.
+        // A leading `~` is almost certainly meant as the home directory, but only a shell expands it. Earlier releases
+        // created a directory that is literally named `~`, so the path is still accepted if it exists.
         if settings.data.to_string_lossy().starts_with('~') && purpose != Purpose::Client && !settings.data.exists() {
             return Err(
                 format!("--data {}: only a shell expands ~; give the full path", settings.data.display()).into()
@@ -61,6 +63,7 @@ impl Settings {
         security::read(&mut given, variable, purpose, &mut settings)?;
         if purpose == Purpose::Serve {
             addresses::check_ports_differ(&settings)?;
+            // Any option that is still left is a safeguard that the caller has not taken out.
             for option in SERVER_OPTIONS {
                 if given.take(option.name, "", |_| Some(()))?.is_some() {
                     warn_of_dropped(option.name);
@@ -120,10 +123,10 @@ mod tests {
     use leasekv::id::Id;
 
     fn read(line: &str, password: Option<&str>) -> Result<Settings, String> {
-        let mut said = GivenOptions::default();
+        let mut given = GivenOptions::default();
         #[expect(deprecated, reason = "it is tested here")]
-        said.parse_arguments(line.split_whitespace().map(str::to_owned), &[])?;
-        Settings::read(said, |_| password.map(OsString::from), Purpose::Serve)
+        given.parse_arguments(line.split_whitespace().map(str::to_owned), &[])?;
+        Settings::read(given, |_| password.map(OsString::from), Purpose::Serve)
     }
 
     #[test]
@@ -137,11 +140,11 @@ mod tests {
     #[test]
     fn members_are_named_with_or_without_this_one() {
         let line = "--data d --id 1 --listen 127.0.0.1:7001 --peers 2=localhost:7002,3=127.0.0.1:7003";
-        let settings = read(line, None).expect("sound");
+        let settings = read(line, None).expect("valid");
         assert!(settings.peers.keys().eq(&[Id(2), Id(3)]));
         assert_eq!(settings.own_address(Id(1), None), "127.0.0.1:7001");
         let line = "--data d --listen 0.0.0.0:7001 --peers 1=a.example:7001,2=b.example:7001";
-        let settings = read(line, Some("secret")).expect("sound");
+        let settings = read(line, Some("secret")).expect("valid");
         assert_eq!(settings.own_address(Id(1), None), "a.example:7001");
     }
 
@@ -194,14 +197,14 @@ mod tests {
         ] {
             assert_eq!(read_bytes(text), bytes, "{text}");
         }
-        let settings = read("--data d --max-memory 0 --max-buffers 2mb", None).expect("sound");
+        let settings = read("--data d --max-memory 0 --max-buffers 2mb", None).expect("valid");
         assert_eq!((settings.max_memory, settings.max_buffer_bytes), (None, 2 << 20));
     }
 
     #[test]
     fn the_time_of_a_request_is_a_positive_number_of_seconds() {
         let time = |option: &str| read(&format!("--data d {option}"), None);
-        let millis = |option| time(option).expect("sound").max_request_time.as_millis();
+        let millis = |option| time(option).expect("valid").max_request_time.as_millis();
         assert_eq!(millis(""), 20_000);
         assert_eq!(millis("--max-request-time 0.25"), 250);
         for value in ["0", "-1", "1e-30", "1e30", "nan", "inf", "12d", "5x"] {
@@ -222,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_password_is_compared_whole_and_never_shown() {
-        let settings = read("--data d", Some("secret\n")).expect("sound");
+        let settings = read("--data d", Some("secret\n")).expect("valid");
         let password = settings.password.as_ref().expect("it is set");
         assert!(password.matches(b"secret"));
         assert!(!password.matches(b"secre") && !password.matches(b"secret\n") && !password.matches(b""));

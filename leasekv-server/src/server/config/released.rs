@@ -1,5 +1,5 @@
-//! Functions for command lines that earlier releases offered. The program itself uses
-//! [`command_line`].
+//! Public functions for parsing command lines, which are kept because earlier releases offered them. The server itself
+//! uses [`command_line`].
 
 use std::collections::BTreeMap;
 

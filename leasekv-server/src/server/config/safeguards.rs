@@ -1,5 +1,5 @@
-//! The settings that guard against mistakes and wrong clocks: the history, the refusal of flushes, quorum reads,
-//! and reloads without a signal.
+//! The settings that protect against operator mistakes and faulty clocks: the retention of the history,
+//! `--refuse-flush`, quorum reads, and `--reload-on-change`.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ pub struct Safeguards {
     pub(crate) retention: Retention,
     /// Whether `FLUSHALL` and `FLUSHDB` are refused.
     pub(crate) refuses_flush: bool,
-    /// Whether a round confirms every read, also under a lease.
+    /// Whether the leader confirms every read with a majority, even while it holds a lease.
     pub(crate) has_quorum_reads: bool,
     /// Whether changed passwords, users and certificates are reloaded without SIGHUP.
     pub(crate) reloads_on_change: bool,
@@ -20,9 +20,11 @@ pub struct Safeguards {
 /// How much history is kept.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Retention {
-    /// For how long a generation is kept after its end. Zero switches the history off.
+    /// How long a generation (a snapshot and the log up to the next snapshot) is kept after it has ended. Zero switches
+    /// the history off.
     pub time: Duration,
-    /// The limit for the retired files after the oldest generation; `None` chooses the default.
+    /// The size limit from `--max-history`. It does not count the oldest generation, or the files that are still in
+    /// use. `None` selects the default.
     pub max_bytes: Option<u64>,
 }
 
@@ -33,7 +35,7 @@ impl Default for Retention {
 }
 
 impl Safeguards {
-    /// Takes their options out of `given`.
+    /// Removes the safeguard options from `given`, and parses them.
     ///
     /// # Errors
     ///

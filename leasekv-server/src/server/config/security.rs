@@ -12,7 +12,8 @@ use super::values::{is_local, read_flag, read_path};
 
 const FILE: &str = "the path of a file";
 
-/// The addresses must have been read.
+/// Reads the passwords and the TLS options into `settings`. The addresses must already be in `settings`, because the
+/// checks depend on them.
 pub(super) fn read(
     given: &mut GivenOptions,
     variable: impl Fn(&str) -> Option<OsString>,
@@ -25,12 +26,14 @@ pub(super) fn read(
     let is_insecure = given.take("insecure", "yes or no", read_flag)?.unwrap_or(false);
     let password = Password::read(Source::Disk, first.as_deref(), variable(PASSWORD_VARIABLE));
     settings.tls = read_tls(given, purpose, settings)?;
+    // A command-line tool may not need the password, so an unreadable one is only reported later, if at all.
     if purpose != Purpose::Serve {
         settings.password_error = password.as_ref().err().map(Fatal::to_string);
         settings.password = password.unwrap_or(None);
         return Ok(());
     }
-    // A program that embeds the server must not run with wider rights than its options say.
+    // The option is still here only if a program that embeds the server has not called `UsersFile::take`. Ignoring it
+    // could give clients more permissions than the operator intended.
     if given.take("users-file", FILE, read_path)?.is_some() {
         return Err("--users-file is not supported by this program".to_owned().into());
     }

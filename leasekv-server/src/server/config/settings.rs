@@ -1,4 +1,4 @@
-//! The settings of a server: the checked values of its options.
+//! The settings of a server: the validated values of its options.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -51,25 +51,26 @@ pub struct Settings {
     pub max_clients: usize,
     /// The maximum length of a request in bytes.
     pub max_request_bytes: usize,
-    /// The longest that one script, transaction or costly command may run.
+    /// The longest that one script, transaction or expensive command may run.
     pub max_request_time: Duration,
     /// The most bytes that one script or transaction may write to the log.
     pub max_outcome_bytes: usize,
     /// The memory limit for all clients' buffers together, in bytes. It applies separately to requests and to replies.
     pub max_buffer_bytes: usize,
-    /// Whether `--max-buffers` is not given.
+    /// Whether `max_buffer_bytes` is the default, because `--max-buffers` was not given.
     pub has_default_buffers: bool,
     /// The memory limit for the keyspace, in bytes. `None` if there is no limit.
     pub max_memory: Option<usize>,
     /// The disk space in bytes that must stay free in addition to the space for the next snapshot. `None` chooses the
     /// default.
     pub disk_reserve: Option<u64>,
+    /// Whether the server stops when its parent process exits.
     pub ends_with_parent: bool,
     /// Whether to keep the cluster's present data format, so that a rollback to the previous release stays possible.
     pub holds_version: bool,
     /// The log entries that `--dump` and `member recover` skip. A server ignores this.
     pub skipped_entries: BTreeSet<Index>,
-    /// Whether `member recover` goes on although a former member answers. A server ignores this.
+    /// Whether `member recover` continues even if a former member answers. A server ignores this.
     pub is_forced: bool,
 }
 
@@ -96,7 +97,9 @@ pub struct TlsFiles {
 }
 
 impl Settings {
-    /// Lowers the default of `--max-buffers` for a server with `--max-memory` whose process may use `process_bytes`.
+    /// Lowers the default of `--max-buffers` to a sixth of `process_bytes`, the memory limit of the process. The result
+    /// is at least 32 MiB and at least twice `--max-request`, and the limit is never raised. This only applies to a
+    /// server with `--max-memory` and without an explicit `--max-buffers`.
     pub fn fit_buffers_into(&mut self, process_bytes: usize) {
         if self.has_default_buffers && self.max_memory.is_some() {
             let least = (2 * self.max_request_bytes).max(32 << 20);
@@ -104,13 +107,14 @@ impl Settings {
         }
     }
 
-    /// The most bytes of unread replies for one client. Only replies that are far longer than their estimates get here,
-    /// because the server reads no requests beyond `--max-buffers`.
+    /// The hard limit on one client's unread replies, in bytes. The server normally stops reading requests when the
+    /// estimated size of the replies reaches `--max-buffers`. So a client only hits this limit if its replies are far
+    /// longer than estimated.
     pub fn max_unread_bytes(&self) -> usize {
         self.max_buffer_bytes.saturating_mul(2).saturating_add(32 << 20)
     }
 
-    /// What is probably a mistake in the passwords, such as a space at the end of a line.
+    /// Warnings about probable mistakes in the passwords, such as a space at the end of a line.
     pub fn password_warnings(&self) -> impl Iterator<Item = &str> {
         self.password.iter().chain(&self.standalone_passwords).flat_map(Password::warnings)
     }
@@ -127,7 +131,8 @@ impl Settings {
         Ok(())
     }
 
-    /// The passwords of which a client must send one. Empty if it needs none.
+    /// The passwords that a client may log in with, on the standalone port or on the cluster port. Empty if no password
+    /// is required.
     pub fn client_passwords(&self, is_standalone: bool) -> &[Password] {
         match is_standalone && !self.standalone_passwords.is_empty() {
             true => &self.standalone_passwords,

@@ -19,7 +19,7 @@ pub struct UsersFile {
 }
 
 impl UsersFile {
-    /// Takes the option out of `given`, and reads its file.
+    /// Removes `--users-file` from `given`, and reads that file. Returns `None` if the option was not given.
     ///
     /// # Errors
     ///
@@ -31,8 +31,8 @@ impl UsersFile {
 
     pub(crate) fn read(source: Source<'_>, path: &Path) -> Result<UsersFile, Fatal> {
         let (origin, text) = read_text(source, "--users-file", path)?;
-        let placed = |text| format!("{origin}: {text}");
-        let (users, warnings) = Users::parse(&text).map_err(placed)?;
-        Ok(UsersFile { path: path.to_owned(), users, warnings: warnings.into_iter().map(placed).collect() })
+        let with_origin = |text| format!("{origin}: {text}");
+        let (users, warnings) = Users::parse(&text).map_err(with_origin)?;
+        Ok(UsersFile { path: path.to_owned(), users, warnings: warnings.into_iter().map(with_origin).collect() })
     }
 }

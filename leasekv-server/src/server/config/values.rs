@@ -48,13 +48,14 @@ pub(super) fn read_flag(text: &str) -> Option<bool> {
     }
 }
 
-/// Splits a text such as `1.5 gb` behind its first number.
+/// Splits a text such as `1.5 gb` into its leading number and the rest.
 fn number_and_unit(text: &str) -> (&str, &str) {
     let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.').unwrap_or(text.len()));
     (number, unit.trim_start())
 }
 
-/// Parses a size. As in Redis, `k` means 1,000 bytes and `kb` 1,024, like `Ki` and `KiB`. A fraction needs such a unit.
+/// Parses a size in bytes. As in Redis, `k` means 1,000 bytes and `kb` means 1,024. `Ki` and `KiB` also mean 1,024, and
+/// `m`, `g` and `t` work the same way. A fraction such as `1.5` is only allowed with one of these units.
 pub(super) fn read_bytes(text: &str) -> Option<usize> {
     let text = text.to_ascii_lowercase();
     let (number, unit) = number_and_unit(&text);
@@ -70,11 +71,12 @@ pub(super) fn read_bytes(text: &str) -> Option<usize> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u128 = [whole, fraction].concat().parse().ok()?;
     let scaled = digits.checked_mul(base.pow("kmgt".find(prefix)? as u32 + 1))?;
-    // Round up, because 0 often means that there is no limit.
+    // Round up, so that a tiny size does not become 0, which often means "no limit".
     scaled.div_ceil(10_u128.checked_pow(fraction.len().try_into().ok()?)?).try_into().ok()
 }
 
-/// Parses a duration such as `90m`, `1h30m` or `1.5 days`. Only zero needs no unit: `24` could mean hours or seconds.
+/// Parses a duration such as `90m`, `1h30m` or `1.5 days`. Every value except 0 needs a unit, because a plain `24`
+/// could mean hours or seconds.
 pub(crate) fn read_duration(text: &str) -> Option<Duration> {
     let exact = |text: &str| {
         let span: Span = text.parse().ok()?;
@@ -83,7 +85,7 @@ pub(crate) fn read_duration(text: &str) -> Option<Duration> {
     let text = text.to_ascii_lowercase();
     match number_and_unit(&text) {
         (number, "") => (number.parse() == Ok(0.0)).then_some(Duration::ZERO),
-        // jiff takes no fraction of a day.
+        // jiff does not accept a fraction of a day, so parse one unit and multiply it by the number.
         (number, unit) if unit.chars().all(char::is_alphabetic) => {
             Duration::try_from_secs_f64(number.parse::<f64>().ok()? * exact(&format!("1{unit}"))?.as_secs_f64()).ok()
         }

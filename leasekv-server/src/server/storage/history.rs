@@ -1,8 +1,22 @@
-//! The history of a data directory: its subdirectory with hard links of the header, the segments and the snapshots. The
-//! links keep those files after a snapshot has *retired* them.
+//! The history of a data directory, which keeps old snapshots and log segments for point-in-time recovery.
 //!
-//! A *generation* is a snapshot with the log up to the next one; the first has no snapshot. Generations are removed as a
-//! whole, the oldest first. The newest consists of the directory's own files, and takes no space of its own.
+//! A new snapshot makes the previous snapshot and the older log segments obsolete, and the server removes them from the
+//! data directory. We call such files *retired*. To keep their data without copying it, the subdirectory `history` has
+//! a hard link to the header, to each segment and to each snapshot. A link takes extra space only after its file is
+//! retired.
+//!
+//! The history is divided into *generations*. A generation is a snapshot and the log up to the next snapshot, which is
+//! enough to restore any moment in between. The very first generation starts from an empty keyspace, so it has no
+//! snapshot. For example:
+//!
+//! ```text
+//! log-1 .. log-3                 the first generation, retired
+//! snapshot-300, log-4 .. log-6   retired
+//! snapshot-600, log-7 ..         the newest generation, still in the data directory
+//! ```
+//!
+//! Generations are removed whole, oldest first, so pruning leaves no gap. The newest one is never removed. This module
+//! lists and removes the files, and [`Rules`] decides when to do so.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
@@ -23,17 +37,20 @@ pub(crate) const HISTORY: &str = "history";
 const HEADER: &str = "header";
 const SEGMENT: &str = "log-";
 const SNAPSHOT: &str = "snapshot-";
+/// The name prefix for a file that somebody else has put into the history in place of one of the server's links.
 const FOREIGN: &str = "foreign-";
+/// The maximum number of such files. See [`set_aside`].
 const MAX_FOREIGN: usize = 16;
 
-/// What a history holds.
+/// How far back a history reaches, and how much space it takes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Extent {
-    /// The oldest moment that it covers; `None` if there is no history.
+    /// The oldest moment that the history covers; `None` if there is no history.
     pub since: Option<SystemTime>,
-    /// The space that its retired files take.
+    /// The disk space that the retired files take.
     pub bytes: u64,
-    /// The part of `bytes` that removing them would free. A saved copy may have links of the rest.
+    /// The part of `bytes` that removing the files would free. The remaining files have other hard links, for example
+    /// in a copy of the history that an operator has saved.
     pub reclaimable_bytes: u64,
 }
 
@@ -54,10 +71,12 @@ struct Kept {
 }
 
 impl Kept {
+    /// The extra disk space that the history takes for this file. It is 0 while the data directory has the file too.
     fn bytes(&self) -> u64 {
         if self.is_retired { self.metadata.blocks() * 512 } else { 0 }
     }
 
+    /// The space that removing this link would free.
     fn reclaimable_bytes(&self) -> u64 {
         if self.metadata.nlink() == 1 { self.bytes() } else { 0 }
     }
@@ -65,35 +84,37 @@ impl Kept {
 
 /// The retired files of the oldest generation.
 struct Generation {
-    /// The snapshot with which the next one begins.
+    /// The index of the snapshot with which the next generation begins.
     next: u64,
     snapshot: Option<u64>,
     segments: Vec<u64>,
 }
 
-/// A history as it was last [listed](Self::list).
+/// The files of a history, as of the last call of [`list`](Self::list).
 #[derive(Debug)]
 pub(super) struct History {
     path: PathBuf,
     rules: Rules,
-    /// By their last index.
+    /// The snapshots, by the last log index that each covers.
     snapshots: BTreeMap<u64, Kept>,
-    /// By their number.
+    /// The log segments, by their number.
     segments: BTreeMap<u64, Kept>,
-    /// The results of [`index_before`], which reads a whole frame.
+    /// Caches the results of [`index_before`] by segment number, because each call reads a whole frame from the disk.
     indexes_before: BTreeMap<u64, u64>,
-    /// Whether the last usable generation that was removed has given way for lack of space.
-    is_cramped: bool,
+    /// Whether the last logged removal was for lack of space. Only the first of a series of such removals is logged as
+    /// a warning.
+    was_pruned_for_space: bool,
 }
 
 impl History {
     pub(super) fn new(data: &Path, retention: Retention) -> History {
         let (snapshots, segments, indexes_before) = Default::default();
         let rules = Rules::new(retention);
-        History { path: data.join(HISTORY), rules, snapshots, segments, indexes_before, is_cramped: false }
+        History { path: data.join(HISTORY), rules, snapshots, segments, indexes_before, was_pruned_for_space: false }
     }
 
-    /// Reads which files there are. `live` names those that the data directory still has.
+    /// Lists the files in the history. `live` has the names of those that are still in the data directory; all others
+    /// are retired.
     pub(super) fn list(&mut self, live: &BTreeSet<String>) {
         let kept = |(number, name): (u64, String)| {
             let metadata = fs::metadata(self.path.join(&name)).ok()?;
@@ -106,6 +127,8 @@ impl History {
 
     pub(super) fn extent(&self) -> Extent {
         let all = || self.snapshots.values().chain(self.segments.values());
+        // With the very first segment, the history reaches back to the creation of the directory. Otherwise it begins
+        // at its oldest snapshot.
         let since = match self.segments.get(&1) {
             Some(first) => {
                 let header = fs::metadata(self.path.join(HEADER)).and_then(|it| it.modified());
@@ -120,7 +143,10 @@ impl History {
         }
     }
 
-    /// Removes the generations that the [`Rules`] give up if the disk lacks `missing_bytes`. Returns whether there were any.
+    /// Removes generations, oldest first, for as long as the [`Rules`] call for it. Returns whether any was removed.
+    ///
+    /// `missing_bytes` is how much space the caller needs to have freed. `shrunk_at` is a log index after which there
+    /// has been no mass deletion.
     pub(super) fn prune(&mut self, mut missing_bytes: u64, mut space: Option<Space>, shrunk_at: u64) -> bool {
         let mut has_removed = false;
         while let Some((oldest, reason)) = self.next_removal(missing_bytes > 0, space, shrunk_at) {
@@ -161,10 +187,11 @@ impl History {
         oldest.zip(self.rules.decide(candidate, &snapshots.collect::<Vec<_>>(), Instant::now(), time_of_day))
     }
 
-    /// `None` if no file can be removed.
+    /// Finds the retired files of the oldest generation. Returns `None` if no file can be removed.
     fn oldest(&mut self) -> Option<Generation> {
         let mut indexes = self.snapshots.keys().copied();
         let (first, second) = (indexes.next()?, indexes.next());
+        // Segments before the first snapshot belong to the very first generation, or to one whose snapshot is gone.
         let segments = self.segments_before(first);
         if !segments.is_empty() {
             return Some(Generation { next: first, snapshot: None, segments });
@@ -173,7 +200,7 @@ impl History {
         Some(Generation { next, snapshot: Some(first), segments: self.segments_before(next) })
     }
 
-    /// The retired segments that are not needed with the snapshot through `index`.
+    /// The retired segments that the snapshot with this `index` makes obsolete, because it covers all their entries.
     fn segments_before(&mut self, index: u64) -> Vec<u64> {
         let is_newest = self.snapshots.keys().next_back() == Some(&index);
         let mut found = Vec::new();
@@ -184,6 +211,7 @@ impl History {
                 self.indexes_before.extend(last.map(|last| (*following, last)));
                 last.is_some_and(|last| last <= index)
             };
+            // The newest snapshot covers every retired segment, so no segment has to be read in that case.
             if !segment.is_retired || !(is_newest || is_covered()) {
                 break;
             }
@@ -192,7 +220,8 @@ impl History {
         found
     }
 
-    /// Returns the space that is freed. The snapshot goes first, so that an interruption leaves nothing that seems usable.
+    /// Removes a generation's files, and returns the space that this frees. The snapshot is removed first, so that a
+    /// crash in between cannot leave a partial generation that looks usable.
     fn remove(&mut self, generation: &Generation) -> u64 {
         let snapshot = generation.snapshot.and_then(|index| self.snapshots.remove(&index));
         let segments = generation.segments.iter().filter_map(|number| self.segments.remove(number));
@@ -204,33 +233,36 @@ impl History {
         let (level, why) = match reason {
             Reason::Unusable => return,
             Reason::Age => (Level::Info, ", because it is older than --keep-history"),
-            Reason::Size => (Level::Info, ", because later files fill --max-history"),
-            Reason::Space if self.is_cramped => (Level::Info, " early"),
+            Reason::Size => (Level::Info, ", because newer files have reached --max-history"),
+            Reason::Space if self.was_pruned_for_space => (Level::Info, " early, to free disk space"),
             Reason::Space => (Level::Warn, " early, because the disk has little free space"),
         };
         log!(level, "removing the history before entry {index}{why}");
-        self.is_cramped = reason == Reason::Space;
+        self.was_pruned_for_space = reason == Reason::Space;
     }
 }
 
-/// Tells the operator how much space the history may take.
+/// Logs the limits of the history's age and size.
 pub(super) fn log_limits(Retention { time, max_bytes }: Retention) {
     let size = match max_bytes {
         _ if time.is_zero() => return,
         Some(0) => {
             return warn!(
-                "--max-history 0 keeps no replaced files, so a flush may be final. 0 does not mean unlimited"
+                "--max-history 0 keeps no replaced files, so it may be impossible to undo a flush. 0 does not mean \
+                 unlimited"
             );
         }
         Some(bytes) => format!("{bytes} bytes"),
         None => format!("{} GiB or {DEFAULT_SNAPSHOTS} times the largest snapshot", DEFAULT_BYTES >> 30),
     };
     info!(
-        "the history keeps replaced files for {time:?} (--keep-history), up to {size} (--max-history), plus one generation"
+        "the history keeps replaced files for {time:?} (--keep-history), up to {size} (--max-history), plus the \
+         oldest snapshot and its log"
     );
 }
 
-/// Names the copies of earlier files in `data`, such as a saved history, because the server cannot free their space.
+/// Warns about subdirectories of `data` that have retired files, such as a saved copy of the history, because the
+/// server cannot free their space. Also warns if the history's files have hard links anywhere else.
 pub(super) fn warn_of_copies(data: &Path, extent: Extent) {
     let (own, mut linked_bytes) = (data_files(data), extent.bytes - extent.reclaimable_bytes);
     let folders = fs::read_dir(data).into_iter().flatten().flatten().filter(|it| it.file_name() != HISTORY);
@@ -239,50 +271,54 @@ pub(super) fn warn_of_copies(data: &Path, extent: Extent) {
         let bytes: u64 = sizes.filter_map(|name| Some(fs::metadata(folder.join(name)).ok()?.blocks() * 512)).sum();
         if bytes > 0 {
             warn!(
-                "links or copies in {} hold {bytes} bytes that the server cannot free: remove it if you can",
+                "links or copies in {} hold {bytes} bytes that the server cannot free: remove that directory if you \
+                 no longer need it",
                 folder.display()
             );
             linked_bytes = linked_bytes.saturating_sub(bytes);
         }
     }
     if linked_bytes > 0 {
-        warn!("further links of the history's files hold {linked_bytes} bytes that the server cannot free");
+        warn!("other hard links to the history's files hold {linked_bytes} bytes that the server cannot free");
     }
 }
 
-/// Renames the file that has replaced the link `name`, and returns its new path. Fails if there are too many such files.
+/// Renames a file that somebody else has put into the history under `name`, so that the server can create its own link
+/// again without destroying that file. Returns the new path. Fails if [`MAX_FOREIGN`] files were already set aside.
 pub(super) fn set_aside(history: &Path, name: &str, inode: u64) -> io::Result<PathBuf> {
     let others = fs::read_dir(history)?.flatten().filter(|it| it.file_name().to_string_lossy().starts_with(FOREIGN));
     if others.count() >= MAX_FOREIGN {
         return Err(io::Error::other(format!(
-            "another file has its name there. Remove the files {FOREIGN}* beside it"
+            "the history already has a different file with that name. Remove the files {FOREIGN}* from the history"
         )));
     }
     let aside = history.join(format!("{FOREIGN}{inode}-{name}"));
     fs::rename(history.join(name), &aside).map(|()| aside)
 }
 
-/// The files of a directory whose name is `prefix` and a number.
+/// The files in a directory whose names consist of `prefix` and a number, by that number.
 fn numbered(directory: &Path, prefix: &str) -> BTreeMap<u64, String> {
     let names =
         fs::read_dir(directory).into_iter().flatten().flatten().filter_map(|it| it.file_name().into_string().ok());
     names.filter_map(|name| Some((name.strip_prefix(prefix)?.parse().ok()?, name))).collect()
 }
 
-/// The names of the header, the segments and the whole snapshots in a directory.
+/// The names of the header, the segments and the finished snapshots in a directory.
 pub(super) fn data_files(directory: &Path) -> BTreeSet<String> {
     let header = directory.join(HEADER).exists().then(|| HEADER.to_owned());
     [SEGMENT, SNAPSHOT].into_iter().flat_map(|prefix| numbered(directory, prefix).into_values()).chain(header).collect()
 }
 
-/// Gives the history a link of the file `name`, in place of any other file with that name.
+/// Hard-links the data file `name` into the history, replacing any other file with that name there. Creates the
+/// history's directory if it is missing.
 pub(super) fn link(data: &Path, name: &str) -> io::Result<()> {
     let (file, history) = (data.join(name), data.join(HISTORY));
     let link = history.join(name);
     match fs::hard_link(&file, &link) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             fs::create_dir(&history)?;
-            // As for the files, root gives it to the directory's owner if the file system allows that.
+            // A server that runs as root gives the new directory to the owner of the data directory, as it does with
+            // the data files. Some file systems do not allow that, so errors are ignored.
             if rustix::process::geteuid().is_root() {
                 let _ = data.metadata().and_then(|it| lchown(history, Some(it.uid()), Some(it.gid())));
             }
@@ -305,12 +341,17 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
     file_id(one).is_some_and(|it| Some(it) == file_id(other))
 }
 
-/// Deals with the history that a start finds. One that the directory's log does not continue may be the last copy of its
-/// data. It is renamed, and never changed again. Otherwise it is removed if the history is switched off.
+/// Prepares an existing history when the server starts.
+///
+/// The history belongs to the current log if its newest segment is also in the data directory. If it does not, for
+/// example because the data directory was emptied, it may be the last copy of the earlier data. It is then renamed to
+/// `history-N`, and the server never changes it again.
+///
+/// Otherwise this removes the links to unfinished files, or all of the server's links if the history is switched off.
 pub(super) fn prepare(data: &Path, retention: Retention, now: Duration) -> io::Result<()> {
     let history = data.join(HISTORY);
     let is_own = match numbered(&history, SEGMENT).pop_last() {
-        // `cp -r` turns the links into copies.
+        // Also compare the contents, because copying a directory with `cp -r` turns hard links into separate files.
         Some((_, name)) => {
             let (own, kept) = (data.join(&name), history.join(&name));
             is_same_file(&own, &kept) || fs::read(own).is_ok_and(|own| fs::read(kept).is_ok_and(|kept| own == kept))
@@ -322,14 +363,14 @@ pub(super) fn prepare(data: &Path, retention: Retention, now: Duration) -> io::R
         let aside = names.find(|it| !it.exists()).expect("the numbers do not end");
         fs::rename(&history, &aside)?;
         warn!(
-            "the log in {} does not continue its history, which may be the last copy of earlier data. That is now {}: \
-             read it with --dump --until, and remove it when you no longer need it",
+            "the history in {} belongs to a different log, and may be the last copy of earlier data. It was renamed \
+             to {}: read it with --dump --until, and remove it when you no longer need it",
             data.display(),
             aside.display()
         );
         return Ok(());
     }
-    // Other files are the operator's.
+    // Remove only files with the server's names. Any others belong to the operator.
     for entry in fs::read_dir(&history).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let is_ours = [HEADER, SEGMENT, SNAPSHOT].iter().any(|prefix| name.starts_with(prefix));
@@ -338,7 +379,7 @@ pub(super) fn prepare(data: &Path, retention: Retention, now: Duration) -> io::R
         }
     }
     if retention.time.is_zero() {
-        // It may be missing, or have those other files.
+        // This fails harmlessly if the directory does not exist, or still has files of the operator.
         let _ = fs::remove_dir(history);
     }
     Ok(())

@@ -26,11 +26,11 @@ use leasekv::stored::opening::{self, LOG_BYTES, RecoveryOptions};
 pub struct Identity {
     pub id: Id,
     pub cluster: u128,
-    /// The seed for hashing keys, derived from the founding members' IDs.
+    /// The seed for hashing keys, derived from the IDs of the cluster's initial members.
     pub seed: u64,
     /// The cluster's initial members and their addresses, used until the log has a configuration entry. They are this
-    /// server and those in `--peers` or `--members`. Empty if those are not the members that founded the cluster, for
-    /// example because this server joined later.
+    /// server and those in `--peers` or `--members`. Empty if those are not the members that bootstrapped the cluster,
+    /// for example because this server joined later.
     pub initial_members: BTreeMap<Id, String>,
 }
 
@@ -44,13 +44,14 @@ pub(crate) fn stored_id(data: &Path) -> Option<Id> {
     header::read_owner(ReadOnly(data)).ok().map(|owner| owner.replica)
 }
 
-/// Checks that a directory without a header has no other files of a member, so that it may count as empty.
+/// Checks that a directory without a header has no log or snapshot either, so that it can be treated as empty.
 ///
 /// # Errors
 ///
 /// If the directory has a log or a snapshot.
 pub(crate) fn check_empty(settings: &Settings) -> Result<(), Fatal> {
-    // Opening tries to create the header, which this view ignores. So it fails in any case.
+    // Opening a directory without a header tries to create one. The read-only view ignores that write, so opening
+    // always fails. Only the error for damaged files shows that the directory has data.
     let (files, owner) = (ReadOnly(&settings.data), of_founder(settings));
     match Directory::open_in(files, owner, disk::Settings::default(), |_| Ok(())) {
         Err(error @ OpenError::Damaged(_)) => Err(error.into()),
@@ -58,8 +59,9 @@ pub(crate) fn check_empty(settings: &Settings) -> Result<(), Fatal> {
     }
 }
 
-/// Says how to get the keys from a directory's history. `None` if that has neither a snapshot nor an entry, as after an
-/// interrupted first start. What cannot be read counts as data.
+/// Returns advice on how to save the keys from a directory's history. Returns `None` if the history has neither a
+/// snapshot nor a log entry, for example after an interrupted first start. A history that cannot be read is assumed to
+/// have data.
 pub(crate) fn rescue_advice(data: &Path) -> Option<String> {
     let history = data.join(HISTORY);
     let find_entry = |logged: Logged<'_>| match logged {
@@ -78,7 +80,7 @@ pub(crate) fn with_rescue_advice(problem: &str, data: &Path) -> String {
     rescue_advice(data).map_or_else(|| problem.to_owned(), |advice| format!("{problem}. But {advice}"))
 }
 
-/// Adds the remedy, if one is known, to an error with the directory `data`.
+/// Adds advice on how to fix an error in the data directory `data`, if there is any advice for its cause.
 pub(crate) fn with_remedy(error: impl Into<Fatal>, data: &Path) -> Fatal {
     let Fatal { cause, text } = error.into();
     let remedy = match &cause {
@@ -90,7 +92,8 @@ pub(crate) fn with_remedy(error: impl Into<Fatal>, data: &Path) -> Fatal {
     Fatal { cause, text: text + &remedy.unwrap_or_default() }
 }
 
-/// The remedy if `path` is in `data`, and is closed to this user because it belongs to another one.
+/// Advises `chown` if `path` is inside `data`, and this user cannot access it because another user owns it. If `path`
+/// cannot be examined, its nearest ancestor within `data` is checked instead.
 fn denial_advice(path: &Path, data: &Path) -> Option<String> {
     let user = rustix::process::geteuid().as_raw();
     let mut candidates = path.ancestors().take_while(|it| it.starts_with(data));
@@ -102,22 +105,25 @@ fn denial_advice(path: &Path, data: &Path) -> Option<String> {
     })
 }
 
-/// Why a directory without a header must not found a cluster, which would grant locks that are still held. The files
-/// are not put back from the history, because that may lack votes.
+/// For a directory without a header, returns an error message if its history still has data.
+///
+/// Such a directory is not new: somebody has removed its files. Bootstrapping an empty cluster from it would lose all
+/// keys, and would, for example, grant locks that clients still hold. The files are not restored from the history
+/// automatically, because the history may lack the member's latest Raft votes.
 pub(crate) fn refusal_to_found(data: &Path) -> Option<String> {
     let advice = rescue_advice(data)?;
     Some(format!(
-        "its files were removed, so it founds no cluster, and can only join one. {advice}. For an empty start, move \
-         `{HISTORY}` away, and start the server again"
+        "its files were removed, so it will not bootstrap a cluster, and can only join one. {advice}. For an empty \
+         start, move `{HISTORY}` away, and start the server again"
     ))
 }
 
-/// The members in `--members`, with the IDs that they get if they found a cluster.
+/// The members in `--members`, with the IDs that they get if they bootstrap a cluster.
 fn founders(settings: &Settings) -> BTreeMap<Id, String> {
     (1..).map(Id).zip(settings.members.iter().cloned()).collect()
 }
 
-/// The identity of this server if it founds a cluster with the others in `--members`.
+/// The identity of this server if it bootstraps a cluster with the others in `--members`.
 pub(crate) fn of_founder(settings: &Settings) -> DirectoryOwner {
     let founders = founders(settings);
     let own = founders.iter().find(|(_, address)| Some(*address) == settings.advertise.as_ref());
@@ -153,16 +159,21 @@ impl Identity {
         // stored no seed. In those cases, derive both from the members' IDs.
         let stored = stored.and_then(|it| Some((it.cluster, it.seed?)));
         let (cluster, seed) = stored.unwrap_or((derived, derived as u64));
+        // A different seed means that the options do not list the members that bootstrapped the cluster.
         if seed != derived as u64 {
             initial_members.clear();
         }
         Ok(Identity { id, cluster: settings.cluster.unwrap_or(cluster), seed, initial_members })
     }
 
-    /// Checks `--peers` while the log does not name the members yet. With `--cluster`, the header cannot reveal that
-    /// the option has changed, and a member without it would lead alone.
+    /// Checks that `--peers` or `--members` gives the same member IDs as at the first start.
     ///
-    /// Returns the value to store under [`INITIAL_MEMBERS`], if that is new.
+    /// Until the log has a configuration entry, these options define the voters. A member that is restarted without
+    /// `--peers` would consider itself the only voter and elect itself, which is a split brain. The cluster ID in the
+    /// header normally catches this, because it is derived from the members' IDs, but not if `--cluster` sets that ID.
+    /// So the IDs are also stored in the metadata, and compared here.
+    ///
+    /// Returns the value that the caller must store under [`INITIAL_MEMBERS`], or `None` if nothing needs to be stored.
     ///
     /// # Errors
     ///
@@ -177,10 +188,14 @@ impl Identity {
         if consensus.log().configuration().is_some() {
             return Ok(None);
         }
-        // The list gives IDs by position, and these may differ from the IDs in `--peers`.
-        let is_misplaced = founders(settings).get(&self.id) != settings.advertise.as_ref();
-        let is_used_founder = consensus.has_log() && metadata.contains_key(&INITIAL_MEMBERS);
-        if !settings.members.is_empty() && is_used_founder && (is_misplaced || self.initial_members.is_empty()) {
+        // `--members` assigns IDs by position in the sorted list. After a switch from `--peers` to `--members`, these
+        // may differ from the IDs with which the cluster was bootstrapped.
+        let has_other_id = founders(settings).get(&self.id) != settings.advertise.as_ref();
+        let is_initial_member_with_log = consensus.has_log() && metadata.contains_key(&INITIAL_MEMBERS);
+        if !settings.members.is_empty()
+            && is_initial_member_with_log
+            && (has_other_id || self.initial_members.is_empty())
+        {
             return Err(format!(
                 "{} has not stored its members' addresses yet, and --members does not give the IDs of its first start. Keep \
                  the options of that start until all members have run together without --hold-version",
@@ -196,10 +211,12 @@ impl Identity {
         if stored.as_ref() == Some(&given) {
             return Ok(None);
         }
-        // Earlier releases have stored only the members that they have heard from.
+        // Earlier releases did not store the list of IDs, only the members that they had heard from.
         let mut known = stored.clone().unwrap_or_default();
         known.extend(consensus.known_peers().chain([self.id]));
         let is_unused = !consensus.has_log() && consensus.voted_for().is_none();
+        // Accept the given IDs in two cases. A member that has neither a log nor a vote may change its list, as long as
+        // it does not become the only member. And without a stored list, the given one must include all known members.
         if is_unused && given.len() > 1 || stored.is_none() && known.is_subset(&given) {
             return Ok(Some(postcard::to_stdvec(&given).expect("writing to memory cannot fail")));
         }
@@ -212,7 +229,7 @@ impl Identity {
     }
 
     /// Whether the cluster was created with `id` as its only member. The seed for hashing keys is derived from the
-    /// founding members' IDs, so this compares it with the seed that `id` alone would give.
+    /// initial members' IDs, so this compares it with the seed that `id` alone would give.
     pub fn is_only_initial_member(&self, id: Id) -> bool {
         opening::directory_owner(id, &[]).cluster as u64 == self.seed
     }

@@ -1,20 +1,21 @@
-//! The member's data directory.
+//! The member's data directory: storing and recovering its state, managing disk space, and keeping old files for
+//! point-in-time recovery.
 //!
 //! | file | contents |
 //! | --- | --- |
 //! | [`identity`] | the IDs of the member and its cluster |
-//! | `pruning` | decides what the history removes |
-//! | `history` | keeps the files that snapshots have replaced |
-//! | `writeback` | hands a growing snapshot to the disk in small steps |
-//! | `guarded` | links the files into the history, and puts back those that are removed |
-//! | `submissions` | tells which writes a finished sync covers |
+//! | `pruning` | decides when old files are removed from the history |
+//! | `history` | keeps the snapshots and log segments that a newer snapshot has replaced |
+//! | `writeback` | flushes a snapshot to the disk in small steps while it is being written |
+//! | `guarded` | hard-links the data files into the history, and restores them if somebody removes them |
+//! | `submissions` | tracks which writes a finished sync covers |
 //! | [`directory`] | stores and recovers the member's state |
 //! | [`disk_space`] | the rules for disk space |
 //! | `watcher` | the thread that measures the disk |
-//! | `spare` | the file that holds space while the disk is low |
-//! | [`replay`] | replays the stored log; names and skips entries that cannot be applied |
-//! | `read_only` | a view of a directory that changes nothing |
-//! | `released` | what remains only because it was released |
+//! | `spare` | the file that reserves space while the disk is low on space |
+//! | [`replay`] | replays the stored log; reports and skips entries that cannot be applied |
+//! | `read_only` | a view of a directory that ignores writes |
+//! | `released` | public functions that are kept only for backward compatibility |
 
 pub mod directory;
 pub mod disk_space;

@@ -1,4 +1,21 @@
-//! Decides when the oldest generation of the [history](super::history) is removed. No I/O.
+//! Decides when the oldest generation of the [history](super::history) is removed. This module does no I/O.
+//!
+//! The history exists so that an operator can undo a mistake such as `FLUSHALL`, but it must not grow without bound or
+//! fill the disk. A generation is a snapshot and the log up to the next snapshot. Only the oldest generation is ever
+//! removed, and [`Rules::decide`] removes it if any of these rules applies:
+//!
+//! 1. **Unusable:** its snapshot is missing (or, for the very first generation, the first log segment), so nothing can
+//!    be restored from it.
+//! 2. **Age:** it ended more than `--keep-history` ago.
+//! 3. **Size:** the later generations alone fill `--max-history`.
+//! 4. **Space:** the server needs the space for a write, or less than a small margin of the disk is free.
+//! 5. **Space for other programs:** the disk is fairly full, and the history is larger than the free space.
+//!
+//! A mistake must not remove the very generation that is needed to undo it. For example, after a flush of 10 GB of
+//! keys, the next snapshot is empty, and the old 10 GB snapshot moves into the history all at once. With `--max-history
+//! 4gb`, a plain size limit would remove that snapshot immediately. This is why rule 3 does not count the oldest
+//! generation itself, and why rules 3 and 5 make exceptions during a mass deletion. Similarly, rule 2 uses the
+//! monotonic clock where it can, so that a jump of the wall clock does not empty the history.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
@@ -8,16 +25,20 @@ use crate::server::config::safeguards::Retention;
 #[cfg(test)]
 mod tests;
 
-/// The default of `--max-history` is this, or [`DEFAULT_SNAPSHOTS`] times the largest kept snapshot if that is more. The
-/// size of the present keys would not do, because a flush empties them.
+/// The default of `--max-history` is this many bytes, or [`DEFAULT_SNAPSHOTS`] times the largest snapshot in the
+/// history if that is more. The default does not depend on the current size of the keyspace, because a flush would then
+/// lower the limit just when the history is needed.
 pub(super) const DEFAULT_BYTES: u64 = 4 << 30;
 pub(super) const DEFAULT_SNAPSHOTS: u64 = 4;
-/// For how long the time of day must say that a snapshot is old before that is believed.
+/// How long the wall clock must continuously show a snapshot as too old before its generation is removed. The delay
+/// protects the history from a clock that is briefly wrong, for example after a boot.
 const CONFIRMATION: Duration = Duration::from_secs(3_600);
-/// The history leaves this much of the disk free, or the disk's size divided by [`MARGIN_PER_DISK`] if that is less.
+/// The margin of disk space that the history leaves free: this many bytes, or the disk's size divided by
+/// [`MARGIN_PER_DISK`] if that is less.
 const MARGIN_BYTES: u64 = 64 << 20;
 const MARGIN_PER_DISK: u64 = 16;
-/// Likewise, what a large history leaves to other programs.
+/// The free space that a large history leaves for other programs: this many bytes, or the disk's size divided by
+/// [`SHARE_PER_DISK`] if that is less.
 const SHARE_BYTES: u64 = 1 << 30;
 const SHARE_PER_DISK: u64 = 4;
 
@@ -29,13 +50,16 @@ pub(super) struct Space {
 }
 
 impl Space {
-    /// How much the history must free in the background.
+    /// How many bytes background pruning must free so that the margin is free again.
     pub(super) fn missing_bytes(self) -> u64 {
         self.margin().saturating_sub(self.free)
     }
 
-    /// How much it must free before `bytes` are written. Some disks report only at the next sync that they are full, and
-    /// that ends the process. Half of the margin is enough here, so that a write seldom has to wait for a removal.
+    /// How many bytes must be pruned from the history before `bytes` are written.
+    ///
+    /// The space is freed in advance because some file systems report a full disk only at the next sync, and a failed
+    /// sync ends the process. Only half of the margin is required here. Background pruning keeps the whole margin free,
+    /// so a write seldom has to wait for a removal.
     pub(super) fn missing_for(self, bytes: u64) -> u64 {
         (bytes + self.margin() / 2).saturating_sub(self.free)
     }
@@ -45,12 +69,14 @@ impl Space {
     }
 }
 
-/// The largest size of the keys since they last shrank. Snapshots do not show the keys that came and went between them.
+/// Detects mass deletions by tracking the peak size of the keyspace since the last one. Comparing the sizes of
+/// snapshots would not be enough, because it misses keys that were both created and deleted between two snapshots.
 #[derive(Debug, Default)]
 pub(super) struct Peak(u64);
 
 impl Peak {
-    /// Records the size of the keys. Returns whether they have shrunk, as by a flush.
+    /// Records the current size of the keyspace. Returns whether it is at least 10% below the peak, as after a flush.
+    /// In that case, the current size becomes the new peak.
     pub(super) fn note(&mut self, key_bytes: u64) -> bool {
         let has_shrunk = shrinks(self.0, key_bytes);
         self.0 = if has_shrunk { key_bytes } else { self.0.max(key_bytes) };
@@ -58,6 +84,7 @@ impl Peak {
     }
 }
 
+/// Whether `after` is at least 10% less than `before`.
 fn shrinks(before: u64, after: u64) -> bool {
     before > 0 && after <= before / 10 * 9
 }
@@ -69,32 +96,38 @@ pub(super) struct Snapshot {
     pub written_at: SystemTime,
 }
 
-/// The oldest generation, and what else its removal depends on.
+/// The oldest generation, together with the other facts that decide whether it is removed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate {
-    /// The index of the snapshot with which it ends.
+    /// The index of the snapshot at which this generation ends and the next one begins.
     pub end: u64,
-    /// Whether it still has its beginning.
+    /// Whether the generation still has its starting point: its snapshot, or the very first log segment.
     pub is_usable: bool,
     /// The size of the retired files of all later generations.
     pub later_bytes: u64,
-    /// What removing the whole history would free.
+    /// The space that removing the whole history would free.
     pub reclaimable_bytes: u64,
+    /// Whether space must be freed, for a write or for the margin.
     pub lacks_space: bool,
+    /// The space on the disk; `None` if it is unknown.
     pub space: Option<Space>,
-    /// Whether the keys may have [shrunk](Peak) since its beginning.
+    /// Whether there may have been a [mass deletion](Peak) since this generation began.
     pub may_undo_flush: bool,
 }
 
 impl Candidate {
-    /// Whether the history takes more than it leaves of a rather full disk. The way back from a flush does not count
-    /// itself, and stays for as long as the deletion goes on.
+    /// Whether this generation must be removed to leave room for other programs. That is the case if less than
+    /// [`SHARE_BYTES`] (or a quarter of the disk) is free, and the history is larger than the free space.
+    ///
+    /// A generation that may be needed to undo a mass deletion is exempt in two cases: if the later generations alone
+    /// are no larger than the free space, or if the deletion may still be running, because every snapshot after this
+    /// generation's end is at least 10% smaller than the previous one.
     fn crowds_others(self, snapshots: &[Snapshot]) -> bool {
         let Some(Space { free, total }) = self.space else { return false };
         let mut later = snapshots.windows(2).skip_while(|pair| pair[0].index < self.end);
-        let is_spared = self.may_undo_flush
+        let is_exempt = self.may_undo_flush
             && (self.later_bytes <= free || later.all(|pair| shrinks(pair[0].bytes, pair[1].bytes)));
-        free < SHARE_BYTES.min(total / SHARE_PER_DISK) && self.reclaimable_bytes > free && !is_spared
+        free < SHARE_BYTES.min(total / SHARE_PER_DISK) && self.reclaimable_bytes > free && !is_exempt
     }
 }
 
@@ -106,18 +139,22 @@ pub(super) enum Reason {
     Space,
 }
 
+/// What is known about the age of a snapshot.
 #[derive(Clone, Copy, Debug)]
 struct Age {
+    /// When this process first saw the snapshot, by the monotonic clock. The snapshot is at least that old.
     first_seen_at: Instant,
-    /// Whether the snapshot is from before the start. Only then is the time of day consulted.
-    is_inherited: bool,
+    /// Whether the snapshot was written before this process started. The wall clock is used only for such snapshots,
+    /// because the monotonic clock does not give their full age.
+    predates_process: bool,
+    /// Since when the wall clock has continuously shown the snapshot as older than `--keep-history`.
     looks_old_since: Option<Instant>,
 }
 
 #[derive(Debug)]
 pub(super) struct Rules {
     retention: Retention,
-    /// By the snapshot's index; `None` before the first decision.
+    /// The age of each snapshot, by its index. `None` before the first decision.
     ages: Option<BTreeMap<u64, Age>>,
 }
 
@@ -126,8 +163,11 @@ impl Rules {
         Rules { retention, ages: None }
     }
 
-    /// Why `oldest` must go; `None` if it stays. `snapshots` are all in the history, in ascending order. Call this
-    /// regularly from the start on, even without a candidate, because it also tracks their ages.
+    /// Returns the reason to remove the generation `oldest`, or `None` to keep it. `snapshots` lists all snapshots in
+    /// the history, in ascending order.
+    ///
+    /// Call this regularly from the start of the process, even without a candidate, because it also tracks the ages of
+    /// the snapshots.
     pub(super) fn decide(
         &mut self,
         oldest: Option<Candidate>,
@@ -145,7 +185,8 @@ impl Rules {
         let rules = [
             (!oldest.is_usable, Reason::Unusable),
             (is_old, Reason::Age),
-            // Its own size does not count: a flush retires all data as one generation.
+            // The oldest generation's own size does not count. After a flush it holds all the deleted data, which alone
+            // may exceed the limit.
             (counted_bytes >= max_bytes, Reason::Size),
             (oldest.lacks_space && oldest.reclaimable_bytes > 0, Reason::Space),
             (oldest.crowds_others(snapshots), Reason::Space),
@@ -154,12 +195,12 @@ impl Rules {
     }
 
     fn track_ages(&mut self, snapshots: &[Snapshot], now: Instant, time_of_day: SystemTime) {
-        let new = Age { first_seen_at: now, is_inherited: self.ages.is_none(), looks_old_since: None };
+        let new = Age { first_seen_at: now, predates_process: self.ages.is_none(), looks_old_since: None };
         let known = self.ages.take().unwrap_or_default();
         let ages = snapshots.iter().map(|snapshot| {
             let age = *known.get(&snapshot.index).unwrap_or(&new);
-            let looks_old = time_of_day.duration_since(snapshot.written_at).is_ok_and(|it| it > self.retention.time);
-            let looks_old_since = (age.is_inherited && looks_old).then(|| age.looks_old_since.unwrap_or(now));
+            let looks_old = time_of_day.duration_since(snapshot.written_at).is_ok_and(|age| age > self.retention.time);
+            let looks_old_since = (age.predates_process && looks_old).then(|| age.looks_old_since.unwrap_or(now));
             (snapshot.index, Age { looks_old_since, ..age })
         });
         self.ages = Some(ages.collect());
@@ -167,13 +208,15 @@ impl Rules {
 }
 
 fn default_max_bytes(snapshots: &[Snapshot]) -> u64 {
-    snapshots.iter().map(|it| DEFAULT_SNAPSHOTS * it.bytes).fold(DEFAULT_BYTES, u64::max)
+    snapshots.iter().map(|snapshot| DEFAULT_SNAPSHOTS * snapshot.bytes).fold(DEFAULT_BYTES, u64::max)
 }
 
-/// The size of the snapshots from `first` on that do not count towards `--max-history`.
+/// The total size of the snapshots, starting at the index `first`, that do not count towards `--max-history`.
 ///
-/// A loop that deletes small keys causes many snapshots, which alone could fill the limit. So snapshots do not count for
-/// as long as each is followed by one that is a tenth smaller. Together, they are at most ten times the first.
+/// A client that deletes many small keys one by one causes a series of shrinking snapshots. These alone could fill the
+/// limit, and push out the generation that is needed to undo the deletion. So a snapshot is exempt if the next one is
+/// at least 10% smaller, up to the first snapshot for which that is not true. The exempt size is bounded: if the first
+/// snapshot has size S, the sum is at most S × (1 + 0.9 + 0.9² + …) = 10 × S.
 fn shrinking_bytes(snapshots: &[Snapshot], first: u64) -> u64 {
     let later = snapshots.windows(2).skip_while(|pair| pair[0].index < first);
     let shrinking = later.take_while(|pair| shrinks(pair[0].bytes, pair[1].bytes));

@@ -1,4 +1,4 @@
-//! What remains only because it was released.
+//! Public functions that the server no longer calls. They are kept because earlier releases offered them.
 
 use std::fs;
 use std::io::ErrorKind;

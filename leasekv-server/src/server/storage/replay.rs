@@ -1,11 +1,12 @@
-//! Replays the log in a data directory, and gets past entries that the process cannot apply.
+//! Replays the log in a data directory, and lets an operator skip entries that the process cannot apply.
 //!
-//! Earlier releases logged a request before any member had run it. So a log may have an entry that takes all memory, or
-//! hours, at every start.
+//! Earlier releases appended a request to the log before any member had run it. So a log may contain an entry that
+//! exhausts the memory, or runs for hours, at every start. The server records which entry it is replaying, so that the
+//! next start can report that entry. The operator can then drop it with `--skip-entry`.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | [`marker`] | records which entry is being replayed, so that the next process can name it |
+//! | [`marker`] | records which entry is being replayed, so that the next process can report it |
 //! | [`skipping`] | `--skip-entry`: finds the entries, and describes them |
 
 pub mod marker;
@@ -32,7 +33,8 @@ pub(crate) struct Replay<'m> {
 }
 
 impl<'m> Replay<'m> {
-    /// Returns what is needed to open the data directory.
+    /// Returns the options for opening the data directory. The replay drops the requests in the `skipped` entries, and
+    /// records its progress in `marker`.
     pub(crate) fn options(
         identity: &Identity,
         skipped: &BTreeSet<Index>,
@@ -83,8 +85,8 @@ impl Recoverable<Batch> for Replay<'_> {
         if self.skipped.contains(&index) {
             return self.apply(&skipping::without_requests(batch));
         }
-        self.marker.iter_mut().for_each(|it| it.before(index, batch));
+        self.marker.iter_mut().for_each(|marker| marker.before(index, batch));
         self.apply(batch);
-        self.marker.iter_mut().for_each(|it| it.after(index));
+        self.marker.iter_mut().for_each(|marker| marker.after(index));
     }
 }

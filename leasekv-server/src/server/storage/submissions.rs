@@ -1,7 +1,8 @@
-//! Tells which of the submissions to the disk thread a finished sync covers. Nothing may be acknowledged before that.
+//! Tracks which Raft writes are durable. A write must not be acknowledged before a sync that covers it has finished.
 //!
-//! The disk thread works in order, and reports the number of the last [`Ticket`] whose jobs are durable. Writes that were
-//! submitted during a sync have to wait for the next one.
+//! Each submission of jobs to the disk thread gets a [`Ticket`] with an increasing number. The disk thread runs the
+//! jobs in order, and after a sync it reports the number of the last ticket whose jobs are durable. A write that was
+//! submitted while a sync was running has a higher number than that sync reports, so it waits for the next sync.
 
 use std::collections::VecDeque;
 
@@ -12,7 +13,8 @@ use leasekv::consensus::Time;
 pub struct Ticket(pub(crate) u64);
 
 impl Ticket {
-    /// Whether this submission is durable once the disk thread has `reported` that number.
+    /// Whether this submission is durable, given that the disk thread has `reported` that all tickets up to this number
+    /// are durable.
     pub(crate) fn is_covered_by(self, reported: u64) -> bool {
         self.0 <= reported
     }
@@ -22,10 +24,11 @@ impl Ticket {
 #[derive(Debug)]
 pub(crate) struct RaftWrite {
     pub ticket: Ticket,
-    /// The sequence number that Raft gave it.
+    /// The sequence number that Raft gave this write.
     pub number: u64,
+    /// When the write was taken from Raft. The sync latency is measured from this time.
     pub at: Time,
-    /// Its length in the log.
+    /// The write's length in the log.
     pub bytes: usize,
 }
 
@@ -47,8 +50,8 @@ impl Submissions {
         self.in_flight.push_back(write);
     }
 
-    /// Removes the Raft writes that are durable by what the disk thread has `reported`, and shows each to `note`. Returns
-    /// the sequence number of the newest one.
+    /// Removes the Raft writes whose tickets the disk thread has `reported` as durable, and calls `note` for each of
+    /// them. Returns the sequence number of the newest removed write, if there is any.
     pub(crate) fn take_durable(&mut self, reported: u64, mut note: impl FnMut(&RaftWrite)) -> Option<u64> {
         let mut newest = None;
         while let Some(write) = self.in_flight.pop_front_if(|write| write.ticket.is_covered_by(reported)) {
@@ -58,7 +61,7 @@ impl Submissions {
         newest
     }
 
-    /// Drops the Raft writes in flight, which will never count as durable.
+    /// Forgets the Raft writes in flight, so that they are never reported as durable.
     pub(crate) fn abandon(&mut self) {
         self.in_flight.clear();
     }

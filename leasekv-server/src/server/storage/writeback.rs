@@ -1,22 +1,27 @@
-//! Hands a growing snapshot to the disk in small steps.
+//! Flushes a snapshot to the disk in small steps while it is being written.
 //!
-//! Otherwise each of its syncs would write megabytes at once, and the log would wait for them. More syncs would cost
-//! time on disks with a high latency.
+//! The kernel normally keeps written data in the page cache until the next sync. Each sync of a snapshot would then
+//! write megabytes at once, and writes to the log would have to wait for it. Syncing more often is no solution, because
+//! every sync is slow on a disk with a high latency. Instead, the server asks the kernel to start writeback after every
+//! [`STEP_BYTES`], and does not wait for the result. The next sync then has little left to write.
 
 use std::fs::File;
 use std::ops::Range;
 
 const STEP_BYTES: u64 = 512 << 10;
 
-/// The steps that a write of these positions has completed. They leave out the file's last page, because on some file
-/// systems, the next write would have to wait for its writeback.
+/// Returns the byte range that is ready for writeback after the range `written` was appended: all blocks of
+/// [`STEP_BYTES`] that this write has completed. For example, a write from 400 KiB to 1,100 KiB gives 0 to 1,024 KiB.
+///
+/// The incomplete block at the end of the file is left out. The next write may change its last page, and on some file
+/// systems it would have to wait for that page's writeback.
 pub(super) fn completed_steps(written: Range<u64>) -> Option<Range<u64>> {
     let round_down = |position| position - position % STEP_BYTES;
     Some(round_down(written.start)..round_down(written.end)).filter(|steps| !steps.is_empty())
 }
 
-/// Starts writing a part of a file. The call does not wait for the writes to complete, but it can block while the device's
-/// queue is full. It makes nothing durable, and the next sync reports any failed write.
+/// Starts the writeback of a part of a file. The call does not wait for it to complete, but can block while the
+/// device's queue is full. It makes nothing durable, and the next sync reports any failed write.
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "rustix has no function for this call")]
 pub(super) fn start(file: &File, part: Range<u64>) {

@@ -1,9 +1,10 @@
-//! Plays seeded lives of a directory through the real rules for snapshots, space and pruning. Files are only sizes, and
-//! time is virtual. The judge knows each generation's true age, and which mistake has caused it.
+//! Simulates the life of a data directory, from fixed seeds, with the real rules for snapshots, disk space and pruning.
+//! Files are modelled only by their sizes, and time is virtual. The checker knows each generation's true age, and which
+//! generation is needed to undo an operator's mistake.
 //!
-//! It holds the rules to the manual's promise: a generation that is young and within `--max-history` stays, unless a
-//! write or a small margin needs its space. A large history also leaves room for other programs, but not at the cost
-//! of the way back from a flush. And no server ends for the history's sake.
+//! It checks the manual's promises. A generation that is within `--keep-history` and `--max-history` is kept, unless
+//! its space is needed for a write or for a small margin. A large history also leaves room for other programs, but does
+//! not give up the generation that undoes a flush. And no server exits because the history has filled its disk.
 
 use std::collections::VecDeque;
 
@@ -20,7 +21,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(86_400);
 const SEEDS: u64 = 500;
 
-/// A wrong rule that the judge must find. The first three are those of 0.4.0, and the fourth is that of 0.5.0.
+/// A wrong rule that the checker must detect. The first three are those of 0.4.0, and the fourth is that of 0.5.0.
 #[derive(Clone, Copy, Debug)]
 enum Flaw {
     OwnSizeCounts,
@@ -332,7 +333,7 @@ impl Life {
         self.snapshots.remove(0);
     }
 
-    /// Returns whether the disk is short of space.
+    /// Returns whether the disk is low on space.
     fn measure(&mut self) -> bool {
         self.space.record(self.free_bytes() + self.history_bytes(), self.log_bytes, self.live().bytes);
         self.space.update(self.key_bytes as usize);

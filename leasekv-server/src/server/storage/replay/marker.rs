@@ -1,10 +1,13 @@
-//! Records which log entry is being replayed. If the process ends meanwhile, the next one names the entry.
+//! Records which log entry is being replayed. If the process crashes or is killed while it applies that entry, the next
+//! process can report the entry's index to the operator.
 //!
-//! The record is the first line of the file `lock`, whose contents all releases ignore. It lists the entries that were
-//! skipped, and then the one that is being applied. It is not synced, because it only has to outlive the process.
+//! The record is the first line of the file `lock`. That is safe for downgrades, because releases without this module
+//! ignore the file's contents. The line lists the indexes of the skipped entries, followed by the index of the entry
+//! that is being applied. For example, `5 20` means that entry 5 was skipped, and that the process was applying entry
+//! 20. The record is not synced, because it only has to survive the end of the process, not a power loss.
 //!
-//! Only entries that were on disk at the start are recorded, and only costly ones. So a server that is killed while it
-//! serves clients leaves no record, and serving costs nothing.
+//! An entry is recorded only if it was on disk at the start and may be expensive to apply. So a server that is killed
+//! while it serves clients leaves no record, and normal operation has no overhead.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -30,7 +33,8 @@ pub struct Marker {
     path: PathBuf,
     /// The file, once it has been written.
     file: Option<File>,
-    /// The record that an earlier process has left. It is kept between entries.
+    /// The record that an earlier process has left. It is written back after each recorded entry, until a server has
+    /// successfully applied the entry that it names.
     earlier: Vec<Index>,
     /// The entries that this process skips.
     skipped: BTreeSet<Index>,
@@ -38,12 +42,14 @@ pub struct Marker {
     last: Index,
     /// Whether the file names the entry that is being applied.
     is_set: bool,
-    /// For a command that must leave the file as it was: its contents and modification time.
+    /// The file's original contents and modification time. Only set for a command-line tool, which must leave the file
+    /// as it found it.
     original: Option<(Vec<u8>, SystemTime)>,
 }
 
 impl Marker {
-    /// Creates a server's marker, which removes an earlier record once that entry is applied.
+    /// Creates a marker for a server. It removes an earlier process's record once the entry in that record has been
+    /// applied.
     pub fn for_server(directory: &Path) -> Marker {
         Marker {
             path: directory.join(LOCK),
@@ -71,7 +77,7 @@ impl Marker {
         self.last = last;
     }
 
-    /// Removes the record for good.
+    /// Removes the record, and does not restore the original file.
     pub fn clear(mut self) {
         self.original = None;
         let _ = self.file().map(|file| file.set_len(0));
@@ -93,7 +99,7 @@ impl Marker {
 
 impl ApplyObserver for Marker {
     fn before(&mut self, index: Index, batch: &Batch) {
-        if index <= self.last && is_costly(batch) {
+        if index <= self.last && is_expensive(batch) {
             let skipped = self.skipped.iter().copied();
             self.write(&skipped.chain([index]).collect::<Vec<_>>());
             self.is_set = true;
@@ -101,10 +107,12 @@ impl ApplyObserver for Marker {
     }
 
     fn after(&mut self, index: Index) {
+        // If the entry at which the earlier process stopped has now been applied, its record is obsolete. Only a server
+        // removes it, because a tool must leave the file unchanged.
         let passed = self.earlier.last().copied();
         let passed = passed.filter(|it| *it <= index && self.original.is_none());
         if let Some(passed) = passed {
-            info!("the replay has passed entry {}: it need not be skipped", passed.0);
+            info!("entry {} was replayed successfully, so it does not need to be skipped", passed.0);
             self.earlier.clear();
         }
         if std::mem::take(&mut self.is_set) || passed.is_some() {
@@ -115,7 +123,8 @@ impl ApplyObserver for Marker {
 
 impl Drop for Marker {
     fn drop(&mut self) {
-        // If the record is still set, applying the entry has panicked.
+        // If `is_set` is still true, applying the entry has panicked. Then keep the record instead of restoring the
+        // file.
         if let (Some(file), Some((bytes, modified))) = (&self.file, &self.original)
             && !self.is_set
         {
@@ -127,17 +136,18 @@ impl Drop for Marker {
 }
 
 /// Whether an entry may take far more time or memory than its length suggests.
-fn is_costly(batch: &Batch) -> bool {
-    let is_costly = |args: &[&[u8]]| {
+fn is_expensive(batch: &Batch) -> bool {
+    let is_expensive_request = |args: &[&[u8]]| {
         find_write(args[0]).is_some_and(|spec| {
             let (inner, _) = spec.inner(args);
             spec.is_costly(args) || matches!(inner.op, Op::Append | Op::Setrange | Op::Spop)
         })
     };
     matches!(batch.part(), Some((Record::LastPart(_), _)))
-        || batch.requests().any(|args| is_costly(split_prefix(&args).1))
+        || batch.requests().any(|args| is_expensive_request(split_prefix(&args).1))
 }
 
+/// Reads the record from the lock file. The result is empty if there is no valid record.
 fn read(directory: &Path) -> Vec<Index> {
     let text = fs::read_to_string(directory.join(LOCK)).unwrap_or_default();
     let line = text.split_once('\n').unwrap_or_default().0;
@@ -145,19 +155,21 @@ fn read(directory: &Path) -> Vec<Index> {
     record.collect::<Option<_>>().unwrap_or_default()
 }
 
-/// If the last replay of this directory has ended within an entry that is not skipped now, returns a message that names
-/// the entry and the commands that skip it.
+/// Returns a warning if the last replay of this directory stopped while it was applying an entry, unless `settings`
+/// skips that entry. The warning has the entry's index and the commands that skip it.
 pub fn warning(settings: &Settings) -> Option<String> {
     let record = read(&settings.data);
     let failed = record.last()?;
-    // The record of a running process is no sign of a failure.
+    // If the file is locked, the process that wrote the record is still running, so the record does not indicate a
+    // failure.
     let lock = File::open(settings.data.join(LOCK)).ok()?;
     if settings.skipped_entries.contains(failed) || lock.try_lock_shared().is_err() {
         return None;
     }
     let data = std::path::absolute(&settings.data).ok()?;
     let mut options = format!("--data {}", quoted(&data.to_string_lossy()));
-    // The header of an early format does not say who founded the cluster.
+    // In an early disk format, the header does not identify the cluster's initial members. The suggested commands then
+    // need the same `--peers` and `--cluster` as the server.
     if header::read_owner(ReadOnly(&data)).is_ok_and(|owner| owner.seed.is_none()) {
         let peers = settings.peers.iter();
         let peers: Vec<String> = peers.map(|(id, at)| format!("{id}={at}")).collect();
@@ -173,9 +185,9 @@ pub fn warning(settings: &Settings) -> Option<String> {
         options += &format!(" --skip-entry {}", index.0);
     }
     Some(format!(
-        "the last replay of this log ended within entry {}. If this one does not get past it either, stop all members. Then \
-         `leasekv-server --dump {options}` prints the keys without that entry, and `leasekv-server member recover {options}` \
-         drops it and makes this member a new cluster",
+        "the last replay of this log ended within entry {}. If this replay also fails to get past that entry, \
+         stop all members. Then `leasekv-server --dump {options}` prints the keys without that entry, and \
+         `leasekv-server member recover {options}` drops it and makes this member a new cluster",
         failed.0
     ))
 }
@@ -207,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn only_costly_entries_of_the_replay_are_recorded() {
+    fn only_expensive_entries_of_the_replay_are_recorded() {
         let directory = directory("");
         let mut marker = Marker::for_server(directory.path());
         marker.stop_after(Index(1_000));

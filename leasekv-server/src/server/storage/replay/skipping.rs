@@ -15,23 +15,27 @@ use leasekv::consensus::{Command as _, Index, Payload};
 use leasekv::disk::{self, RecoveredItem};
 use leasekv::stored::codec;
 
-/// The most requests that are shown of an entry, and the most commands of a transaction.
+/// The maximum number of requests that are shown for an entry, and of commands for a transaction.
 const MAX_REQUESTS: usize = 20;
-/// The most words that are shown of a request.
+/// The maximum number of arguments that are shown for a request.
 const MAX_WORDS: usize = 6;
-/// The most bytes that are shown of a word.
+/// The maximum number of bytes that are shown for an argument.
 const MAX_WORD_BYTES: usize = 100;
 
-/// Some entries of a stored log.
+/// The result of searching a stored log for the entries to skip.
 #[derive(Debug, Default)]
 pub struct Found {
     /// The last entry that the snapshot covers.
     pub snapshot: Index,
     /// The last entry of the log.
     pub last: Index,
-    /// The wanted entries. A part of an outcome is replaced by the first part, if that is in the log.
+    /// The entries that were searched for and found.
+    ///
+    /// The writes of a large script or transaction (its *outcome*) are split over several entries, called *parts*. Only
+    /// the first part is sure to begin at a request boundary, so it is stored here in place of a later part, if the log
+    /// still has it.
     entries: BTreeMap<Index, Payload<Batch>>,
-    /// The first part of the latest outcome.
+    /// The first part of the most recent outcome that was split over several entries.
     first_part: Option<Batch>,
 }
 
@@ -68,7 +72,7 @@ impl Found {
         Ok(found)
     }
 
-    /// Takes note of the log's next entry, which must be valid.
+    /// Processes the next entry of the log, and keeps it if it is `wanted`. The caller must have validated the entry.
     pub(crate) fn note(&mut self, index: Index, payload: &Payload<Batch>, wanted: &BTreeSet<Index>) {
         self.last = index;
         let part = match payload {
@@ -105,8 +109,11 @@ impl Found {
     }
 }
 
-/// Returns an entry with only its time and its records, on which later entries depend. Without one of its parts, a
-/// whole outcome has no effect.
+/// Returns a copy of an entry without its client requests. The timestamp and the internal records, such as a change of
+/// the log version, are kept because later entries depend on them.
+///
+/// If the entry is one part of an outcome that spans several entries, that part is dropped. This drops the whole
+/// outcome, because an incomplete outcome is never applied.
 pub(crate) fn without_requests(batch: &Batch) -> Batch {
     let dropped = batch.part().map_or(batch.writes().len(), |(record, part)| {
         let mut packed = Vec::new();
@@ -152,10 +159,10 @@ fn describe(index: Index, batch: &Batch) -> String {
     text
 }
 
-/// Describes an outcome of several entries by `start`, its first bytes.
+/// Describes an outcome that spans several entries. `start` is its first part, or empty if that is not available.
 fn describe_outcome(index: Index, mut start: &[u8]) -> String {
     let mut text = format!(
-        "Skipping entry {} drops all writes of an outcome of several entries, which may be from several clients:\n",
+        "Skipping entry {} drops a whole group of writes that spans several entries, and may be from several clients:\n",
         index.0
     );
     for _ in 0..MAX_REQUESTS {
