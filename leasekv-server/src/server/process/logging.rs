@@ -20,13 +20,14 @@ const LINE_TIMEOUT: Duration = Duration::from_millis(10);
 const IMPATIENT_FOR: Duration = Duration::from_secs(1);
 /// How long the process waits for the queue before it ends.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// The modules whose lines, with those of their submodules, can appear in a server's log.
+/// The targets of the lines in a server's log, each with those below it. A target is a module's path, except that
+/// `leasekv::storage` logs under the paths of earlier releases.
 const MODULES: [&str; 11] = [
     "leasekv::consensus",
-    "leasekv::storage",
+    "leasekv::disk::writer",
+    "leasekv::stored::opening",
     "leasekv_server::member",
     "leasekv_server::redis",
-    "leasekv_server::server::backup",
     "leasekv_server::server::config",
     "leasekv_server::server::event_loop",
     "leasekv_server::server::process",
@@ -245,6 +246,12 @@ mod tests {
         for useless in ["", " ", "warning", "notice", "hyper=debug", "leasekv=verbose", "/info"] {
             assert!(!selects_own_lines(useless), "{useless}");
         }
+    }
+
+    #[test]
+    fn the_lines_of_storage_are_selected_by_their_targets() {
+        assert!(selects_own_lines("leasekv::disk=warn") && selects_own_lines("leasekv::stored::opening=info"));
+        assert!(!selects_own_lines("leasekv::storage=debug"));
     }
 
     #[test]
