@@ -1,7 +1,10 @@
 //! A follower returns under steady writes and needs a snapshot: how many it gets, when it is ready, and how much log the
 //! leader keeps for it. All sizes are a 256th of the real ones.
 
+use std::cell::RefCell;
 use std::time::Duration;
+
+use log::{LevelFilter, Log, Metadata, Record};
 
 use super::changes::join;
 use crate::member::Options;
@@ -20,6 +23,36 @@ const GROWTH: usize = 20 * (VALUE_BYTES + 150);
 const FEW_KEYS: usize = 20;
 const MANY_KEYS: usize = 400;
 const STALL: Duration = Duration::from_secs(2);
+
+thread_local! {
+    /// What the members of this thread's run have logged; `None` in the threads of other tests.
+    static LINES: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+}
+
+struct Logger;
+
+impl Log for Logger {
+    fn enabled(&self, _: &Metadata<'_>) -> bool {
+        LINES.with_borrow(Option::is_some)
+    }
+
+    fn log(&self, record: &Record<'_>) {
+        LINES.with_borrow_mut(|lines| lines.iter_mut().for_each(|lines| lines.push(record.args().to_string())));
+    }
+
+    fn flush(&self) {}
+}
+
+fn capture_logs() {
+    // This fails if another test has installed the logger.
+    let _ = log::set_logger(&Logger);
+    log::set_max_level(LevelFilter::Info);
+    LINES.set(Some(Vec::new()));
+}
+
+fn lines_with(text: &str) -> Vec<String> {
+    LINES.with_borrow(|lines| lines.iter().flatten().filter(|line| line.contains(text)).cloned().collect())
+}
 
 /// What has been seen of a member.
 #[derive(Clone, Copy, Default)]
@@ -126,6 +159,15 @@ impl Run {
         let speed = Speed { bytes_a_second, latency: Duration::ZERO };
         let others = (0..self.seen.len()).filter(|other| *other != index);
         with_network(|network| network.speeds.extend(others.map(|other| ((other, index), speed))));
+    }
+
+    /// Gives the leader a `--max-memory` that the keys nearly fill, and returns it.
+    fn limit_memory(&mut self) -> usize {
+        let limit = self.world.cluster.member(self.leader).keyspace().used_memory() + 5 * VALUE_BYTES;
+        while self.world.cluster.with_node(self.leader, |node| node.member.max_memory = Some(limit)).is_none() {
+            self.world.run_for(SECOND / 1_000);
+        }
+        limit
     }
 
     /// Lets a member miss more than the leader's log, and starts it behind links of this bandwidth.
@@ -287,4 +329,72 @@ fn a_follower_that_was_ready_seconds_ago_is_unready_after_a_snapshot_until_it_ha
     run.freeze(follower);
     assert_eq!(run.catch_up(follower), 1);
     assert!(!run.was_ready_too_soon && run.is_ready(follower));
+}
+
+#[test]
+fn a_follower_far_away_becomes_ready_after_its_snapshot_and_stays_so() {
+    let mut run = Run::new(3, FEW_KEYS);
+    let follower = run.follower(1);
+    run.reboot(follower, 3 * GROWTH);
+    with_network(|network| network.speeds.values_mut().for_each(|speed| speed.latency = SECOND / 10));
+    run.await_snapshot(follower);
+    run.write_until("its readiness", |it| it.is_ready(follower));
+    for _ in 0..12 * SECOND.div_duration_f64(WRITE_INTERVAL) as usize {
+        run.step();
+        assert!(run.is_ready(follower));
+    }
+    assert!(!run.was_ready_too_soon && run.seen[follower].snapshots == 1 && run.has_usual_log());
+}
+
+#[test]
+fn a_follower_becomes_ready_after_its_snapshot_without_any_further_write() {
+    for loses_leader in [false, true] {
+        let mut run = Run::new(3, FEW_KEYS);
+        let follower = run.follower(1);
+        run.reboot(follower, 3 * GROWTH);
+        while run.world.cluster.machines[follower].duty.snapshot_at.is_none() {
+            assert!(run.world.cluster.now < 60 * SECOND, "no snapshot has come");
+            run.world.run_for(SECOND / 1_000);
+        }
+        if loses_leader {
+            run.world.cluster.crash(run.leader);
+        }
+        run.world.run_for(3 * SECOND);
+        assert!(run.is_ready(follower), "loses its leader: {loses_leader}");
+    }
+}
+
+#[test]
+fn max_memory_limits_the_log_for_a_follower() {
+    let mut run = Run::new(3, FEW_KEYS);
+    let (follower, max_memory) = (run.follower(1), run.limit_memory());
+    run.reboot(follower, GROWTH / 2);
+    run.write_for(6 * SECOND);
+    // The manual's 48 MiB, and the entries that are not applied yet.
+    let most = max_memory * 2 / 3 + 3 * LOG_BYTES + 2 * VALUE_BYTES;
+    assert!((4 * LOG_BYTES..=most).contains(&run.longest_log), "{} of {most}", run.longest_log);
+}
+
+#[test]
+fn one_snapshot_is_enough_for_keys_that_fill_max_memory_and_nobody_warns() {
+    capture_logs();
+    let mut run = Run::new(3, MANY_KEYS);
+    let follower = run.follower(1);
+    run.limit_memory();
+    run.reboot(follower, 3 * GROWTH);
+    run.await_half_of_a_snapshot();
+    run.freeze(follower);
+    assert_eq!(run.catch_up(follower), 1);
+    assert_eq!([lines_with("receiving a snapshot").len(), lines_with("bandwidth").len()], [1, 0]);
+}
+
+#[test]
+fn a_second_snapshot_in_a_row_gets_a_warning_that_names_the_bandwidth() {
+    capture_logs();
+    let mut run = Run::new(3, 5 * FEW_KEYS);
+    run.reboot(run.follower(1), GROWTH / 2);
+    run.write_until("a second snapshot", |_| lines_with("receiving a snapshot").len() == 2);
+    let [warning] = lines_with("needs another snapshot").try_into().expect("one warning");
+    let named = warning.rsplit(' ').nth(1).and_then(|word| word.parse::<f64>().ok()).expect("a figure in MB/s");
+    assert!((named * 1e6 / (3 * GROWTH) as f64 - 1.0).abs() < 0.1, "{warning}");
 }
