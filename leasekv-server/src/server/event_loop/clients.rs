@@ -1,4 +1,5 @@
-//! Decides which clients are disconnected: after a failover, at a member that is cut off, and for lack of memory.
+//! The rules by which the server disconnects clients: after a failover, when this member is cut off from the majority,
+//! when subscribers or client-side caches may have missed updates, and when client buffers use too much memory.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use leasekv::consensus::Time;
 /// When reply buffers exceed the memory limit, a client that has neither read nor sent anything for this long may be
 /// disconnected.
 const LOW_MEMORY_STALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a request may wait at a member that is cut off. One that is not in the log has been refused by then.
+/// How long a request may wait at a member that is cut off before its connection is closed without a reply. By then, a
+/// request that never entered the log has already failed with an error.
 const STRANDED_TIMEOUT: Duration = Duration::from_millis(4_500);
 
 /// Disconnects clients after another member has taken over as the leader. Some clients cannot follow redirects, and
@@ -30,21 +32,24 @@ pub(super) fn disconnect_leader_clients(shared: &mut Shared, output: &mut Output
     }
 }
 
-/// Disconnects the clients that would wait in vain at a member that is cut off, so that they try another one:
-/// subscribers, and those who take this member for the leader. Others get `CLUSTERDOWN`.
+/// Disconnects the clients that would otherwise keep waiting at a member that is cut off from the majority, so that
+/// they try another member. These are the subscribers at the cluster port (`--listen`), and the clients that still
+/// treat this member as the leader. Other clients stay connected and get `CLUSTERDOWN`.
 pub(super) fn disconnect_stranded_clients(now: Time, shared: &mut Shared, output: &mut Output) {
     let node = &shared.node;
-    // A write may still commit on slow disks. Without connections to a majority, waiting for that is no use.
-    let is_hopeless = |since: Time| now.since(since) >= STRANDED_TIMEOUT && !node.peers.reaches_majority();
-    // These clients would lose their elements if the majority returned.
+    // A write that has waited for long may still commit if the disks are merely slow. So give up on it only if this
+    // member also lacks connections to a majority.
+    let has_timed_out = |since: Time| now.since(since) >= STRANDED_TIMEOUT && !node.peers.reaches_majority();
+    // These clients have a blocking pop that an uncommitted entry has already served. Keep their requests: if the
+    // majority returns, the entry may commit, and the popped elements would be lost.
     let served = node.member.served_connections();
     for connection in shared.connections.iter_mut() {
         let Remote::Client(client) = &mut connection.remote else {
             continue;
         };
-        let is_misled = node.has_led() && client.needs_leader && !client.is_readonly;
-        if is_misled || client.subscriptions.count() > 0 && !client.is_standalone {
-            if client.waiting_since().is_some_and(is_hopeless) && !served.contains(&ConnectionId(connection.id)) {
+        let expects_leader = node.has_led() && client.needs_leader && !client.is_readonly;
+        if expects_leader || client.subscriptions.count() > 0 && !client.is_standalone {
+            if client.waiting_since().is_some_and(has_timed_out) && !served.contains(&ConnectionId(connection.id)) {
                 client.drop_pending();
             }
             output.end_session(connection);
@@ -52,21 +57,27 @@ pub(super) fn disconnect_stranded_clients(now: Time, shared: &mut Shared, output
     }
 }
 
-/// Disconnects the subscribers at both ports, because they may have missed messages. They get no later ones.
-/// The channel of invalidations does not count: it has just told its subscribers to drop all keys.
+/// Disconnects the subscribers at both ports after this member has installed a snapshot. The snapshot may have skipped
+/// published messages, and only a disconnect shows a subscriber that there is a gap. They are unsubscribed at once, so
+/// that they receive no message from after the gap.
+///
+/// A subscription to the invalidation channel of client-side caching does not count. Its subscribers have just been
+/// sent an invalidation of all keys, so they have missed nothing.
 pub(super) fn disconnect_subscribers(shared: &mut Shared, output: &mut Output) {
     for connection in shared.connections.iter_mut() {
         if let Remote::Client(client) = &mut connection.remote
             && client.subscriptions.count() > usize::from(client.subscriptions.channels.contains(tracking::CHANNEL))
         {
-            client.closing_reason = Some("a snapshot has replaced messages that it may have subscribed to".to_owned());
+            client.closing_reason =
+                Some("it may have missed published messages, because a snapshot has skipped log entries".to_owned());
             client.subscriptions.unsubscribe_all(connection.id, &shared.node.member);
             output.end_session(connection);
         }
     }
 }
 
-/// Closes the connections that track keys or get invalidations, without waiting for their replies.
+/// Closes the connections that use client-side caching: those that track keys, and those that receive their
+/// invalidations. Does not wait for pending replies.
 pub(super) fn disconnect_caches(shared: &mut Shared) {
     let ids = tracking::trackers(shared).into_iter().flat_map(|(tracker, receiver)| [tracker, receiver]);
     let open = ids.filter(|id| shared.connections.by_id(*id).is_some());
@@ -77,9 +88,9 @@ pub(super) fn disconnect_caches(shared: &mut Shared) {
 /// If client buffers exceed the memory limit, disconnects the clients with the largest buffers.
 pub(super) fn limit_buffers(shared: &mut Shared) {
     while shared.connections.buffer_usage.requests > shared.settings.max_buffer_bytes
-        && cut_off_largest(shared, |it| it.measured_usage.requests)
+        && cut_off_largest(shared, |connection| connection.measured_usage.requests)
     {}
-    while has_too_many_replies(shared) && cut_off_largest(shared, |it| it.measured_usage.replies) {}
+    while has_too_many_replies(shared) && cut_off_largest(shared, |connection| connection.measured_usage.replies) {}
 }
 
 /// If unsent replies exceed the memory limit, disconnects a client that is not reading its replies at all. Slow
@@ -94,11 +105,12 @@ pub(super) fn disconnect_stuck_reader(now: Time, shared: &mut Shared) {
     }
 }
 
-/// Whether replies that were far longer than their estimates have piled up. The client with the most is not
-/// counted, because a single reply may exceed the limit.
+/// Whether unsent replies exceed the hard limit. Backpressure relies on estimates of reply sizes, so this can happen if
+/// many replies are far longer than estimated. The client with the most unsent bytes is not counted, because a single
+/// reply is allowed to exceed the limit.
 fn has_too_many_replies(shared: &Shared) -> bool {
     let (connections, limit) = (&shared.connections, shared.settings.max_unread_bytes());
-    let largest = || connections.iter().map(|it| it.measured_usage.replies).max();
+    let largest = || connections.iter().map(|connection| connection.measured_usage.replies).max();
     let total = connections.buffer_usage.replies;
     total > limit && total - largest().unwrap_or(0) > limit
 }
@@ -106,7 +118,7 @@ fn has_too_many_replies(shared: &Shared) -> bool {
 /// Disconnects the client that uses the most memory, as measured by `bytes`. Returns `false` if no client uses any.
 fn cut_off_largest(shared: &mut Shared, bytes: impl Fn(&Connection) -> usize) -> bool {
     let connections = shared.connections.iter();
-    let sizes = connections.map(|it| (bytes(it), it.id, it.from));
+    let sizes = connections.map(|connection| (bytes(connection), connection.id, connection.from));
     let Some((bytes @ 1.., number, from)) = sizes.max() else {
         return false;
     };

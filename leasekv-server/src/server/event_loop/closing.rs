@@ -1,4 +1,4 @@
-//! Closes a connection at once, and tells the member.
+//! Closes connections immediately, and releases what the member keeps for them, such as subscriptions and watches.
 
 use log::{debug, info};
 
@@ -8,9 +8,15 @@ use crate::server::session::Shared;
 use crate::server::session::commands::transactions;
 use crate::server::session::connections::{Connection, Connections, Remote};
 
-/// The indices of the connections that `is_meant` selects. The caller may close them as it goes.
-pub(super) fn select(shared: &Shared, is_meant: impl Fn(&Connection) -> bool) -> Vec<usize> {
-    shared.connections.iter().filter(|it| is_meant(it)).map(|it| Connections::index_of(it.id)).collect()
+/// Returns the indices of the connections for which `is_selected` is true. The result does not borrow `shared`, so the
+/// caller can close connections while it iterates.
+pub(super) fn select(shared: &Shared, is_selected: impl Fn(&Connection) -> bool) -> Vec<usize> {
+    shared
+        .connections
+        .iter()
+        .filter(|connection| is_selected(connection))
+        .map(|connection| Connections::index_of(connection.id))
+        .collect()
 }
 
 /// Releases the state of a closed connection. If the connection came from a peer, reports the loss to Raft. The
@@ -34,6 +40,8 @@ pub(super) fn close(connection: &Connection, reason: &str, shared: &mut Shared) 
             if !connections.iter().any(is_other) {
                 node.peers.note_disconnected(*id);
             }
+            // A connection that carried only a handshake may be an abandoned attempt. Its end does not suggest that the
+            // peer has failed.
             if connection.liveness.is_in_use() {
                 node.member.note_peer_disconnected(now, *id);
             }
@@ -43,6 +51,7 @@ pub(super) fn close(connection: &Connection, reason: &str, shared: &mut Shared) 
     connections.remove(connection);
 }
 
+/// Closes the connection at `index` immediately, and discards its unsent output. Does nothing if there is none.
 pub(super) fn cut_off(index: usize, shared: &mut Shared) {
     if let Some(connection) = shared.connections.take(index) {
         close(&connection, "it was disconnected by the server", shared);

@@ -1,4 +1,8 @@
-//! Answers the clients that wait in `WAIT` or `WAITAOF`.
+//! Replies to the clients that are blocked in `WAIT` or `WAITAOF`.
+//!
+//! These commands wait until enough members have stored the client's writes. The leader knows how much of the log each
+//! member has stored. A follower does not, so it polls the leader while a client is waiting. Such a poll is called a
+//! *survey* here.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,18 +14,21 @@ use crate::server::session::commands::wait;
 use crate::server::session::connections::Remote;
 use leasekv::consensus::Time;
 
-/// A follower asks the leader again after a quarter of the time for which a client has waited, within these bounds.
+/// The bounds for the time between two surveys. Within them, the interval is a quarter of the time that the client has
+/// already waited. So a short wait ends promptly, and a long one causes few messages.
 const MIN_SURVEY_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_SURVEY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The clients that are blocked in `WAIT` or `WAITAOF`.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     /// The IDs of their connections.
     ids: BTreeSet<u64>,
-    /// When one of them times out, or the leader must be asked.
+    /// The time by which the event loop must run again: the earliest timeout of a client, or the next survey.
     pub(super) deadline: Option<Time>,
+    /// When the leader was last polled.
     surveyed_at: Option<Time>,
-    /// The time at which to ask the leader next.
+    /// When to poll the leader next. `None` if no client needs that.
     survey_at: Option<Time>,
 }
 
@@ -30,7 +37,7 @@ impl Waiters {
         self.ids.insert(id);
     }
 
-    /// Asks the leader for news if a client needs them. Call this before messages are sent.
+    /// Polls the leader for the members' progress, if a survey is due. Call this before the turn's messages are sent.
     pub(super) fn survey(&mut self, node: &mut Node) {
         if self.survey_at.take_if(|at| *at <= node.now()).is_some() {
             self.surveyed_at = Some(node.now());
@@ -38,7 +45,11 @@ impl Waiters {
         }
     }
 
-    /// Ends the waits that can end. Call this after the replies to other requests are passed on.
+    /// Replies to each `WAIT` that is satisfied, has timed out, or must end because its connection or the server is
+    /// closing. Then schedules the next deadline and survey.
+    ///
+    /// Call this after the turn's other replies have been delivered, because a `WAIT` follows the replies to its
+    /// client's earlier requests.
     pub(super) fn answer(&mut self, shared: &mut Shared, output: &mut Output) {
         self.drop_abandoned(shared, output);
         let Waiters { ids, deadline, surveyed_at, survey_at } = self;
@@ -66,6 +77,7 @@ impl Waiters {
                 output.mark_dirty(connection);
                 return false;
             }
+            // While earlier requests are unanswered, the `WAIT` cannot end, and so needs neither a timer nor a survey.
             if client.waiting() == 0 {
                 *deadline = earliest(*deadline, wait.deadline);
                 if !node.member.is_leader() {
@@ -78,10 +90,11 @@ impl Waiters {
         *deadline = earliest(*deadline, *survey_at);
     }
 
-    /// Ends the sessions of the clients that have gone while they are blocked in `WAIT`. Nothing behind it runs.
+    /// Ends the sessions of clients that have disconnected while blocked in `WAIT`. Requests that they had pipelined
+    /// after the `WAIT` are not run.
     fn drop_abandoned(&self, shared: &mut Shared, output: &mut Output) {
         for id in &self.ids {
-            if let Some(connection) = shared.connections.by_id(*id).filter(|it| it.is_half_closed)
+            if let Some(connection) = shared.connections.by_id(*id).filter(|connection| connection.is_half_closed)
                 && let Remote::Client(client) = &mut connection.remote
                 && wait::is_blocked(client, &shared.node)
             {

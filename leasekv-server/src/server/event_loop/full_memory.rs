@@ -1,4 +1,4 @@
-//! Logs when this member's clients begin to get `OOM` for their writes, and when that is over.
+//! Logs one warning when this member starts to refuse writes with `OOM`, and one line when the refusals have ended.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use log::{info, warn};
 use crate::server::session::Shared;
 use leasekv::consensus::Time;
 
-/// Refusals that are closer together than this share one warning.
+/// How long no write must have been refused before the refusals count as ended.
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct FullMemory {
-    /// The refused writes since the warning.
+    /// The number of writes that were refused since the warning. Zero if no warning is active.
     refused: u64,
     last_refusal: Time,
 }
@@ -41,6 +41,7 @@ impl FullMemory {
         }
     }
 
+    /// Records the refusals since the last call. Returns the change to log, if any.
     fn advance(&mut self, now: Time, newly_refused: u64, is_full: bool) -> Option<Change> {
         let has_warned = self.refused > 0;
         if newly_refused > 0 {
@@ -48,13 +49,14 @@ impl FullMemory {
             self.last_refusal = now;
             return (!has_warned).then_some(Change::Began);
         }
-        // While the memory is full, a time without refusals only means that nobody writes.
+        // While memory is still full, a period without refusals only shows that no client is writing.
         let is_over = has_warned && !is_full && now.since(self.last_refusal) >= QUIET_PERIOD;
         is_over.then(|| Change::Ended { refused: std::mem::take(&mut self.refused) })
     }
 }
 
-/// Writes are refused before the keys reach the limit.
+/// Whether the keys use at least 99% of `--max-memory`. The margin is needed because a write is refused if it would
+/// exceed the limit, so usage usually stays just below the limit.
 fn is_full(used: usize, max: Option<usize>) -> bool {
     max.is_some_and(|max| used >= max - max / 100)
 }

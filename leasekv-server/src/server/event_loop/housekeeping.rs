@@ -1,5 +1,5 @@
-//! The checks that run once a second: they close the connections that are dead, stalled or no longer safe to keep,
-//! measure the memory, and warn of unsafe options.
+//! The checks that run once a second. They close connections that are dead or stalled, keep client-side caches from
+//! going stale, sample memory usage, and warn of unsafe options.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::server::process::{bootstrap_risk, system};
 use crate::server::session::{Shared, places};
 use leasekv::consensus::Time;
 
-/// The time between two checks for connections that must be closed.
+/// The time between two runs of the checks.
 const TICK: Duration = Duration::from_secs(1);
 /// A connection with unsent output is closed if no bytes move in either direction for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,9 +20,10 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Housekeeping {
     pub(super) next_tick: Time,
-    /// Whether this member was cut off or far behind at the last tick.
+    /// Whether client-side caches could miss invalidations at the last tick, because this member was cut off from the
+    /// majority or far behind the leader.
     are_caches_at_risk: bool,
-    /// The warning of the last tick, which need not be logged again.
+    /// The last tick's warning about unsafe bootstrap options. It is kept so that each warning is logged only once.
     bootstrap_warning: Option<String>,
     full_memory: FullMemory,
 }
@@ -37,8 +38,8 @@ impl Housekeeping {
         }
     }
 
-    /// Runs the checks if a tick is due, and retries `accept` in case it has failed. `polled_at` is when the event loop
-    /// last looked for input.
+    /// Runs the checks if a tick is due. Also accepts waiting connections, in case an earlier `accept` has failed.
+    /// `polled_at` is when the event loop last polled its sockets.
     pub(super) fn advance(&mut self, polled_at: Time, shared: &mut Shared, output: &mut Output, ports: &mut Ports) {
         let now = shared.node.now();
         if now < self.next_tick {
@@ -67,15 +68,17 @@ impl Housekeeping {
         ports.accept_all(shared, &mut output.lingering);
     }
 
-    /// Limits the age of cached values while this member may miss writes. If it is cut off, it disconnects the caches.
-    /// If it is far behind, they must drop all keys.
+    /// Limits how stale client-side caches can get. A member sends invalidations when it applies writes, so its clients
+    /// get none while it misses writes. If the member is cut off from the majority, it disconnects the caching clients.
+    /// If it is only far behind the leader, it sends them an invalidation of all keys at each tick.
     fn protect_caches(&mut self, now: Time, shared: &mut Shared, output: &mut Output) {
         let node = &shared.node;
         let is_cut_off = node.is_cut_off(now);
         let is_stale =
             node.member.is_following() && node.member.staleness(now).is_some() && !node.member.is_readable(now);
         let was_at_risk = std::mem::replace(&mut self.are_caches_at_risk, is_cut_off || is_stale);
-        // After a long turn or a pause of its own, a member gets one tick to open its links again and catch up.
+        // A tick that is a second or more late means that this member itself was busy or paused. In that case, allow it
+        // one more tick to reconnect and catch up before the caches are dropped.
         let has_paused = now.since(self.next_tick) >= TICK;
         if !self.are_caches_at_risk || has_paused && !was_at_risk {
             return;
@@ -88,9 +91,11 @@ impl Housekeeping {
     }
 }
 
-/// Charges the messages that other subscribers have read meanwhile to those that still hold them.
+/// Updates the memory accounting of the connections with unsent output. Subscribers share the buffer of a long
+/// published message, and each is charged an equal part of it. When some have received the message, the share of the
+/// others grows.
 fn recount_shared_messages(shared: &mut Shared) {
-    for index in select(shared, |it| it.stuck_since.is_some()) {
+    for index in select(shared, |connection| connection.stuck_since.is_some()) {
         if let Some(mut connection) = shared.connections.take(index) {
             connection.output.recount();
             shared.connections.put_back(connection);
@@ -98,8 +103,11 @@ fn recount_shared_messages(shared: &mut Shared) {
     }
 }
 
-/// Closes the connections that are stalled, have been idle for too long without a client's place, or have used up their
-/// time for last replies.
+/// Closes three kinds of connections:
+///
+/// - those that a reload of the users has ended, and whose time to receive their last replies is over;
+/// - those with unsent output that have been stalled for [`STALL_TIMEOUT`];
+/// - those that exceed `--max-clients` and have been idle for too long.
 fn disconnect_late(now: Time, shared: &mut Shared) {
     for index in
         select(shared, |connection| connection.client().and_then(|client| client.closes_at).is_some_and(|at| at <= now))
@@ -107,7 +115,9 @@ fn disconnect_late(now: Time, shared: &mut Shared) {
         cut_off(index, shared);
     }
     let is_stuck = |since: Time| now.since(since) > STALL_TIMEOUT;
-    for index in select(shared, |it| it.stuck_since.is_some_and(is_stuck) || places::is_overdue(it, now)) {
+    for index in
+        select(shared, |connection| connection.stuck_since.is_some_and(is_stuck) || places::is_overdue(connection, now))
+    {
         if let Some(from) = shared.connections.get(index).filter(|it| it.stuck_since.is_some()).map(|it| it.from) {
             shared.connections.closings.log(from, &format!("it has read nothing for {} s", STALL_TIMEOUT.as_secs()));
         }
@@ -115,8 +125,9 @@ fn disconnect_late(now: Time, shared: &mut Shared) {
     }
 }
 
-/// Takes a long turn, in which nobody was served, off the time for which connections have been stalled.
-pub(super) fn excuse_stalls(length: Duration, shared: &mut Shared) {
+/// Subtracts the `length` of a long turn from the time for which each connection has been stalled. The server sent
+/// nothing during that turn, so the delay was not the clients' fault.
+pub(super) fn discount_long_turn(length: Duration, shared: &mut Shared) {
     let now = shared.node.now();
     for since in shared.connections.iter_mut().filter_map(|it| it.stuck_since.as_mut()) {
         *since = now.min(*since + length);

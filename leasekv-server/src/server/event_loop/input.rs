@@ -1,4 +1,9 @@
-//! Reads from connections, and passes the bytes to whatever serves them.
+//! Reads from connections, and passes the bytes to the handler for their protocol: Redis, HTTP, or the protocol between
+//! members.
+//!
+//! Each turn reads at most once from each ready connection, so that a busy client cannot starve the others. Socket
+//! events are edge-triggered, so a connection that may have more data stays in the `ready` list for the next turn.
+//! Under backpressure, a client moves to the `paused` list, and is not read until it can continue.
 
 use std::io::{ErrorKind, Read};
 use std::sync::{Arc, Mutex};
@@ -67,15 +72,15 @@ impl Input {
         }
     }
 
-    /// Reads what the other members have sent during a long turn. This comes before any timeout is checked and any
-    /// client is served.
+    /// Reads the backlog that the other members have sent during a long turn. Call this before checking timeouts or
+    /// serving clients. Otherwise, peers would seem silent although their messages have arrived.
     pub(super) fn read_members(&mut self, shared: &mut Shared, output: &mut Output, waiters: &mut Waiters) {
-        for index in select(shared, |it| matches!(it.remote, Remote::Member(_))) {
+        for index in select(shared, |connection| matches!(connection.remote, Remote::Member(_))) {
             for _ in 0..CATCH_UP_READS {
                 self.ready.retain(|other| *other != index);
                 self.read(index, shared, output, waiters);
                 let connection = shared.connections.get(index);
-                if !connection.is_some_and(|it| it.is_ready) {
+                if !connection.is_some_and(|connection| connection.is_ready) {
                     break;
                 }
             }
@@ -111,6 +116,7 @@ impl Input {
             if client.wait.is_some() {
                 waiters.add(connection.id);
             }
+            // Close the connections that this client has named in `CLIENT KILL`. Its own closes after the reply.
             while let Some(id) = client.killed.pop_first() {
                 connection.is_closing |= id == connection.id;
                 if shared.connections.by_id(id).is_some() {
@@ -177,6 +183,7 @@ impl Input {
             }
         };
         if connection.is_paused {
+            // This read only looks for the end of the connection (see `must_read_ahead`). Keep the bytes for later.
             buffer::append(&mut connection.input, &self.buffer[..count]);
             return Ok(());
         }
@@ -186,7 +193,8 @@ impl Input {
         self.feed(connection, &self.buffer[..count], shared)
     }
 
-    /// Reads once from a connection whose requests no longer run. Its client may take no replies until it has sent all.
+    /// Reads once from a closing connection, and discards the bytes. Some clients read no replies until they have sent
+    /// their whole pipeline, so they would block forever if the server stopped reading.
     fn discard_input(&mut self, connection: &mut Connection) {
         (connection.is_paused, connection.input) = (false, Vec::new());
         if connection.stream.read(&mut self.buffer).is_ok_and(|count| count > 0) {
@@ -246,8 +254,9 @@ impl Input {
     }
 }
 
-/// Whether to read from a paused connection anyway. If a blocked client disconnects, the end of its connection arrives
-/// only behind all that it has sent. The bytes count towards `--max-buffers`.
+/// Whether to keep reading from a paused connection. This is needed while its client is blocked in a command such as
+/// `BLPOP` or `WAIT`: the server must notice a disconnect, but the end of the stream arrives only after everything that
+/// the client has sent. The bytes that are read ahead count towards `--max-buffers`.
 fn must_read_ahead(connection: &Connection, node: &Node) -> bool {
     let is_blocked = || connection.is_blocking() && node.member.is_blocked(ConnectionId(connection.id));
     let awaits_copies = || connection.client().is_some_and(|client| client.wait.is_some() && client.waiting() == 0);

@@ -1,8 +1,18 @@
-//! A single server with other addresses in `--members` keeps asking whether another cluster is there. The event loop runs
-//! meanwhile, because the others may be asking the same.
+//! Prevents a split brain between a single server and the other servers in its `--members`.
 //!
-//! While the server holds requests at its start, any member that has not stopped serving stops it. Later, only one that
-//! serves does. So a stray server that starts stops itself, and not the one in use.
+//! A server whose directory has only ever belonged to a single server needs no quorum, so it would serve on its own. If
+//! `--members` lists other addresses, another cluster may be running there, and clients could reach both. So this
+//! server keeps polling those addresses, and stops serving if it finds a member of another cluster. The polls run on
+//! threads, and the event loop keeps running, because the other servers may be polling this one at the same time.
+//!
+//! The rules aim to stop a stray server, and not the one that applications use:
+//!
+//! - While this server still holds requests after its start, it stops for any member that has not itself stopped
+//!   serving.
+//! - Later, it stops only for a member that is ready. If that member is [in use](enrolling::is_used), this server stops
+//!   at once if it has not run longer than the member. If it has run longer, it stops only after the member has been
+//!   ready for [`GRACE`], which gives the newer server time to stop first.
+//! - If the ready member is not in use, this server stops only if it is not in use either, and has not run longer.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -18,19 +28,20 @@ use crate::server::tools::members::enrolling::{self, CheckError, OtherMember};
 use leasekv::consensus::Time;
 use leasekv::text::excerpt;
 
-/// The pause before an address is asked again. It doubles each time.
+/// The first pause before an address is polled again. It doubles after each poll, up to [`MAX_PAUSE`].
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
-/// The pause after a refused login or TLS handshake, each of which the other server logs.
+/// The pause after a refused login or TLS handshake. It is long because the other server logs each refusal.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
-/// If two servers serve, the one that was started later gets this long to stop first.
+/// If two servers are both serving, the older one waits this long for the newer one to stop, before it stops itself.
 const GRACE: Duration = Duration::from_secs(5);
 /// How much of another server's error a warning quotes.
 const MAX_QUOTED_CHARACTERS: usize = 400;
 
-/// A position in [`Inquiry::listed`], and the member that was found there.
+/// The result of one poll: the address's position in [`Inquiry::listed`], and the member that was found there, if any.
 type Answer = (usize, Result<Option<OtherMember>, CheckError>);
 
+/// Polls the other addresses in `--members`.
 #[derive(Debug)]
 pub(super) struct Inquiry {
     listed: Vec<Listed>,
@@ -38,7 +49,7 @@ pub(super) struct Inquiry {
     waker: Arc<Waker>,
 }
 
-/// The state of the server that asks.
+/// This server's own state, as far as the rules depend on it.
 #[derive(Clone, Copy, Debug)]
 struct Own {
     is_starting: bool,
@@ -46,22 +57,23 @@ struct Own {
     is_used: bool,
 }
 
-/// Each address is asked on its own schedule, so that one that hangs delays no other.
+/// One of the other addresses in `--members`. Each is polled on its own schedule, so that an address that hangs does
+/// not delay the others.
 #[derive(Debug)]
 struct Listed {
     address: String,
-    /// `Time::NEVER` while a thread is asking.
+    /// When to poll next. `Time::NEVER` while a poll is running.
     ask_at: Time,
     pause: Duration,
     was_asked: bool,
-    /// `None` unless the last answer was an error.
+    /// The warning to show if the last poll has failed.
     warning: Option<String>,
-    /// Since when each answer has come from a member that serves.
+    /// Since when every poll has found a ready member. `None` if the last poll has not.
     serves_since: Option<Time>,
 }
 
 impl Listed {
-    /// Records the result of asking, and returns whether this server must stop serving.
+    /// Records the result of a poll, and schedules the next one. Returns whether this server must stop serving.
     fn note(&mut self, answer: Result<Option<OtherMember>, CheckError>, own: Own, now: Time) -> bool {
         let warning = answer.as_ref().err().map(|(CheckError::Refused(problem) | CheckError::Unreadable(problem))| {
             let (address, problem) = (&self.address, excerpt(problem, MAX_QUOTED_CHARACTERS));
@@ -74,14 +86,16 @@ impl Listed {
         (self.was_asked, self.ask_at, self.warning) = (true, now + pause, warning);
         self.pause = MAX_PAUSE.min(self.pause * 2);
         let other = answer.unwrap_or_default();
-        self.serves_since = other.filter(|it| it.is_ready).map(|_| self.serves_since.unwrap_or(now));
+        self.serves_since = other.filter(|member| member.is_ready).map(|_| self.serves_since.unwrap_or(now));
         let Some(other) = other else {
             return false;
         };
+        // This server's clock starts at zero, so `now` is its uptime.
         let is_younger = other.uptime_seconds < now.since_epoch().as_secs();
         let must_yield = |since| match other.is_used {
             true => !is_younger || now.since(since) >= GRACE,
-            // A server without --members never stops by itself, but it does no harm until it is used.
+            // If the other server runs without --members, it never stops by itself. But it does no harm while nobody
+            // uses it, so a server that is older or in use keeps serving.
             false => !is_younger && !own.is_used,
         };
         own.is_starting || self.serves_since.is_some_and(must_yield)
@@ -90,7 +104,7 @@ impl Listed {
 
 impl Inquiry {
     pub(super) fn new(settings: &Settings, waker: Arc<Waker>) -> Inquiry {
-        let others = settings.members.iter().filter(|it| Some(*it) != settings.advertise.as_ref());
+        let others = settings.members.iter().filter(|address| Some(*address) != settings.advertise.as_ref());
         let listed = Vec::from_iter(others.map(|address| Listed {
             address: address.clone(),
             ask_at: Time::ZERO,
@@ -102,10 +116,11 @@ impl Inquiry {
         Inquiry { answers: sync_channel(listed.len()), listed, waker }
     }
 
-    /// Passes the answers on, and asks where that is due. Returns whether the inquiry is over, because this server has
-    /// stopped serving or has got a peer.
+    /// Records the results of finished polls as evidence of a split brain, and starts the polls that are due. Returns
+    /// whether polling is over, because this server must stop serving or is no longer a single server.
     ///
-    /// Call this only once the server listens. Then, of two that start together, at least one finds the other.
+    /// Call this only once the server is listening. If two servers start together, each then listens before it polls,
+    /// so at least one finds the other.
     pub(super) fn advance(&mut self, shared: &mut Shared) -> bool {
         let called = shared.statistics().commands().map(|(spec, _)| spec);
         let is_used = enrolling::is_used(!shared.keyspace().is_empty(), shared.metrics.peak_bytes.get(), called);
@@ -116,13 +131,13 @@ impl Inquiry {
             if self.listed[position].note(other, own, now) {
                 evidence.listed_member = Some(self.listed[position].address.clone());
             }
-            evidence.unchecked = self.listed.iter().filter_map(|it| it.warning.clone()).collect();
+            evidence.unchecked = self.listed.iter().filter_map(|listed| listed.warning.clone()).collect();
         }
         let is_over = evidence.listed_member.is_some() || !node.member.was_always_alone();
         if is_over {
             evidence.unchecked.clear();
         }
-        evidence.awaits_listed = !is_over && self.listed.iter().any(|it| !it.was_asked);
+        evidence.awaits_listed = !is_over && self.listed.iter().any(|listed| !listed.was_asked);
         for (position, listed) in self.listed.iter_mut().enumerate().filter(|(_, it)| !is_over && it.ask_at <= now) {
             let (address, settings, run_id) = (listed.address.clone(), shared.settings.clone(), shared.metrics.run_id);
             let (answers, waker) = (self.answers.0.clone(), Arc::clone(&self.waker));
@@ -140,7 +155,7 @@ impl Inquiry {
 
     /// The time by which [`advance`](Self::advance) must be called again.
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.listed.iter().map(|it| it.ask_at).min()
+        self.listed.iter().map(|listed| listed.ask_at).min()
     }
 }
 

@@ -1,6 +1,11 @@
-//! Keeps closed connections open until their last replies have arrived.
+//! Delays closing a socket until the client has received its last replies (a "lingering close").
 //!
-//! The system resets a closed socket that has unread input or gets more, and then discards what it has not delivered.
+//! If a socket is closed while it has unread input, or if more input arrives afterwards, the kernel resets the
+//! connection and discards the output that it has not delivered yet. A client that is still sending could thus lose
+//! replies, including the error that explains the disconnect.
+//!
+//! So the server shuts down only the sending direction, and keeps reading and discarding input. It closes the socket
+//! when all output has been acknowledged, when the client closes its side, or after [`TIMEOUT`].
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
@@ -12,17 +17,20 @@ use crate::server::session::Shared;
 
 /// How long a connection lingers at most.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// A client whose request was refused in the middle reads the error only when it has sent the rest. It may pause this long.
+/// A client whose request was refused as too long reads the error only after it has sent the rest of that request. Its
+/// connection therefore lingers until it has sent nothing for this long.
 const SENDING_PAUSE: Duration = Duration::from_secs(1);
-/// The time between two looks at the connections, for each [`PER_INTERVAL`] of them. No event tells of a delivery.
+/// The time between two checks of the lingering connections, per [`PER_INTERVAL`] connections: 250 connections are
+/// checked every 30 ms. They must be polled, because no event reports that output has been delivered.
 const INTERVAL: Duration = Duration::from_millis(10);
 const PER_INTERVAL: usize = 100;
-/// The most reads from a connection in one look.
+/// The maximum number of reads from one connection per check.
 const READS: usize = 32;
 const READ_BYTES: usize = 64 << 10;
-/// The number of closed connections that may linger while all places for clients are taken.
+/// The number of connections that may linger even when `--max-clients` is reached.
 const SPARE: usize = 16;
 
+/// A connection whose session has ended, but whose socket is still open.
 #[derive(Debug)]
 struct Closed {
     stream: Stream,
@@ -35,11 +43,13 @@ struct Closed {
 pub(super) struct Lingering {
     /// The oldest first.
     streams: VecDeque<Closed>,
+    /// When the next check is due. `None` if there is nothing to check.
     due_at: Option<Instant>,
 }
 
 impl Lingering {
-    /// Closes a connection whose output the system has taken, now or later.
+    /// Closes a connection whose output has all been written to the socket. It lingers first, if necessary.
+    /// `may_be_sending` means that the client may be in the middle of a request.
     pub(super) fn add(&mut self, mut stream: Stream, may_be_sending: bool) {
         stream.end_output();
         let mut closed = Closed { stream, since: system::now(), sending_at: may_be_sending.then(system::now) };
@@ -49,7 +59,8 @@ impl Lingering {
         }
     }
 
-    /// Closes the oldest connections, so that the rest use little more than the file descriptors that clients leave unused.
+    /// Limits the file descriptors of lingering connections to those that `--max-clients` leaves unused, plus
+    /// [`SPARE`]. Closes the oldest connections beyond that.
     pub(super) fn limit(&mut self, shared: &Shared) {
         let unused = shared.settings.max_clients.saturating_sub(shared.connections.count());
         self.streams.drain(..self.streams.len().saturating_sub(unused + SPARE));
@@ -60,23 +71,24 @@ impl Lingering {
         self.due_at.map(|at| at.saturating_duration_since(system::now()))
     }
 
-    /// Discards input, and closes the connections that need not stay.
+    /// If a check is due, discards input and closes the connections that no longer need to linger.
     pub(super) fn advance(&mut self) {
         if self.pause() == Some(Duration::ZERO) {
-            self.streams.retain_mut(|it| must_stay(it) && system::now() - it.since < TIMEOUT);
+            self.streams.retain_mut(|closed| must_stay(closed) && system::now() - closed.since < TIMEOUT);
             let intervals = u32::try_from(self.streams.len().div_ceil(PER_INTERVAL)).unwrap_or(u32::MAX);
             self.due_at = (intervals > 0).then(|| system::now() + INTERVAL * intervals);
         }
     }
 }
 
-/// Discards input. Returns whether the other side may send more, and has not received all output.
+/// Discards the pending input, and returns whether the connection must keep lingering. That is so while the client has
+/// not closed its side, and either has not acknowledged all output or is still sending.
 fn must_stay(Closed { stream, sending_at, .. }: &mut Closed) -> bool {
     let (socket, mut discarded) = (stream.socket(), [0; READ_BYTES]);
     for _ in 0..READS {
         match socket.read(&mut discarded) {
             Ok(1..) => *sending_at = sending_at.map(|_| system::now()),
-            // The end of the output counts as one byte.
+            // The FIN that ends the output counts as one undelivered byte.
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 return system::undelivered_bytes(&*socket) > 1
                     || sending_at.is_some_and(|at| system::now() - at < SENDING_PAUSE);

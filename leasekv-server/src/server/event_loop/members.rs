@@ -1,4 +1,5 @@
-//! Talks to the other members: sends on the links to them, and serves the connections that they have opened.
+//! Exchanges messages with the other members. This member sends on its *links*, the connections that it has opened, and
+//! receives on the connections that its peers have opened.
 
 use std::sync::Mutex;
 
@@ -19,12 +20,13 @@ use leasekv::id::Id;
 pub(super) fn update(links: &Mutex<Links>, shared: &mut Shared) {
     let removed = lock(links).update_members(&shared.node);
     for removed in removed {
-        // Disconnect the removed member. When it tries to reconnect, it is told that it was removed.
+        // Disconnect the removed member. If it reconnects, the handshake informs it of its removal.
         disconnect(removed, "the member was removed", |_| true, shared);
     }
 }
 
-/// Sends the member's messages and the due pings. `polled_at` is when the event loop last looked for input.
+/// Sends the member's messages and the pings that are due, and reconnects broken links. `polled_at` is when the event
+/// loop last polled its sockets.
 pub(super) fn send(links: &Mutex<Links>, polled_at: Time, node: &mut Node) {
     node.send_messages_shared(links);
     lock(links).ping(node);
@@ -35,7 +37,7 @@ pub(super) fn send(links: &Mutex<Links>, polled_at: Time, node: &mut Node) {
     lock(links).advance_as_of(now, polled_at, &mut node.peers);
 }
 
-/// Reads from the link that has an event.
+/// Handles a socket event of the link with this `token`, and notifies the member if that link has just opened.
 pub(super) fn handle_event(links: &Mutex<Links>, token: Token, node: &mut Node) {
     let now = node.now();
     if let Some(opened) = lock(links).receive(token, now, &mut node.peers) {
@@ -53,7 +55,9 @@ pub(super) fn receive(
     links: &Mutex<Links>,
 ) -> Result<usize, String> {
     if !connection.liveness.is_in_use() {
-        // The peer has reconnected. Its handshake alone did not show that, because it may have been a late one.
+        // These are the first bytes after the handshake, so the peer now uses this connection, and its earlier ones can
+        // be closed. The handshake alone did not prove that: it could have been a delayed attempt that the peer had
+        // already abandoned.
         let is_old = |other: &Connection| other.liveness.is_in_use() || other.id < connection.id;
         disconnect(from, "the member has opened a new connection", is_old, shared);
         shared.node.member.note_peer_connected(from);
@@ -76,6 +80,7 @@ pub(super) fn receive(
     if at < bytes.len() {
         shared.node.member.note_receiving(now, from);
     }
+    // Older releases do not acknowledge pings. For them, a response or part of a long message keeps the link alive.
     if has_answer || at < bytes.len() {
         lock(links).note_echo(from, now);
     }
@@ -85,15 +90,15 @@ pub(super) fn receive(
     Ok(at)
 }
 
-/// Closes the connections from members on which nothing has arrived for long. `polled_at` is when the event loop
-/// last looked for input.
+/// Closes the connections from peers that have been silent for too long. Silence is measured only up to `polled_at`,
+/// when the event loop last polled its sockets, because later input has not been read yet.
 pub(super) fn disconnect_silent(polled_at: Time, shared: &mut Shared) {
-    let is_dead = |it: &Connection| {
-        let Remote::Member(id) = it.remote else {
+    let is_dead = |connection: &Connection| {
+        let Remote::Member(id) = connection.remote else {
             return false;
         };
         let sends_echoes = shared.node.echo_request(id, polled_at).is_some();
-        it.liveness.is_dead(it.since, polled_at, sends_echoes)
+        connection.liveness.is_dead(connection.since, polled_at, sends_echoes)
     };
     for index in select(shared, is_dead) {
         if let Some(mut connection) = shared.connections.take(index) {
@@ -103,9 +108,9 @@ pub(super) fn disconnect_silent(polled_at: Time, shared: &mut Shared) {
     }
 }
 
-/// Closes those connections from another member that `is_meant` selects, without reporting that member as failed.
-fn disconnect(member: Id, reason: &str, is_meant: impl Fn(&Connection) -> bool, shared: &mut Shared) {
-    for index in select(shared, |it| matches!(it.remote, Remote::Member(id) if id == member) && is_meant(it)) {
+/// Closes those connections from another member that `is_selected` selects, without reporting that member as failed.
+fn disconnect(member: Id, reason: &str, is_selected: impl Fn(&Connection) -> bool, shared: &mut Shared) {
+    for index in select(shared, |it| matches!(it.remote, Remote::Member(id) if id == member) && is_selected(it)) {
         let Some(mut old) = shared.connections.take(index) else {
             continue;
         };

@@ -6,36 +6,37 @@
 //! A slow socket never stalls the loop, because output is buffered. Disk writes are queued for a separate thread, so a
 //! slow disk stalls the loop only when that queue is full.
 //!
-//! An iteration is called a *turn*. Begin with `Server::run` in `turn.rs`, which has its steps in their order. The
-//! simulation calls that function, too.
+//! An iteration is called a *turn*. Start reading at `Server::run` in `turn.rs`, which lists the steps of a turn in
+//! order. The simulation calls the same function.
 //!
-//! A costly command makes its turn long. [`keep_alive`](super::process::keep_alive) then keeps in touch with the
-//! other members, and the time does not count against those who were not heard meanwhile.
+//! An expensive command can make a turn take seconds. During such a *long turn*, the thread in
+//! [`keep_alive`](super::process::keep_alive) sends heartbeats, so that the other members do not consider this one
+//! failed. Afterwards, the turn's duration is not counted as silence of the peers or as a stall of the clients.
 //!
 //! A file may use only those above it in this table.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `tokens` | the sources of events |
+//! | `tokens` | the mio tokens that identify the sources of events |
 //! | `closing` | closes a connection at once |
 //! | `lingering` | `Lingering` keeps closed connections until their last replies have arrived |
 //! | `output` | `Output` sends replies, and closes the connections that are done |
 //! | `copies` | `Waiters` answers `WAIT` and `WAITAOF` |
 //! | `members` | sends to the other members, and receives from them |
-//! | `resuming` | resumes paused reads |
+//! | `resuming` | resumes read requests that were paused for backpressure |
 //! | `input` | `Input` reads from connections, and pauses and resumes them |
 //! | `clients` | the rules by which clients are disconnected |
-//! | `standalone` | opens and closes the port for applications |
+//! | `standalone` | opens and closes the standalone port |
 //! | `ports` | `Ports` accepts connections |
 //! | `full_memory` | `FullMemory` logs when writes are refused for `--max-memory` |
-//! | `housekeeping` | `Housekeeping` runs the checks of each second |
-//! | `inquiry` | `Inquiry` keeps asking the others in a single server's `--members` |
+//! | `housekeeping` | `Housekeeping` runs the checks that are due once a second |
+//! | `inquiry` | `Inquiry` polls the other addresses in a single server's `--members`, to detect a split brain |
 //! | `reloading` | `Reloads` reads files again after SIGHUP |
-//! | `shutdown` | `Shutdown` ends the server gracefully |
+//! | `shutdown` | `Shutdown` shuts the server down gracefully |
 //! | `turn` | `Server` consists of these parts, and calls them in each turn |
-//! | `waiting` | the time before a server with `--members` or `--join` has an identity |
-//! | `running` | the start, the loop, and the end of the process |
-//! | `released` | what remains only because it was released |
+//! | `waiting` | a minimal loop for a server with an empty directory, until it has bootstrapped or joined a cluster |
+//! | `running` | starts the server, runs its turns, and cleans up |
+//! | `released` | older public API, kept for compatibility |
 
 mod clients;
 mod closing;

@@ -1,4 +1,8 @@
-//! Passes replies to the connections, sends them, and closes the connections that are done.
+//! The sending side of the event loop. It copies replies and published messages into the connections' output buffers,
+//! writes those buffers to the sockets, and closes the connections whose sessions have ended.
+//!
+//! A connection that gets output is marked *dirty*. Each turn writes to all dirty connections at its end, so the
+//! replies of one turn share their system calls.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -54,6 +58,7 @@ impl Output {
         let (statistics, applied) = (Arc::clone(node.member.keyspace().statistics()), node.member.stats().applied);
         let mut longest_write = Duration::ZERO;
         let mut allowance = Allowance::new(connections, settings);
+        // The reason to log when a client is disconnected because too many replies are unread.
         let flooded = || {
             let limit = settings.max_unread_bytes();
             Some(format!("unread replies would exceed {limit} bytes, which is twice --max-buffers plus 32 MiB"))
@@ -79,6 +84,7 @@ impl Output {
                 return;
             };
             let unread = connection.output.len();
+            // A single reply may exceed the limit if the buffer is otherwise empty.
             let fits = |reply: &[u8]| unread == 0 || unread + reply.len() <= settings.max_unread_bytes();
             let reply = match outgoing {
                 // The request would have blocked. As in Redis, it gets no reply, and nothing behind it runs.
@@ -97,7 +103,7 @@ impl Output {
                     client.next_command().inspect(|number| statistics.note_reply(*number, &bytes));
                     if let Some(request) = client.answer_with(bytes, &mut connection.output) {
                         let latency = request.blocking_bytes.is_none().then(|| now.since(request.at));
-                        latency.inspect(|it| metrics.note_answer(request.is_write, *it));
+                        latency.inspect(|latency| metrics.note_answer(request.is_write, *latency));
                         if request.is_write {
                             client.written = applied;
                             longest_write = longest_write.max(latency.unwrap_or_default());
@@ -130,7 +136,7 @@ impl Output {
         }
     }
 
-    /// Tells all clients that track keys to drop them.
+    /// Sends an invalidation of all keys to every client that uses client-side caching.
     pub(super) fn invalidate_caches(&mut self, shared: &mut Shared) {
         let mut allowance = Allowance::new(&shared.connections, &shared.settings);
         for (tracker, _) in tracking::trackers(shared) {
@@ -139,8 +145,10 @@ impl Output {
         allowance.slow.into_iter().for_each(|index| cut_off(index, shared));
     }
 
-    /// Sends the output of the dirty connections. The replies `QUEUED` wait until their transaction is in the log,
-    /// because ioredis does not repeat a transaction of which it has received some replies.
+    /// Sends the output of the dirty connections.
+    ///
+    /// The `QUEUED` replies of a transaction are held back while its `EXEC` waits to enter the log. The reason is
+    /// ioredis: after a disconnect, it does not retry a transaction for which it has already received some replies.
     pub(super) fn send_all(&mut self, shared: &mut Shared) {
         let untried: BTreeSet<ConnectionId> = shared.node.member.untried_transactions().collect();
         for index in std::mem::take(&mut self.dirty) {
@@ -156,7 +164,7 @@ impl Output {
         }
     }
 
-    /// Like [`send_all`](Self::send_all), but lets no reply wait.
+    /// Like [`send_all`](Self::send_all), but holds no replies back.
     pub(super) fn flush(&mut self, shared: &mut Shared) {
         for index in std::mem::take(&mut self.dirty) {
             self.send(index, shared);
@@ -205,21 +213,25 @@ impl Output {
                 false => self.linger(*connection, shared),
             };
         }
-        // A blocked request would keep a closing connection open for ever. The shutdown closes it by itself.
+        // A blocked request would keep a closing connection open forever, so cancel it. This is not needed during a
+        // shutdown, which does not wait for blocked requests.
         if !shared.is_shutdown_requested {
             unblock_if_closed(&connection, &mut shared.node);
         }
         let id = ConnectionId(connection.id);
         shared.connections.put_back(connection);
-        let is_full =
-            shared.connections.get(index).is_some_and(|it| it.client().is_some() && serving::lacks_room(it, shared));
+        let is_full = shared
+            .connections
+            .get(index)
+            .is_some_and(|connection| connection.client().is_some() && serving::lacks_room(connection, shared));
         shared.node.member.set_full(id, is_full);
     }
 
+    /// Hands the socket of an ended session to [`Lingering`], which closes it once the last replies have arrived.
     fn linger(&mut self, mut connection: Connection, shared: &Shared) {
         // If this fails, the connection's events only cause needless reads.
         let _ = self.registry.deregister(connection.stream.socket());
-        let is_refused = connection.client().is_some_and(|it| it.parser.is_too_long());
+        let is_refused = connection.client().is_some_and(|client| client.parser.is_too_long());
         self.lingering.add(connection.stream, is_refused);
         self.lingering.limit(shared);
     }

@@ -1,4 +1,9 @@
-//! Listens for connections, and accepts them.
+//! Listens on the server's ports, and accepts connections.
+//!
+//! Each accepted connection takes a slot of some kind (see [`places`]). Once `--max-clients` is reached, a few extra
+//! slots keep the server reachable for operators and other members. If those or the slots for HTTP are all taken, a new
+//! connection evicts one whose grace period is over. If there is none, it stays in the listen backlog, and accepting is
+//! retried shortly.
 
 use std::io::{ErrorKind, Write};
 use std::net::SocketAddr;
@@ -22,7 +27,7 @@ use crate::server::session::connections::{Connection, Connections, Place, Remote
 use crate::server::session::{Shared, greeting, places};
 use leasekv::consensus::Time;
 
-/// The pause before accepting again, while no connection has to leave its place yet.
+/// The pause before accepting is retried, if all slots are taken and no connection can be evicted yet.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The server's ports, and the poll that watches them and all their connections.
@@ -34,13 +39,13 @@ pub(crate) struct Ports {
     pub(super) http: Option<TcpListener>,
     standalone: Option<Port>,
     tls: Option<Tls>,
-    /// When [`accept_all`](Self::accept_all) should be called, because connections have found no place.
+    /// When to call [`accept_all`](Self::accept_all) again, because connections may be waiting for a free slot.
     pub(super) retry_at: Option<Time>,
 }
 
 impl Ports {
-    /// Reserves the addresses. Replaces port 0 in `settings` by the one that the system has chosen. Only the port
-    /// for HTTP listens yet.
+    /// Binds all addresses. If a port in `settings` is 0, replaces it by the one that the system has chosen. Only the
+    /// HTTP port starts listening here; the others refuse connections for now.
     pub(crate) fn bind(settings: &mut Settings) -> Result<Ports, Fatal> {
         let poll = Poll::new().map_err(Fatal::passing)?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(Fatal::passing)?);
@@ -82,7 +87,7 @@ impl Ports {
         }
     }
 
-    /// Accepts the connections that wait at a listener, as far as there are places for them.
+    /// Accepts the connections that wait at one listener, until none is left or no slot is available.
     pub(super) fn accept(&mut self, listener: Token, shared: &mut Shared, lingering: &mut Lingering) {
         loop {
             let place = match listener {
@@ -91,10 +96,10 @@ impl Ports {
                 STANDALONE => Place::Surplus,
                 _ => Place::Operator,
             };
-            let mut yielding = None;
+            let mut evicted = None;
             if place != Place::Surplus && !place.is_free(shared) {
-                yielding = find_yielding(place, shared);
-                if yielding.is_none() {
+                evicted = find_evictable(place, shared);
+                if evicted.is_none() {
                     self.retry_at.get_or_insert(shared.node.now() + RETRY_INTERVAL);
                     return;
                 }
@@ -106,7 +111,7 @@ impl Ports {
             };
             match accepted {
                 Ok((socket, from)) => {
-                    if let Some(index) = yielding {
+                    if let Some(index) = evicted {
                         cut_off(index, shared);
                     }
                     lingering.limit(shared);
@@ -165,16 +170,21 @@ impl Ports {
     }
 }
 
-/// The index of the connection that has to leave its place of this kind to a new one, if any.
-fn find_yielding(place: Place, shared: &mut Shared) -> Option<usize> {
+/// Chooses a connection to evict from a slot of this kind, and returns its index. Of those whose grace period is over,
+/// it takes the one whose period ended first. Returns `None` if there is none.
+fn find_evictable(place: Place, shared: &mut Shared) -> Option<usize> {
     let (connections, now) = (&mut shared.connections, shared.node.now());
     let indices = connections.places.of(place).iter().map(|id| Connections::index_of(*id));
-    let mut due: Vec<_> = indices.filter_map(|it| Some((places::yields_at(connections.get(it)?), it))).collect();
+    let mut due: Vec<_> =
+        indices.filter_map(|index| Some((places::yields_at(connections.get(index)?), index))).collect();
     due.retain(|(at, _)| *at <= now);
     due.sort_unstable();
-    // A new connection is not to blame for bytes that the server has not read yet.
-    let is_unread = |it: &mut Connection| {
-        it.client().is_none() && !it.is_closing && it.stream.socket().peek(&mut [0]).is_ok_and(|count| count > 0)
+    // Do not evict a new connection whose first bytes have arrived but are still unread. It only seems silent because
+    // the server has been slow.
+    let is_unread = |connection: &mut Connection| {
+        connection.client().is_none()
+            && !connection.is_closing
+            && connection.stream.socket().peek(&mut [0]).is_ok_and(|count| count > 0)
     };
     due.into_iter().map(|(_, index)| index).find(|index| !connections.get_mut(*index).is_some_and(is_unread))
 }

@@ -1,4 +1,4 @@
-//! What remains only because it was released.
+//! Older public entry points. They are kept so that code written for earlier releases still compiles.
 
 use std::fmt;
 

@@ -1,20 +1,28 @@
-//! Resumes the reads that the member has paused, once their clients have taken enough replies.
+//! Resumes read requests that were paused for backpressure.
+//!
+//! The member pauses a client's read requests while there is no buffer space for their replies. They continue once the
+//! client has received enough of its earlier replies.
 
 use crate::member::ConnectionId;
 use crate::server::session::connections::{Connection, Connections};
 use crate::server::session::{Shared, serving};
 
-/// The connection of paused reads, if it still expects their replies.
+/// Returns the connection `id` if it is still open and still expects replies.
 fn waiting(id: ConnectionId, shared: &Shared) -> Option<&Connection> {
     let connection = shared.connections.get(Connections::index_of(id.0))?;
     (connection.id == id.0 && connection.client()?.waiting() > 0).then_some(connection)
 }
 
+/// Whether [`advance`] has work to do. If so, the event loop must not sleep.
 pub(super) fn is_due(shared: &Shared) -> bool {
-    shared.member().resumable().any(|id| waiting(id, shared).is_none_or(|it| serving::may_resume(it, shared)))
+    shared
+        .member()
+        .resumable()
+        .any(|id| waiting(id, shared).is_none_or(|connection| serving::may_resume(connection, shared)))
 }
 
-/// Those with the fewest unanswered requests come first, so that a long pipeline holds up no other client.
+/// Resumes the paused requests that have buffer space now, and drops those whose client is gone. Clients with the
+/// fewest unanswered requests go first, so that a long pipeline does not delay other clients.
 pub(super) fn advance(shared: &mut Shared) {
     let mut all: Vec<ConnectionId> = shared.member().resumable().collect();
     all.sort_by_key(|id| Some(waiting(*id, shared)?.client()?.waiting()));

@@ -1,4 +1,4 @@
-//! The start, the loop, and the end of the process.
+//! The life cycle of a server: starts it, runs turns of the event loop until it stops, and then cleans up.
 
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ pub fn run_server(settings: Settings, safeguards: Safeguards, users: Option<User
     let Some(mut server) =
         start(settings, safeguards, users, &signals).map_err(|error| identity::with_remedy(error, &data))?
     else {
-        info!("ending");
+        info!("exiting");
         return Ok(());
     };
     service::report_ready();
@@ -80,7 +80,8 @@ fn run(server: &mut Server) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Starts the server. `None` if a stop is requested before it has an identity.
+/// Starts the server. Returns `None` if a stop is requested while it still waits for its TLS files, or to bootstrap or
+/// join a cluster.
 fn start(
     mut settings: Settings,
     safeguards: Safeguards,
@@ -100,7 +101,8 @@ fn start(
         settings.fit_buffers_into(bytes);
         if settings.max_memory.is_none() {
             warn!(
-                "this process ends if it needs more than {bytes} bytes of memory: set --max-memory to refuse writes before that"
+                "this process will be terminated if it needs more than {bytes} bytes of memory: set --max-memory \
+                 to refuse writes before that happens"
             );
         }
     }

@@ -1,4 +1,5 @@
-//! Ends a server gracefully: it hands over leadership, answers its clients, and waits until the replies have arrived.
+//! Graceful shutdown: the server hands over leadership, answers its pending requests, and waits until the replies have
+//! been delivered. All of this together is limited to [`TIMEOUT`].
 
 use std::time::{Duration, Instant};
 
@@ -23,8 +24,9 @@ pub(super) struct Shutdown {
 }
 
 impl Shutdown {
-    /// Drives a shutdown if one was requested, and returns whether the turns end now. The server gets up to [`TIMEOUT`]
-    /// to hand over leadership and send its pending replies. A member that was removed ends at once.
+    /// Advances the shutdown, if one was requested. Returns whether the event loop must exit now. The server gets up to
+    /// [`TIMEOUT`] to hand over leadership and send its pending replies. A member that was removed from its cluster
+    /// exits immediately.
     pub(super) fn advance(&mut self, shared: &mut Shared, housekeeping: &mut Housekeeping) -> bool {
         let node = &mut shared.node;
         if node.peers.is_removed() {
@@ -42,20 +44,26 @@ impl Shutdown {
             }
             return false;
         };
+        // Do not wait for a handover if no voter could take over and no request is pending. Do not wait for clients
+        // that are blocked in a command such as `BLPOP` either, because they may never get a reply.
         let is_done = (node.member.has_resigned() || has_lost_other_voters(node) && !node.member.has_requests())
-            && shared.connections.iter().all(|it| it.is_done() || it.is_blocking() && it.output.is_empty());
+            && shared
+                .connections
+                .iter()
+                .all(|connection| connection.is_done() || connection.is_blocking() && connection.output.is_empty());
         let ends = is_done || now >= deadline;
         if ends {
-            info!("ending");
+            info!("exiting");
         }
         ends
     }
 
-    /// Takes the clients out of `shared` after the last turn, and lets them linger for the rest of the time.
+    /// Call this after the last turn. Takes the client connections out of `shared`, and lets them linger for the rest
+    /// of [`TIMEOUT`], so that their last replies are delivered.
     pub(super) fn end(self, mut lingering: Lingering, shared: &mut Shared) -> Ending {
         let left = self.deadline.map_or(TIMEOUT, |at| at.since(shared.node.now()));
         let deadline = system::now() + left;
-        let clients = select(shared, |it| it.client().is_some());
+        let clients = select(shared, |connection| connection.client().is_some());
         for connection in clients.into_iter().filter_map(|index| shared.connections.take(index)) {
             lingering.add(connection.stream, false);
         }
@@ -63,7 +71,8 @@ impl Shutdown {
     }
 }
 
-/// Whether there are other voters, but none is connected and could take over, as when all members are stopped at once.
+/// Whether the cluster has other voters, but none of them is connected, so that none could take over. This happens when
+/// all members are stopped at once.
 fn has_lost_other_voters(node: &Node) -> bool {
     let members = node.member.consensus().members();
     !members.is_sole_voter()
@@ -71,14 +80,15 @@ fn has_lost_other_voters(node: &Node) -> bool {
         && !node.peers.ids().any(|id| members.is_voter(id) && node.peers.is_linked(id))
 }
 
-/// What is left of a server that has ended: the connections whose replies are still on their way.
+/// The last stage of a shutdown: the event loop has exited, but some connections still have undelivered replies.
 pub(crate) struct Ending {
     lingering: Lingering,
     deadline: Instant,
 }
 
 impl Ending {
-    /// Closes the connections that need not stay. Returns the pause until the next call; `None` if the process may exit.
+    /// Closes the connections that no longer need to linger. Returns how long to sleep before the next call, or `None`
+    /// if the process may exit.
     pub(crate) fn advance(&mut self) -> Option<Duration> {
         self.lingering.advance();
         self.lingering.pause().filter(|pause| system::now() + *pause < self.deadline)

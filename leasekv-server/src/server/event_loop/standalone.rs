@@ -1,4 +1,7 @@
-//! The port for applications. It listens only while the member can serve them, so that a balancer sees the difference.
+//! The standalone port (`--listen-standalone`), at which the cluster looks like a single Redis server.
+//!
+//! The port listens only while this member can serve clients. Otherwise it refuses connections, so a load balancer
+//! needs only a TCP health check to route around the member.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -15,10 +18,11 @@ use crate::server::session::Shared;
 #[derive(Debug)]
 pub(super) struct Port {
     address: SocketAddr,
-    /// While the port is closed, this is a socket that is only bound. `None` if binding has failed.
+    /// While the port is closed, the socket is bound but not listening, which keeps the address reserved. `None` if
+    /// binding has failed.
     socket: Option<TcpListener>,
     is_open: bool,
-    /// Whether the last attempt to listen has failed.
+    /// Whether the last attempt to listen has failed. Only the first of several failures in a row is logged.
     has_failed: bool,
 }
 
@@ -36,7 +40,8 @@ impl Port {
         self.socket.as_ref().filter(|_| self.is_open).ok_or(ErrorKind::WouldBlock)?.accept()
     }
 
-    /// Opens or closes the port as the member's state requires. If it closes, its sessions end.
+    /// Opens or closes the port, depending on whether the member can serve clients. Closing the port also ends the
+    /// sessions of its clients.
     pub(super) fn update(&mut self, poll: &Poll, shared: &mut Shared, output: &mut Output) {
         let is_available = shared.node.member.availability() != Availability::Closed
             && !shared.node.is_stopped()
@@ -68,6 +73,7 @@ impl Port {
 
     fn close(&mut self) {
         info!("applications can no longer connect to {}", self.address);
+        // Stop listening by dropping the socket. That must happen before the address can be bound again.
         (self.socket, self.is_open) = (None, false);
         self.socket = bind(self.address).ok();
     }

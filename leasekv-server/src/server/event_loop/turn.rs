@@ -1,4 +1,7 @@
-//! The running server: its parts, and the order in which a turn calls them.
+//! The running server, and the order of the steps in one *turn* (one iteration of the event loop).
+//!
+//! A turn has three phases. `Input` waits for socket events, and passes requests and messages to the member. `Step`
+//! lets the member process them. `Output` sends Raft messages, queues disk writes, replies to clients, and runs timers.
 
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
@@ -51,19 +54,19 @@ pub(crate) struct Server {
     turn: Turn,
 }
 
-/// What the phases of a turn tell each other.
+/// The state that is passed from one phase of a turn to the next.
 #[derive(Clone, Copy, Debug, Default)]
 struct Turn {
-    /// When the turn has looked for events.
+    /// When this turn polled the sockets. Input that arrived later may not have been read yet.
     polled_at: Time,
     /// The last known leader before the step.
     old_leader: Option<Id>,
-    /// Whether the last complete turn was long.
+    /// Whether the last complete turn took [`LONG_TURN`] or longer.
     was_long: bool,
 }
 
-/// The phases of a turn, in their order. The first waits up to `pause` for events. The simulation lets other things
-/// happen between them.
+/// The phases of a turn, in order. `Input` waits up to `pause` for events. The phases are separate calls so that the
+/// simulation can run other events between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Input { pause: Duration },
@@ -104,7 +107,7 @@ impl Server {
         shared.connections.users = users.map(|file| file.users);
         shared.metrics.max_clients = shared.settings.max_clients;
         shared.metrics.tls.clone_from(&tls);
-        // What has happened while the log was replayed does not count.
+        // Commands that were replayed from the log at startup must not show in the statistics.
         shared.metrics.reset_all(&shared.node, &shared.connections);
         shared.node.member.take_skipped();
         shared.node.member.allow_pauses();
@@ -126,7 +129,8 @@ impl Server {
         })
     }
 
-    /// Runs one phase of a turn. Returns the next phase, or `None` if the server is to [end](Self::end).
+    /// Runs one phase of a turn. Returns the next phase, or `None` if the server has shut down. The caller must then
+    /// call [`end`](Self::end).
     pub(crate) fn run(&mut self, phase: Phase, events: &mut Events) -> Result<Option<Phase>, Failure> {
         match phase {
             Phase::Input { pause } => {
@@ -162,7 +166,8 @@ impl Server {
 
     fn wait(&mut self, events: &mut Events, pause: Duration) {
         let mut result = self.ports.poll.poll(events, Some(pause));
-        // A process that was stopped and continued must not take its unread messages for silence.
+        // SIGSTOP followed by SIGCONT interrupts the poll without returning events. Poll again, or the messages that
+        // arrived meanwhile would stay unread, and the peers would seem to have been silent.
         if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Interrupted) {
             result = self.ports.poll.poll(events, Some(Duration::ZERO));
         }
@@ -180,9 +185,10 @@ impl Server {
 
     /// Passes each event to the part that it concerns.
     fn handle_events(&mut self, events: &Events) {
-        // Accept last: a new connection may get the token of one that it displaces, but must not get its events.
+        // Handle the listeners last. A new connection may evict another one and reuse its token, and must not receive
+        // the events that were meant for the evicted one.
         let is_listener = |event: &&Event| matches!(event.token(), LISTENER | HTTP | STANDALONE);
-        for event in events.iter().filter(|it| !is_listener(it)).chain(events.iter().filter(is_listener)) {
+        for event in events.iter().filter(|event| !is_listener(event)).chain(events.iter().filter(is_listener)) {
             let Server { ports, links, shared, input, output, .. } = self;
             match event.token() {
                 LISTENER | HTTP | STANDALONE => ports.accept(event.token(), shared, &mut output.lingering),
@@ -203,7 +209,8 @@ impl Server {
         }
     }
 
-    /// Requests a stop or a reload, for the signals that have arrived and for those that were caught `earlier`.
+    /// Requests a shutdown or a reload as the pending signals demand. `earlier` holds the signals that were caught
+    /// during startup, before the event loop existed.
     pub(super) fn obey_signals(&mut self, earlier: Requested) {
         let requested = self.signals.take();
         self.shared.is_shutdown_requested |= requested.shutdown || earlier.shutdown;
@@ -217,7 +224,7 @@ impl Server {
         self.reloads.watch(&self.shared.settings);
     }
 
-    /// Reloads the users without a file or a thread.
+    /// Replaces the users as a reload would, but without reading a file or starting a thread.
     #[cfg(test)]
     pub(crate) fn replace_users(&mut self, file: UsersFile) {
         use super::reloading::{Trigger, replace_users};
@@ -235,13 +242,17 @@ impl Server {
         resuming::advance(shared);
     }
 
-    /// After a long freeze, no write that was read before this call may leave. The member drops them in its next step,
-    /// and no link opens again before that.
+    /// Checks whether the process has just resumed after a long freeze, such as a paused VM.
+    ///
+    /// Writes that were read before this point must then not be forwarded to the leader. Their clients may have timed
+    /// out and continued at another member, so the old writes could overwrite newer ones. The member drops them in its
+    /// next step, and no link reopens before that step.
     fn notice_freeze(&mut self) {
         let Server { keep_alive, links, shared: Shared { node, .. }, .. } = self;
         if keep_alive.take_thawed() {
             node.member.note_long_freeze();
-            // Some may be in the outbox or in a link's buffer, and a busy leader has not closed that link yet.
+            // Such writes may already be in the member's outbox or in a link's send buffer. A leader that was busy may
+            // still have that connection open and would accept them, so close the links and discard their buffers.
             if !node.member.consensus().is_leader() {
                 lock(links).suspend(node.now(), &mut node.peers);
             }
@@ -264,8 +275,8 @@ impl Server {
         keep_alive.while_storing(|| shared.node.store());
     }
 
-    /// Tells the clients what the step means for them: a reply, the end of their session, or a published message. In
-    /// this order, a subscriber that has missed messages gets no later ones.
+    /// Delivers the results of the step to the clients: first replies, then disconnects, then published messages.
+    /// Because of this order, a subscriber that has missed messages is disconnected before it gets later ones.
     fn reply(&mut self) {
         let Server { ports, shared, output, waiters, turn, .. } = self;
         let is_replaced = shared.node.take_replaced();
@@ -280,20 +291,21 @@ impl Server {
         }
         ports.update_standalone(shared, output);
 
-        if let Some(before) = turn.old_leader.filter(|it| *it != shared.node.leader()) {
+        if let Some(before) = turn.old_leader.filter(|leader| *leader != shared.node.leader()) {
             channels::announce(before, shared);
         }
         output.deliver_messages(shared);
         output.send_all(shared);
     }
 
-    /// Makes allowance for a long turn, in which nobody was served.
+    /// If this turn was long, extends the timeouts of peers and clients, because the server attended to none of them
+    /// during that time.
     fn allow_for_long_turn(&mut self) {
         let length = self.shared.node.now().since(self.turn.polled_at);
         self.turn.was_long = length >= LONG_TURN;
         if self.turn.was_long {
             self.shared.node.note_long_turn(length);
-            housekeeping::excuse_stalls(length, &mut self.shared);
+            housekeeping::discount_long_turn(length, &mut self.shared);
         }
     }
 
@@ -303,7 +315,8 @@ impl Server {
         clients::limit_buffers(&mut self.shared);
     }
 
-    /// Does what is due at a time, and not after an event. [`pause`](Self::pause) must know each of these times.
+    /// Runs the work that is triggered by timers rather than by socket events. [`pause`](Self::pause) must include each
+    /// of these timers, or the event loop would sleep past it.
     fn run_timers(&mut self) {
         let Server { ports, shared, output, housekeeping, turn, .. } = self;
         output.lingering.advance();
@@ -332,7 +345,8 @@ impl Server {
         pauses.fold(next.since(now), Duration::min)
     }
 
-    /// Closes the ports and the connections, except those whose replies are still on their way.
+    /// Closes the ports and the connections. Client connections with undelivered replies stay open in the returned
+    /// [`Ending`].
     pub(crate) fn end(mut self) -> (Node, Ending) {
         drop(self.ports);
         let ending = self.shutdown.end(self.output.lingering, &mut self.shared);

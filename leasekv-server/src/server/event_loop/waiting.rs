@@ -1,8 +1,12 @@
-//! What a server with `--members` or `--join` does while its directory is empty. It has no identity yet, and so cannot
-//! run a member.
+//! A minimal event loop for a server whose data directory is empty, and that was started with `--members` or `--join`.
 //!
-//! A thread [asks the other servers](enrolling). Meanwhile this loop tells them that this one is empty, and answers HTTP
-//! probes. Clients get an error with the reason for the wait. With `--join`, the loop only answers probes.
+//! Such a server has no member ID and no cluster ID yet, so it cannot run a Raft member. It must first bootstrap a
+//! cluster with the other servers, or join an existing one. They may be waiting for it in the same way, so it has to
+//! respond to them meanwhile.
+//!
+//! A thread [polls the other servers](enrolling) until this one has an identity. In the meantime, this loop reports to
+//! them that this server is empty, and answers HTTP health probes. Clients get an error with the reason for the wait.
+//! With `--join`, the loop only answers the probes.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
@@ -35,14 +39,14 @@ use crate::server::tools::members::asking;
 use crate::server::tools::members::enrolling::{self, Joiners};
 use leasekv::disk::real::RealFiles;
 
-/// The time between two looks at the signals and at the asking thread.
+/// The time between two checks for signals and for the result of the polling thread.
 const TICK: Duration = Duration::from_millis(20);
 /// Beyond this number of connections, the oldest one is closed.
 const MAX_CONNECTIONS: usize = 256;
 /// A connection is closed once it has sent more than this.
 const MAX_INPUT_BYTES: usize = 16 << 10;
 
-/// The signals that have arrived. This covers the time until the event loop handles them.
+/// Records the signals that arrive during startup, before the main event loop can handle them.
 #[derive(Debug, Default)]
 pub(super) struct EarlySignals {
     stop: Arc<AtomicBool>,
@@ -67,7 +71,8 @@ impl EarlySignals {
     }
 }
 
-/// Reads the TLS files, if there are any. Returns `None` if a stop is requested first: a pipe may never get a writer.
+/// Reads the TLS files, if there are any. Returns `None` if there are none, or if a stop is requested first. The read
+/// runs on a thread because it can block forever, for example on a named pipe without a writer.
 pub(super) fn read_tls(settings: &Settings, signals: &EarlySignals) -> Result<Option<Tls>, Fatal> {
     let Some(files) = settings.tls.clone() else {
         return Ok(None);
@@ -83,8 +88,9 @@ pub(super) fn read_tls(settings: &Settings, signals: &EarlySignals) -> Result<Op
     reader.join().expect("reading does not panic").map(Some).map_err(Fatal::passing)
 }
 
-/// With `--members` and an empty directory, waits until the server has founded or joined a cluster, and creates the
-/// directory. Returns earlier if a stop is requested. `settings` gets the passwords that were reloaded meanwhile.
+/// With `--members` and an empty directory, waits until the server has bootstrapped or joined a cluster, and then
+/// initializes the directory. Returns early if a stop is requested. If the passwords were reloaded meanwhile,
+/// `settings` gets the new ones.
 ///
 /// # Errors
 ///
@@ -97,7 +103,7 @@ pub(super) fn wait_for_identity(
     if settings.members.is_empty() {
         return Ok(());
     }
-    // Lock first: no other process may create the directory while this one says that it is empty.
+    // Lock the directory first, so that no other process can initialize it while this one reports that it is empty.
     let files = RealFiles::lock(&settings.data)?;
     if identity::exists(settings) {
         return Ok(());
@@ -111,36 +117,38 @@ pub(super) fn wait_for_identity(
         tls.check_joiner(address).map_err(Fatal::passing)?;
     }
     let reason = "this directory is empty, and this server asks the others in --members for their state";
-    let mut room = WaitingRoom::new(settings, tls, reason.to_owned())?;
+    let mut wait_loop = WaitLoop::new(settings, tls, reason.to_owned())?;
     for (option, token, address) in [("listen", LISTENER, Some(settings.listen)), ("http", HTTP, settings.http)] {
         if let Some(address) = address {
-            let listener = bind(address).and_then(|it| listen(it, &room.poll, token));
-            room.listeners
+            let listener = bind(address).and_then(|it| listen(it, &wait_loop.poll, token));
+            wait_loop
+                .listeners
                 .push((token, listener.map_err(|error| Fatal::of_option(format!("--{option} {address}"), &error))?));
         }
     }
     let _reserved = settings.listen_standalone.map(|mut address| Port::bind(&mut address)).transpose()?;
     let refusal = identity::refusal_to_found(&settings.data);
-    room.has_history = refusal.is_some();
+    wait_loop.has_history = refusal.is_some();
     if let Some(refusal) = &refusal {
         warn!("--data {}: {refusal}", settings.data.display());
     }
-    room.reloaders.push(Reloader::new(Group::Passwords));
+    wait_loop.reloaders.push(Reloader::new(Group::Passwords));
     if reloads_on_change {
-        room.reloaders.iter_mut().for_each(|it| it.watch(settings));
+        wait_loop.reloaders.iter_mut().for_each(|it| it.watch(settings));
     }
-    let (joiners, password) = (room.joiners.clone(), Arc::clone(&room.password));
+    let (joiners, password) = (wait_loop.joiners.clone(), Arc::clone(&wait_loop.password));
     let password = move || password.lock().expect("no holder panics").clone();
     let last_password = password.clone();
     // Sending fails only if the process is about to end.
-    let owner = room.wait(signals, move |own, reasons| {
+    let owner = wait_loop.wait(signals, move |own, reasons| {
         enrolling::find_identity(own, refusal.as_deref(), &joiners, password, |reason| drop(reasons.send(reason)))
     })?;
     settings.password = last_password();
     owner.map_or(Ok(()), |owner| asking::create_directory(files, owner))
 }
 
-/// Joins the cluster of `--join`, and answers the probes at `http` meanwhile. Returns earlier if a stop is requested.
+/// Joins the cluster that `--join` names, and answers health probes at `http` meanwhile. Returns early if a stop is
+/// requested.
 ///
 /// # Errors
 ///
@@ -150,36 +158,39 @@ pub(super) fn wait_to_join(
     http: Option<&TcpListener>,
     signals: &EarlySignals,
 ) -> Result<(), Fatal> {
-    // An unusable directory must fail the start before it is reported as done.
+    // Check the directory now. If it is unusable, startup must fail before its success is reported to systemd.
     RealFiles::lock(&settings.data)?;
     let reason = format!("this server is new, and waits to join the cluster at {}", settings.join.join(", "));
-    let mut room = WaitingRoom::new(settings, None, reason)?;
+    let mut wait_loop = WaitLoop::new(settings, None, reason)?;
     if let Some(http) = http {
-        room.listeners.push((HTTP, system::duplicate_listener(http).map_err(Fatal::passing)?));
+        wait_loop.listeners.push((HTTP, system::duplicate_listener(http).map_err(Fatal::passing)?));
     }
-    room.wait(signals, |own, _| asking::join(own))?.unwrap_or(Ok(())).map_err(Fatal::passing)
+    wait_loop.wait(signals, |own, _| asking::join(own))?.unwrap_or(Ok(())).map_err(Fatal::passing)
 }
 
-struct WaitingRoom {
+/// The state of the loop that runs until the server has an identity.
+struct WaitLoop {
     settings: Settings,
-    /// A copy of the password in `settings`, for the asking thread.
+    /// A copy of the password in `settings`, for the polling thread.
     password: Arc<Mutex<Option<Password>>>,
     reloaders: Vec<Reloader>,
     poll: Poll,
     listeners: Vec<(Token, TcpListener)>,
     tls: Option<Tls>,
     /// The connections, oldest first.
-    visitors: BTreeMap<Token, Visitor>,
+    connections: BTreeMap<Token, EarlyConnection>,
     next_token: usize,
     /// Why the server waits.
     reason: String,
-    /// Whether the directory's history has data. Then no other server may take this one for empty.
+    /// Whether the directory's history still holds data, although its other files were removed. The server must then
+    /// not report itself as empty, or the others could bootstrap a new cluster without that data.
     has_history: bool,
     joiners: Joiners,
     audit: Audit,
 }
 
-struct Visitor {
+/// A connection that was accepted while the server has no identity.
+struct EarlyConnection {
     from: SocketAddr,
     stream: Stream,
     is_http: bool,
@@ -188,23 +199,23 @@ struct Visitor {
     is_closing: bool,
     parser: Parser,
     input: Vec<u8>,
-    /// The number of bytes of `input` that are answered.
+    /// The number of bytes at the start of `input` whose requests have been answered.
     answered: usize,
     output: Output,
 }
 
-impl WaitingRoom {
-    fn new(settings: &Settings, tls: Option<Tls>, reason: String) -> Result<WaitingRoom, Fatal> {
+impl WaitLoop {
+    fn new(settings: &Settings, tls: Option<Tls>, reason: String) -> Result<WaitLoop, Fatal> {
         let poll = Poll::new().map_err(Fatal::passing)?;
-        let (listeners, visitors) = (Vec::new(), BTreeMap::new());
-        Ok(WaitingRoom {
+        let (listeners, connections) = (Vec::new(), BTreeMap::new());
+        Ok(WaitLoop {
             settings: settings.clone(),
             password: Arc::new(Mutex::new(settings.password.clone())),
             reloaders: vec![Reloader::new(Group::Tls)],
             poll,
             listeners,
             tls,
-            visitors,
+            connections,
             next_token: FIRST_CONNECTION,
             reason,
             has_history: false,
@@ -213,8 +224,8 @@ impl WaitingRoom {
         })
     }
 
-    /// Serves visitors while a thread runs `ask`, which may send new reasons for the wait. Returns its result, or `None`
-    /// if a stop is requested first.
+    /// Serves connections while a thread runs `ask`, which may send updated reasons for the wait. Returns the result of
+    /// `ask`, or `None` if a stop is requested first.
     fn wait<T: Send + 'static>(
         mut self,
         signals: &EarlySignals,
@@ -256,7 +267,8 @@ impl WaitingRoom {
             }
             self.turn();
         }
-        // The event loop reads the other files again.
+        // This loop has reloaded only the TLS files and the passwords. Pass the signal on, so that the main event loop
+        // reloads the other files too.
         signals.reload.fetch_or(has_reloaded, Ordering::SeqCst);
         Ok(Some(asker.join().expect("asking does not panic")))
     }
@@ -270,12 +282,12 @@ impl WaitingRoom {
             warn!("cannot wait for events: {error}");
         }
         for token in events.iter().map(Event::token) {
-            let visitor = self.visitors.get_mut(&token);
-            if visitor.is_some_and(|it| {
+            let connection = self.connections.get_mut(&token);
+            if connection.is_some_and(|it| {
                 !it.serve(&self.settings, &self.reason, self.has_history, &self.joiners, &mut self.audit)
                     .unwrap_or(false)
             }) {
-                self.visitors.remove(&token);
+                self.connections.remove(&token);
             }
         }
         for position in 0..self.listeners.len() {
@@ -294,10 +306,10 @@ impl WaitingRoom {
         let token = Token(self.next_token);
         self.next_token += 1;
         self.poll.registry().register(stream.socket(), token, Interest::READABLE | Interest::WRITABLE)?;
-        if self.visitors.len() >= MAX_CONNECTIONS {
-            self.visitors.pop_first();
+        if self.connections.len() >= MAX_CONNECTIONS {
+            self.connections.pop_first();
         }
-        let visitor = Visitor {
+        let connection = EarlyConnection {
             from,
             stream,
             is_http,
@@ -308,12 +320,12 @@ impl WaitingRoom {
             answered: 0,
             output: Output::with_idle_capacity(0),
         };
-        self.visitors.insert(token, visitor);
+        self.connections.insert(token, connection);
         Ok(())
     }
 }
 
-impl Visitor {
+impl EarlyConnection {
     /// Reads and answers all that has arrived. Returns whether the connection stays open.
     fn serve(
         &mut self,
@@ -358,14 +370,16 @@ impl Visitor {
             };
             return !http::respond(&self.input, page, self.output.buffer_mut());
         }
-        // A member's link is meant for a predecessor, or for a founder that this server is about to be.
+        // Close connections from members. Such a link is meant either for the member that previously had this address,
+        // or for the member that this server is about to become.
         if self.input[0] == frames::MAGIC[0] {
             return false;
         }
         loop {
             let limits = Limits { is_authenticated: self.is_authenticated, ..Limits::default() };
             match self.parser.next(&self.input, &mut self.answered, &limits) {
-                // As at a member without a leader, this makes the client ask the next one.
+                // Close the connection, as a member without a leader does. A Sentinel client then tries the next
+                // server.
                 Ok(Some(args)) if args[0].eq_ignore_ascii_case(b"SENTINEL") && self.is_authenticated => return false,
                 Ok(Some(args)) => {
                     if let [command, b"JOIN", address, ..] = args[..]
@@ -405,11 +419,11 @@ fn reply(
             *is_authenticated = true;
             "+OK".to_owned()
         }
-        // Only a member serves named users.
+        // Named users can log in only once this server is a member.
         [_, _] if is("AUTH") => "-CLUSTERDOWN this server is no member yet".to_owned(),
         _ if !*is_authenticated => "-NOAUTH Authentication required.".to_owned(),
         [] if is("PING") => "+PONG".to_owned(),
-        // All releases take an error for a reason to wait, and show it.
+        // Reply with an error, because every release reacts to one by waiting and showing its text.
         _ if is(COMMAND) && has_history => {
             format!("-{TRY_AGAIN}its files were removed, but its history has data. Its log says what to do")
         }
@@ -417,7 +431,7 @@ fn reply(
             let state = State::empty(settings).to_string();
             format!("${}\r\n{state}", state.len())
         }
-        // A command that waits for the cluster goes on to another member, or tries again.
+        // This error makes a tool that waits for the cluster try another member, or retry later.
         _ if is(COMMAND) => {
             let address = settings.advertise.as_deref().unwrap_or_default();
             format!("-{TRY_AGAIN}the server at {address} is empty, and no member yet. Its log says why")
@@ -435,7 +449,7 @@ mod tests {
 
     /// Sends `input` to an empty server with the password "secret". Returns its output, and whether it stays open.
     fn visit(input: &str, has_history: bool, joiners: &Joiners) -> (String, bool) {
-        let mut visitor = Visitor {
+        let mut connection = EarlyConnection {
             from: SocketAddr::from(([192, 0, 2, 1], 1)),
             stream: Stream::Plain(TcpStream::connect(([192, 0, 2, 1], 1).into()).expect("it is simulated")),
             is_http: input.contains("HTTP"),
@@ -447,8 +461,8 @@ mod tests {
             output: Output::with_idle_capacity(0),
         };
         let settings = Settings::with(OPTIONS, Some("secret"));
-        let stays = visitor.answer(&settings, "it\nwaits", has_history, joiners, &mut Audit::default());
-        (String::from_utf8_lossy(visitor.output.buffer_mut()).replace("\r\n", ";"), stays)
+        let stays = connection.answer(&settings, "it\nwaits", has_history, joiners, &mut Audit::default());
+        (String::from_utf8_lossy(connection.output.buffer_mut()).replace("\r\n", ";"), stays)
     }
 
     #[test]
@@ -497,13 +511,13 @@ mod tests {
         }
     }
 
-    /// Lets `act` use a waiting room. It gets a function that opens a connection to it.
-    fn with_room(act: impl FnOnce(&mut WaitingRoom, &dyn Fn() -> TcpStream)) {
+    /// Lets `act` use a `WaitLoop`. It gets a function that opens a connection to it.
+    fn with_wait_loop(act: impl FnOnce(&mut WaitLoop, &dyn Fn() -> TcpStream)) {
         let (settings, address) = (Settings::with(OPTIONS, Some("secret")), SocketAddr::from(([192, 0, 2, 1], 1)));
-        let mut room = WaitingRoom::new(&settings, None, String::new()).expect("it is simulated");
-        let listener = bind(address).and_then(|it| listen(it, &room.poll, LISTENER)).expect("it is unused");
-        room.listeners.push((LISTENER, listener));
-        act(&mut room, &|| {
+        let mut wait_loop = WaitLoop::new(&settings, None, String::new()).expect("it is simulated");
+        let listener = bind(address).and_then(|it| listen(it, &wait_loop.poll, LISTENER)).expect("it is unused");
+        wait_loop.listeners.push((LISTENER, listener));
+        act(&mut wait_loop, &|| {
             let stream = TcpStream::connect(address).expect("it is simulated");
             deliver_all();
             stream
@@ -512,10 +526,10 @@ mod tests {
 
     #[test]
     fn the_257th_connection_closes_the_oldest() {
-        with_room(|room, connect| {
+        with_wait_loop(|wait_loop, connect| {
             let mut streams = Vec::from_iter((0..256).map(|_| connect()));
             for expected in [vec![], vec![0]] {
-                room.turn();
+                wait_loop.turn();
                 deliver_all();
                 let is_closed =
                     |at: &usize| !streams[*at].peek(&mut [0]).is_err_and(|it| it.kind() == ErrorKind::WouldBlock);
@@ -527,14 +541,16 @@ mod tests {
 
     #[test]
     fn a_connection_may_send_16_kib() {
-        with_room(|room, connect| {
+        with_wait_loop(|wait_loop, connect| {
             let mut stream = connect();
-            room.turn();
-            let visitor = room.visitors.values_mut().next().expect("it is accepted");
+            wait_loop.turn();
+            let connection = wait_loop.connections.values_mut().next().expect("it is accepted");
             let stays = [format!("AUTH secret\r\nECHO {:16364}\r\n", "a"), "P".to_owned()].map(|input| {
                 io::Write::write_all(&mut stream, input.as_bytes()).expect("there is room");
                 deliver_all();
-                visitor.serve(&room.settings, "", false, &room.joiners, &mut room.audit).expect("it works")
+                connection
+                    .serve(&wait_loop.settings, "", false, &wait_loop.joiners, &mut wait_loop.audit)
+                    .expect("it works")
             });
             assert_eq!(stays, [true, false]);
         });

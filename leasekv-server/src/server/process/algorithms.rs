@@ -1,5 +1,7 @@
-//! Finds the algorithms in a chain of certificates that ring cannot verify. rustls reports some of them as a wrong
-//! signature or an unknown issuer, and others with a list of identifiers in hexadecimal.
+//! Detects algorithms in a certificate chain that ring, the cryptography library, cannot verify.
+//!
+//! This is only used for better error messages. rustls reports some unsupported algorithms as a bad signature or an
+//! unknown issuer, and others as a list of hexadecimal identifiers. Neither shows the operator what to change.
 
 use std::fmt;
 
@@ -11,6 +13,7 @@ use super::x509::{Fields, elements};
 /// The advice for a key that ring cannot use.
 pub(super) const KEY_TYPES: &str = "Use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits";
 
+/// The part of a certificate chain that uses an unsupported algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unsupported {
     Signature,
@@ -31,8 +34,8 @@ impl fmt::Display for Unsupported {
     }
 }
 
-/// Looks for the reason why a `chain` cannot be verified with these `authorities`. A chain that can be verified may have
-/// unused certificates with any algorithm.
+/// Checks whether an unsupported algorithm explains why `chain` cannot be verified with these `authorities`. Call this
+/// only after verification has failed: a valid chain may contain unused certificates with any algorithm.
 pub(super) fn find_unsupported(
     chain: &[CertificateDer<'_>],
     authorities: &[CertificateDer<'_>],
@@ -40,27 +43,34 @@ pub(super) fn find_unsupported(
 ) -> Option<Unsupported> {
     let [chain, authorities] =
         [chain, authorities].map(|all| Vec::from_iter(all.iter().filter_map(|it| Fields::read(it))));
-    let (own, between) = chain.split_first()?;
-    // Peers with other authorities may trust an intermediate one directly. Nobody checks a root's own signature.
-    let leads_to_authority = chain.iter().any(|it| authorities.iter().any(|issuer| issuer.subject == it.issuer));
-    let checked = between.iter().filter(|it| leads_to_authority && it.issuer != it.subject).chain([own]);
+    let (own, intermediates) = chain.split_first()?;
+    // Select the certificates whose signatures a peer must verify. The server's own is always one of them. Intermediate
+    // certificates count only if the chain leads to one of our authorities, because otherwise the peers may trust an
+    // intermediate CA directly. The signature of a self-signed root is never verified.
+    let leads_to_authority =
+        chain.iter().any(|certificate| authorities.iter().any(|issuer| issuer.subject == certificate.issuer));
+    let checked = intermediates
+        .iter()
+        .filter(|certificate| leads_to_authority && certificate.issuer != certificate.subject)
+        .chain([own]);
     let mut issuers =
-        between.iter().chain(&authorities).filter(|issuer| checked.clone().any(|it| it.issuer == issuer.subject));
-    // With such a key, signing again would not help.
+        intermediates.iter().chain(&authorities).filter(|issuer| checked.clone().any(|it| it.issuer == issuer.subject));
+    // Report an unsupported issuer key first, because signing again with another hash would not fix that.
     if issuers.any(|issuer| is_key_supported(issuer.key_info, supported) == Some(false)) {
         return Some(Unsupported::IssuerKey);
     }
-    let is_known = |id: &[u8]| supported.all.iter().any(|it| *it.signature_alg_id() == *id);
+    let is_known = |id: &[u8]| supported.all.iter().any(|algorithm| *algorithm.signature_alg_id() == *id);
     checked.clone().any(|it| !is_known(it.signature_algorithm)).then_some(Unsupported::Signature)
 }
 
 pub(super) fn is_key_type_supported(id: &[u8], supported: &WebPkiSupportedAlgorithms) -> bool {
-    supported.all.iter().any(|it| *it.public_key_alg_id() == *id)
+    supported.all.iter().any(|algorithm| *algorithm.public_key_alg_id() == *id)
 }
 
-/// `None` if the key cannot be read.
+/// Whether ring can verify signatures with the public key in this `SubjectPublicKeyInfo`. Returns `None` if the key
+/// cannot be parsed.
 fn is_key_supported(key_info: &[u8], supported: &WebPkiSupportedAlgorithms) -> Option<bool> {
-    /// The first byte of a point on a curve that has both coordinates.
+    /// The first byte of an uncompressed elliptic curve point. ring does not support compressed points.
     const UNCOMPRESSED: u8 = 4;
     let mut parts = elements(key_info).map(|(_, contents)| contents);
     // A bit string begins with the number of its unused bits.

@@ -1,26 +1,30 @@
-//! Warns of options with which a member would bootstrap a second cluster if it lost its directory. An empty directory
-//! remembers nothing, so only the options can make it ask its peers.
+//! Warns if a member's options would let it bootstrap a second cluster after it has lost its data directory.
+//!
+//! A member with an empty directory does not know that it belonged to a cluster. It finds that out only if its options
+//! make it contact its peers first, which `--members` and `--join` do. Otherwise it may start a new cluster beside the
+//! existing one: a split brain.
 
 use super::node::Node;
 use crate::server::config::settings::Settings;
 
-/// The field of `INFO replication` that has the [`warning`].
+/// The field of `INFO replication` that contains the [`warning`].
 pub(crate) const FIELD: &str = "bootstrap_warning";
 
-/// Returns the warning, with the line for the config file; `None` if the options are safe.
+/// Returns the warning, which includes the line to put into the config file. Returns `None` if the options are safe.
 ///
-/// A member must ask all other voters. A sole voter must ask its learners, because nobody else has the data.
+/// The options are safe if they include `--join`, or if `--members` lists all other voters. For the only voter of a
+/// cluster, `--members` must list its learners, because no other server has the data.
 pub(crate) fn warning(settings: &Settings, node: &Node) -> Option<String> {
     let (member, own) = (&node.member, node.peers.own_address());
     // A learner with `--members` is still catching up, so its configuration may be outdated.
     if !settings.join.is_empty() || !settings.members.is_empty() && !member.is_voter() {
         return None;
     }
-    let configuration = member.configuration().filter(|it| !it.removed.contains(&member.id()))?;
+    let configuration = member.configuration().filter(|configuration| !configuration.removed.contains(&member.id()))?;
     let seats = configuration.seats.iter().filter(|(_, seat)| seat.is_voter || member.is_sole_voter());
     let mut addresses: Vec<&str> =
         seats.filter(|(id, _)| **id != member.id()).map(|(_, seat)| &*seat.address).collect();
-    // `--peers` does not count, because a majority of those bootstraps without the rest.
+    // `--peers` is not enough: a majority of the servers in it bootstraps a cluster without waiting for the rest.
     if addresses.iter().all(|address| settings.members.iter().any(|listed| listed == address)) {
         return None;
     }

@@ -1,6 +1,11 @@
-//! The server's side of `member verify`: keeps the keys of recent checkpoints, and digests them on request.
+//! The server's side of `member verify`, which checks that all members have the same data.
 //!
-//! Each checkpoint belongs to a thread, so that neither digesting nor freeing its keys delays clients.
+//! Members can only be compared at the same log index. So `member verify` appends a log entry at which each member
+//! takes a *checkpoint*: a frozen copy of its keyspace. This module keeps the latest checkpoints, and computes their
+//! digests on request.
+//!
+//! Each checkpoint is owned by its own thread, so that neither hashing nor freeing its keys delays clients. The event
+//! loop never waits for that thread. The tool repeats its query until the result is ready.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -15,18 +20,20 @@ use crate::member::Checkpoint;
 use crate::redis::Frozen;
 use leasekv::consensus::Index;
 
-/// The most checkpoints that are kept. Each keeps the old values of the keys that have changed since.
+/// The maximum number of checkpoints that are kept. Each costs memory, because it holds the old values of all keys that
+/// have changed since it was taken.
 const MAX_CHECKPOINTS: usize = 4;
-/// A checkpoint is dropped if no question about it arrives for this long.
+/// A checkpoint is dropped if it is not queried for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The most answers that are kept for a checkpoint.
+/// The maximum number of cached results per checkpoint: enough for the summary and one list of keys.
 const MAX_ANSWERS: usize = 2;
 
-/// A question about a checkpoint's keys.
+/// A query about a checkpoint's keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Question {
+    /// The number of keys, and the digest of each bucket.
     Summary,
-    /// The keys in these buckets.
+    /// The digest of each key in these buckets.
     List(Vec<usize>),
 }
 
@@ -36,6 +43,7 @@ type Answers = Mutex<BTreeMap<Question, String>>;
 #[derive(Debug, Default)]
 pub struct Checkpoints(VecDeque<Kept>);
 
+/// The event loop's handle to a checkpoint. Dropping it ends the thread, which frees the keys.
 #[derive(Debug)]
 struct Kept {
     id: u64,
@@ -49,7 +57,7 @@ impl Checkpoints {
     /// Keeps a checkpoint that the member has taken.
     pub fn add(&mut self, checkpoint: Checkpoint) {
         let Checkpoint { id, index, keys } = checkpoint;
-        self.0.retain(|it| !it.thread.is_finished());
+        self.0.retain(|kept| !kept.thread.is_finished());
         if self.0.len() == MAX_CHECKPOINTS {
             self.0.pop_front();
         }
@@ -62,22 +70,23 @@ impl Checkpoints {
         }
     }
 
-    /// Returns the index of the checkpoint `id`, and the answer if it is ready. If it is not, ask again. Returns `None`
-    /// if there is no such checkpoint.
+    /// Returns the log index of the checkpoint `id`, and the result of the query if it has been computed. If it has
+    /// not, the caller must repeat the query later. Returns `None` if there is no such checkpoint.
     pub(crate) fn ask(&self, id: u64, question: Question) -> Option<(Index, Option<String>)> {
-        let kept = self.0.iter().find(|it| it.id == id && !it.thread.is_finished())?;
+        let kept = self.0.iter().find(|kept| kept.id == id && !kept.thread.is_finished())?;
         let answers = kept.answers.lock().unwrap_or_else(PoisonError::into_inner);
         let answer = answers.get(&question).cloned();
-        // Even a question that is answered already keeps the thread alive.
+        // Send the query even if its result is cached, because that restarts the thread's idle timeout.
         let _ = kept.questions.try_send(question);
         Some((kept.index, answer))
     }
 
     pub(crate) fn remove(&mut self, id: u64) {
-        self.0.retain(|it| it.id != id);
+        self.0.retain(|kept| kept.id != id);
     }
 }
 
+/// The thread of one checkpoint. Computes results until it has been idle for [`IDLE_TIMEOUT`] or its handle is dropped.
 fn answer(keys: &Frozen, questions: &Receiver<Question>, answers: &Weak<Answers>) {
     machine::lower_thread_priority();
     let is_wanted = || answers.strong_count() > 0;

@@ -1,12 +1,15 @@
-//! The member's clock. It must go on while the machine is suspended, or a leader would wake up with a lease that has
-//! long expired. [`std::time::Instant`] does not, on Linux and macOS.
+//! The member's monotonic clock.
+//!
+//! It must keep counting while the machine is suspended. Otherwise a leader could wake up and serve reads under a lease
+//! that has long expired. [`std::time::Instant`] stops during a suspend on Linux and macOS, so it cannot be used.
 
 use std::time::Duration;
 
 use super::system::time_since_boot;
 use leasekv::consensus::Time;
 
-/// More readings than fit into a microsecond. A coarser clock is not waited for.
+/// The maximum number of clock readings in [`Clock::next_microsecond`]. That many take longer than a microsecond, so
+/// the limit is reached only if the clock has a coarser resolution.
 const MAX_READINGS: usize = 100;
 
 /// A monotonic clock that begins at zero.
@@ -24,7 +27,10 @@ impl Clock {
         Time::from_epoch(time_since_boot().saturating_sub(self.started))
     }
 
-    /// Waits for the next microsecond, so that times which are made unique cannot run ahead of this clock.
+    /// Spins until the clock reaches the next microsecond, and returns that time.
+    ///
+    /// Each reply to `TIME` must be at least a microsecond later than the previous one. Without this wait, more than
+    /// one request per microsecond would push the replies ahead of the clock.
     pub(crate) fn next_microsecond(self) -> Time {
         let first = self.now();
         let is_later = |now: &Time| now.since_epoch().as_micros() > first.since_epoch().as_micros();

@@ -1,7 +1,11 @@
-//! Digests of keys, by which `member verify` compares members.
+//! Computes the digests with which `member verify` checks that all members have the same data.
 //!
-//! Keys are spread over [`BUCKETS`] by their names. Members first compare one digest for each bucket, and then the keys
-//! of a few buckets that differ. A library of functions is compared like a key.
+//! Sending a hash of every key would be too expensive, so the comparison has two rounds. Each key belongs to one of
+//! [`BUCKETS`] buckets, chosen by a hash of its database and name. A bucket's digest is the XOR of its keys' digests,
+//! and thus does not depend on the order of the keys. The first round compares the digests of all buckets
+//! ([`summary`]). The second round compares the individual keys of a few buckets that differ ([`list`]).
+//!
+//! A function library is hashed like a key.
 
 use std::hash::Hasher;
 
@@ -14,12 +18,12 @@ use crate::redis::{Frozen, unpack};
 use crate::server::storage::replay::skipping::quoted;
 
 pub(crate) const BUCKETS: usize = 4_096;
-/// The most keys that [`list`] returns.
+/// The maximum number of keys that [`list`] returns.
 pub(crate) const MAX_LISTED: usize = 50_000;
-/// The approximate number of bytes of the keys that are encoded at a time.
+/// The keys are read in their snapshot encoding, in chunks of about this many bytes.
 const CHUNK_BYTES: usize = 1 << 18;
 
-/// The number that stands in place of a database for libraries.
+/// The pseudo database number of function libraries.
 const LIBRARIES: usize = usize::MAX;
 
 /// A key whose value is being hashed.
@@ -52,19 +56,20 @@ impl Key {
     }
 }
 
-/// Returns the number of keys and each bucket's digest, separated by spaces. Stops early unless `is_wanted`.
+/// Returns the number of keys and each bucket's digest, separated by spaces. Stops early, with an incomplete result,
+/// once `is_wanted` returns `false`.
 pub(crate) fn summary(keys: &Frozen, is_wanted: impl Fn() -> bool) -> String {
     let (mut count, mut buckets) = (0_u64, vec![0_u64; BUCKETS]);
     each_key(keys, is_wanted, |key| {
         count += u64::from(key.database != LIBRARIES);
         buckets[key.bucket()] ^= key.hasher.finish();
     });
-    let digests: String = buckets.iter().map(|it| format!(" {it:x}")).collect();
+    let digests: String = buckets.iter().map(|digest| format!(" {digest:x}")).collect();
     format!("{count}{digests}")
 }
 
-/// Returns a line for each key in `buckets`: its digest, its ID, and its name for people. Stops early unless
-/// `is_wanted`.
+/// Returns one line for each key in `buckets`, with its digest, its ID and a readable name. Stops early, with an
+/// incomplete result, once `is_wanted` returns `false`.
 pub(crate) fn list(keys: &Frozen, buckets: &[usize], is_wanted: impl Fn() -> bool) -> String {
     let mut lines = Vec::new();
     each_key(keys, is_wanted, |key| {
@@ -79,7 +84,8 @@ pub(crate) fn list(keys: &Frozen, buckets: &[usize], is_wanted: impl Fn() -> boo
     lines.concat()
 }
 
-/// Calls `visit` for each key that has not expired. Fields that have expired are left out.
+/// Hashes each function library and each key that has not expired, and calls `visit` with the result. Expired hash
+/// fields are left out of their key's digest.
 fn each_key(keys: &Frozen, is_wanted: impl Fn() -> bool, mut visit: impl FnMut(&Key)) {
     let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
     let (mut next, mut now_ms, mut open) = (0, None, None::<Key>);
@@ -90,6 +96,7 @@ fn each_key(keys: &Frozen, is_wanted: impl Fn() -> bool, mut visit: impl FnMut(&
         while let Ok((record, after)) = unpack(rest) {
             rest = after;
             match split_prefix(&record) {
+                // The record `t` holds the time of the checkpoint, `f` a function library, and `s` a string.
                 (_, [b"t", ms, ..]) => now_ms = number(ms),
                 (_, &[tag @ b"f", name, ref rest @ ..]) => {
                     let mut library = Key::new(LIBRARIES, name, tag, b"");
@@ -105,8 +112,8 @@ fn each_key(keys: &Frozen, is_wanted: impl Fn() -> bool, mut visit: impl FnMut(&
                     if rows.is_empty() {
                         continue;
                     }
-                    // A large collection has several records.
-                    if let Some(done) = open.take_if(|it| it.database != database || it.name != name) {
+                    // A large collection spans several records, so a key is complete only when the next key begins.
+                    if let Some(done) = open.take_if(|key| key.database != database || key.name != name) {
                         visit(&done);
                     }
                     open.get_or_insert_with(|| Key::new(database, name, tag, expiry)).add(&rows);

@@ -1,20 +1,20 @@
-//! Says when a chain of certificates is valid.
+//! Computes the validity period of a certificate chain.
 
 use rustls::pki_types::CertificateDer;
 
 use super::x509::Fields;
 
-/// When a server's `chain` stops being valid, in seconds since 1970: at the first expiry of one of its certificates, or
-/// of its issuer among the `authorities`. `None` if no certificate can be read.
+/// When a server's `chain` expires, as Unix time in seconds. That is the earliest expiry among its certificates and its
+/// issuer in `authorities`. Returns `None` if no certificate can be parsed.
 pub(super) fn of_chain(chain: &[CertificateDer<'_>], authorities: &[CertificateDer<'_>]) -> Option<i64> {
     let chain: Vec<Fields<'_>> = chain.iter().filter_map(|it| Fields::read(it)).collect();
     let issuer = chain.last()?.issuer;
-    // A renewed authority has the name of its predecessor.
+    // A renewed CA certificate has the same subject as the old one. If both are present, the later expiry counts.
     let issuers = authorities.iter().filter_map(|it| Fields::read(it)).filter(|it| it.subject == issuer);
     chain.iter().map(|it| it.not_after).chain(issuers.map(|it| it.not_after).max()).min()
 }
 
-/// When a `chain` becomes valid, in seconds since 1970.
+/// When all certificates of a `chain` have become valid, as Unix time in seconds.
 pub(super) fn valid_from(chain: &[CertificateDer<'_>]) -> Option<i64> {
     chain.iter().filter_map(|it| Fields::read(it)).map(|it| it.not_before).max()
 }

@@ -3,18 +3,22 @@
 //! A connection begins with [`MAGIC`], which no Redis client sends, and the protocol version. The rest consists of
 //! frames, each prefixed with the length of its data (four bytes, little-endian). Structs are encoded with postcard.
 //!
-//! 1. The connecting member sends a frame with a [`Hello`] and an [`Handshake`].
-//! 2. The peer replies with one frame: a zero byte and an [`HandshakeResponse`], or a plain-text reason for refusing.
+//! 1. The connecting member sends a frame with a [`Hello`] and a [`Handshake`].
+//! 2. The peer replies with one frame: a zero byte and a [`HandshakeResponse`], or a plain-text reason for refusing.
 //! 3. Each further frame holds a consensus message or, if the highest bit of the length is set, a [`StatusUpdate`].
 //!
 //! From log version 5 on, the second highest bit marks a frame about [forwarded requests](forwarding).
 //! Between members of releases after 0.6.0, frames also have checksums (see `checksums.rs`).
 //!
-//! A response that ends with `PING_OFFER` allows two empty frames, [`Frame::Ping`] and [`Frame::Busy`]. After the first
-//! ping, the peer sends single bytes back as acknowledgements (see [`liveness`](super::liveness)).
+//! If the handshake response ends with `PING_OFFER`, the connecting member may also send two frames without data,
+//! [`Frame::Ping`] and [`Frame::Busy`]. After the first ping, the peer sends single bytes back as acknowledgements (see
+//! [`liveness`](super::liveness)).
 //!
-//! Members that run the previous release (commit 3f83848) ignore the `Handshake` and do not support `StatusUpdate`. In
-//! step 2, they use only plain text, and an empty frame means "accepted".
+//! The protocol is extended by appending fields to a frame. Older releases ignore trailing bytes, and newer ones treat
+//! those fields as optional. That is why some fields are encoded separately, after the struct to which they belong.
+//!
+//! Early releases without a handshake (such as commit 3f83848) ignore the `Handshake` and do not support
+//! `StatusUpdate`. In step 2, they use only plain text, and an empty frame means "accepted".
 
 mod released;
 
@@ -56,10 +60,10 @@ pub struct Hello<'a> {
 
 /// A flag in a frame's length field. If it is set, the frame holds a `StatusUpdate` instead of a consensus message.
 const STATUS_FLAG: u32 = 1 << 31;
-/// The same for a message about forwarded requests.
+/// A flag in a frame's length field. If it is set, the frame holds a message about forwarded requests.
 const FORWARDED_FLAG: u32 = 1 << 30;
 
-/// The end of a handshake response from a member that knows pings. Older releases ignore it.
+/// The suffix of a handshake response by which its sender announces that it supports pings. Older releases ignore it.
 const PING_OFFER: &[u8] = b"\0pings";
 /// The encoding of [`Frame::Ping`].
 pub const PING: [u8; 4] = STATUS_FLAG.to_le_bytes();
@@ -83,8 +87,8 @@ pub enum Frame {
 }
 
 impl Frame {
-    /// Whether the frame suggests that its sender gets this member's messages: it is a response, or comes from a leader
-    /// that has no doubt about its quorum.
+    /// Whether the frame indicates that its sender receives this member's messages. That holds for a response, and for
+    /// a message from a leader that is still hearing from a quorum.
     pub fn is_answer(&self) -> bool {
         let Frame::Message(message) = self else {
             return false;
@@ -100,11 +104,12 @@ impl Frame {
     }
 }
 
-/// What a frame has behind its [`Frame`], which is public and exhaustive. Releases up to 0.3.0 ignore it.
+/// Additional data at the end of a frame. It is not part of [`Frame`], because that enum is public and exhaustive, and
+/// so cannot be extended. Releases up to 0.3.0 ignore this data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Supplement {
     None,
-    /// Every status update has this.
+    /// The state of the sender's disk. Every decoded status update has this supplement.
     Disk(DiskState),
 }
 
@@ -124,8 +129,7 @@ pub fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut Vec<u8>)
     });
 }
 
-/// Decodes the first frame of a connection. The previous release sends only the `Hello`, so the `Handshake` is
-/// optional.
+/// Decodes the first frame of a connection. Early releases send only the `Hello`, so the `Handshake` is optional.
 ///
 /// # Errors
 ///
@@ -142,7 +146,8 @@ pub fn read_hello(frame: &[u8]) -> Result<(Hello<'_>, Option<Handshake>), String
                 false => take(rest)?,
             };
             let (lineage, rest) = (!rest.is_empty()).then(|| take(rest)).transpose()?.unzip();
-            // Releases without checksums send nothing more, so these are the remains of an offer.
+            // Releases without checksums send nothing after the lineage, so further bytes must be a corrupted offer of
+            // checksums.
             if checked.is_none() && rest.is_some_and(|rest| !rest.is_empty()) {
                 return Err(DAMAGED.to_owned());
             }
@@ -170,7 +175,8 @@ pub(crate) fn write_status_with(update: &StatusUpdate, disk: DiskState, to: &mut
     write(to, |to| {
         encode(update, to);
         if disk != DiskState::Works {
-            // Term 0 has no leader, so it asks nobody to hand over.
+            // The disk state follows the failover term, so a term must be written. Term 0 means that no failover is
+            // requested.
             encode(&(update.failover_term.unwrap_or(0), disk), to);
         } else if let Some(term) = &update.failover_term {
             encode(term, to);
@@ -193,7 +199,8 @@ pub fn write_forwarded(message: &forwarding::Message, to: &mut Vec<u8>) {
 
 /// Writes a frame that refuses a peer's handshake, with `reason` as plain text.
 ///
-/// An empty `reason` is a special case: it tells a peer running the previous release that the handshake succeeded.
+/// An empty `reason` is a special case: to a peer that has sent no `Handshake`, it means that the connection is
+/// accepted.
 pub fn write_refusal(reason: &str, to: &mut Vec<u8>) {
     write(to, |to| to.extend_from_slice(reason.as_bytes()));
 }
@@ -210,7 +217,8 @@ pub(crate) fn write_response_with(answer: &HandshakeResponse, time: Option<TimeR
         encode(answer, to);
         if let Some(lineage) = &answer.lineage {
             encode(lineage, to);
-            // Earlier releases ignore only what follows the time.
+            // Offer checksums only after a time report. Without one, earlier releases would try to decode the offer as
+            // the time.
             if let Some(time) = &time {
                 encode(time, to);
                 checksums::append_offer(start, to);
@@ -225,7 +233,7 @@ pub fn offers_pings(frame: &[u8]) -> bool {
     frame.ends_with(PING_OFFER)
 }
 
-/// Whether the sender of a handshake, or of the answer to one, knows checksums.
+/// Whether the sender of a handshake or a handshake response supports checksums.
 ///
 /// # Errors
 ///
@@ -234,8 +242,8 @@ pub(crate) fn offers_checksums(frame: &[u8]) -> Result<bool, String> {
     Ok(checksums::strip_offer(frame.strip_suffix(PING_OFFER).unwrap_or(frame))?.is_some())
 }
 
-/// Decodes the peer's answer to the handshake. Returns `None` for an empty frame, which is how the previous release
-/// accepts a connection. Releases up to 0.3.0 send no time.
+/// Decodes the peer's handshake response and its time report. The response is `None` for an empty frame, which is how
+/// releases without a handshake accept a connection. Releases up to 0.3.0 send no time report.
 ///
 /// # Errors
 ///
@@ -286,7 +294,8 @@ pub(crate) fn next_with_supplement(
         true => {
             let (update, rest) = take(frame)?;
             let (term, rest) = if rest.is_empty() { (0, rest) } else { take(rest)? };
-            // A state that a later release may add must not break the connection.
+            // Treat a missing or unknown disk state as `Works`, so that a later release can add states without breaking
+            // the connection.
             supplement = Supplement::Disk(take(rest).map_or(DiskState::Works, |(disk, _)| disk));
             Frame::StatusUpdate(StatusUpdate { failover_term: (term > 0).then_some(term), ..update })
         }
@@ -301,6 +310,7 @@ pub(crate) fn next_with_supplement(
     Ok(Some((frame, supplement)))
 }
 
+/// Appends a frame: the length field, followed by the data that `body` writes.
 fn write(to: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
     let start = to.len();
     to.extend_from_slice(&[0; 4]);

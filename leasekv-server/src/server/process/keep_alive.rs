@@ -1,12 +1,19 @@
-//! Keeps a member in touch with its peers while one turn of the event loop takes long, as it does for a costly command.
+//! Keeps the other members from considering this one failed while an expensive command blocks its event loop.
 //!
-//! A thread then repeats the member's [keep-alives](leasekv::consensus::Consensus::keep_alives), and sends what is
-//! left in the links' buffers. A frozen or dead process takes the thread with it, and so is noticed as quickly as an
-//! idle one. If only the event loop hangs, the thread gives up after [`hang_timeout`].
+//! Without this, a command that runs for longer than the election timeout would cause a failover. So once a turn of the
+//! event loop has lasted for [`LONG_TURN`], a background thread repeats the member's
+//! [keep-alives](leasekv::consensus::Consensus::keep_alives), and sends what is left in the links' buffers.
 //!
-//! The thread measures work, so its clock need not count suspended time. Its messages renew no lease.
+//! Real failures are still detected. If the process dies or freezes, the thread stops too, so the peers notice as
+//! quickly as they would for an idle member. If only the event loop hangs, the thread stops sending after
+//! [`hang_timeout`].
 //!
-//! The thread also tells a freeze from a long turn: in a freeze, neither it nor the event loop runs.
+//! The keep-alives renew no lease, so safety does not depend on their timing. Turns can therefore be measured with a
+//! clock that stops while the machine is suspended.
+//!
+//! The thread also distinguishes a long turn from a freeze of the whole process, such as a paused VM. During a long
+//! turn, the thread keeps running. So if neither it nor the event loop has run for `LONG_FREEZE`, the process was
+//! frozen.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -27,13 +34,14 @@ pub const LONG_TURN: Duration = Duration::from_millis(100);
 const INTERVAL: Duration = Duration::from_millis(50);
 /// The time between two attempts to send, while a peer is reading a link's backlog.
 const SENDING_INTERVAL: Duration = Duration::from_millis(2);
-/// The lower limit of [`hang_timeout`]. Plain commands have no time limit, so a low limit says little about a turn.
+/// The minimum of [`hang_timeout`]. Ordinary commands have no time limit, so a turn may legitimately take far longer
+/// than a small `--max-request-time`.
 const MIN_HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the keep-alives go on while the event loop waits for room in the disk's queue.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long one turn may take before the member counts as hung. A turn can hold three long jobs: it reads, applies an
-/// entry, and tries a request.
+/// How long one turn may take before the member counts as hung. One turn can contain three long operations: serving a
+/// read, applying a log entry, and the trial run of a new request.
 pub fn hang_timeout(max_request_time: Duration) -> Duration {
     max_request_time.saturating_mul(3).max(MIN_HANG_TIMEOUT)
 }
@@ -46,21 +54,25 @@ pub struct KeepAlive {
     hang_timeout: Duration,
 }
 
+/// The state that the event loop shares with the thread.
 #[derive(Debug, Default)]
 struct State {
+    /// The keep-alives to repeat.
     messages: Vec<Envelope<Batch>>,
     /// The present turn; `None` while the event loop waits for events.
     turn: Option<Turn>,
     /// Whether the member has peers. Without any, the thread is parked.
     has_peers: bool,
-    /// When either thread has last run, by the clock that counts suspended time. `None` while there are no peers.
+    /// When the event loop or the thread last ran, by the clock that counts suspended time. `None` while there are no
+    /// peers, because the thread is then parked.
     ran_at: Option<Duration>,
-    /// Whether a long freeze has ended that the event loop has not handled yet.
+    /// Whether the process has resumed after a long freeze, and the event loop has not handled that yet.
     has_thawed: bool,
 }
 
 impl State {
-    /// Both threads call this, because either may be the first to run after a freeze.
+    /// Records that the process is running, and detects a freeze by the gap since the last call. Both the event loop
+    /// and the thread call this, because either may be the first to run after a freeze.
     fn note_running(&mut self) {
         let before = std::mem::replace(&mut self.ran_at, self.has_peers.then(system::time_since_boot));
         self.has_thawed |= before.zip(self.ran_at).is_some_and(|(before, now)| now >= before + LONG_FREEZE);
@@ -101,14 +113,14 @@ impl KeepAlive {
         lock(&self.state).turn = None;
     }
 
-    /// Whether the process has stood still for long since the last call.
+    /// Returns whether the process has resumed after a long freeze since the last call.
     pub(crate) fn take_thawed(&self) -> bool {
         let mut state = lock(&self.state);
         state.note_running();
         std::mem::take(&mut state.has_thawed)
     }
 
-    /// Replaces the messages to repeat by those that suit the member's present state.
+    /// Updates the keep-alives to match the member's current state. Call this before work that may take long.
     pub fn prepare(&self, node: &Node) {
         let mut state = lock(&self.state);
         state.messages.clear();
@@ -119,7 +131,8 @@ impl KeepAlive {
         }
     }
 
-    /// Runs `store`, which may block on the disk. A member whose disk hangs is given up after `DISK_TIMEOUT`.
+    /// Runs `store`, which may block on the disk. If it blocks for `DISK_TIMEOUT`, the keep-alives stop, so that the
+    /// other members treat this one as failed.
     pub fn while_storing(&self, store: impl FnOnce()) {
         if let Some(turn) = &mut lock(&self.state).turn {
             turn.timeout = turn.timeout.min(system::now() - turn.began + DISK_TIMEOUT);
@@ -145,7 +158,7 @@ enum Duty {
     /// Nothing can be due before this time has passed.
     Wait(Duration),
     Send,
-    /// The turn has taken too long.
+    /// The turn has exceeded its timeout, so no more keep-alives are sent.
     GiveUp,
 }
 
@@ -160,7 +173,8 @@ fn duty(turn: Option<Turn>, now: Instant) -> Duty {
     }
 }
 
-/// The thread's own state. The event loop never wakes it for a turn, because that would cost a system call each time.
+/// The thread's private state. The thread polls for long turns, because waking it at each turn would cost the event
+/// loop a system call.
 struct Watcher {
     state: Weak<Mutex<State>>,
     links: Arc<Mutex<Links>>,
@@ -198,7 +212,9 @@ impl Watcher {
         drop(state);
         if let Some(turn) = turn.filter(|_| duty == Duty::GiveUp && self.last_duty != duty) {
             let seconds = (now - turn.began).as_secs();
-            warn!("busy for {seconds} s without a break: the others will regard this member as failed");
+            warn!(
+                "the event loop has been blocked for {seconds} s: the other members will treat this member as failed"
+            );
         }
         self.last_duty = duty;
         if has_peers { Pause::For(pause) } else { Pause::UntilWoken }

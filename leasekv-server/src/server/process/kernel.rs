@@ -1,4 +1,4 @@
-//! Sets the kernel's TCP timeouts, and reads its figures for memory.
+//! Sets the kernel's TCP timeouts, and reads its memory statistics.
 
 use std::io::{self, Read};
 use std::os::fd::AsFd;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use log::warn;
 use rustix::net::sockopt;
 
-/// The idle time after which the system probes a connection, and the time between probes. Some balancers drop a connection
-/// that is idle for four minutes. The connection fails if three probes in a row are not answered.
+/// The idle time before the first TCP keepalive probe, and the time between probes. It is well below four minutes,
+/// after which some load balancers drop an idle connection. The connection fails after three unanswered probes.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Turns on TCP keepalive, so that a connection fails if the other side has disappeared without closing it.
@@ -35,19 +35,20 @@ pub fn limit_retransmission(socket: impl AsFd, timeout: Duration) {
     let _ = (socket, ms);
 }
 
-/// Reads a short file in `/proc`. These have no size, so `fs::read_to_string` would take many small steps.
+/// Reads a short file in `/proc`. Such files report a size of zero, so `fs::read_to_string` would start with a tiny
+/// buffer and need many reads.
 pub(super) fn read_status(path: &str) -> Option<String> {
     let mut text = String::with_capacity(4_096);
     std::fs::File::open(path).ok()?.take(1 << 20).read_to_string(&mut text).ok()?;
     Some(text)
 }
 
-/// The memory of this process that is in RAM, in bytes. `None` if the system does not tell, as only Linux does.
+/// The resident set size of this process, in bytes. `None` on systems other than Linux.
 pub fn resident_bytes() -> Option<u64> {
     read_size("/proc/self/status", "VmRSS:")
 }
 
-/// Likewise, the machine's memory.
+/// The machine's total memory, in bytes. `None` on systems other than Linux.
 pub(crate) fn total_bytes() -> Option<u64> {
     read_size("/proc/meminfo", "MemTotal:")
 }

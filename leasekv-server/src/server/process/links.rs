@@ -2,10 +2,16 @@
 //! opens its own link back.
 //!
 //! A broken link reconnects with exponential backoff. While a link is down or its buffer is full, messages are dropped.
-//! Raft tolerates that. An open link that passes no bytes counts as broken (see [`liveness`](super::liveness)).
+//! Raft tolerates that. An open link on which the peer acknowledges nothing counts as broken (see
+//! [`liveness`](super::liveness)).
 //!
 //! A peer's address may have changed, so a link tries up to three addresses in turn: the one that the peer has
-//! announced, the one in the Raft configuration, and the one in `--peers`. A name may in turn have several IP addresses.
+//! announced, the one in the Raft configuration, and the one in `--peers`. A host name may resolve to several IP
+//! addresses, which are also tried in turn. One pass over all of them is a *round*.
+//!
+//! Connection attempts have short timeouts, because after a partition a new attempt succeeds sooner than TCP's
+//! retransmissions would. A distant or overloaded peer might never answer that quickly. So every fourth round has
+//! longer timeouts, and so does an attempt to reach a peer that has just connected to this member.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -46,19 +52,24 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 pub(crate) const REFUSED_BACKOFF: Duration = Duration::from_secs(10);
 /// A link that breaks after it has been open for this long is opened again at once.
 const STABLE_AFTER: Duration = Duration::from_millis(100);
-/// The time for TCP to connect. A new attempt finds a healed network sooner than TCP's retransmissions do.
+/// The timeout for establishing the TCP connection. It is short, because after a partition a new attempt succeeds
+/// sooner than TCP's retransmissions would.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
-/// The time for a whole attempt, up to the peer's response, unless the peer says that it is busy.
+/// The timeout for a whole attempt, up to the peer's handshake response. It restarts when the peer reports that it is
+/// busy.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_200);
-/// The time for a whole attempt if the peer has connected to this member within as long. Then it is merely slow.
-const PATIENT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The extended timeout for a whole attempt. It applies in a round with long timeouts, and for this long after the peer
+/// has connected to this member. Such a peer is running, so a late response only means that it is slow.
+const EXTENDED_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this many failed rounds over a peer's addresses, one round gets longer timeouts, because the peer may be far away.
 const QUICK_ROUNDS: u8 = 3;
-/// The time for TCP to connect in such a round. TCP retransmits after one second, and next after three.
+/// The timeout for establishing the TCP connection in such a round. It allows for one retransmitted SYN: TCP sends the
+/// first after one second, and the next only after three.
 const LONG_CONNECT_TIMEOUT: Duration = Duration::from_millis(1_700);
-/// When the peer connects to this member, an unanswered attempt of this age is begun again.
+/// When the peer connects to this member, a pending attempt to reach that peer is restarted if it is at least this old.
+/// Its packets were probably lost before the network recovered.
 const STALE_AFTER: Duration = Duration::from_millis(300);
-/// If looking up a name takes longer, the previous result is used.
+/// If a DNS lookup takes longer than this, the result of the previous lookup is used.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 /// The maximum number of IP addresses that are tried for one name.
 const MAX_IP_ADDRESSES: usize = 16;
@@ -102,8 +113,9 @@ struct Link {
     /// The IP address at which the link was last open. It is tried first.
     reached: Option<SocketAddr>,
     is_looking_up: bool,
-    /// Attempts that begin before this time get the [`PATIENT_TIMEOUT`].
-    patient_until: Time,
+    /// The peer has recently connected to this member, so attempts that begin before this time get the
+    /// [`EXTENDED_TIMEOUT`].
+    peer_up_until: Time,
     token: Token,
     state: State,
     output: Output,
@@ -111,13 +123,15 @@ struct Link {
     takes_status_updates: bool,
     takes_checksums: bool,
     backoff: Duration,
-    /// Counts the failed rounds up to [`QUICK_ROUNDS`], and then begins again.
+    /// The number of failed rounds since the link was open or had a round with long timeouts. At [`QUICK_ROUNDS`], the
+    /// current round has long timeouts.
     failed_rounds: u8,
     /// The last logged reason why the link cannot be opened.
     problem: String,
     /// The level at which `problem` was logged.
     problem_level: Level,
-    /// Until this time, a new peer that does not run yet is no cause for a warning.
+    /// Until this time, failures that may be transient are logged as information and not as warnings. A peer that has
+    /// never taken part in the cluster may simply not have been started yet.
     awaited_until: Time,
 }
 
@@ -125,7 +139,7 @@ struct Link {
 enum State {
     /// The link is closed, and will be opened again at this time.
     Broken(Time),
-    /// The address of the other member has been looked up since this time.
+    /// The link has been waiting for a DNS lookup since this time.
     Resolving(Time),
     /// The link is connecting, or waiting for the peer's handshake response.
     Opening(Stream, Attempt),
@@ -136,11 +150,13 @@ enum State {
 /// An attempt to open a link.
 #[derive(Debug)]
 struct Attempt {
-    /// When the attempt began, or the peer last said that it is busy.
+    /// When the attempt began, or when the peer last reported that it is busy.
     since: Time,
+    /// Whether the TCP connection is established.
     is_connected: bool,
-    is_patient: bool,
-    /// Whether it follows the [`QUICK_ROUNDS`].
+    /// Whether the peer had recently connected to this member when the attempt began.
+    is_peer_up: bool,
+    /// Whether the attempt belongs to a round with long timeouts. See [`QUICK_ROUNDS`].
     is_long: bool,
     /// The bytes of the response that have arrived.
     response: Vec<u8>,
@@ -149,9 +165,9 @@ struct Attempt {
 impl Attempt {
     fn fails_at(&self) -> Time {
         self.since
-            + match (self.is_patient, self.is_connected) {
-                (true, _) => PATIENT_TIMEOUT,
-                (false, true) if self.is_long => PATIENT_TIMEOUT,
+            + match (self.is_peer_up, self.is_connected) {
+                (true, _) => EXTENDED_TIMEOUT,
+                (false, true) if self.is_long => EXTENDED_TIMEOUT,
                 (false, false) if self.is_long => LONG_CONNECT_TIMEOUT,
                 (false, true) => HANDSHAKE_TIMEOUT,
                 (false, false) => CONNECT_TIMEOUT,
@@ -217,7 +233,7 @@ impl Links {
             tls,
             cluster: identity.cluster,
             own: identity.id,
-            password: password.map_or(String::new(), |it| it.text().to_owned()),
+            password: password.map_or(String::new(), |password| password.text().to_owned()),
             lookups: channel(),
             wake,
             max_waiting_bytes: MAX_WAITING_BYTES,
@@ -225,7 +241,8 @@ impl Links {
         }
     }
 
-    /// Sets the password for new connections. Links that have been refused try it at once.
+    /// Sets the password for new connections. Closed links reconnect immediately, because the peer may have refused the
+    /// old password.
     pub(crate) fn set_password(&mut self, password: &str, now: Time) {
         password.clone_into(&mut self.password);
         for link in &mut self.links {
@@ -258,6 +275,7 @@ impl Links {
                 self.links.push(link);
                 continue;
             };
+            // The preferred address has changed, so reconnect to it immediately.
             if link.addresses[0] != first && link.address != first {
                 first.clone_into(&mut link.address);
                 link.untried.clear();
@@ -293,12 +311,12 @@ impl Links {
         frame.shrink_to(KEPT_BYTES);
     }
 
-    /// Sends the open links' buffers. With `messages`, also tells the peers that this member is busy, and sends the
-    /// messages on those links that have nothing else to send. Returns whether a link has made progress and has more to
-    /// send.
+    /// Flushes the buffers of the open links. If `messages` is given, also sends each peer a `Busy` frame, and its
+    /// keep-alive from `messages` if its link has nothing else to send. Returns whether some link has made progress and
+    /// has more to send.
     ///
-    /// This stands in for the event loop during a long turn, so it leaves the state of the links alone. The event loop
-    /// notices a broken connection later.
+    /// The keep-alive thread calls this during a long turn. It does not open or close links: the event loop notices a
+    /// broken connection after the turn.
     pub fn keep_alive(&mut self, messages: Option<&[Envelope<Batch>]>) -> bool {
         let mut is_sending = false;
         for link in &mut self.links {
@@ -332,7 +350,7 @@ impl Links {
         }
     }
 
-    /// Records that member `to` has pinged on its own link, and so has ended a turn.
+    /// Records that member `to` has sent a ping on its own link, which shows that it has completed a turn.
     pub(crate) fn note_ping(&mut self, to: Id) {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
             if let State::Open(_, liveness, _) = &mut link.state {
@@ -341,8 +359,8 @@ impl Links {
         }
     }
 
-    /// Records that member `to` has [answered](frames::Frame::is_answer) on its own link. That counts only if its
-    /// release knows no pings.
+    /// Records that member `to` has [answered](frames::Frame::is_answer) on its own link. This replaces the
+    /// acknowledgement of a ping, but only for peers whose release does not support pings.
     pub fn note_echo(&mut self, to: Id, now: Time) {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
             if let State::Open(_, liveness, _) = &mut link.state
@@ -399,10 +417,10 @@ impl Links {
     pub fn reset_backoff(&mut self, to: Id, now: Time) {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
             link.backoff = MIN_BACKOFF;
-            link.patient_until = now + PATIENT_TIMEOUT;
+            link.peer_up_until = now + EXTENDED_TIMEOUT;
             match &mut link.state {
                 State::Broken(until) => *until = now.min(*until),
-                State::Opening(_, attempt) if !attempt.is_patient && now.since(attempt.since) >= STALE_AFTER => {
+                State::Opening(_, attempt) if !attempt.is_peer_up && now.since(attempt.since) >= STALE_AFTER => {
                     link.untried.clear();
                     link.state = State::Broken(now);
                 }
@@ -411,7 +429,8 @@ impl Links {
         }
     }
 
-    /// Closes all links, and discards their unsent bytes. They stay closed while this is called in each turn.
+    /// Closes all links, and discards their unsent bytes. They reconnect after the minimum backoff, so call this in
+    /// every turn to keep them closed.
     pub(crate) fn suspend(&mut self, now: Time, peers: &mut Peers) {
         for link in &mut self.links {
             if let State::Open(mut stream, ..) = std::mem::replace(&mut link.state, State::Broken(now + MIN_BACKOFF)) {
@@ -423,7 +442,9 @@ impl Links {
     }
 
     /// Flushes the send buffers of all links, and reconnects broken links once their backoff has elapsed.
-    /// Measures a peer's silence only up to `polled_at`, when the event loop last looked for events.
+    ///
+    /// Timeouts are measured only up to `polled_at`, when the event loop last polled its sockets. A response that
+    /// arrived later has not been read yet.
     pub(crate) fn advance_as_of(&mut self, now: Time, polled_at: Time, peers: &mut Peers) {
         while let Ok((to, address, found)) = self.lookups.1.try_recv() {
             if let Some(link) = self.links.iter_mut().find(|link| link.to == to) {
@@ -514,7 +535,7 @@ impl Links {
         let attempt = Attempt {
             since: now,
             is_connected: false,
-            is_patient: now < link.patient_until,
+            is_peer_up: now < link.peer_up_until,
             is_long: link.failed_rounds == QUICK_ROUNDS,
             response: Vec::new(),
         };
@@ -542,7 +563,7 @@ impl Link {
             found: None,
             reached: None,
             is_looking_up: false,
-            patient_until: Time::ZERO,
+            peer_up_until: Time::ZERO,
             token,
             state: State::Broken(Time::ZERO),
             output: Output::with_idle_capacity(KEPT_BYTES),
@@ -580,11 +601,12 @@ impl Link {
         (self.found.as_ref()).is_some_and(|(name, _)| *name == self.address)
     }
 
-    /// Makes the link try the IP addresses that were found, or look the name up if there are none.
+    /// Ends the wait for a lookup. The next attempt uses the IP addresses that were last found for the current name,
+    /// beginning with the one that last worked. If there are none, it looks the name up again.
     fn use_found(&mut self, now: Time) {
         if let Some((_, all)) = self.found.as_ref().filter(|_| self.has_found()) {
             self.untried = all.iter().rev().copied().collect();
-            self.untried.sort_by_key(|it| Some(*it) == self.reached);
+            self.untried.sort_by_key(|address| Some(*address) == self.reached);
         }
         self.state = State::Broken(now);
     }
@@ -640,7 +662,8 @@ impl Link {
             State::Broken(_) | State::Resolving(_) => {}
         }
         if is_dead(&self.state) {
-            // An answer may be waiting whose event has not been handled yet.
+            // Read once more before giving up: an acknowledgement may have arrived whose event has not been handled
+            // yet.
             self.receive(now, peers)?;
         }
         match is_dead(&self.state) {
@@ -683,7 +706,8 @@ impl Link {
                 self.takes_checksums = frames::offers_checksums(frame).map_err(Problem::Invalid)?;
                 let liveness = Outgoing::new(frames::offers_pings(frame), now);
                 let response = frames::read_response_with_time(frame);
-                // The peer logs each refusal, so quick retries must not go on forever.
+                // A peer may refuse a new member that it does not know yet, which justifies quick retries. But the peer
+                // logs each refusal, so these retries end at `awaited_until`.
                 if response.is_err() && now < self.awaited_until {
                     peers.note_unrecognised(self.to);
                 }
@@ -710,7 +734,8 @@ impl Link {
         if let State::Opening(mut stream, _) = opening {
             self.reached = stream.socket().peer_addr().ok();
             if !liveness.takes_pings {
-                // An older leader's heartbeats pass for answers, so let TCP watch the link, too.
+                // Without pings, a leader's heartbeats count as answers, although they do not prove that this link
+                // delivers anything. So also let TCP fail the connection if sent bytes stay unacknowledged.
                 system::limit_retransmission(&*stream.socket(), ANSWER_TIMEOUT);
             }
             self.state = State::Open(stream, liveness, now);
@@ -733,8 +758,8 @@ impl Link {
         self.untried.clear();
         let text = problem.to_string();
         let is_refusal_temporary = matches!(problem, Problem::Refused(_)) && peers.take_temporary_refusal(self.to);
-        let may_pass = is_refusal_temporary || matches!(problem, Problem::Unreachable(_) | Problem::Silent);
-        let level = if may_pass && now < self.awaited_until { Level::Info } else { Level::Warn };
+        let may_be_transient = is_refusal_temporary || matches!(problem, Problem::Unreachable(_) | Problem::Silent);
+        let level = if may_be_transient && now < self.awaited_until { Level::Info } else { Level::Warn };
         if (self.problem != text || self.problem_level != level) && self.address == self.addresses[0] {
             log!(level, "no link to member {} at {}: {text}", self.to, self.address);
             peers.note_link_problem(self.to, &text);
@@ -746,7 +771,7 @@ impl Link {
             State::Broken(_) | State::Resolving(_) => (now, false),
         };
         let (contact, retry_at) = match problem {
-            // One reset does not show that the peer is down. The next attempt will.
+            // A single reset of a stable link does not prove that the peer is down. Reconnect immediately to find out.
             Problem::Unreachable(_) | Problem::Invalid(_) if is_stable => (Contact::Connecting, now),
             Problem::Unreachable(_) | Problem::Invalid(_) => (Contact::Unreachable, began + self.backoff),
             Problem::Silent => (Contact::Unaccepted, began + self.backoff),
@@ -754,7 +779,7 @@ impl Link {
             Problem::Refused(_) => (Contact::Unaccepted, now + REFUSED_BACKOFF),
         };
         peers.note_link(self.to, contact);
-        let mut later = self.addresses.iter().skip_while(|it| **it != self.address);
+        let mut later = self.addresses.iter().skip_while(|address| **address != self.address);
         let next = later.nth(1).filter(|_| !was_open);
         if next.is_none() && !was_open {
             self.failed_rounds = (self.failed_rounds + 1) % (QUICK_ROUNDS + 1);
@@ -819,7 +844,7 @@ mod tests {
 
     fn open(link: &mut Link, peers: &mut Peers, now: Time) {
         let attempt =
-            Attempt { since: now, is_connected: true, is_patient: false, is_long: false, response: Vec::new() };
+            Attempt { since: now, is_connected: true, is_peer_up: false, is_long: false, response: Vec::new() };
         link.state = State::Opening(
             Stream::Plain(TcpStream::connect(([192, 0, 2, 1], 1).into()).expect("it is simulated")),
             attempt,
@@ -877,7 +902,7 @@ mod tests {
 
     #[test]
     fn an_attempt_gets_more_time_once_it_is_connected() {
-        for (is_connected, is_long, is_patient, ms) in [
+        for (is_connected, is_long, is_peer_up, ms) in [
             (false, false, false, 700),
             (true, false, false, 1_200),
             (false, true, false, 1_700),
@@ -885,7 +910,7 @@ mod tests {
             (false, true, true, 3_000),
             (true, false, true, 3_000),
         ] {
-            let attempt = Attempt { since: at(0), is_connected, is_patient, is_long, response: Vec::new() };
+            let attempt = Attempt { since: at(0), is_connected, is_peer_up, is_long, response: Vec::new() };
             assert_eq!(attempt.fails_at(), at(ms), "{attempt:?}");
         }
     }

@@ -1,11 +1,19 @@
 //! Decides when a connection between members is dead. TCP alone takes minutes to give up, and never notices a proxy
 //! that has stopped forwarding.
 //!
-//! The opening side pings, and the accepting side acknowledges pings and other bytes on the same connection. So a slow
-//! link stays open as long as bytes arrive. A member that is too busy to read says so on its own links.
+//! The side that opened the connection sends a ping every 500 ms. The accepting side replies with a one-byte
+//! acknowledgement on the same connection. The opening side gives up if a ping stays unanswered for 2 s, and the
+//! accepting side if it receives nothing for 3 s.
 //!
-//! Older releases know no pings. They are sent an [echo request](leasekv::consensus::Consensus::echo_request) instead,
-//! and answer on their own link.
+//! Two rules keep a working connection from being closed:
+//!
+//! - On a slow link, a ping can be queued behind a long message. So the accepting side also acknowledges other bytes,
+//!   every 250 ms, and the link stays open as long as bytes arrive.
+//! - A member in a long turn of its event loop reads nothing, and so cannot acknowledge. It sends `Busy` frames on its
+//!   own links instead, and each of them restarts the peer's timeout.
+//!
+//! Older releases do not support pings. They are sent an [echo request](leasekv::consensus::Consensus::echo_request)
+//! instead, which is a Raft message that they answer on their own link.
 
 use std::time::Duration;
 
@@ -19,25 +27,27 @@ pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const ACK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long an incoming connection may be silent. The opening side normally gives up first.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this many long turns without an answer, a peer's being busy is no excuse. It reads its links in each turn.
-const MAX_EXCUSED_TURNS: u8 = 3;
-/// An older release answers only whole messages. This much time is allowed for each of their bytes.
+/// The number of long turns that a peer may complete without answering, before its `Busy` frames stop restarting the
+/// timeout. A peer reads its connections in every turn, so by then the link is not delivering the pings.
+const MAX_UNANSWERED_TURNS: u8 = 3;
+/// The extra time per byte of the longest message that a peer without pings gets to answer. Such a peer answers only
+/// after it has received a whole message.
 const TIME_PER_BYTE: Duration = Duration::from_micros(1);
 
 /// The state of the side that has opened the connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Outgoing {
-    /// Whether the peer's release knows pings.
+    /// Whether the peer's release supports pings.
     pub takes_pings: bool,
     ping_at: Time,
     /// When the oldest unanswered ping was sent.
     awaiting_since: Option<Time>,
     /// The additional time that an older release gets, for the longest message so far.
     allowance: Duration,
-    /// Whether the peer has said that it is busy, and has not pinged since.
+    /// Whether the peer is in a long turn: it has sent a `Busy` frame, and no ping since.
     is_peer_busy: bool,
-    /// The long turns that the peer has ended without answering.
-    excused_turns: u8,
+    /// The number of long turns that the peer has completed without answering the pending ping.
+    unanswered_turns: u8,
 }
 
 impl Outgoing {
@@ -48,7 +58,7 @@ impl Outgoing {
             awaiting_since: None,
             allowance: Duration::ZERO,
             is_peer_busy: false,
-            excused_turns: 0,
+            unanswered_turns: 0,
         }
     }
 
@@ -75,21 +85,22 @@ impl Outgoing {
     /// Records that the peer is too busy to read, and so cannot answer.
     pub(super) fn note_busy(&mut self, now: Time) {
         self.is_peer_busy = true;
-        if self.excused_turns < MAX_EXCUSED_TURNS {
+        if self.unanswered_turns < MAX_UNANSWERED_TURNS {
             self.awaiting_since = self.awaiting_since.map(|_| now);
         }
     }
 
-    /// Records a ping on the peer's own link, which it sends only at the end of a turn.
+    /// Records that the peer has sent a ping on its own link. It does that only at the end of a turn, so this marks the
+    /// end of a long turn if the peer was busy.
     pub(super) fn note_peer_ping(&mut self) {
         if std::mem::take(&mut self.is_peer_busy) && self.awaiting_since.is_some() {
-            self.excused_turns = self.excused_turns.saturating_add(1);
+            self.unanswered_turns = self.unanswered_turns.saturating_add(1);
         }
     }
 
-    /// Records a sign that the peer gets this link's bytes.
+    /// Records an acknowledgement, or other evidence that the peer receives this link's bytes.
     pub fn note_answer(&mut self, now: Time) {
-        (self.awaiting_since, self.excused_turns) = (None, 0);
+        (self.awaiting_since, self.unanswered_turns) = (None, 0);
         if !self.takes_pings {
             self.ping_at = now + PING_INTERVAL;
         }
@@ -113,17 +124,19 @@ pub struct Incoming {
     pub(crate) has_checksums: bool,
     /// When bytes last arrived after the handshake.
     heard_at: Option<Time>,
-    /// When bytes were last acknowledged. `None` before the first ping, because older releases expect no such thing.
+    /// When bytes were last acknowledged. `None` until the first ping arrives. Nothing is acknowledged before that,
+    /// because the peer may run an older release, which would treat an acknowledgement as an error.
     acknowledged_at: Option<Time>,
 }
 
 impl Incoming {
-    /// Whether the peer has sent anything after the handshake. Until then, it may have given up this connection.
+    /// Whether the peer has sent anything after the handshake. Until then, the connection may be an attempt that the
+    /// peer has already abandoned.
     pub fn is_in_use(&self) -> bool {
         self.heard_at.is_some()
     }
 
-    /// Whether the peer has sent something so recently that it has not missed two pings.
+    /// Whether the peer has sent something within the last two and a half ping intervals.
     pub fn is_lively(&self, now: Time) -> bool {
         self.heard_at.is_some_and(|at| now.since(at) < PING_INTERVAL * 5 / 2)
     }
@@ -139,8 +152,10 @@ impl Incoming {
         is_due
     }
 
-    /// Whether a connection that was accepted at `since` is dead. `sends_echoes` says whether this member can make an
-    /// older release speak; if not, its silence means nothing.
+    /// Whether a connection that was accepted at `since` is dead.
+    ///
+    /// Silence proves that only if the peer is expected to send regularly: either it has pinged before, or this member
+    /// sends it echo requests (`sends_echoes`), which it must answer.
     pub fn is_dead(&self, since: Time, now: Time, sends_echoes: bool) -> bool {
         (sends_echoes || self.acknowledged_at.is_some()) && now.since(self.heard_at.unwrap_or(since)) >= SILENCE_TIMEOUT
     }
@@ -197,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn being_busy_excuses_three_turns_since_the_last_answer() {
+    fn a_busy_peer_may_leave_pings_unanswered_for_three_turns() {
         let mut link = Outgoing::new(true, at(0));
         for start in [0, 10_000] {
             link.note_ping_sent(at(start));

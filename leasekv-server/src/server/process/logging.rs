@@ -1,6 +1,11 @@
-//! The server's log. A thread writes it to stderr, so that a reader which has stopped cannot stop the server.
+//! The server's log.
 //!
-//! Lines wait in a bounded queue. Those that find no room are dropped and counted.
+//! A write to stderr blocks if stderr is a pipe whose reader has stopped, and that must not block the server. So log
+//! lines go into a bounded queue, and a thread writes them to stderr. If the queue is full, new lines are dropped, and
+//! their number is logged later.
+//!
+//! A queue alone would lose the last lines before a crash. So a caller normally waits until its line has been written,
+//! but for no longer than 10 ms.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
@@ -12,13 +17,14 @@ use std::{env, panic, thread};
 use env_logger::{Builder, Target, WriteStyle};
 use log::{Level, LevelFilter, warn};
 
-/// The most bytes that wait for stderr.
+/// The capacity of the queue, in bytes.
 const MAX_QUEUED_BYTES: usize = 256 << 10;
-/// How long a caller waits for its line to be written. So a healthy stderr has the line even if the process dies next.
+/// How long a caller waits for its line to be written. If stderr is working, the line is thus written even if the
+/// process dies right afterwards.
 const LINE_TIMEOUT: Duration = Duration::from_millis(10);
-/// After a line has taken longer, no caller waits for this long.
-const IMPATIENT_FOR: Duration = Duration::from_secs(1);
-/// How long the process waits for the queue before it ends.
+/// After a line has exceeded [`LINE_TIMEOUT`], callers do not wait for their lines during this period.
+const NO_WAIT_PERIOD: Duration = Duration::from_secs(1);
+/// How long the process waits for the queue to drain before it exits.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The targets of the lines in a server's log, each with those below it. A target is a module's path, except that
 /// `leasekv::storage` logs under the paths of earlier releases.
@@ -41,13 +47,14 @@ static QUEUE: Mutex<Queue> =
 static FILLED: Condvar = Condvar::new();
 static EMPTIED: Condvar = Condvar::new();
 
-/// Whether stderr is systemd's journal. A process whose stderr was redirected inherits the variable, too.
+/// Whether stderr is connected to systemd's journal. It is not enough that `JOURNAL_STREAM` is set, because a process
+/// with a redirected stderr inherits that variable too. So its value is compared with stderr's device and inode.
 static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     rustix::fs::fstat(io::stderr())
         .is_ok_and(|it| env::var("JOURNAL_STREAM") == Ok(format!("{}:{}", it.st_dev, it.st_ino)))
 });
 
-/// For the journal, begins each line with syslog's priority.
+/// If stderr is the journal, prefixes each line with its syslog priority.
 fn with_priority(level: Level, text: &[u8]) -> Vec<u8> {
     let priority: &[u8] = match level {
         _ if !*IS_JOURNAL => b"",
@@ -67,7 +74,7 @@ struct Queue {
     dropped: u64,
     /// The dropped lines that the log does not mention yet.
     unreported: u64,
-    /// When a caller has last waited in vain.
+    /// When a caller's wait for its line last timed out.
     late_at: Option<Instant>,
 }
 
@@ -102,7 +109,7 @@ impl Drop for Log {
     }
 }
 
-/// Starts the log, with the level in `RUST_LOG`. The messages of panics go the same way.
+/// Starts the log, with the level from `RUST_LOG`. Panic messages go through the same queue.
 ///
 /// # Panics
 ///
@@ -139,7 +146,8 @@ pub fn start() -> Log {
     Log
 }
 
-/// Whether a value of `RUST_LOG` has a level for this program. `env_logger` takes any unknown word for a module's name.
+/// Whether a value of `RUST_LOG` sets a level for this program's modules. `env_logger` treats any unknown word as a
+/// module name, so a misspelled level would silently turn the log off.
 fn selects_own_lines(filter: &str) -> bool {
     let is_level = |word: &str| word.trim().parse::<LevelFilter>().is_ok();
     let is_own = |module: &str| {
@@ -153,7 +161,7 @@ fn selects_own_lines(filter: &str) -> bool {
     })
 }
 
-/// Whether to use colours. `env_logger` decides that only if it writes to stderr itself.
+/// Whether to use colours. `env_logger` detects that by itself only if it writes directly to stderr.
 fn style() -> WriteStyle {
     let is = |name: &str, value: &str| env::var_os(name).is_some_and(|it| it == value);
     let is_plain = env::var_os("NO_COLOR").is_some() || is("TERM", "dumb") || is("RUST_LOG_STYLE", "never");
@@ -163,8 +171,8 @@ fn style() -> WriteStyle {
     }
 }
 
-/// Writes whole lines to stderr. Once the log has [started](start), they take its way, and this never blocks for long.
-/// In the journal, they count as errors.
+/// Writes whole lines to stderr. Once the log has [started](start), they go through its queue, so this never blocks for
+/// long. In the journal, they have the priority of errors.
 pub fn write(text: &[u8]) {
     enqueue(&with_priority(Level::Error, text));
 }
@@ -185,7 +193,7 @@ fn enqueue(text: &[u8]) {
     }
     queue.report_dropped();
     queue.push(text.to_vec());
-    if is_idle && queue.late_at.is_none_or(|at| at.elapsed() >= IMPATIENT_FOR) {
+    if is_idle && queue.late_at.is_none_or(|at| at.elapsed() >= NO_WAIT_PERIOD) {
         let mut queue = await_empty(queue, LINE_TIMEOUT);
         queue.late_at = (queue.bytes > 0).then(Instant::now);
     }
@@ -204,7 +212,8 @@ fn await_empty(queue: MutexGuard<'static, Queue>, timeout: Duration) -> MutexGua
     EMPTIED.wait_timeout_while(queue, timeout, |it| it.bytes > 0).unwrap_or_else(PoisonError::into_inner).0
 }
 
-/// The thread's loop. It writes each line by itself, so that those of processes which share a pipe do not mix.
+/// The loop of the writer thread. It writes each line with a separate call, so that lines do not get interleaved if
+/// several processes share a pipe.
 fn write_queued() {
     loop {
         let filled = FILLED.wait_while(queue(), |it| it.lines.is_empty());

@@ -1,5 +1,5 @@
-//! Helpers that call the operating system to enable TCP keepalive, lower a thread's priority, raise the open-file
-//! limit, and stop the server when its parent process exits.
+//! Helpers that call the operating system to enable TCP keepalive, lower a thread's priority, read CPU times and memory
+//! limits, raise the open-file limit, and stop the server when its parent process exits.
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,8 +24,7 @@ pub fn lower_thread_priority() {
     }
 }
 
-/// The processor time of the process or the calling thread, in user mode and in the kernel. `None` if the system does not
-/// tell, as only Linux does.
+/// The CPU time of the process or of the calling thread, as `[user, system]`. `None` on systems other than Linux.
 pub fn processor_times(of_thread: bool) -> Option<[Duration; 2]> {
     const TICK: Duration = Duration::from_millis(10);
     let status = read_status(if of_thread { "/proc/thread-self/stat" } else { "/proc/self/stat" })?;
@@ -35,22 +34,24 @@ pub fn processor_times(of_thread: bool) -> Option<[Duration; 2]> {
     Some([next()?, next()?])
 }
 
-/// This machine's time of day, since 1970.
+/// This machine's wall-clock time, as Unix time.
 pub fn unix_time() -> Duration {
     super::system::unix_time()
 }
 
-/// The memory that this process may use, in bytes: the least of its resource limits and of those of its control groups.
+/// The memory that this process may use, in bytes: the lowest of its resource limits and its cgroup limits. `None` if
+/// there is no limit.
 pub fn memory_limit() -> Option<usize> {
     let own = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let of_groups = limit_files(&groups).map(|file| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok());
-    // Version 1 of control groups shows a huge number if there is no limit.
+    // If there is no limit, cgroup v1 reports a huge number.
     usize::try_from(of_groups.chain(own).flatten().min().filter(|bytes| *bytes < 1 << 60)?).ok()
 }
 
-/// The files with the memory limits of a process's control groups and their ancestors, in versions 2 and 1. `groups` is
-/// the content of `/proc/self/cgroup`. In a container, only the last file of either version may exist.
+/// The paths of the files that hold the memory limits of a process's cgroups and their ancestors, for cgroup v2 and v1.
+/// `groups` is the content of `/proc/self/cgroup`. In a container, possibly only the file at the root of the hierarchy
+/// exists.
 fn limit_files(groups: &str) -> impl Iterator<Item = String> {
     let files = |controller: &'static str, name: &'static str| {
         let group = groups.lines().find_map(|line| {
@@ -65,7 +66,8 @@ fn limit_files(groups: &str) -> impl Iterator<Item = String> {
     files("", "memory.max").chain(files("memory", "memory.limit_in_bytes"))
 }
 
-/// A warning if a member of a cluster may use less memory than the manual advises for its `--max-memory`.
+/// Returns a warning if the process's memory `limit` is lower than the manual recommends for a cluster member with this
+/// `--max-memory`.
 pub(crate) fn low_limit_warning(limit: usize, max_memory: usize) -> Option<String> {
     let advised = max_memory.saturating_mul(3).saturating_add(max_memory / 2).saturating_add(100 << 20);
     (limit < advised).then(|| {
@@ -82,7 +84,8 @@ pub(crate) fn low_limit_warning(limit: usize, max_memory: usize) -> Option<Strin
 /// can accept: `clients`, or fewer if the system does not allow that many files.
 pub fn raise_file_limit(clients: usize) -> usize {
     let needed = clients as u64 + RESERVED_FILES;
-    // The largest cluster needs more while all places for operators are taken.
+    // Ask for a margin. A cluster of the maximum size needs more than `RESERVED_FILES` while all connection slots for
+    // operators are in use.
     let wanted = needed + RESERVED_FILES;
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current.is_none_or(|current| current >= wanted) {
@@ -100,7 +103,8 @@ pub fn raise_file_limit(clients: usize) -> usize {
     let fewer = usize::try_from(open.saturating_sub(RESERVED_FILES)).unwrap_or(clients);
     let fewer = fewer.clamp(1, clients);
     warn!(
-        "--max-clients {clients}: the system allows {open} open files, so {fewer} clients; raise it with ulimit -n or LimitNOFILE="
+        "--max-clients {clients}: the system allows {open} open files, so {fewer} clients can connect; raise that \
+         limit with ulimit -n or LimitNOFILE="
     );
     fewer
 }

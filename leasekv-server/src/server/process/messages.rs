@@ -57,6 +57,8 @@ impl Node {
         for envelope in self.member.take_messages() {
             send(envelope.to, &|frame| frames::write_message(&envelope.message, frame));
         }
+        // Most messages are repeated or safe to lose, but subscriber counts are only resent on a new link. So report
+        // the messages that were dropped although their link stays open, for example because its buffer is full.
         let mut dropped = Vec::new();
         for (to, message) in self.member.take_forwarded() {
             if !send(to, &|frame| frames::write_forwarded(&message, frame)) && self.peers.link(to) == LinkState::Open {

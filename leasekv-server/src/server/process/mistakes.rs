@@ -6,7 +6,7 @@ use log::warn;
 use crate::member::Options;
 
 const VARIABLE: &str = "LEASEKV_MISTAKE";
-/// The faults `learner` and `restart-cut-off` reveal these.
+/// The bugs that can be switched on. The fault test detects them with its faults `learner` and `restart-cut-off`.
 const OFFERED: [Mistake; 2] = [Mistake::LearnersCount, Mistake::LeaseSurvivesRestart];
 
 /// Adds the mistake that the environment names, if any, to `options`.

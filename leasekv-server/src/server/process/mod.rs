@@ -1,35 +1,36 @@
-//! The process and its network: one member with real clocks, a directory, and links to the other members.
+//! Runs one member as a process: connects it to real clocks, its data directory, and the network links to the other
+//! members.
 //!
 //! A file may use only those above it in this table.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `kernel` | TCP timeouts, and the figures for memory |
+//! | `kernel` | sets TCP timeouts, and reads memory statistics |
 //! | [`signals`] | receives signals as events |
 //! | `system` | sockets, clocks, threads and the directory: the real ones, or in unit tests simulated ones |
 //! | [`clock`] | the member's clock, which counts suspended time |
-//! | [`machine`] | further services of the operating system |
+//! | [`machine`] | resource limits, CPU times and thread priorities |
 //! | [`logging`] | writes the log without blocking |
-//! | [`service`] | tells systemd the result of the start |
+//! | [`service`] | reports the result of startup to systemd |
 //! | [`stream`] | a socket with or without TLS, and the buffer for its output |
-//! | `checksums` | detects frames that have changed on their way |
+//! | `checksums` | detects frames that were corrupted in transit |
 //! | [`frames`] | the protocol between members |
 //! | [`liveness`] | decides when a connection between members is dead |
-//! | `digest` | digests those keys |
-//! | [`checkpoints`] | keeps the keys of one moment for `member verify` |
+//! | `digest` | hashes the keyspace for `member verify` |
+//! | [`checkpoints`] | keeps frozen copies of the keyspace for `member verify` |
 //! | `mistakes` | deliberate bugs for the fault test; not in ordinary builds |
 //! | [`problem`] | the reasons why a member is not ready |
-//! | `readiness` | decides which of them holds |
+//! | `readiness` | decides whether a member is ready, and which reason it reports |
 //! | [`node`] | the member with its data directory and clocks |
 //! | `bootstrap_risk` | warns of options that can lead to a split brain |
 //! | `x509` | reads the fields of certificates |
-//! | `expiry` | says when certificates are valid |
+//! | `expiry` | computes the validity period of a certificate chain |
 //! | `algorithms` | finds the algorithms in certificates that cannot be verified |
 //! | [`tls`] | certificates and keys |
 //! | [`links`] | the connections that this member opens to the others |
-//! | [`keep_alive`] | signs of life for the other members during a long command |
+//! | [`keep_alive`] | sends heartbeats while a long command blocks the event loop |
 //! | `messages` | passes messages between the node and its connections |
-//! | `released` | the methods that remain only because they were released |
+//! | `released` | deprecated methods, kept for compatibility |
 
 mod algorithms;
 pub(super) mod bootstrap_risk;

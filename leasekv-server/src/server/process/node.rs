@@ -1,4 +1,9 @@
 //! Connects a Raft member to the real clocks and to its data directory.
+//!
+//! [`Member`] is a state machine without I/O. In each turn of the event loop, [`Node::step`] passes it the time and the
+//! progress of the disk, and [`Node::store`] queues its unsaved state for the disk thread. The node also derives the
+//! member's health from that state: whether it is ready, whether the cluster has a working leader, and whether this
+//! member is cut off from the majority.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,15 +39,17 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
 /// `CLUSTER INFO` reports a failure only after this long without a leader. A normal election should not show as a
 /// failure, because some clients would refuse to connect.
 const REPORT_FAILURE_AFTER: Duration = Duration::from_secs(1);
-/// How long a member that has lost files watches the others before it ends. They may have lost theirs at the same time.
+/// A member whose files were removed exits once the other members have worked without it for this long. It waits
+/// because they may have lost their files at the same time, and its memory would then hold the last copy of the data.
 const END_WITHOUT_FILES_AFTER: Duration = Duration::from_secs(2);
 /// The longest time that a follower gets to catch up after a long turn, before it counts as behind.
 const MAX_CATCH_UP: Duration = Duration::from_secs(5);
-/// The time in which the servers of a new cluster are expected to start. Waiting for them is no cause for a warning.
+/// The time within which all servers of a new cluster are expected to start. Until then, waiting for them is logged as
+/// information and not as a warning.
 pub(crate) const FIRST_START: Duration = Duration::from_secs(60);
-/// The same for finding the leader after a restart.
+/// Like [`FIRST_START`], for the time that a restarted member may take to find the leader.
 const RESTART: Duration = Duration::from_secs(5);
-/// A founder that is this late for the first election is reported as absent.
+/// An initial voter is reported as absent if it has not been heard from this long after the cluster's first election.
 const FOUNDER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This server's Raft member, together with its data directory and clocks.
@@ -54,7 +61,7 @@ pub struct Node {
     pub peers: Peers,
     pub identity: Identity,
     pub directory: Directory,
-    /// The keys that are kept for `member verify`.
+    /// Frozen copies of the keyspace, which `member verify` compares between members.
     pub checkpoints: Checkpoints,
     clock: Clock,
     /// The last known leader, or this member if none has been known yet. Reported to clients as the Redis master.
@@ -72,9 +79,9 @@ pub struct Node {
     logged: Option<(Level, Unready)>,
     /// Whether this member has been ready since it started.
     was_ready: bool,
-    /// Until this time, the usual waits of a start are no cause for a warning.
+    /// Until this time, the states that are normal during startup are not logged as warnings.
     starts_until: Time,
-    /// When this member has voted in its cluster's first election, until the other founders are checked.
+    /// When this member voted in its cluster's first election. Cleared once it has checked for absent initial voters.
     founded_at: Option<Time>,
     /// Whether this member may be ready without a vote.
     may_be_learner: bool,
@@ -82,17 +89,19 @@ pub struct Node {
     written: (Term, Option<Id>, LogId),
     /// The pending disk write, if any, that saves the persistent part of `self.peers`.
     storing_peers: Option<Ticket>,
-    /// When the disk has last completed a write or a part of a snapshot, or had no write of Raft to do.
+    /// The last time that the disk made progress or was idle: it completed a write or part of a snapshot, or had no
+    /// Raft state to write. A hanging disk is detected by the time since then.
     disk_current_at: Time,
     /// Set by the disk's thread after each sync.
     pub(crate) has_synced: Arc<AtomicBool>,
-    /// Since when the others have done without this member, which has lost files.
+    /// If this member has lost files: since when the other members have been a working majority without it.
     dispensable_since: Option<Time>,
-    /// Until this time, stale keys are put down to the member's own long turns.
+    /// Until this time, stale data is attributed to this member's own long turns. See
+    /// [`is_catching_up`](Self::is_catching_up).
     catches_up_until: Time,
     /// Whether the keys were fresh, or the member was catching up, when the present turn began.
     was_current: bool,
-    /// The same, with the network's delay.
+    /// Like `was_current`, but the network delay also counts as staleness, as it does for `READONLY` clients.
     was_readable: bool,
     /// The buffer in which a message is encoded.
     pub(super) frame: Vec<u8>,
@@ -103,8 +112,10 @@ impl Node {
     ///
     /// Each startup adds a record to the directory, and the peers remember that record. They can thus recognize an
     /// older copy of the directory, which lacks it. This function waits until the record is durable, because no peer
-    /// may be contacted before that. The caller's `check` comes first: the directory keeps only its latest records, so
-    /// failed starts would push out the one that reveals an older copy.
+    /// may be contacted before that.
+    ///
+    /// The caller's `check` runs before the record is written. The directory keeps only its latest records, so repeated
+    /// failed starts would otherwise push out the record that the peers need to recognize an older copy.
     ///
     /// The disk thread calls `wake` when data has become durable or the disk has failed.
     ///
@@ -150,16 +161,16 @@ impl Node {
         loop {
             // This cannot block forever: the disk thread also sends a wake-up if the write fails.
             let _ = wakes.recv();
-            if node
-                .continue_start(record)
-                .map_err(|it| Fatal { cause: Cause::File(it.path.clone().into()), text: it.to_string() })?
-            {
+            if node.continue_start(record).map_err(|failure| Fatal {
+                cause: Cause::File(failure.path.clone().into()),
+                text: failure.to_string(),
+            })? {
                 return Ok(node);
             }
         }
     }
 
-    /// Starts the member from what was `recovered`. It offers to switch the log to `version`.
+    /// Starts the member from the `recovered` state. `version` is the highest log version that it offers to its peers.
     pub(crate) fn new(
         settings: &Settings,
         clock: Clock,
@@ -187,14 +198,17 @@ impl Node {
             outcome_bytes: settings.max_outcome_bytes,
         });
         member.keyspace().statistics().set_stopwatch(Stopwatch::new(move || clock.now().since_epoch()));
-        member.observer = directory.marker.take().map(|it| Box::new(it) as _);
+        member.observer = directory.marker.take().map(|marker| Box::new(marker) as _);
         let metadata = std::mem::take(&mut directory.metadata);
         check_options(settings, &member)?;
         if let Some(ids) = identity.check_initial_members(settings, &member, &metadata)? {
             directory.store_metadata([(INITIAL_MEMBERS, ids)].into());
         }
         let members = member.members();
-        let own_entry = member.configuration().and_then(|it| it.seats.get(&id)).filter(|_| !members.peers().is_empty());
+        let own_entry = member
+            .configuration()
+            .and_then(|configuration| configuration.seats.get(&id))
+            .filter(|_| !members.peers().is_empty());
         let address = settings.own_address(id, own_entry.map(|seat| &*seat.address));
         let peers = Peers::start(members, address, version, &metadata, now);
         let peers = peers.map_err(|problem| format!("{}: {problem}", path.display()))?;
@@ -242,8 +256,8 @@ impl Node {
         self.storing_peers.expect("every start stores the peers' state")
     }
 
-    /// Takes a step after news from the disk. Returns whether the start's `record` is durable, so that peers may be
-    /// contacted.
+    /// Runs one step during startup. Call this whenever the disk thread has made progress. Returns whether the startup
+    /// `record` is durable, so that peers may be contacted.
     pub(crate) fn continue_start(&mut self, record: Ticket) -> Result<bool, Failure> {
         let is_durable = self.directory.is_durable(record);
         self.step()?;
@@ -290,7 +304,8 @@ impl Node {
         self.was_readable = self.member.is_readable(now) || now < self.catches_up_until;
     }
 
-    /// Records that the present turn has been a long one. The member gets as long again to catch up.
+    /// Records that the current turn was long. A follower applied no new entries during it, so its data may be stale
+    /// now. If it was up to date before, it gets the turn's `length` to catch up, but at most `MAX_CATCH_UP`.
     pub fn note_long_turn(&mut self, length: Duration) {
         let now = self.now();
         self.member.note_sent_late(now);
@@ -351,7 +366,7 @@ impl Node {
             self.last_leader = leader;
         }
         self.standing = match self.peers.standing(now, self.member.was_always_alone()) {
-            // A peer that joins right after the start is no reason to wait again.
+            // Once the member is serving, a peer that joins right after startup must not make it hold requests again.
             Standing::Starting if self.standing == Standing::Serving => Standing::Serving,
             standing => standing,
         };
@@ -363,7 +378,12 @@ impl Node {
         Ok(())
     }
 
-    /// Tells the peers how the disk is. A member that has lost files ends once the others have gone on without it.
+    /// Updates the disk state that is reported to the peers.
+    ///
+    /// # Errors
+    ///
+    /// If this member has lost files, and the other members have worked without it for [`END_WITHOUT_FILES_AFTER`]. The
+    /// process then exits.
     fn check_disk(&mut self, now: Time) -> Result<(), Failure> {
         let disk = match self.sync_wait(now) >= DISK_HANGS_AFTER {
             _ if self.directory.has_lost_files() => DiskState::LostFiles,
@@ -406,14 +426,16 @@ impl Node {
         }
     }
 
-    /// The message that tests the links to and from a peer of an older release; `None` if none may be sent now.
+    /// Returns the message that serves as a ping for a peer whose release has no pings. Returns `None` if this member
+    /// may not send Raft messages to that peer now.
     pub fn echo_request(&self, to: Id, now: Time) -> Option<Message<Batch>> {
         let is_allowed = self.peers.takes_part(now) && self.peers.is_reachable(to);
         let request = is_allowed.then(|| self.member.consensus().echo_request(to));
         request.flatten()
     }
 
-    /// Adds the messages that show the other members that this one is alive while it is busy.
+    /// Adds the keep-alive messages to `messages`. They are repeated during a long turn, to show the other members that
+    /// this one is still alive.
     pub fn keep_alives(&self, messages: &mut Vec<Envelope<Batch>>) {
         let consensus = self.member.consensus();
         if self.peers.takes_part(consensus.now()) {
@@ -480,6 +502,9 @@ impl Node {
     /// Whether this member has been without a working leader for so long that its clients should try another member.
     pub fn is_cut_off(&self, now: Time) -> bool {
         let is_long_ago = |at: Time| now.since(at) >= CUT_OFF_AFTER;
+        // A member that was up to date at some point (its staleness is known) is overdue as soon as its data is stale.
+        // Otherwise it is overdue after `CUT_OFF_AFTER` without a working leader. Being overdue counts only if
+        // connections to a majority are missing too, because a slow election or a backlog is not a partition.
         let is_overdue = match self.problem {
             Some(Problem::Behind) => self.staleness().is_some(),
             Some(Problem::NoLeader(_)) if self.staleness().is_some() && !self.member.is_fresh(now) => true,
@@ -515,7 +540,7 @@ impl Node {
         self.readiness().1.map(|reason| reason.to_string())
     }
 
-    /// Gathers the facts, and returns what follows from them.
+    /// Returns the member's problem, and the reason why it is not ready. See [`Facts`] for the rules.
     fn readiness(&self) -> (Option<Problem>, Option<Unready>) {
         let (Node { member, peers, .. }, consensus, now) = (self, self.member.consensus(), self.now());
         let role = match member.leader() {
@@ -547,7 +572,8 @@ impl Node {
         (facts.problem(), facts.unready(|| peers.rival(self.now())))
     }
 
-    /// Until a leader's snapshot is stored, no entry counts as durable, and so this member acknowledges none.
+    /// Whether this member has received a snapshot from the leader, and is still writing it to disk. Until that is
+    /// done, no entry counts as durable, so the member acknowledges none.
     pub(crate) fn is_storing_received_snapshot(&self) -> bool {
         self.member.durable_index() == Index::ZERO && self.member.consensus().log().base().index > Index::ZERO
     }
@@ -567,22 +593,25 @@ impl Node {
         self.logged = unready;
     }
 
-    /// Warns once if this member has helped to found a cluster without knowing that all founders are empty.
+    /// Warns once if this member has helped to bootstrap a cluster without hearing from all initial voters. An absent
+    /// voter may hold the data of an earlier cluster, and there would then be two clusters.
     fn warn_of_absent_founders(&mut self, now: Time) {
         if !self.member.has_log() {
             self.founded_at = self.member.consensus().voted_for().map(|_| now);
         } else if self.founded_at.take_if(|at| now.since(*at) >= FOUNDER_TIMEOUT).is_some() {
             for id in self.peers.unheard_voters() {
                 warn!(
-                    "this cluster was founded without member {id}. If that has data, there are now two clusters, and both may \
-                     grant the same lock. With --members instead of --peers, a cluster is founded only when all are empty"
+                    "this cluster was founded without member {id}. If that member has data, there are now two \
+                     clusters, and both may grant the same lock. With --members instead of --peers, a cluster is \
+                     bootstrapped only if all members have empty directories"
                 );
             }
         }
     }
 
-    /// Waits for pending disk writes before the process exits, unless the disk hangs: nobody has counted on them. Leaks
-    /// the keyspace on purpose, because freeing it could take seconds.
+    /// Waits for pending disk writes before the process exits. Gives up if the disk hangs, which is safe because writes
+    /// that are not durable have not been acknowledged. Leaks the keyspace on purpose, because freeing it could take
+    /// seconds.
     pub fn close(self) {
         if let Some(id) = self.peers.recovered_peer() {
             error!(
@@ -592,10 +621,11 @@ impl Node {
         }
         let Node { member, directory, .. } = self;
         let (closing, closed) = sync_channel::<()>(0);
-        // If no thread can be started, this one drops the closure.
+        // Dropping the directory waits for its writes, so do that on another thread, with a timeout. If no thread can
+        // be started, the closure is dropped here, which waits without a timeout.
         let _ = std::thread::Builder::new().name("close".to_owned()).spawn(move || drop((directory, closing)));
         if closed.recv_timeout(DISK_HANGS_AFTER) == Err(RecvTimeoutError::Timeout) {
-            warn!("ending without the last writes, because the disk does not complete them");
+            warn!("exiting with unsaved writes, because the disk has not completed them in time");
         }
         std::mem::forget(member);
     }
@@ -604,15 +634,15 @@ impl Node {
 /// Checks `--peers`, `--join` and `--tls-ca` against the cluster membership stored in the data directory.
 fn check_options(settings: &Settings, member: &Member) -> Result<(), String> {
     let (members, configuration, is_alone) = (member.members(), member.configuration(), member.is_alone());
-    let names_strangers = settings.peers.keys().any(|id| !members.contains(*id));
-    if member.was_always_alone() && (names_strangers || !settings.join.is_empty()) {
+    let names_non_members = settings.peers.keys().any(|id| !members.contains(*id));
+    if member.was_always_alone() && (names_non_members || !settings.join.is_empty()) {
         return Err(format!(
             "{} has the data of a single server, which cannot become a member of another cluster. To join one, keep this directory, and name a new one with --data. To let this server grow, start it without --peers and --join, and start the others with --join",
             settings.data.display()
         ));
     }
-    if let Some(configuration) = configuration.filter(|_| names_strangers) {
-        info!("--peers names the members only at the first start; the directory has: {configuration}");
+    if let Some(configuration) = configuration.filter(|_| names_non_members) {
+        info!("--peers sets the membership only at the first start; the stored membership is: {configuration}");
     }
     match settings.tls.as_ref().is_some_and(|files| files.authorities.is_none()) && !is_alone {
         true => Err(NEEDS_AUTHORITIES.to_owned()),

@@ -1,4 +1,5 @@
-//! The reasons why a member cannot serve up-to-date keys.
+//! The reasons why a member is not ready, and their messages. The messages appear in the log, in `INFO` and at
+//! `/ready`.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,23 +8,27 @@ use crate::member::peers;
 use crate::member::peers::split_brain::Stop;
 use leasekv::id::Id;
 
-/// A disk *hangs* once writes have waited for this long, and it has completed no sync.
+/// A disk counts as *hanging* once writes have been pending for this long without any sync completing.
 pub(crate) const DISK_HANGS_AFTER: Duration = Duration::from_secs(5);
 
-/// The reason why `/ready` says no. New reasons go here, because [`Problem`] is public and exhaustive.
+/// The reason why a member is not ready. Add new reasons here: [`Problem`] is public and exhaustive, so a new variant
+/// there would be a breaking change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Unready {
     Problem(Problem),
-    /// This sole voter waits for the answers that may stop it.
+    /// This member is the only voter, and has just started. It waits for the other servers' responses, which may reveal
+    /// a split brain.
     Starting,
+    /// This member has stopped serving, because its data may be outdated or wrong.
     Stopped(Stop),
-    /// This member may serve clients, but its copy counts for no majority.
+    /// This member's disk completes no writes. It may still serve clients, but does not count towards a commit quorum.
     DiskHangs,
-    /// Files were removed from the data directory, and cannot be put back.
+    /// Files were removed from the data directory, and the member cannot restore them.
     LostFiles,
-    /// This member serves clients, but its cluster was founded without the given member, which has another one's data.
+    /// This member serves clients, but its cluster was bootstrapped without the given member, which holds the data of
+    /// another cluster.
     SecondCluster(Id),
-    /// This voter's link to the given leader is too poor to serve clients.
+    /// This voter is degraded: its link to the given leader is too slow or lossy to serve clients.
     Sick(Id),
 }
 

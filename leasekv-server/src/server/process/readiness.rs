@@ -1,4 +1,8 @@
-//! Decides whether a member is ready, and if not, which reason it gives.
+//! Decides whether a member is ready and, if it is not, which reason it reports.
+//!
+//! A member is ready if it can serve clients and can also stand in for another member in the quorum. The second
+//! condition makes a rolling upgrade safe, because that stops the next member as soon as the restarted one is ready.
+//! The decision is a pure function of the [`Facts`].
 
 use log::Level;
 
@@ -8,7 +12,7 @@ use crate::member::peers::handshake::DiskState;
 use crate::member::peers::split_brain::Standing;
 use leasekv::id::Id;
 
-/// What a member knows at one moment.
+/// The member's state at one moment, as far as readiness depends on it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Facts<'a> {
     pub role: Role,
@@ -24,12 +28,13 @@ pub(super) struct Facts<'a> {
     pub may_be_learner: bool,
     /// Whether it has been ready since it started.
     pub was_ready: bool,
-    /// It is still storing the leader's snapshot, or has not caught up since.
+    /// Whether the member is still writing a snapshot from the leader to disk, or has not caught up since then.
     pub is_behind_after_snapshot: bool,
     /// A peer that is missing from the quorum because it has lost its data.
     pub refused_peer: Option<Id>,
     /// The leader, if a connection to or from it is missing.
     pub unlinked_leader: Option<Id>,
+    /// A voter that is running, but is connected with this member in only one direction.
     pub half_linked_voter: Option<Id>,
     /// The leader, if the link to it is too poor to serve clients.
     pub sick_link: Option<Id>,
@@ -39,23 +44,25 @@ pub(super) struct Facts<'a> {
 pub(super) enum Role {
     Leaderless,
     Follower {
-        /// Its keys are fresh, or stale only because it has been busy.
+        /// Whether its data is fresh, or stale only because it has been busy with a long turn.
         is_current: bool,
     },
     Leader {
         reaches_majority: bool,
-        /// It waits for a majority to respond.
+        /// Whether it is waiting for a majority to respond.
         awaits_quorum: bool,
-        /// That wait has timed out.
+        /// Whether that wait has timed out.
         doubts_quorum: bool,
-        /// It had no majority at the end of the last step.
+        /// Whether it lacked a majority at the end of the last step.
         was_cut_off: bool,
     },
 }
 
 impl Facts<'_> {
-    /// Causes come before the [`problem`](Self::problem) that may follow from them. Only a member that serves asks for its
-    /// [`rival`](peers::Peers::rival).
+    /// Returns the reason why the member is not ready, or `None` if it is ready.
+    ///
+    /// If several reasons apply, a root cause such as a hanging disk takes precedence over a [`problem`](Self::problem)
+    /// that may result from it. The [`rival`](peers::Peers::rival) closure is called only if the member is serving.
     pub(super) fn unready(&self, rival: impl FnOnce() -> Option<Id>) -> Option<Unready> {
         match (self.disk, self.standing) {
             (DiskState::Hangs, _) => Some(Unready::DiskHangs),
@@ -79,7 +86,8 @@ impl Facts<'_> {
     }
 
     fn serving_problem(&self) -> Option<Problem> {
-        // A new member may be taken for a stranger until it has the cluster's ID.
+        // Until a new member has received the cluster's ID, its peers may not recognize it. That is a normal part of
+        // joining, so it is not reported as an admission problem.
         let lacks_data = !self.has_log || self.admission.is_some() && !self.has_cluster_id;
         if lacks_data && !self.is_voter && !self.is_refused() {
             return Some(Problem::Joining);

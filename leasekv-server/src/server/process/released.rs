@@ -1,4 +1,4 @@
-//! The methods that remain only because they were released.
+//! Deprecated methods. They are kept so that code written for earlier releases still compiles.
 
 use std::sync::Mutex;
 

@@ -1,7 +1,8 @@
-//! Tells systemd whether the start has succeeded, and whether another attempt may help.
+//! Reports to systemd whether startup has succeeded and, if not, whether a restart may help.
 //!
-//! A failed start has the exit status 2, at which the unit gives up. If systemd waits for a notification and the cause
-//! may pass, the status is `EX_TEMPFAIL` instead.
+//! A failed start normally exits with status 2, after which the systemd unit does not restart the server. If the server
+//! runs under systemd (`NOTIFY_SOCKET` is set) and the cause may be transient, it exits with `EX_TEMPFAIL` instead, and
+//! is restarted.
 
 mod released;
 
@@ -18,8 +19,8 @@ pub use released::{status_of_options, status_of_start};
 const UNUSABLE: u8 = 2;
 const EX_TEMPFAIL: u8 = 75;
 
-/// Reports that the options, the ports and the directory are usable. This must not wait for other members, because
-/// operators start one machine after another.
+/// Notifies systemd that startup has succeeded: the options, the ports and the directory are usable. This must not wait
+/// for other members. Operators start one machine after another, so `systemctl start` would hang on the first.
 pub(crate) fn report_ready() {
     static REPORTED: Once = Once::new();
     REPORTED.call_once(|| {
@@ -38,6 +39,6 @@ pub fn exit_status(fatal: &Fatal) -> u8 {
     }
 }
 
-fn status(may_pass: bool) -> u8 {
-    if may_pass && std::env::var_os("NOTIFY_SOCKET").is_some() { EX_TEMPFAIL } else { UNUSABLE }
+fn status(is_transient: bool) -> u8 {
+    if is_transient && std::env::var_os("NOTIFY_SOCKET").is_some() { EX_TEMPFAIL } else { UNUSABLE }
 }

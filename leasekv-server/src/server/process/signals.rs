@@ -25,7 +25,7 @@ pub struct Signals {
 pub struct Requested {
     /// Whether SIGINT or SIGTERM has requested a graceful shutdown.
     pub shutdown: bool,
-    /// Whether SIGHUP has requested a reload of the TLS certificates and private keys.
+    /// Whether SIGHUP has requested a reload of the TLS files, the passwords and the users.
     pub reload: bool,
 }
 

@@ -34,7 +34,8 @@ impl Stream {
         }
     }
 
-    /// Makes the drop of a dead connection discard its unsent bytes, which the system would go on sending for minutes.
+    /// Makes dropping this stream reset the connection and discard its unsent bytes. Use this for a dead connection:
+    /// after a normal close, the kernel would keep retransmitting those bytes for minutes.
     pub fn abort(&mut self) {
         // If this fails, the connection merely ends in the ordinary way.
         let _ = system::reset_on_close(self.socket());
@@ -101,17 +102,18 @@ impl Read for Stream {
     }
 }
 
-/// Reads all records that have arrived and fit into `to`. One read of rustls yields only one.
+/// Reads all TLS records that have arrived and fit into `to`. A single read from rustls returns only one record.
 fn read_tls(stream: &mut impl Read, to: &mut [u8]) -> io::Result<usize> {
     let mut filled = 0;
     while filled < to.len() {
         match stream.read(&mut to[filled..]) {
             Ok(0) => break,
             Ok(count) => filled += count,
-            // Many clients end without `close_notify`, and may still wait for replies. Both protocols have lengths, so
-            // a truncated request is never run.
+            // Many clients close their side without `close_notify`, and may still wait for replies, so treat this as a
+            // normal end. That is safe because both the Redis protocol and the one between members mark where a request
+            // ends, so a truncated request is never run.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => break,
-            // The next read fails again, or finds the end.
+            // Return the bytes that were read. The next call reports the error again, or the end of the stream.
             Err(_) if filled > 0 => break,
             Err(error) => return Err(error),
         }
@@ -137,8 +139,8 @@ impl Write for Stream {
     }
 }
 
-/// Writes all encrypted bytes to the socket. The `flush` of rustls reports success once it has written some, and the
-/// end of a reply would stay behind.
+/// Writes all buffered TLS records to the socket. rustls's own `flush` reports success after writing only some of them,
+/// which would leave the end of a reply unsent.
 fn flush_tls<S>(connection: &mut ConnectionCommon<S>, socket: &mut TcpStream) -> io::Result<()> {
     while connection.wants_write() {
         match connection.write_tls(socket) {
@@ -150,11 +152,12 @@ fn flush_tls<S>(connection: &mut ConnectionCommon<S>, socket: &mut TcpStream) ->
     Ok(())
 }
 
-/// Output that is complete. Other connections may have the same bytes.
+/// A buffer of output to which nothing more is appended. It may be shared with other connections, for example if it
+/// holds a published message.
 #[derive(Debug)]
 struct Part {
     bytes: Arc<Vec<u8>>,
-    /// How many of the bytes count for other connections.
+    /// The number of its bytes that are charged to the other connections that share it.
     others_bytes: usize,
 }
 
@@ -170,8 +173,9 @@ impl Part {
 pub struct Output {
     /// Buffers that are sent before `bytes`. Long replies wait here, so that they are never copied.
     earlier: VecDeque<Part>,
+    /// The total length of the parts in `earlier`.
     earlier_bytes: usize,
-    /// The sum over `earlier`.
+    /// The sum of `others_bytes` over the parts in `earlier`.
     others_bytes: usize,
     bytes: Vec<u8>,
     /// The number of bytes at the beginning of the first buffer that are already sent.
@@ -207,7 +211,7 @@ impl Output {
         }
     }
 
-    /// Appends bytes without copying them. Their memory counts in equal shares for all who hold them.
+    /// Appends bytes without copying them. Their memory is charged in equal shares to all connections that hold them.
     pub(crate) fn append_shared(&mut self, long: Arc<Vec<u8>>) {
         for bytes in [Arc::new(std::mem::take(&mut self.bytes)), long].into_iter().filter(|it| !it.is_empty()) {
             let mut part = Part { bytes, others_bytes: 0 };
@@ -217,13 +221,13 @@ impl Output {
         }
     }
 
-    /// Divides the shared bytes among those who still hold them.
+    /// Recomputes this connection's share of the shared buffers. The share grows when other connections release them.
     pub(crate) fn recount(&mut self) {
         self.others_bytes = self.earlier.iter_mut().map(Part::count_others_bytes).sum();
     }
 
-    /// The number of bytes in memory, including those that were sent but not yet freed. Of bytes that other connections
-    /// hold too, only a share counts.
+    /// The number of bytes in memory, including those that were sent but not yet freed. For a buffer that is shared
+    /// with other connections, only this connection's share counts.
     pub fn held_bytes(&self) -> usize {
         self.earlier_bytes + self.bytes.len() - self.others_bytes
     }
@@ -250,11 +254,11 @@ impl Output {
     /// If the connection is broken.
     pub fn send(&mut self, to: &mut Stream) -> io::Result<bool> {
         while !self.is_empty() {
-            if let Some(done) = self.earlier.pop_front_if(|it| it.bytes.len() == self.sent) {
+            if let Some(done) = self.earlier.pop_front_if(|part| part.bytes.len() == self.sent) {
                 (self.earlier_bytes, self.sent) = (self.earlier_bytes - done.bytes.len(), 0);
                 self.others_bytes -= done.others_bytes;
             }
-            match to.write(&self.earlier.front().map_or(&self.bytes, |it| &it.bytes)[self.sent..]) {
+            match to.write(&self.earlier.front().map_or(&self.bytes, |part| &part.bytes)[self.sent..]) {
                 // With TLS this means that its buffer is full, because the socket has blocked.
                 Ok(0) if !matches!(to, Stream::Plain(_)) => {
                     self.drop_sent();

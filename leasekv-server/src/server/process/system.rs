@@ -1,7 +1,9 @@
-//! All that a running server needs from the operating system: sockets, clocks, threads, chance and its directory.
+//! Everything that a running server needs from the operating system: sockets, clocks, threads, random numbers and its
+//! data directory.
 //!
-//! Unit tests get simulated items with the same names, so that they can run whole servers by seed. Traits would do the
-//! same, but make every command generic. Code that the simulation runs must reach the system only through this module.
+//! Unit tests get simulated items with the same names, so that they can run whole servers deterministically from a
+//! seed. Traits could do the same, but would make every command generic. Code that runs in the simulation must access
+//! the system only through this module.
 
 #[cfg(not(test))]
 mod real;
@@ -11,7 +13,7 @@ pub(crate) use crate::simulation::system::*;
 #[cfg(not(test))]
 pub(crate) use real::*;
 
-/// What a [`Repeater`] does after a call.
+/// What a [`Repeater`] does after each call of its function: sleep, park until it is woken, or exit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Pause {
     For(std::time::Duration),

@@ -1,4 +1,12 @@
 //! Creates TLS connections from the certificates and keys in the settings.
+//!
+//! A member uses one certificate both as a server and, on its links to other members, as a client. If its peers reject
+//! that certificate, the error appears only when a new connection is opened, possibly long after a reload. So at
+//! startup and at each reload, a member verifies its own certificate as its peers would. A flaw that every peer
+//! would reject is an error if the member depends on peers. Most other flaws only cause a warning, because the peers
+//! may trust other CAs, or know this member under another name.
+//!
+//! *Authorities* are the CA certificates in `--tls-ca`.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,7 +39,8 @@ pub struct Tls(Arc<Mutex<Configs>>);
 #[derive(Debug)]
 struct Configs {
     accepting: Arc<ServerConfig>,
-    /// Like `accepting`, but it asks for no certificate. An application might present one that is meant for its former Redis.
+    /// The configuration for the standalone port. Unlike `accepting`, it does not ask for a client certificate. An
+    /// application might present one that was issued for its previous Redis server, and the handshake would then fail.
     for_applications: Arc<ServerConfig>,
     /// The configuration for connections to other members. `None` if no CA file is configured.
     opening: Option<Arc<ClientConfig>>,
@@ -43,7 +52,7 @@ struct Configs {
     contents: [Vec<CertificateDer<'static>>; 2],
 }
 
-/// What a server needs its certificate for.
+/// How a server uses its certificate. This decides which flaws of the certificate are errors.
 #[derive(Clone, Copy, Debug)]
 pub struct Usage<'a> {
     /// The "host:port" at which other members connect to it.
@@ -73,7 +82,7 @@ struct OwnCertificate {
     as_server: Arc<WebPkiServerVerifier>,
     /// Whether none of this server's own authorities has signed it.
     has_unknown_issuer: bool,
-    /// What keeps this server from verifying it.
+    /// The unsupported algorithm, if any, that keeps this server from verifying the certificate.
     unsupported: Option<Unsupported>,
 }
 
@@ -83,20 +92,21 @@ enum Flaw {
     /// It lacks this extended key usage.
     Purpose(&'static str),
     Expired,
-    /// It is an authority's certificate.
+    /// It is a CA certificate, which cannot identify a server.
     Authority,
     /// It is not valid for this host. Peers may know the member under another name.
     Name(String),
     /// No authority of this server has signed it. Peers may have other authorities.
     Issuer,
-    /// Peers may trust an intermediate authority directly, and so not meet the algorithm.
+    /// Its chain uses an unsupported algorithm. Peers that trust an intermediate CA directly may never have to verify
+    /// that part of the chain.
     Algorithm(Unsupported),
-    /// Peers may still accept it, for example because their clocks differ.
+    /// Any other error. Peers may still accept the certificate, for example because their clocks differ.
     Other(String),
 }
 
-/// Checks a chain as the member that accepts a connection does. A chain that is not valid yet is checked for the time when
-/// it will be, because the clock of the machine that has just made it may be ahead.
+/// Verifies a chain as a peer does when it accepts a connection. A chain that is not valid yet is verified as of the
+/// start of its validity, because it may have just been issued by a machine whose clock is ahead.
 fn flaw_for(verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>]) -> Option<Flaw> {
     let error_at = |time| verifier.verify_client_cert(&chain[0], &chain[1..], time).err();
     let error = match error_at(UnixTime::now())? {
@@ -109,10 +119,14 @@ fn flaw_for(verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>]) -> 
 }
 
 impl OwnCertificate {
-    /// Refuses a half-done change of the authority. If the authorities accept the `present` certificate, the members seem
-    /// to share them, and so would refuse this one. Open links would hide that until the next network fault.
+    /// Checks whether this certificate may replace the `present` one in a reload.
     ///
-    /// Also refuses a change to an unsupported algorithm. A start only warns of one, because it has no better certificate.
+    /// Rejects an incomplete CA rotation, in which `--tls-ca` accepts the present certificate but not the new one. The
+    /// peers probably have the same CA file, and would reject the new certificate too. Open links are not affected, so
+    /// the mistake would stay hidden until the next network fault.
+    ///
+    /// Also rejects a change to an unsupported algorithm. At startup, such an algorithm only causes a warning, because
+    /// there is no working certificate to keep.
     fn check_successor_of(&self, present: &OwnCertificate) -> Result<(), String> {
         if let (Some(unsupported), None) = (self.unsupported, present.unsupported) {
             return Err(self.refusal(&Flaw::Algorithm(unsupported)));
@@ -127,13 +141,14 @@ impl OwnCertificate {
         Ok(())
     }
 
+    /// Verifies the certificate both as a client's and as that of the server at `address`, and returns all flaws.
     fn flaws(&self, address: &str) -> Vec<Flaw> {
-        let (own, between, now) = (&self.chain[0], &self.chain[1..], UnixTime::now());
+        let (own, intermediates, now) = (&self.chain[0], &self.chain[1..], UnixTime::now());
         let mut flaws = Vec::new();
-        let client = self.as_client.verify_client_cert(own, between, now);
+        let client = self.as_client.verify_client_cert(own, intermediates, now);
         flaws.extend(client.err().and_then(|it| Flaw::of(it, "clientAuth")));
         if let (Ok(name), Ok(parsed)) = (server_name(address), ParsedCertificate::try_from(own)) {
-            let server = (self.as_server).verify_server_cert(own, between, &name, &[], now);
+            let server = (self.as_server).verify_server_cert(own, intermediates, &name, &[], now);
             flaws.extend(server.err().and_then(|it| Flaw::of(it, "serverAuth")));
             if verify_server_name(&parsed, &name).is_err() {
                 flaws.push(Flaw::Name(name.to_str().into_owned()));
@@ -177,7 +192,7 @@ impl Flaw {
             E::InvalidPurpose | E::InvalidPurposeContext { .. } => Flaw::Purpose(purpose),
             E::Expired | E::ExpiredContext { .. } => Flaw::Expired,
             E::UnsupportedSignatureAlgorithmContext { .. } => Flaw::Algorithm(Unsupported::Signature),
-            // The last two mean an authority with the issuer's name, but with another key or an unsupported one.
+            // The last two errors mean that a CA has the issuer's name, but a different or unsupported key.
             E::UnknownIssuer | E::BadSignature | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
                 Flaw::Issuer
             }
@@ -226,16 +241,17 @@ impl Tls {
         Ok(Tls(Arc::new(Mutex::new(Configs::read(source, files)?))))
     }
 
-    /// Refuses a `new` certificate before its time, for as long as the present one is valid.
+    /// Rejects a `new` certificate that is not valid yet, unless the present one has already expired.
     pub(crate) fn check_is_due(&self, new: &Tls, files: &TlsFiles) -> Result<(), String> {
-        let is_ahead = |time: Option<i64>| time.is_some_and(|it| it > UnixTime::now().as_secs().cast_signed());
-        match is_ahead(expiry::valid_from(&new.configs().contents[0])) && is_ahead(self.expires_at()) {
+        let is_in_future = |time: Option<i64>| time.is_some_and(|it| it > UnixTime::now().as_secs().cast_signed());
+        match is_in_future(expiry::valid_from(&new.configs().contents[0])) && is_in_future(self.expires_at()) {
             true => Err(problem(&files.certificates, "it is not valid yet by this clock, and is loaded once it is")),
             false => Ok(()),
         }
     }
 
-    /// The part of a reload that reads no file. `new` must not be a clone of this handle.
+    /// Checks the certificates in `new`, and starts using them for new connections. This is the part of a reload that
+    /// does no I/O. `new` must not be a clone of this handle, because both are locked.
     #[expect(clippy::needless_pass_by_value, reason = "`new` is left with the previous certificates")]
     pub(crate) fn adopt(&self, new: Tls, usage: Option<&Usage<'_>>) -> Result<(), String> {
         let mut new = new.configs();
@@ -251,7 +267,8 @@ impl Tls {
         Ok(())
     }
 
-    /// Says what differs in files that were read again, for the log.
+    /// Compares the present certificates with those in `new`. Returns each possible change as a flag and a text for the
+    /// log.
     pub(crate) fn changes_in(&self, new: &Tls) -> [(bool, &'static str); 2] {
         let differs = |position: usize| self.configs().contents[position] != new.configs().contents[position];
         [(differs(0), "the certificate has changed"), (differs(1), "the authorities have changed")]
@@ -492,14 +509,14 @@ impl ServerCertVerifier for OwnOrSignedVerifier {
     fn verify_server_cert(
         &self,
         shown: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         match &self.signed {
             _ if *shown == self.own => Ok(ServerCertVerified::assertion()),
-            Some(signed) => signed.verify_server_cert(shown, between, name, ocsp_response, now),
+            Some(signed) => signed.verify_server_cert(shown, intermediates, name, ocsp_response, now),
             None => Err(rustls::Error::General(
                 "it has another certificate than --tls-cert has now (after SIGHUP, a server reads its files again)"
                     .to_owned(),
@@ -533,7 +550,7 @@ impl ServerCertVerifier for OwnOrSignedVerifier {
 fn provider() -> Arc<CryptoProvider> {
     #[expect(
         deprecated,
-        reason = "the other provider has a key exchange for the days of quantum computers, and takes minutes to build"
+        reason = "the recommended provider adds a post-quantum key exchange, but takes minutes to build"
     )]
     Arc::new(ring::default_provider())
 }
@@ -549,7 +566,7 @@ fn server_name(address: &str) -> Result<ServerName<'static>, String> {
 /// Reads a PEM file.
 fn read(source: Source<'_>, path: &Path) -> Result<Vec<u8>, String> {
     let bytes = source.read(path).map_err(|error| problem(path, error))?;
-    // A sequence in DER, with a length of one or two bytes.
+    // Recognize a binary DER file by its start: a SEQUENCE tag, followed by a length of one or two bytes.
     if matches!(bytes[..], [0x30, 0x81 | 0x82, ..]) {
         return Err(problem(
             path,
@@ -590,7 +607,7 @@ fn authorities(source: Source<'_>, path: &Path) -> Result<RootCertStore, String>
     Ok(store)
 }
 
-/// The TLS error, if any, that a read or a write has met.
+/// Extracts the TLS error, if any, from the error of a read or a write.
 pub(crate) fn error_in(error: &std::io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
@@ -604,7 +621,7 @@ pub(crate) fn is_version_1(error: &rustls::Error) -> bool {
     webpki_error(error) == Some(&webpki::Error::UnsupportedCertVersion)
 }
 
-/// Names the cause of an error, and a remedy if rustls' own words suggest none.
+/// Describes a TLS error for the operator. Adds a remedy where the message from rustls suggests none.
 pub(crate) fn describe(error: &rustls::Error) -> String {
     match error {
         _ if is_version_1(error) => {
@@ -627,7 +644,7 @@ pub(crate) fn describe(error: &rustls::Error) -> String {
     }
 }
 
-/// Says why the handshake with a client or a member has failed.
+/// Describes why the TLS handshake with a client or a member has failed.
 pub(crate) fn describe_handshake(error: &rustls::Error) -> String {
     let advice = match error {
         rustls::Error::InvalidCertificate(_) => {

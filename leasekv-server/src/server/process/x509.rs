@@ -1,4 +1,5 @@
-//! Reads the fields of certificates that rustls checks, but does not tell.
+//! A minimal parser for the fields of X.509 certificates that rustls checks but does not expose, such as the validity
+//! period and the algorithms. It verifies nothing.
 
 const SEQUENCE: u8 = 0x30;
 /// The tag of the optional first field of a certificate.
@@ -8,10 +9,10 @@ const UTC_TIME: u8 = 0x17;
 
 /// Some fields of a certificate (RFC 5280, 4.1).
 pub(super) struct Fields<'a> {
-    /// How the issuer has signed it: the contents of an `AlgorithmIdentifier`.
+    /// The algorithm of the issuer's signature, as the contents of an `AlgorithmIdentifier`.
     pub signature_algorithm: &'a [u8],
     pub issuer: &'a [u8],
-    /// In seconds since 1970.
+    /// The start of the validity period. This and `not_after` are Unix times in seconds.
     pub not_before: i64,
     pub not_after: i64,
     pub subject: &'a [u8],
@@ -23,7 +24,7 @@ impl Fields<'_> {
     pub(super) fn read(certificate: &[u8]) -> Option<Fields<'_>> {
         let (_, signed) = elements(certificate).next()?;
         let (_, fields) = elements(signed).next()?;
-        // The serial number comes first.
+        // Skip the optional version and the serial number.
         let mut fields = elements(fields).skip_while(|(tag, _)| *tag == VERSION).skip(1);
         let mut next = || fields.next().filter(|(tag, _)| *tag == SEQUENCE).map(|(_, contents)| contents);
         let (signature_algorithm, issuer, validity, subject, key_info) = (next()?, next()?, next()?, next()?, next()?);
@@ -33,7 +34,7 @@ impl Fields<'_> {
     }
 }
 
-/// Splits DER into the tags and the contents of its elements. Ends at the first invalid one.
+/// Splits DER-encoded bytes into their elements, as pairs of tag and contents. Stops at the first invalid element.
 pub(super) fn elements(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let (&[tag, first], rest) = bytes.split_first_chunk()?;
@@ -51,7 +52,7 @@ pub(super) fn elements(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     })
 }
 
-/// Converts a time of the form `[YY]YYMMDDhhmmssZ`.
+/// Converts a time of the form `[YY]YYMMDDhhmmssZ` to Unix time in seconds.
 fn unix_seconds(tag: u8, text: &[u8]) -> Option<i64> {
     let pairs = text.strip_suffix(b"Z")?.chunks(2).map(|pair| str::from_utf8(pair).ok()?.parse().ok());
     let mut pairs: Vec<i64> = pairs.collect::<Option<_>>()?;
@@ -61,7 +62,8 @@ fn unix_seconds(tag: u8, text: &[u8]) -> Option<i64> {
     let [century, year, month, day, hour, minute, second] = pairs[..] else {
         return None;
     };
-    // Let years begin in March, so that a leap day is the last day.
+    // Count years from March, so that the leap day is the last day of a year. `(153 * month + 2) / 5` is then the
+    // number of days before a month, and 719,469 is the value that the other terms have on 1 January 1970.
     let (year, month) = (100 * century + year - i64::from(month < 3), (month + 9) % 12);
     let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 719_469;
     Some(((days * 24 + hour) * 60 + minute) * 60 + second)

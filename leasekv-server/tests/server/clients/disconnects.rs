@@ -88,7 +88,7 @@ fn replies_arrive_although_the_client_sends_more_after_a_stop(transport: Transpo
     let clients = [cluster.client(0), cluster.standalone_client(0)].map(|it| sent(it, "GET long\r\nINCR n\r\n"));
     cluster.await_value(0, "n", "2");
     cluster.signal(0, Signal::TERM);
-    cluster.await_log(0, "] ending");
+    cluster.await_log(0, "] exiting");
     wait_until("the port is closed", || Client::connect(cluster.address(0)).err());
     for client in clients {
         let mut client = sent(client, "PING\r\n");

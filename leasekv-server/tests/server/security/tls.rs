@@ -58,7 +58,9 @@ fn clients_and_members_speak_encrypted_and_strangers_are_refused() {
         let is_refused = cluster.log(0).contains("invalid peer certificate");
         (is_refused && cluster.log(2).contains("received fatal alert")).then_some(())
     });
-    assert!(!cluster.log(2).lines().skip_while(|line| !line.contains("ending")).any(|line| line.contains("linked to")));
+    assert!(
+        !cluster.log(2).lines().skip_while(|line| !line.contains("exiting")).any(|line| line.contains("linked to"))
+    );
     cluster.await_log(2, "not signed by an authority");
     assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
 }

@@ -1,4 +1,4 @@
-//! The functions that remain only because they were released.
+//! Deprecated functions. They are kept so that code written for earlier releases still compiles.
 
 use super::{Frame, next_with_supplement, read_response_with_time, write_status_with};
 use crate::member::peers::handshake::{DiskState, HandshakeResponse, StatusUpdate};

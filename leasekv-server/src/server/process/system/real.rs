@@ -1,4 +1,4 @@
-//! The real operating system.
+//! The implementation of `system` outside unit tests, which calls the real operating system.
 
 use std::ffi::{c_int, c_void};
 use std::io;
@@ -47,17 +47,17 @@ pub(crate) fn listen(mut listener: TcpListener, poll: &Poll, token: Token) -> io
     Ok(listener)
 }
 
-/// Another handle of a listener, for another [`Poll`].
+/// Duplicates a listener's file descriptor, for use with another [`Poll`].
 pub(crate) fn duplicate_listener(listener: &TcpListener) -> io::Result<TcpListener> {
     Ok(TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into()))
 }
 
-/// Another handle of a socket, for another thread.
+/// Duplicates a socket's file descriptor, for use by another thread.
 pub(crate) fn duplicate_socket(socket: &TcpStream) -> io::Result<OwnedFd> {
     socket.as_fd().try_clone_to_owned()
 }
 
-/// Makes the drop of a socket reset its connection.
+/// Makes closing the socket reset the connection (`SO_LINGER` with a timeout of zero).
 pub(crate) fn reset_on_close(socket: &TcpStream) -> io::Result<()> {
     Ok(rustix::net::sockopt::set_socket_linger(socket, Some(Duration::ZERO))?)
 }
@@ -71,10 +71,10 @@ pub(crate) fn wait_until_writable(socket: &TcpStream, timeout: Duration) -> io::
     }
 }
 
-/// The bytes that were written to a TCP socket, and that the other machine has not acknowledged. 0 if the system does
-/// not tell, as only Linux does.
+/// The number of bytes that were written to a TCP socket, but that the other side has not acknowledged. Returns 0 if
+/// this is unknown, as on systems other than Linux.
 pub(crate) fn undelivered_bytes(socket: impl AsFd) -> usize {
-    /// The request has another number on other architectures.
+    /// Whether `SIOCOUTQ` has the value below. It differs on other architectures.
     const IS_KNOWN: bool = cfg!(all(
         target_os = "linux",
         any(
@@ -92,7 +92,7 @@ pub(crate) fn undelivered_bytes(socket: impl AsFd) -> usize {
     bytes.and_then(|bytes| bytes.ok()?.try_into().ok()).unwrap_or(0)
 }
 
-/// How long ago the last bytes have arrived at a TCP socket. Zero if the system does not tell, as only Linux does.
+/// The time since data last arrived at a TCP socket. Returns zero if this is unknown, as on systems other than Linux.
 pub(crate) fn time_since_input(socket: &TcpStream) -> Duration {
     const IPPROTO_TCP: c_int = 6;
     const TCP_INFO: c_int = 11;
@@ -111,12 +111,12 @@ pub(crate) fn time_since_input(socket: &TcpStream) -> Duration {
     Duration::from_millis(if is_known { info[13].into() } else { 0 })
 }
 
-/// Reads the clock that stands still while the machine is suspended.
+/// Reads the monotonic clock that stops while the machine is suspended.
 pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Reads the clock that goes on while the machine is suspended.
+/// Reads the monotonic clock that keeps counting while the machine is suspended.
 pub(crate) fn time_since_boot() -> Duration {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     const SOURCE: ClockId = ClockId::Boottime;
@@ -136,7 +136,7 @@ pub(crate) fn stopwatch() -> Stopwatch {
     Stopwatch::new(move || started.elapsed())
 }
 
-/// A thread that calls one function again and again.
+/// A thread that calls one function repeatedly. The function returns the [`Pause`] before its next call.
 #[derive(Debug)]
 pub(crate) struct Repeater(Thread);
 
