@@ -333,7 +333,7 @@ fn encode(what: &impl Serialize, to: &mut Vec<u8>) {
 pub fn version(bytes: &[u8]) -> Result<Option<u32>, String> {
     let length = bytes.len().min(MAGIC.len());
     if bytes[..length] != MAGIC[..length] {
-        return Err("it does not begin as a member's connection does".to_owned());
+        return Err("its first bytes are not those of the protocol between members".to_owned());
     }
     let version = bytes.get(MAGIC.len()..OPENING_BYTES);
     Ok(version.map(|bytes| u32::from_le_bytes(bytes.try_into().expect("the slice has four bytes"))))
@@ -375,7 +375,7 @@ fn next_checked<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8]>,
 
 fn read_length(field: [u8; 4], max: usize) -> Result<usize, String> {
     match (u32::from_le_bytes(field) & !(STATUS_FLAG | FORWARDED_FLAG)) as usize {
-        length if length > max => Err(format!("a frame of {length} bytes, but at most {max} are allowed")),
+        length if length > max => Err(format!("a frame has {length} bytes, but at most {max} are allowed")),
         length => Ok(length),
     }
 }

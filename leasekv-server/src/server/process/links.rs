@@ -698,7 +698,9 @@ impl Link {
                     continue;
                 }
                 _ => {
-                    return Err("the other member has sent more than one answer".to_owned().into());
+                    return Err("the other member has sent unexpected bytes after its handshake response"
+                        .to_owned()
+                        .into());
                 }
             };
             answer.extend_from_slice(&buffer[..count]);

@@ -245,7 +245,10 @@ impl Tls {
     pub(crate) fn check_is_due(&self, new: &Tls, files: &TlsFiles) -> Result<(), String> {
         let is_in_future = |time: Option<i64>| time.is_some_and(|it| it > UnixTime::now().as_secs().cast_signed());
         match is_in_future(expiry::valid_from(&new.configs().contents[0])) && is_in_future(self.expires_at()) {
-            true => Err(problem(&files.certificates, "it is not valid yet by this clock, and is loaded once it is")),
+            true => Err(problem(
+                &files.certificates,
+                "it is not valid yet by this machine's clock, and will be loaded later",
+            )),
             false => Ok(()),
         }
     }
@@ -336,7 +339,7 @@ impl Tls {
     pub fn open(&self, socket: TcpStream, address: &str) -> Result<Stream, String> {
         let name = server_name(address)?;
         let opening = self.configs().opening.clone();
-        let opening = opening.ok_or("there are no authorities for members' certificates")?;
+        let opening = opening.ok_or("--tls-ca is needed to verify the other members' certificates")?;
         let connection = ClientConnection::new(opening, name).map_err(|error| error.to_string())?;
         let stream = StreamOwned::new(connection, socket);
         Ok(Stream::Opened(Box::new(stream)))
@@ -518,7 +521,7 @@ impl ServerCertVerifier for OwnOrSignedVerifier {
             _ if *shown == self.own => Ok(ServerCertVerified::assertion()),
             Some(signed) => signed.verify_server_cert(shown, intermediates, name, ocsp_response, now),
             None => Err(rustls::Error::General(
-                "it has another certificate than --tls-cert has now (after SIGHUP, a server reads its files again)"
+                "its certificate differs from the one in --tls-cert (a server reads its files again after SIGHUP)"
                     .to_owned(),
             )),
         }
@@ -637,7 +640,7 @@ pub(crate) fn describe(error: &rustls::Error) -> String {
             public_key_algorithm_id: id,
             ..
         }) => match algorithms::is_key_type_supported(id, &provider().signature_verification_algorithms) {
-            true => "invalid peer certificate: the authority with its issuer's name has not signed it".to_owned(),
+            true => "invalid peer certificate: it was signed by another authority with the same name".to_owned(),
             false => format!("invalid peer certificate: {}", Unsupported::IssuerKey),
         },
         _ => error.to_string(),

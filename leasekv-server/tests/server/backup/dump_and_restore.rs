@@ -301,5 +301,5 @@ fn encrypted_servers_are_dumped_with_the_files_that_they_were_started_with() {
     assert!(by_key(&expect_dump(dump(&single, 0, 1, &alone))).is_empty());
     authority.issue(directory.path(), "127.0.0.1");
     let said = expect_refusal(&dump(&single, 0, 1, &[&alone[..], &["--timeout", "1"]].concat()));
-    assert!(said.contains("another certificate than --tls-cert has now"), "{said}");
+    assert!(said.contains("its certificate differs from the one in --tls-cert"), "{said}");
 }
