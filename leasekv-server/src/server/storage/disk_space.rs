@@ -12,7 +12,7 @@
 //!   Files with further hard links, as in a saved history, free nothing, so they count like another program's files.
 //! - *headroom* = free − keys: what is left after the next snapshot.
 //! - *capacity* = free + snapshot + log. The server's own writes do not change it; other programs do.
-//! - *R*: the reserve. Its fractions below refer to at most 128 MiB of it.
+//! - *R*: the reserve. Fractions of it that are less than one refer to at most 128 MiB.
 //!
 //! # States
 //!
@@ -50,6 +50,12 @@
 //!
 //! The spare file (`spare.rs`) carries the recoverable capacity across restarts. The space that it holds is not
 //! needed for the invariant. It keeps the member running while another program fills the disk.
+//!
+//! Two cases are outside the guarantee:
+//!
+//! - A follower's keys can outgrow its disk, because the majority decides what is accepted. If even the empty disk would
+//!   be too small, the log has no bound. The server cannot tell which other files will stay, so until then it has one.
+//! - Servers that share a disk each count all of its free space as theirs, so their logs together can exceed the bound.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -166,7 +172,8 @@ pub struct DiskSpace {
     pub(super) waiting_bytes: u64,
     /// The size of the keys, as of the last [`update`](Self::update).
     key_bytes: u64,
-    /// The part of `key_bytes` that exceeds the snapshot and the log, because short commands have created much data.
+    /// The part of `key_bytes` that exceeds the snapshot and the log, because short commands have created much data, or
+    /// because the keys are short and their size includes some overhead for each.
     unstored_bytes: u64,
     level: Level,
     /// Since when a low disk has had enough space for [`Level::Borderline`].
@@ -272,7 +279,9 @@ impl DiskSpace {
     pub(super) fn before_exit(&self, mut failure: Failure) -> Failure {
         if matches!(failure.kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
             self.measure_now();
-            if let Some(spare) = self.watcher.spare() {
+            // A user's quota does not show in the free space, so every start would fail at a snapshot that seems to fit.
+            let is_disk_full = failure.kind == ErrorKind::StorageFull || self.is_low_on_space();
+            if let Some(spare) = self.watcher.spare().filter(|_| is_disk_full) {
                 spare.note_run_out(self.recoverable(self.usage()));
             }
             if self.is_out_of_inodes() {
@@ -347,9 +356,10 @@ impl DiskSpace {
         reserve.saturating_add(self.snapshot_room())
     }
 
-    /// By how much the snapshot and the log exceed the keys.
+    /// By how much the snapshot and the log exceed the stored part of the keys. Short keys take less space in a snapshot
+    /// than their size, so the log can be obsolete although all files together are smaller than the keys.
     fn obsolete_bytes(&self, usage: Usage) -> u64 {
-        usage.stored.saturating_sub(self.key_bytes)
+        usage.stored.saturating_sub(self.key_bytes - self.unstored_bytes)
     }
 
     /// Whether the disk was low on space at the last [`update`](Self::update).

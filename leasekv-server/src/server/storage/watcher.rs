@@ -30,7 +30,7 @@ pub(super) struct Measurement {
     /// The space that is available for the log and the next snapshot. It includes the spare file, the history, an
     /// unfinished snapshot, and obsolete files that are about to be removed.
     pub free_bytes: u64,
-    /// The size of the disk.
+    /// The size of the disk, without the blocks that ext4 reserves for root.
     pub total_bytes: u64,
     /// The value of [`Watcher::written_bytes`] at that time.
     pub written_bytes: u64,
@@ -113,6 +113,12 @@ pub(super) fn is_out_of_inodes(directory: &Path) -> bool {
     })
 }
 
+/// The free space on the file system of `directory` that only root may use.
+fn reserved_for_root(directory: &Path) -> u64 {
+    let system = rustix::fs::statvfs(directory);
+    system.map_or(0, |system| system.f_bfree.saturating_sub(system.f_bavail).saturating_mul(system.f_frsize))
+}
+
 impl Watcher {
     pub(super) fn spare(&self) -> Option<&Spare> {
         self.guard.as_ref()?.spare.as_ref()
@@ -159,7 +165,8 @@ impl Watcher {
         // Files grow and go while they are listed. Their space must not count both as free and as theirs.
         let free = space_of(directory).map_or(before.free, |after| after.free.min(before.free));
         let free_bytes = free.saturating_add(held_bytes + files.transient_bytes + history.reclaimable_bytes);
-        let (total_bytes, is_out_of_inodes) = (before.total, is_out_of_inodes(directory));
+        let total_bytes = before.total.saturating_sub(reserved_for_root(directory));
+        let is_out_of_inodes = is_out_of_inodes(directory);
         *lock(&self.measurement) =
             Measurement { free_bytes, total_bytes, written_bytes, files, history, is_out_of_inodes };
     }

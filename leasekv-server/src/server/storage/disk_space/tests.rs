@@ -325,6 +325,34 @@ fn a_disk_of_twice_the_keys_plus_the_reserve_does_not_stay_low() {
 }
 
 #[test]
+fn neither_does_it_if_the_snapshot_is_smaller_than_the_keys() {
+    // The keys have 1,000 MiB, but their snapshot takes 800.
+    for missing in [0, 1] {
+        let mut space = protected_with(0);
+        space.turn(0, 0, 0, 1_000 << 20);
+        for ms in [1_000, 3_000] {
+            space.turn(ms, (2_000 + 128 - 800 - 16) * MIB - missing, 16 * MIB, 1_000 << 20);
+        }
+        assert_eq!(space.is_low_on_space(), missing > 0);
+        assert!(!space.would_snapshot_end_low(None), "another snapshot would free nothing");
+    }
+}
+
+#[test]
+fn an_exit_for_a_quota_on_a_roomy_disk_demands_no_snapshot_of_the_next_start() {
+    for (kind, is_noted) in [(ErrorKind::QuotaExceeded, false), (ErrorKind::StorageFull, true)] {
+        let data = tempfile::tempdir().expect("a directory");
+        let retention = Retention { time: Duration::ZERO, max_bytes: None };
+        let guard = GuardedFiles::lock(data.path(), retention).expect("a directory").guard();
+        let is_protected = guard.spare.is_some();
+        let watcher = Arc::new(Watcher { guard: Some(guard), ..Watcher::default() });
+        let space = DiskSpace { directory: data.path().to_owned(), watcher, ..DiskSpace::endless() };
+        space.before_exit(Failure { kind, ..space.log_at_limit() });
+        assert_eq!(data.path().join(SPARE).exists(), is_noted && is_protected, "{kind}");
+    }
+}
+
+#[test]
 fn freeing_the_missing_bytes_is_enough_for_a_snapshot_and_for_writes_after_it() {
     assert_eq!(with_headroom(4 * MIB).missing_bytes(), 0);
     for (free_mib, log_mib, missing_mib) in [(803, 0, 173), (300, 100, 576), (300, 1_000, 532), (0, 1_000, 832)] {
