@@ -138,6 +138,82 @@ def catching_up_on_a_small_disk(run: Run) -> None:
     expect_recovery(cluster, load)
 
 
+def short_keys_that_just_fit(run: Run) -> None:
+    """Their snapshot is much smaller than their size."""
+    cluster = run.start(1, DISK)
+    [server], [disk] = cluster.servers, cluster.disks
+    for batch in range(20):
+        cluster.call("MSET", *(word for key in range(2000) for word in (f"{batch}-{key}", "x" * 100)))
+    cluster.sleep(1)
+    capacity = disk.free() + sum(disk.server_files().values())
+    disk.shrink(capacity - 2 * cluster.number("memory", "used_memory") - RESERVE - 128 * KIB)
+    disk.add_file(MIB)
+    cluster.wait_for("a snapshot", lambda: "snapshot-N" in kinds_of_files(disk))
+    # These stay in the last segment of the log.
+    for _ in range(100):
+        cluster.call("PUBLISH", "channel", "x" * SMALL)
+    cluster.wait_for("the disk to be low", partial(cluster.is_low, server))
+    disk.remove_files()
+    cluster.wait_for("room for a new key", lambda: cluster.call("SET", "new", 1) == "OK")
+
+
+def restarts_on_a_filled_disk(run: Run) -> None:
+    """Each start could let the log take a little more of the next snapshot's room."""
+    cluster, load = run.start_with_keys(1, DISK, KEYS, "--keep-history", "0")
+    [server], [disk] = cluster.servers, cluster.disks
+    cluster.stop(server)
+    disk.shrink(disk.free() + sum(disk.server_files().values()) - 2 * KEYS - RESERVE - MIB)
+    disk.add_file(RESERVE + 3 * MIB)
+    with load.running():
+        for _ in range(4):
+            cluster.start(server)
+            cluster.sleep(1)
+            load.offer(RESERVE, Writes(SMALL))
+            cluster.stop(server)
+    disk.remove_files()
+    cluster.start(server)
+    expect_recovery(cluster, load)
+
+
+def leaders_snapshot_has_grown(run: Run) -> None:
+    """It fits on a follower's disk only once that has freed its log."""
+    cluster, load = run.start_with_keys(3, ROOMY_DISK, KEYS // 2)
+    with load.running():
+        load.write(KEYS, Writes())
+    cluster.wait_until_healthy()
+    follower = cluster.followers()[0]
+    cluster.stop(follower)
+    disk = cluster.disk(follower)
+    disk.shrink(disk.free() + sum(disk.server_files().values()) - 2 * KEYS - RESERVE - MIB)
+    for key in range(KEYS // 2 // MIB):
+        cluster.call("SET", key, "x" * MIB)
+    with load.running():
+        load.write(2 * KEYS, Writes())
+    cluster.start(follower)
+    expect_recovery(cluster, load)
+
+
+def keys_outgrow_a_follower(run: Run) -> None:
+    """Only the server uses its disk, and the keys are deleted before the log fills it."""
+    cluster = run.start(3, 3 * DISK // 2, reserve=RESERVE // 4)
+    # Without the ballast, the server sees the true size of a disk.
+    small = Disk(run.directory / "small", run.file_system, DISK // 2)
+    small.enlarge(DISK)
+    capacity, follower = small.free(), cluster.followers()[0]
+    cluster.stop(follower)
+    run_command("cp", "-a", f"{cluster.disk(follower).data}/.", str(small.data))
+    run_command("mount", "--bind", str(small.data), str(cluster.disk(follower).data))
+    cluster.start(follower)
+    for key in range(capacity * 51 // 100 // (256 * KIB)):
+        cluster.call("SET", key, "x" * 256 * KIB)
+        cluster.sleep(0.05)
+    cluster.sleep(3)
+    expect(not cluster.exits, "the follower has exited")
+    cluster.call("FLUSHALL")
+    cluster.wait_until_ready()
+    cluster.wait_until_healthy()
+
+
 def no_inodes(run: Run) -> None:
     cluster, load = run.start_with_keys(1, DISK, 2 * MIB)
     [server], [disk] = cluster.servers, cluster.disks
@@ -440,6 +516,10 @@ SCENARIOS = {
         Scenario(backup_at_one_follower),
         Scenario(removal_in_two_steps),
         Scenario(catching_up_on_a_small_disk),
+        Scenario(short_keys_that_just_fit),
+        Scenario(restarts_on_a_filled_disk),
+        Scenario(leaders_snapshot_has_grown),
+        Scenario(keys_outgrow_a_follower, ("ext4",)),
         Scenario(no_inodes),
         Scenario(trapped_server_gets_space, EVERYWHERE),
         Scenario(trapped_server_is_restored, EVERYWHERE),

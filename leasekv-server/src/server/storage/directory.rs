@@ -439,20 +439,33 @@ mod tests {
 
     const FREE: u64 = 1 << 30;
 
-    /// A new single server without a history. The channel tells of its disk's progress.
-    fn start(data: &Path) -> (Member, Directory, Receiver<()>) {
+    fn addresses(members: u16) -> BTreeMap<Id, String> {
+        (1..=members).map(|id| (Id(id), format!("a:{id}"))).collect()
+    }
+
+    fn new_member(id: u16, members: u16) -> Member {
+        let member = Member::start(Id(id), addresses(members), 1, Options::default(), None, id.into(), Time::ZERO);
+        member.expect("it is new")
+    }
+
+    /// Opens the directory of member 1, without a history. The channel tells of its disk's progress.
+    fn open(data: &Path, members: u16) -> (Directory, Option<Recovered>, Receiver<()>) {
         let (wake, woken) = channel();
-        let (id, initial_members) = (Id(1), BTreeMap::from([(Id(1), "a:1".to_owned())]));
-        let member = Member::start(id, initial_members.clone(), 1, Options::default(), None, 1, Time::ZERO);
-        let identity = Identity { id, cluster: 1, seed: 1, initial_members };
+        let identity = Identity { id: Id(1), cluster: 1, seed: 1, initial_members: addresses(members) };
         let wake = move || _ = wake.send(());
         let retention = Retention { time: Duration::ZERO, max_bytes: None };
         let opened = Directory::open_with_limits(data, None, retention, &identity, wake);
-        let (mut directory, _) = opened.expect("it is empty");
+        let (mut directory, recovered) = opened.expect("it is whole");
         // Other programs change the real disk's free space.
         directory.space = DiskSpace::endless();
         directory.space.directory = data.to_owned();
-        (member.expect("it is new"), directory, woken)
+        (directory, recovered, woken)
+    }
+
+    /// A new single server.
+    fn start(data: &Path) -> (Member, Directory, Receiver<()>) {
+        let (directory, _, woken) = open(data, 1);
+        (new_member(1, 1), directory, woken)
     }
 
     /// Commits and applies a `SET`, without a snapshot.
@@ -559,6 +572,49 @@ mod tests {
         directory.store(&mut member, now + MAX_WAIT_FOR_ROOM);
         assert_eq!(directory.durable(now).map_err(|failure| failure.kind), Err(std::io::ErrorKind::StorageFull));
         assert_eq!(directory.pending.len(), 1);
+    }
+
+    #[test]
+    fn a_snapshot_in_place_of_committed_entries_keeps_the_term() {
+        let (data, mut now) = (tempfile::tempdir().expect("a directory"), Time::ZERO);
+        let mut members = [1, 2, 3].map(|id| new_member(id, 3));
+        let (mut directory, _, woken) = open(data.path(), 3);
+        // The other two elect a leader and commit an entry. All writes of member 1 stay pending, but it is told that its
+        // term is durable, or it would get no entries.
+        while members[0].stats().applied == Index(0) {
+            now = now + Duration::from_millis(10);
+            assert!(now < Time::ZERO + Duration::from_secs(60), "nothing is committed");
+            for at in 0..3 {
+                let member = &mut members[at];
+                member.advance_timed(|| now, 0);
+                if let Some(write) = member.take_write() {
+                    if at > 0 || write.entries.is_empty() {
+                        member.note_durable(now, write.number);
+                    }
+                    if at == 0 {
+                        directory.pending.push_back(PendingWrite::new(write, member.highest_commit(), now));
+                    }
+                }
+                let (from, is_heard) = (member.id(), at > 0 || member.leader().is_some());
+                for envelope in member.take_messages().filter(|_| is_heard).collect::<Vec<_>>() {
+                    members[usize::from(envelope.to.0) - 1].receive(now, from, envelope.message);
+                }
+            }
+        }
+        let member = &mut members[0];
+        directory.space = DiskSpace::unwatched(1 << 30, Some(32 << 20)).protected();
+        directory.space.record(3 << 20, 0, 0);
+        directory.logged_bytes = 1 << 20;
+        directory.store(member, now);
+        while directory.durable(now).expect("a disk").is_none() {
+            woken.recv().expect("the disk's thread runs");
+        }
+        assert_eq!(directory.snapshot_index, member.stats().applied.0);
+        drop(directory);
+
+        let recovered = open(data.path(), 3).1.expect("it has stored something").consensus;
+        assert_eq!(recovered.hard_state.term, member.consensus().term());
+        assert_eq!(recovered.last_index(), member.consensus().log().last_index());
     }
 
     #[test]
