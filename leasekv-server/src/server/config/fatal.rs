@@ -1,4 +1,4 @@
-//! The error that makes a server exit. Besides the message, it records a [`Cause`], which determines the exit status.
+//! The error that makes a server exit. Besides the message, it records the cause, which determines the exit status.
 //! Under systemd, the status tells the service manager whether a restart may help.
 
 use std::fmt::{self, Display};

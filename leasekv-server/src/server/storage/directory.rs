@@ -1,4 +1,11 @@
 //! Stores a member's state in its data directory, and recovers the state at the start.
+//!
+//! The event loop calls [`Directory::store`] to pass Raft's new entries, votes and snapshots to the disk thread, and
+//! [`Directory::durable`] to learn which of them have been synced. `store` also starts a snapshot when one is due.
+//!
+//! A write normally goes to the disk thread at once. On a nearly full disk, it may have to wait in a queue until a
+//! snapshot has freed the log. [`disk_space`](super::disk_space) explains the rules for that, and why they let the
+//! server recover from a full disk.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -35,14 +42,14 @@ const _: () = assert!(
     "a new log version needs a new `LATEST_FORMAT`; see docs/code/extending.md"
 );
 
-/// What a frame of the log takes besides its batches, in bytes.
+/// The overhead of one frame in the log, in bytes.
 const FRAME_BYTES: usize = 32;
 /// The files in which Redis and Valkey keep their data by default.
 const REDIS_FILES: [&str; 3] = ["dump.rdb", "appendonly.aof", "appendonlydir"];
-/// For how long a write waits if it has no room and no snapshot is in progress. Meanwhile the other members may commit
-/// it, so that a snapshot can replace it, or the next measurement may find more space.
+/// How long a write waits for disk space while no snapshot is in progress. During the wait, the next measurement may
+/// find more space. Or the other members may commit the write, so that this member can store a snapshot instead.
 const MAX_WAIT_FOR_ROOM: Duration = Duration::from_secs(1);
-/// A start needs this much log, for its record and an election.
+/// The bytes of log that a server needs in order to start: for the record of its startup, and for an election.
 const START_BYTES: u64 = 4 << 10;
 
 /// A Raft write that has not been passed to the disk thread yet.
@@ -50,10 +57,10 @@ const START_BYTES: u64 = 4 << 10;
 struct PendingWrite {
     number: u64,
     jobs: Vec<Job>,
-    /// Its length in the log.
+    /// The write's length in the log.
     bytes: usize,
     at: Time,
-    /// The index of its snapshot, which replaces the log.
+    /// If the write includes a snapshot that replaces the whole log, the index of that snapshot.
     snapshot: Option<u64>,
     hard_state: Option<HardState>,
 }
@@ -74,10 +81,10 @@ pub struct Directory {
     guard: Arc<Guard>,
     peak: Peak,
     submissions: Submissions,
-    /// The writes that wait for room on the disk, oldest first. At [`MAX_WAITING_BYTES`], they stop waiting, as after
-    /// [`MAX_WAIT_FOR_ROOM`].
+    /// The writes that wait for disk space, oldest first. Once their total size reaches [`MAX_WAITING_BYTES`], they
+    /// stop waiting: each is stored if the log stays within its bound, and otherwise the member exits.
     pending: VecDeque<PendingWrite>,
-    /// Since when the first of them has waited without a snapshot in progress.
+    /// Since when the oldest pending write has waited while no snapshot was in progress.
     stalled_since: Option<Time>,
     /// Whether the log has reached its bound, so that the process must exit.
     is_log_at_limit: bool,
@@ -89,7 +96,7 @@ pub struct Directory {
     /// Metadata that is stored outside the Raft log, such as the list of this member's startups. It is read once, when
     /// the directory is opened.
     pub metadata: BTreeMap<u8, Vec<u8>>,
-    /// Records which of the recovered entries is being applied. It is to be passed on to the member.
+    /// Records which of the recovered entries is being applied. The caller takes it, and passes it to the member.
     pub marker: Option<Marker>,
     /// The latencies of recent disk writes. The event loop drains this list into the metrics.
     pub sync_latencies: Vec<Duration>,
@@ -99,7 +106,8 @@ pub struct Directory {
     logged_bytes: usize,
     /// When this process has last begun a snapshot.
     snapshot_at: Option<Time>,
-    /// The index of the last snapshot that this process has passed to the disk thread, be it its own or a leader's.
+    /// The index of the last snapshot that this process has passed to the disk thread, whether it was taken locally or
+    /// received from the leader.
     snapshot_index: u64,
     pub space: DiskSpace,
     /// Whether the disk is low on space: the next snapshot would leave less free space than the reserve.
@@ -121,14 +129,15 @@ impl Directory {
         let segments = disk::Settings::with_segment_bytes(reserve.segment_bytes());
         let mut marker = Marker::for_server(path);
         let mut options = Replay::options(identity, &BTreeSet::new(), &mut marker);
-        let name_inodes = |fatal: Fatal| match is_out_of_inodes(path) && fatal.text.contains("No space left") {
+        let add_inode_advice = |fatal: Fatal| match is_out_of_inodes(path) && fatal.text.contains("No space left") {
             true => Fatal { text: format!("{fatal}; {NO_INODES}"), ..fatal },
             false => fatal,
         };
         let files = GuardedFiles::lock_with_spare(path, retention, reserve.step_bytes());
-        let files = files.map_err(|error| name_inodes(error.into()))?;
+        let files = files.map_err(|error| add_inode_advice(error.into()))?;
         let guard = files.guard();
-        // On a completely full disk, the last process may have been unable to leave a note.
+        // The spare file normally records whether the previous process ran out of space. On a completely full disk,
+        // that process may have been unable to write the record, so check the free space too.
         let is_full = guard.space().is_some_and(|space| space.free < reserve.step_bytes());
         let has_run_out = guard.spare.as_ref().is_some_and(|spare| is_full || spare.note().has_run_out);
         if has_run_out {
@@ -137,7 +146,7 @@ impl Directory {
         }
         let opened = opening::recover(files, segments, options, opening::Applying::Committed);
         let (mut opened, Contents { recovered, metadata, mut bytes, torn }) =
-            opened.map_err(|error| name_inodes(error.into()))?;
+            opened.map_err(|error| add_inode_advice(error.into()))?;
         if let Some(torn) = torn {
             info!("discarding an incomplete write after a crash: {torn}");
         }
@@ -145,7 +154,7 @@ impl Directory {
         let recovered = recovered.map(Replay::finish);
         let last = recovered.as_ref().map(|it| it.consensus.last_index());
         marker.stop_after(last.unwrap_or_default());
-        // Any earlier entry may have been a flush.
+        // Any entry from before this start may have been a flush, so pruning must assume that it was.
         guard.shrunk_at.store(last.unwrap_or_default().0, Ordering::Release);
         let wake = Arc::new(Mutex::new(wake));
         let [wake, wake_for_watcher] = [Arc::clone(&wake), wake].map(|wake| move || lock(&wake)());
@@ -182,7 +191,7 @@ impl Directory {
     }
 
     /// If more of Raft's writes have become durable since the last call, returns the sequence number of the newest one.
-    /// After files were removed for good, nothing is durable any more.
+    /// Once data files have been lost, no further write is reported as durable.
     ///
     /// # Errors
     ///
@@ -193,7 +202,7 @@ impl Directory {
             false => self.writer.newly_durable(),
         };
         if durable.is_err() {
-            // The disk's thread may have noticed the loss first.
+            // The error may be caused by a removed file that the watcher thread has not noticed yet.
             self.guard.check();
         }
         if self.has_lost_files() {
@@ -210,7 +219,7 @@ impl Directory {
         }))
     }
 
-    /// Whether files were removed that cannot be put back.
+    /// Whether data files were removed or damaged, and cannot be restored.
     pub(crate) fn has_lost_files(&self) -> bool {
         self.guard.has_lost_files()
     }
@@ -233,7 +242,8 @@ impl Directory {
         ticket.is_covered_by(self.writer.progress().durable)
     }
 
-    /// Passes the member's new entries, votes and snapshots to the disk thread.
+    /// Passes the member's new entries, votes and snapshots to the disk thread, as far as the disk has room for them.
+    /// Also updates the state of the disk space, and begins a snapshot if one is due.
     pub fn store(&mut self, member: &mut Member, now: Time) {
         if self.has_lost_files() {
             return drop(member.take_write());
@@ -258,14 +268,15 @@ impl Directory {
             self.space.waiting_bytes -= write.bytes as u64;
             self.submit_write(write, member);
         }
-        // Check this before the free space is read, because a new measurement may arrive at any moment.
+        // Decide whether the last measurement is outdated before reading the free space. In the other order, a new
+        // measurement could arrive in between, and the old free space would be taken as current.
         let progress = self.writer.progress();
         let is_tight = self.is_low_on_space || !self.pending.is_empty();
         if is_tight && progress.snapshot.is_some_and(|stored| !self.space.has_measured(stored)) {
             self.space.request_measurement();
         }
         let is_outdated = progress.snapshot.is_some_and(|stored| self.space.is_outdated_by(stored));
-        // With pending writes, the snapshot could be ahead of the log on disk.
+        // Begin no snapshot while writes are pending, because it could cover entries that are not in the log on disk.
         if progress.is_compacting || is_outdated || !self.pending.is_empty() {
             return;
         }
@@ -273,8 +284,9 @@ impl Directory {
         let early = head_start(keys, member.consensus().members(), self.is_low_on_space, since);
         let would_end_low = is_replayed && self.space.would_snapshot_end_low(since);
         if would_end_low {
-            // No snapshot frees the last segment, which a large write may have made long. If it is full, any further
-            // write begins a new one. This one only repeats the commit index.
+            // A snapshot never frees the last segment, which a large write may have made very long. So first write
+            // something harmless, the current commit index. If the segment is full, that write starts a new one, and
+            // the snapshot can free the old one.
             let mut batch = disk::Batch::new();
             batch.set_metadata(jobs::ATTACHMENT_KEY, &codec::write_index(member.highest_commit()));
             self.submit(vec![Job::Write(batch)]);
@@ -305,26 +317,35 @@ impl Directory {
         self.submissions.add(RaftWrite { ticket, number, at, bytes });
     }
 
-    /// Has the disk thread write a snapshot between the writes to the log.
+    /// Tells the disk thread to write a snapshot, interleaved with the writes to the log.
     fn compact(&mut self, snapshot: &Snapshot, keys: usize, now: Time) {
         info!("storing a snapshot through {}", snapshot.last);
-        // Until the snapshot is finished, the log may grow by half of its budget.
+        // The disk thread writes `ratio` bytes of the snapshot for each byte of log. Choose it so that the log grows by
+        // at most half of its budget before the snapshot is finished.
         let ratio = keys.div_ceil(self.space.log_budget(keys) / 2);
         self.writer.compact_with_ratio(jobs::snapshot_meta(snapshot), jobs::pieces(snapshot), ratio);
         (self.snapshot_at, self.snapshot_index) = (Some(now), snapshot.last.index.0);
         (self.stored_bytes, self.logged_bytes) = (keys, 0);
     }
 
-    /// Whether the first pending write may go to the disk thread. If it lacks room, begins a snapshot or gives up. These
-    /// are the first two [rules for the recovery from a full disk](super::disk_space).
+    /// Decides whether the oldest pending write may go to the disk thread now. This implements the first two [rules for
+    /// the recovery from a full disk](super::disk_space). If space is tight, the steps are:
+    ///
+    /// 1. If a snapshot is in progress, wait until it is finished and the disk has been measured again.
+    /// 2. If a new snapshot fits and would free enough of the log, begin one and wait.
+    /// 3. If the log stays within its bound, store the write.
+    /// 4. Otherwise wait for up to [`MAX_WAIT_FOR_ROOM`]. Then store the write if a snapshot still fits, or else set
+    ///    `is_log_at_limit`, which makes the member exit.
     fn may_submit_next(&mut self, member: &mut Member, now: Time, is_replayed: bool) -> bool {
         let Some(next) = self.pending.front().filter(|_| !self.is_log_at_limit) else { return false };
         let (bytes, keys) = (next.bytes as u64, member.keyspace().bytes());
-        // A leader's snapshot is always tried: it frees the whole log, and may be much smaller than the keys.
+        // A snapshot from the leader is always attempted, because it frees the whole log, and may be much smaller than
+        // this member's current keyspace.
         let admission = next.snapshot.map_or(self.space.admit(bytes, self.logged_bytes as u64), |_| Admission::Store);
         let Admission::Tight { needs_snapshot, is_within_bound } = admission else { return true };
         let may_wait = self.space.waiting_bytes < MAX_WAITING_BYTES as u64;
-        // Decide again once the snapshot in progress is measured, or once it is known which entries are durable.
+        // Wait until the snapshot in progress has been measured. Before a new snapshot, also wait for the writes in
+        // flight, because the next branch must know exactly which entries are durable.
         if !self.space.has_measured(self.snapshot_index) || needs_snapshot && self.submissions.unsynced() > 0 {
             if may_wait {
                 self.stalled_since = None;
@@ -337,22 +358,27 @@ impl Directory {
             }
             return false;
         }
-        // The entries that are not replayed yet may be deletions, and a single server applies them only after its election.
+        // During the replay, small writes may exceed the bound. The entries that are still to be applied may be
+        // deletions, which would raise the bound, and a single server applies them only after it has stored its
+        // election.
         if is_within_bound || !is_replayed && bytes <= START_BYTES {
             return true;
         }
         if may_wait && now.since(*self.stalled_since.get_or_insert(now)) < MAX_WAIT_FOR_ROOM {
             return false;
         }
-        // If a snapshot fits but frees nothing more, an exit would not help. The write may be a large deletion.
+        // If a snapshot fits but would free nothing more, exiting would not help, so let the write through: it may be a
+        // large deletion. The member exits if no snapshot fits, or if the queue of pending writes is full.
         self.is_log_at_limit = !may_wait || !self.space.fits_snapshot(keys);
         !self.is_log_at_limit
     }
 
-    /// Stores `snapshot` in place of the pending entries that it covers, as if it had come from a leader. The other
-    /// members have committed these entries, so this one has applied them without storing them.
+    /// Stores `snapshot` instead of the pending entries that it covers, as if it had come from the leader. Such a
+    /// snapshot can exist because the other members have committed those entries, so this member has applied them
+    /// without storing them.
     ///
-    /// That discards the log on disk. No acknowledged entry is lost, because the snapshot is ahead of all durable ones.
+    /// This discards the log on disk. No acknowledged entry is lost, because the snapshot covers all entries that are
+    /// durable here. The entries after the snapshot, and the latest pending term and vote, are stored with it.
     fn replace_pending(&mut self, snapshot: Snapshot, member: &Member, now: Time) {
         assert!(self.submissions.unsynced() == 0 && snapshot.last.index > member.durable_index());
         info!("storing a snapshot through {}, in place of entries for which the disk has no room", snapshot.last);
@@ -380,13 +406,18 @@ impl Directory {
     }
 }
 
+/// Takes a snapshot, unless the member has applied only some parts of a write that spans several log entries, or has
+/// nothing new to store.
 fn take_snapshot(member: &mut Member) -> Option<Snapshot> {
     if member.keyspace().has_parts() { None } else { member.take_snapshot() }
 }
 
-/// Stores a snapshot of what was `recovered`, if it fits, and returns whether it has done so. This is the third
-/// [rule for the recovery from a full disk](super::disk_space). Later it could be too late: a leader's snapshot replaces
-/// the keys in memory, and may only fit once the log is freed.
+/// Stores a snapshot of the `recovered` state if it fits, and returns whether it has done so. This is the third [rule
+/// for the recovery from a full disk](super::disk_space).
+///
+/// It must happen before the member contacts the others. The leader might send a snapshot that only fits once the log
+/// is freed. That snapshot replaces the keyspace in memory, and the member could then no longer take a snapshot of its
+/// own to free the log.
 ///
 /// # Errors
 ///
@@ -415,7 +446,7 @@ fn free_log(
     Ok(true)
 }
 
-/// Warns if the directory has data of Redis, because its owner probably expects those keys to be loaded.
+/// Warns if the directory contains Redis data files, because the operator probably expects their keys to be loaded.
 fn warn_of_redis_files(directory: &Path) {
     let paths = REDIS_FILES.iter().map(|name| directory.join(name));
     for path in paths.filter(|path| path.exists()) {
@@ -448,7 +479,7 @@ mod tests {
         member.expect("it is new")
     }
 
-    /// Opens the directory of member 1, without a history. The channel tells of its disk's progress.
+    /// Opens the directory of member 1, without a history. The channel signals the disk's progress.
     fn open(data: &Path, members: u16) -> (Directory, Option<Recovered>, Receiver<()>) {
         let (wake, woken) = channel();
         let identity = Identity { id: Id(1), cluster: 1, seed: 1, initial_members: addresses(members) };

@@ -1,61 +1,84 @@
-//! The rules for disk space: when writes are refused, when a snapshot is due, and how far the log may grow. No I/O;
-//! `watcher.rs` measures the disk.
+//! The rules for disk space: when writes are refused, when a snapshot is due, and how far the log may grow. The
+//! measurements come from a background thread, in `watcher.rs`.
 //!
 //! # The problem
 //!
-//! Only a snapshot frees the log, and a snapshot needs as much free space as the keys take. If the log grows into that
-//! space, the directory is stuck: no snapshot fits, even after other programs have removed their files.
+//! Every write makes the log longer, even a deletion. Only a snapshot lets the server remove old log, and writing a
+//! snapshot needs about as much free space as the keyspace takes. If the log grows into that space, the server is stuck
+//! for good: it cannot shorten the log without a snapshot, and no snapshot fits because of the log.
+//!
+//! So the server always tries to keep room for its next snapshot, plus a reserve. If another program takes that room,
+//! the server limits its log, so that a snapshot fits again once that program's files are removed.
 //!
 //! # Terms
 //!
-//! - *free*: the free space, including what the server can free at once (the history, the spare file, obsolete files).
-//!   Files with further hard links, as in a saved history, free nothing, so they count like another program's files.
-//! - *headroom* = free − keys: what is left after the next snapshot.
-//! - *capacity* = free + snapshot + log. The server's own writes do not change it; other programs do.
-//! - *R*: the reserve. Fractions of it that are less than one refer to at most 128 MiB.
+//! - *keys*: the size of the keyspace, which is our estimate for the size of the next snapshot.
+//! - *snapshot*, *log*: the sizes of the current snapshot and log on disk.
+//! - *free*: the free disk space, plus what the server can free at once: the history of old files, the spare file (see
+//!   below), and obsolete files. Removing a file that has other hard links frees nothing, so such files do not count.
+//! - *headroom* = free − keys: the space that is still free while the next snapshot is on disk beside the old files.
+//! - *capacity* = free + snapshot + log: all the space that this server can use. Its own writes do not change the
+//!   capacity; only other programs do.
+//! - *R*: the reserve (`--disk-reserve`). In small fractions such as R/8, R is capped at 128 MiB.
 //!
 //! # States
 //!
-//! | state | headroom | writes | spare file |
+//! | state | headroom | accepted writes | size of the spare file |
 //! | --- | --- | --- | --- |
-//! | enough | at least R | all | none |
-//! | low | less than R | none that add data | keys + R/2 |
-//! | low, and the snapshot does not fit | less than R/32 | deletions and small ones | keeps what it has, at least R/2 |
+//! | enough space | at least R | all | no file |
+//! | low on space | less than R | those that add no data | keys + R/2 |
+//! | low, and no snapshot fits | less than R/32 | deletions, small writes that add no data | kept; at least R/2 |
 //!
-//! The disk stops being low at 9/8 R, so that the state does not flap. See `Level::Borderline` for a disk that never
-//! gets there. The leader refuses writes only if no majority has enough space, so a low follower still gets all of them.
+//! The *spare file* (`spare.rs`) is a preallocated file that keeps other programs from taking the space that the server
+//! needs.
 //!
-//! While the disk is low, the log lives on the reserve:
+//! A disk leaves the low state only when the headroom reaches 9/8 × R, so that the state does not flap.
+//! `Level::Borderline` handles a disk that is too small to get there. The leader refuses writes only if no majority has
+//! enough space, so a follower that is low on space may still receive all writes.
 //!
-//! - A snapshot begins when the log has taken a fifth of the headroom. Meanwhile the log takes half as much again at most.
-//! - A snapshot cannot free the log's last segment. That is R/8.
-//! - A single request must leave R/4, or 3/4 R if it adds data.
+//! While the disk is low on space, the log has to fit into the reserve. These limits ensure that it does:
+//!
+//! - A snapshot begins when the log has used a fifth of the headroom. While the snapshot is being written, the log may
+//!   grow by at most half of that amount.
+//! - A log segment has a size of R/8, because a snapshot cannot free the last segment.
+//! - A single request must leave a headroom of R/4, or of 3/4 × R if it adds data.
 //!
 //! # Recovery from a full disk (ext4 and XFS)
 //!
-//! The *recoverable capacity* is the capacity that the disk had when a snapshot last fit. The disk has it again once the
-//! files that came since are removed. The invariant is:
+//! The *recoverable capacity* is the capacity at the last time when a snapshot fit. The disk returns to that capacity
+//! when the operator removes the files that other programs have written since. The server maintains this invariant:
 //!
 //! ```text
 //! snapshot + log + keys + R/8 <= recoverable capacity
 //! ```
 //!
-//! So the next snapshot fits after that removal, however many steps it takes. Three rules keep the invariant:
+//! After those files are removed, free = recoverable capacity − snapshot − log. By the invariant, free ≥ keys + R/8, so
+//! the next snapshot fits. This holds even if the files are removed a few at a time.
 //!
-//! 1. While a snapshot fits, a write that would take its room waits until a snapshot has freed the log.
-//! 2. While none fits, the log may grow up to the invariant's bound. Deletions raise the bound. Near it, a leader refuses
-//!    all other requests. At it, the member exits.
-//! 3. After an exit for lack of space, the next start stores a snapshot before it writes anything else. If none fits and
-//!    the log is at the bound, the start fails, so that a loop of restarts takes no space either.
+//! For example, in MiB: R = 128, keys = 300, snapshot = 300, log = 200 and free = 500, so the capacity is 1,000.
+//! Another program suddenly writes 220, which leaves 280, and no snapshot fits. If the log now used up those 280,
+//! removing the other program's file would free only 220, and the server would be stuck. The invariant stops the log at
+//! 1,000 − 300 − 300 − 16 = 384. Removing the file then leaves 316 free, which is enough.
 //!
-//! The spare file (`spare.rs`) carries the recoverable capacity across restarts. The space that it holds is not
-//! needed for the invariant. It keeps the member running while another program fills the disk.
+//! Three rules maintain the invariant:
 //!
-//! Two cases are outside the guarantee:
+//! 1. While a snapshot fits, a write that would use the snapshot's room waits until a snapshot has freed the log.
+//! 2. While no snapshot fits, the log may grow up to the *bound* that the invariant gives. Deletions raise the bound,
+//!    because they shrink the keyspace. Close to the bound, a leader refuses all other writes. At the bound, the member
+//!    exits.
+//! 3. After an exit for lack of space, the next start stores a snapshot before it writes anything else. If no snapshot
+//!    fits and the log is at the bound, the start fails, so that a restart loop cannot use up space either.
 //!
-//! - A follower's keys can outgrow its disk, because the majority decides what is accepted. If even the empty disk would
-//!   be too small, the log has no bound. The server cannot tell which other files will stay, so until then it has one.
-//! - Servers that share a disk each count all of its free space as theirs, so their logs together can exceed the bound.
+//! The recoverable capacity is stored in the spare file, so it survives restarts. The invariant does not depend on the
+//! space that the spare file holds. That space only keeps the member running while another program fills the disk.
+//!
+//! The guarantee does not cover two cases:
+//!
+//! - A follower's keyspace can outgrow its disk, because the majority decides which writes are accepted. If even an
+//!   otherwise empty disk would be too small, the bound is useless and is lifted. Below that size the bound applies,
+//!   because the server cannot know which of the other files the operator can remove.
+//! - If several servers share a disk, each counts all the free space as its own, so their logs together can exceed the
+//!   bound.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -78,12 +101,13 @@ use leasekv::disk::Failure;
 #[cfg(test)]
 mod tests;
 
-/// What the log and `status` say if the inodes have run out.
+/// The message in the server's log and in `status` when the file system has run out of inodes.
 pub(crate) const NO_INODES: &str = "the file system has no free inodes: remove files from it (see `df -i`)";
 
-/// For how long a low disk must have its reserve free before it is [`Level::Borderline`].
+/// How long a disk that is low on space must meet the condition for [`Level::Borderline`] before it gets that level.
 const SETTLING_TIME: Duration = Duration::from_secs(2);
-/// For how long the next snapshot must not fit before the log says so. XFS frees removed files with a short delay.
+/// The server warns that the next snapshot does not fit only after that has been true for this long. XFS frees the
+/// space of removed files with a short delay, which would otherwise cause false warnings.
 const REPORT_DELAY: Duration = Duration::from_millis(500);
 /// Snapshots whose only purpose is to end the low state write at most this much per second, on average.
 const EXTRA_SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
@@ -95,11 +119,11 @@ const RESERVE_BYTES: u64 = 128 << 20;
 /// RESERVE_PER_DISK` free, whichever is less.
 const RESERVE_PER_DISK: u64 = 8;
 
-/// The least reserve, whatever `--disk-reserve` says: `MIN_RESERVE_BYTES` or `disk size / MIN_RESERVE_PER_DISK`,
-/// whichever is less. Deletions need it for their log entries.
+/// The minimum reserve, even if `--disk-reserve` is smaller: `MIN_RESERVE_BYTES` or `disk size / MIN_RESERVE_PER_DISK`,
+/// whichever is less. Without it, there would be no room for the log entries of deletions.
 const MIN_RESERVE_BYTES: u64 = 16 << 20;
 const MIN_RESERVE_PER_DISK: u64 = 32;
-/// The length up to which a request that adds no data is logged although there is no headroom.
+/// A request of up to this length that adds no data is accepted even without any headroom.
 const SMALL_REQUEST_BYTES: usize = 4 << 10;
 
 /// A snapshot is due when the stored snapshot and log together exceed the keyspace's size by this many bytes, or by 75%
@@ -129,7 +153,8 @@ impl Reserve {
         Reserve(wanted.max(MIN_RESERVE_BYTES.min(disk / MIN_RESERVE_PER_DISK)).max(4 << 10))
     }
 
-    /// The part of the reserve that the server relies on. A larger reserve only stops growth sooner.
+    /// The reserve, capped at [`RESERVE_BYTES`]. This is the R in fractions such as R/8. A larger reserve only makes
+    /// the server refuse new data sooner; it does not enlarge segments or safety margins.
     fn margin(self) -> u64 {
         self.0.min(RESERVE_BYTES)
     }
@@ -149,11 +174,13 @@ impl Reserve {
 enum Level {
     Enough,
     Low,
-    /// Not low, although the headroom is less than 9/8 of the reserve, or even a little less than the reserve.
+    /// The disk counts as having enough space, although its headroom is less than 9/8 of the reserve, or even a little
+    /// less than the reserve.
     ///
-    /// A disk of twice the keys plus the reserve must take writes again. But it can never reach 9/8 of the reserve, and
-    /// the end of the log takes a part even of the reserve. So on ext4 and XFS, a low disk gets this level once its
-    /// reserve has been free for [`SETTLING_TIME`], with up to a quarter of it taken by the log.
+    /// A disk with a capacity of 2 × keys + reserve is large enough, so it must accept writes again after it was low on
+    /// space. But its headroom can never reach 9/8 of the reserve, and the last log segment even uses part of the
+    /// reserve. So on ext4 and XFS, a disk moves from `Low` to this level once its headroom has been at least the
+    /// reserve for [`SETTLING_TIME`]. Obsolete log may make up for as much as a quarter of the reserve.
     Borderline,
 }
 
@@ -168,27 +195,30 @@ pub struct DiskSpace {
     is_protected: bool,
     /// The bytes of log that were passed to the disk thread since the start.
     queued_bytes: u64,
-    /// The bytes of log that wait for a snapshot before they are passed on.
+    /// The bytes of log that are held back from the disk thread until there is room for them.
     pub(super) waiting_bytes: u64,
-    /// The size of the keys, as of the last [`update`](Self::update).
+    /// The size of the keyspace, as of the last [`update`](Self::update).
     key_bytes: u64,
-    /// The part of `key_bytes` that exceeds the snapshot and the log, because short commands have created much data, or
-    /// because the keys are short and their size includes some overhead for each.
+    /// The part of `key_bytes` that exceeds the size of the snapshot and the log on disk. The next snapshot may take
+    /// this much more space than it frees. This happens when short commands such as `SETRANGE` create a lot of data, or
+    /// when the keys are tiny, because `key_bytes` includes some overhead for each key.
     unstored_bytes: u64,
     level: Level,
-    /// Since when a low disk has had enough space for [`Level::Borderline`].
+    /// Since when a disk that is low on space has met the condition for [`Level::Borderline`].
     settling_since: Option<Time>,
-    /// The recoverable capacity; `None` without a note from the last process, until the log is replayed.
+    /// The recoverable capacity. If the previous process has not saved it in the spare file, this is `None` until the
+    /// log is replayed.
     recoverable_bytes: Option<u64>,
+    /// The latest instruction to the watcher thread about the spare file.
     order: SpareOrder,
-    /// Since when the next snapshot has not fit.
+    /// Since when the next snapshot has not fit, or when that was last logged, whichever is later.
     unfit_since: Option<Time>,
-    /// The [missing bytes](Self::missing_bytes) that the log has last named; 0 if it is not missing any.
+    /// The number of [missing bytes](Self::missing_bytes) in the last warning; 0 if the snapshot has fit since then.
     reported_bytes: u64,
     has_reported_inodes: bool,
 }
 
-/// The disk as it will be once the queued log is written.
+/// The disk usage, counting the queued log as if it were already written.
 #[derive(Clone, Copy, Debug)]
 struct Usage {
     free: u64,
@@ -215,7 +245,8 @@ impl DiskSpace {
         DiskSpace::watch_guarded(directory, Reserve::of(directory, reserve_bytes), None, || ())
     }
 
-    /// The thread calls `wake` when it has measured a new snapshot.
+    /// Like [`watch`](Self::watch), but the thread also checks the files and prunes the history through `guard`. It
+    /// calls `wake` after the first measurement that includes a new snapshot.
     pub(super) fn watch_guarded(
         directory: &Path,
         reserve: Reserve,
@@ -254,7 +285,7 @@ impl DiskSpace {
         }
     }
 
-    /// The failure with which a member ends after its files were removed.
+    /// The error with which a member exits after its files were removed.
     pub(crate) fn loss_of_files(&self) -> Failure {
         Failure {
             operation: "continue",
@@ -264,7 +295,7 @@ impl DiskSpace {
         }
     }
 
-    /// The failure with which a member ends if its log must not grow any further.
+    /// The error with which a member exits when its log has reached the bound.
     pub(super) fn log_at_limit(&self) -> Failure {
         Failure {
             operation: "extend the log",
@@ -274,12 +305,13 @@ impl DiskSpace {
         }
     }
 
-    /// Prepares the exit after `failure`. If that is for lack of space, adds what the operator must do, and tells the next
-    /// start. This waits for the disk.
+    /// Prepares to exit because of `failure`. If the cause is a lack of space, this records that in the spare file for
+    /// the next start, and adds advice for the operator to the message. It blocks on disk I/O.
     pub(super) fn before_exit(&self, mut failure: Failure) -> Failure {
         if matches!(failure.kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
             self.measure_now();
-            // A user's quota does not show in the free space, so every start would fail at a snapshot that seems to fit.
+            // An exceeded quota is only recorded if the disk is also low on space. A quota is not visible in the free
+            // space, so every later start would try a snapshot that seems to fit, and fail.
             let is_disk_full = failure.kind == ErrorKind::StorageFull || self.is_low_on_space();
             if let Some(spare) = self.watcher.spare().filter(|_| is_disk_full) {
                 spare.note_run_out(self.recoverable(self.usage()));
@@ -314,13 +346,15 @@ impl DiskSpace {
     /// Records that `bytes` of the queued log are on the disk.
     pub fn note_written(&self, bytes: usize) {
         let before = self.watcher.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        // On a small disk, several snapshots may free space within one interval.
+        // Measure again after each step of written log. On a small disk, several snapshots may free space within one of
+        // the watcher's regular intervals.
         let step = self.reserve.step_bytes();
         if before / step != (before + bytes as u64) / step {
             self.thread.unpark();
         }
     }
 
+    /// Corrects a measurement for the log that was queued but not yet written when it was taken.
     fn usage_in(&self, measured: &Measurement) -> Usage {
         let unmeasured = self.queued_bytes.saturating_sub(measured.written_bytes);
         let stored = measured.files.snapshot_bytes + measured.files.log_bytes + unmeasured;
@@ -336,17 +370,19 @@ impl DiskSpace {
         self.usage().free
     }
 
-    /// The free space that the next snapshots need. If the next one takes more space than it frees, it must still leave
-    /// room for the one after it.
+    /// The free space that is needed for snapshots. The next snapshot needs `key_bytes`. It may take `unstored_bytes`
+    /// more than it frees, and there must still be room for the following snapshot after that.
     fn snapshot_room(&self) -> u64 {
         self.key_bytes + self.unstored_bytes
     }
 
-    /// The free space below which the disk is low.
+    /// The disk is low on space if less than this is free.
     pub fn needed_bytes(&self) -> u64 {
         self.needed_at(self.level, self.usage())
     }
 
+    /// The free space that a disk at `level` needs in order not to be low on space. The threshold depends on the
+    /// current level, so that the state does not flap.
     fn needed_at(&self, level: Level, usage: Usage) -> u64 {
         let reserve = match level {
             Level::Enough => self.reserve.0,
@@ -356,8 +392,9 @@ impl DiskSpace {
         reserve.saturating_add(self.snapshot_room())
     }
 
-    /// By how much the snapshot and the log exceed the stored part of the keys. Short keys take less space in a snapshot
-    /// than their size, so the log can be obsolete although all files together are smaller than the keys.
+    /// The space that the next snapshot is expected to free: the snapshot and log on disk, minus the part of the
+    /// keyspace that they store. `unstored_bytes` is left out because tiny keys take less space in a snapshot than in
+    /// `key_bytes`. So there can be obsolete log even if all files together are smaller than `key_bytes`.
     fn obsolete_bytes(&self, usage: Usage) -> u64 {
         usage.stored.saturating_sub(self.key_bytes - self.unstored_bytes)
     }
@@ -367,11 +404,12 @@ impl DiskSpace {
         self.level == Level::Low
     }
 
-    /// Records the size of the keys, decides whether the disk is low on space, and logs a change.
+    /// Records the size of the keyspace, decides whether the disk is low on space, and logs any change of that state.
     pub(crate) fn update(&mut self, key_bytes: usize) {
         let measured = self.watcher.measurement();
         let (usage, keys) = (self.usage_in(&measured), key_bytes as u64);
-        // Only a snapshot makes up for unstored keys. Further log does not, because it may be newer than the snapshot.
+        // `unstored_bytes` shrinks only when the snapshot grows or the keyspace shrinks. More log does not reduce it,
+        // because that log may be newer than the next snapshot, which then does not free it.
         let unstored = self.unstored_bytes.max(keys.saturating_sub(usage.stored));
         (self.key_bytes, self.unstored_bytes) =
             (keys, unstored.min(keys.saturating_sub(measured.files.snapshot_bytes)));
@@ -395,8 +433,11 @@ impl DiskSpace {
         self.level = level;
     }
 
-    /// Does what depends on time, after an [`update`](Self::update). Until the log is replayed, the size of the keys is
-    /// not the true one, so what the last process has left in the spare file stays valid.
+    /// Runs the periodic work: moves to [`Level::Borderline`], tracks the recoverable capacity, sizes the spare file,
+    /// and logs warnings. Call it after [`update`](Self::update).
+    ///
+    /// Until the log is replayed (`is_replayed`), the keyspace does not have its real size yet. So only the warnings
+    /// run, and the spare file stays as the previous process has left it.
     pub(super) fn advance(&mut self, now: Time, is_replayed: bool) {
         let measured = self.watcher.measurement();
         let usage = self.usage_in(&measured);
@@ -416,12 +457,15 @@ impl DiskSpace {
         self.has_reported_inodes = measured.is_out_of_inodes;
     }
 
-    /// The capacity that a disk has at least if it is not low.
+    /// A lower bound for the capacity of a disk that is not low on space. Even at [`Level::Borderline`], such a disk
+    /// has a headroom of 3/4 × R.
     fn least_capacity(&self, usage: Usage) -> u64 {
         usage.stored + self.key_bytes + self.reserve.margin() / 4 * 3
     }
 
-    /// The recoverable capacity. If the last process has left no note, the disk was not low when that process ended.
+    /// The recoverable capacity. If the previous process has not saved it, the disk was not low on space when that
+    /// process ended. So assume the [`least_capacity`](Self::least_capacity), without the log that this process has
+    /// added.
     fn recoverable(&self, usage: Usage) -> u64 {
         self.recoverable_bytes.unwrap_or(self.least_capacity(usage).saturating_sub(self.queued_bytes))
     }
@@ -429,14 +473,15 @@ impl DiskSpace {
     /// Updates and returns the recoverable capacity.
     fn track_recoverable(&mut self, usage: Usage) -> u64 {
         let before = self.recoverable(usage);
-        // Other programs' files that leave room for a snapshot may stay for good, so they lower the value. But a
-        // measurement just before the snapshot stops fitting must not leave the log without any allowance.
+        // While a snapshot fits, the value follows the capacity down, because other programs' files may be there to
+        // stay. But it does not drop below `least_capacity`. Otherwise a measurement taken just before the snapshot
+        // stops fitting would leave the log no room to grow, not even for deletions.
         let kept = if self.fits(usage) { before.min(self.least_capacity(usage)) } else { before };
         *self.recoverable_bytes.insert(kept.max(usage.capacity()))
     }
 
-    /// Writes the recoverable capacity to the spare file on this thread, before the log can take the last free block.
-    /// Otherwise each start would have a new allowance.
+    /// Saves the recoverable capacity in the spare file right away, before the log can take the last free block.
+    /// Otherwise each restart would estimate the value anew, and would let the log grow a little further.
     pub(super) fn save_recoverable(&mut self) {
         let recoverable_bytes = self.track_recoverable(self.usage());
         if let Some(spare) = self.watcher.spare() {
@@ -444,10 +489,12 @@ impl DiskSpace {
         }
     }
 
+    /// Tells the watcher thread how large the spare file should be, or that it should be removed.
     fn order_spare(&mut self, usage: Usage, recoverable_bytes: u64) {
         let for_log = self.reserve.margin() / 2;
         let whole = self.snapshot_room() + for_log;
-        // A part of a snapshot's room is of no use. Servers that share a disk would keep it from each other.
+        // If no snapshot fits, reserve space only for the log. Room for part of a snapshot is useless, and servers that
+        // share a disk would block each other by each holding a part.
         let wanted_bytes = if self.fits(usage) { whole } else { for_log };
         let holding = Holding { wanted_bytes, most_bytes: whole + self.reserve.step_bytes(), recoverable_bytes };
         let order = if self.is_low_on_space() { SpareOrder::Hold(holding) } else { SpareOrder::Remove };
@@ -457,21 +504,22 @@ impl DiskSpace {
         }
         if self.is_low_on_space() && !matches!(before, SpareOrder::Hold(_)) {
             info!(
-                "while the disk is low on space, the server holds up to {whole} bytes of it in {SPARE}, for its next snapshot"
+                "while the disk is low on space, the server reserves up to {whole} bytes in {SPARE} for its next snapshot"
             );
             self.thread.unpark();
         }
     }
 
-    /// Logs the missing bytes, and again whenever the last figure has become too low.
+    /// Warns that the next snapshot does not fit, and says how much space to free. Warns again whenever that amount has
+    /// grown by more than R/8.
     fn report_missing(&mut self, now: Time, usage: Usage) {
         let missing = self.missing_in(usage);
         self.unfit_since = (missing > 0).then(|| self.unfit_since.unwrap_or(now));
-        let is_news =
+        let should_report =
             self.reported_bytes == 0 || missing > self.reported_bytes.saturating_add(self.reserve.margin() / 8);
         match self.unfit_since {
             None => self.reported_bytes = 0,
-            Some(since) if is_news && now.since(since) >= REPORT_DELAY => {
+            Some(since) if should_report && now.since(since) >= REPORT_DELAY => {
                 warn!("{}", advice_to_free(missing));
                 (self.reported_bytes, self.unfit_since) = (missing, Some(now));
             }
@@ -479,7 +527,8 @@ impl DiskSpace {
         }
     }
 
-    /// How much must be freed so that the next snapshot fits, and the disk is no longer low after it. 0 if it fits.
+    /// How many bytes the operator must free so that the next snapshot fits, and the disk is no longer low on space
+    /// afterwards. Returns 0 if the snapshot already fits.
     pub(crate) fn missing_bytes(&self) -> u64 {
         self.missing_in(self.usage())
     }
@@ -488,21 +537,24 @@ impl DiskSpace {
         if self.fits(usage) {
             return 0;
         }
-        // The log goes on growing while the operator acts, and the snapshot cannot free its last segment.
+        // Ask for some extra space, because the log keeps growing until the operator acts, and the snapshot cannot free
+        // the last segment.
         let slack = self.reserve.margin() / 4;
         let for_snapshot = self.key_bytes + slack;
         let for_writes = self.needed_at(Level::Low, usage).saturating_add(slack);
         for_snapshot.max(for_writes.saturating_sub(self.obsolete_bytes(usage))) - usage.free
     }
 
-    /// The disk space that a leader's requests may use. `is_cluster_short` says whether too few members have their
-    /// reserve free.
-    pub fn room(&self, is_cluster_short: bool) -> DiskRoom {
+    /// The disk space that requests may use while this member is the leader. `is_cluster_low` is true if no majority of
+    /// the members has enough space.
+    pub fn room(&self, is_cluster_low: bool) -> DiskRoom {
         let (usage, margin) = (self.usage(), self.reserve.margin());
         let free = usage.free.saturating_sub(self.waiting_bytes);
         let headroom = free.saturating_sub(self.snapshot_room());
-        // The majority's disks decide. If this one is not like them, assume that they have the same reserve.
-        let (free, headroom) = match (self.is_low_on_space(), is_cluster_short) {
+        // The majority's disks decide which writes are accepted, but only this disk's numbers are known. If its state
+        // differs from the majority's, assume that the others have the same reserve, and use a headroom that matches
+        // their state: R if they have enough space, and R/2 if they are low on space.
+        let (free, headroom) = match (self.is_low_on_space(), is_cluster_low) {
             (true, false) => (margin, margin),
             (false, true) => (free, margin / 2),
             (true, true) if !self.fits(usage) => (free.min(self.log_allowance()), headroom),
@@ -516,24 +568,26 @@ impl DiskSpace {
         }
     }
 
-    /// How much log may be written before it reaches the bound of the invariant.
+    /// How many more bytes of log may be written before the log reaches the bound that the invariant gives. `u64::MAX`
+    /// if there is no bound.
     pub(super) fn log_allowance(&self) -> u64 {
         let measured = self.watcher.measurement();
         let usage = self.usage_in(&measured);
         let demand = usage.stored + self.key_bytes;
         // If even an otherwise empty disk would be too small, the bound protects nothing, and would only stop deletions.
-        let is_hopeless = demand.max(2 * self.key_bytes + self.reserve.margin() / 2) > measured.total_bytes;
-        match self.is_protected && !is_hopeless {
+        let is_disk_too_small = demand.max(2 * self.key_bytes + self.reserve.margin() / 2) > measured.total_bytes;
+        match self.is_protected && !is_disk_too_small {
             true => self.recoverable(usage).saturating_sub(demand + self.reserve.margin() / 8),
             false => u64::MAX,
         }
     }
 
-    /// Decides on a write of `bytes` to the log, which has grown by `logged_bytes` since the last snapshot began.
+    /// Decides whether `bytes` can be appended to the log right away. `logged_bytes` is how much the log has grown
+    /// since the last snapshot began.
     pub(super) fn admit(&self, bytes: u64, logged_bytes: u64) -> Admission {
         let (usage, margin) = (self.usage(), self.reserve.margin());
         let headroom = usage.free.saturating_sub(self.key_bytes);
-        // The write may add as much to the keys as to the log.
+        // Count the write twice, because it may enlarge the next snapshot by as much as the log.
         if !self.is_protected || 2 * bytes + margin / 8 <= headroom {
             return Admission::Store;
         }
@@ -544,7 +598,9 @@ impl DiskSpace {
         }
     }
 
-    /// How long the log may become before the disk needs a snapshot of `key_bytes`. At least 2.
+    /// How many bytes may be logged after a snapshot before the lack of disk space calls for the next one. That is the
+    /// headroom beyond the reserve, or a quarter of the headroom if that is more. The result is at least 2, so a caller
+    /// can divide by half of it.
     pub fn log_budget(&self, key_bytes: usize) -> usize {
         let headroom = self.free_bytes().saturating_sub(key_bytes as u64 + self.unstored_bytes);
         let spare = headroom.saturating_sub(self.reserve.0);
@@ -566,20 +622,24 @@ impl DiskSpace {
         self.watcher.measurement().files.snapshot_index >= index
     }
 
-    /// Has the disk measured now, instead of at the next interval.
+    /// Wakes the watcher thread, so that it measures the disk now instead of at its next interval.
     pub(super) fn request_measurement(&self) {
         self.thread.unpark();
     }
 
-    /// Whether the free space must be measured again before another snapshot begins. `stored` is the index of the last one.
+    /// Whether the free space must be measured again before another snapshot begins. `stored` is the index of the last
+    /// snapshot that was written.
     ///
-    /// A snapshot usually frees as much as it takes, so an earlier measurement stays valid. With shared files it does not.
+    /// A snapshot usually frees as much space as it takes, so a measurement from before it stays valid. But if the
+    /// replaced files have other hard links, removing them frees nothing, and the old measurement is too optimistic.
     pub(super) fn is_outdated_by(&self, stored: u64) -> bool {
         let files = self.watcher.measurement().files;
         files.has_shared_files && files.snapshot_index < stored
     }
 
-    /// Whether to begin a snapshot. `logged_bytes` is the part of `stored_bytes` that came after the last one began.
+    /// Whether to begin a snapshot. It is due if the files on disk (`stored_bytes`) are much larger than the keyspace,
+    /// or if the log since the last snapshot began (`logged_bytes`) exceeds the [`log_budget`](Self::log_budget). In
+    /// both cases, the snapshot must also fit.
     pub(super) fn is_snapshot_due(
         &self,
         key_bytes: usize,
@@ -591,8 +651,9 @@ impl DiskSpace {
         (is_wasteful || logged_bytes > self.log_budget(key_bytes)) && self.fits_snapshot(key_bytes)
     }
 
-    /// Whether to begin an extra snapshot, because the disk is low only through the log. Refused writes add no log, so
-    /// no other rule would ever begin the snapshot that ends their refusal.
+    /// Whether to begin an extra snapshot, because the disk would have enough space if the log were freed. The usual
+    /// triggers depend on the log growing, but the log does not grow while writes are refused. Without this rule, the
+    /// disk could stay low on space forever.
     pub(super) fn would_snapshot_end_low(&self, since_snapshot: Option<Duration>) -> bool {
         if !self.is_protected || !self.is_low_on_space() || self.settling_since.is_some() {
             return false;
@@ -608,8 +669,9 @@ impl DiskSpace {
 /// Whether a write may go to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
+    /// There is enough room, so the write can be stored at once.
     Store,
-    /// It may take the next snapshot's room, or that is already gone.
+    /// The write might use the room for the next snapshot, or that room is already gone.
     Tight {
         /// Whether a snapshot fits and would free enough to be worth waiting for.
         needs_snapshot: bool,
@@ -618,15 +680,18 @@ pub(super) enum Admission {
     },
 }
 
-/// What the log and `status` say if the next snapshot does not fit. In smaller steps, the log may take the space.
+/// The message in the server's log and in `status` when the next snapshot does not fit. It asks for the space "in one
+/// step", because the growing log could use up smaller amounts as they are freed.
 pub(crate) fn advice_to_free(missing_bytes: u64) -> String {
     format!("the next snapshot does not fit: free {missing_bytes} bytes on this disk in one step")
 }
 
-/// By how many bytes of log a member takes its first snapshot early, at most a third of the usual distance.
+/// How many bytes of log earlier than usual this member takes its first snapshot after a start.
 ///
-/// All members have the same log, so they would otherwise write their snapshots together, and leave no majority with idle
-/// disks. The later snapshots follow at the usual distance, which keeps the members apart.
+/// All members have the same log, so they would otherwise write their snapshots at the same time, and every majority
+/// would include busy disks. The offset depends on the member's rank by ID. With three members, it is 0, 1/9 or 2/9 of
+/// the usual amount of log between snapshots. Later snapshots follow at the usual interval, so the members stay
+/// staggered.
 pub(super) fn head_start(
     key_bytes: usize,
     members: &Members,

@@ -1,8 +1,20 @@
-//! Guards the files of a data directory: links each into the [history], and puts it back from there if
-//! somebody removes it. Writes to a removed file still succeed, but its data is lost when the process exits. A file that
-//! was replaced or shortened is lost for good. Without stable inode numbers, only names and lengths are checked.
+//! Protects the files in a data directory from being removed or replaced while the server runs.
 //!
-//! The disk's thread works through [`GuardedFiles`]. The thread that watches the free space calls the [`Guard`].
+//! On Unix, writes to a removed file still succeed, but the data is lost when the process exits. After an accidental
+//! `rm`, a server would keep acknowledging writes that are not durable. To prevent that, the [`Guard`] remembers the
+//! inode and the length of every data file, and regularly compares them with the directory:
+//!
+//! - A file that was removed is restored from its hard link in the [history]. The link is the same inode, so it
+//!   includes everything that was written in the meantime.
+//! - A file that was replaced or truncated, or that has no such link, is lost. This state is final: the member stops
+//!   storing anything, and reports no more writes as durable.
+//! - A missing link in the history, or a missing lock file, is created again.
+//!
+//! On a file system without stable inode numbers, only names and lengths are checked.
+//!
+//! The disk thread does all its file operations through [`GuardedFiles`], which keeps the guard up to date. It also
+//! makes room on a full disk, by shrinking the spare file (which reserves space) and by pruning the history. The
+//! watcher thread calls the [`Guard`] for the regular checks.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -24,24 +36,26 @@ use crate::server::config::safeguards::Retention;
 use leasekv::disk::real::RealFiles;
 use leasekv::disk::{Files, OpenError};
 
-/// How soon it is noticed that somebody else has removed or linked files of the history.
+/// The history is listed again after this time, to notice files that somebody else has removed or linked.
 const LISTING_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The state that the disk thread and the watcher thread share. The lock order is `history`, `live`, `spare`.
 #[derive(Debug)]
 pub(crate) struct Guard {
     data: PathBuf,
-    /// `None` if the history is switched off. Lock it before `live`. Removing its files takes long, so the disk's thread
-    /// locks it only if the disk is nearly full.
+    /// `None` if the history is switched off. This lock is held while files are removed, which is slow, so the disk
+    /// thread takes it only if the disk is nearly full.
     history: Option<Mutex<History>>,
     live: Mutex<Live>,
-    /// The first file that is gone for good.
+    /// The name of the first file that was lost and could not be restored.
     lost: OnceLock<String>,
-    /// The keys have not [shrunk](super::pruning::Peak) after the entry with this index.
+    /// A log index after which there has been no [mass deletion](super::pruning::Peak).
     pub(super) shrunk_at: AtomicU64,
-    /// `None` on a file system that does not support it. Its lock is taken last.
+    /// The spare file; `None` on a file system other than ext4 and XFS.
     pub(super) spare: Option<Spare>,
 }
 
+/// What the guard knows about the files that are in use.
 #[derive(Debug, Default)]
 struct Live {
     /// The files that the directory must have.
@@ -49,8 +63,9 @@ struct Live {
     /// When the history was last listed; `None` if `files` has changed since.
     listed_at: Option<Instant>,
     has_warned_of_links: bool,
-    /// Replaces the lock whose file was removed or replaced.
+    /// Holds the directory's lock after the original lock file was removed or replaced.
     new_lock: Option<RealFiles>,
+    /// The lock file that this process has locked.
     lock: Option<Expected>,
     has_stable_ids: bool,
 }
@@ -62,24 +77,25 @@ impl Live {
     }
 }
 
-/// The file to which a name must lead.
+/// The identity and the minimum length that a data file must have.
 #[derive(Debug)]
 struct Expected {
     /// `None` on a file system without stable inode numbers.
     id: Option<FileId>,
-    /// The length that the server has given it.
+    /// The file's length according to the server's own writes.
     bytes: AtomicU64,
 }
 
 impl Expected {
-    /// Whether `path` leads to another file, or to a shorter one.
+    /// Whether the file at `path` is a different file, or is shorter than expected. False if there is no such file.
     fn differs_from(&self, path: &Path) -> bool {
-        // Read this first, because the file may be growing.
+        // Read the expected length before the actual one. In the other order, a concurrent write could make the file
+        // look too short.
         let bytes = self.bytes.load(Ordering::Acquire);
         fs::metadata(path).is_ok_and(|it| self.id.is_some_and(|id| id != (it.dev(), it.ino())) || it.len() < bytes)
     }
 
-    /// Whether `path` leads to this file, as far as that can be told.
+    /// Whether the file at `path` is this file. Without stable inode numbers, any file at `path` counts.
     fn is_at(&self, path: &Path) -> bool {
         file_id(path).is_some_and(|found| self.id.is_none_or(|id| id == found))
     }
@@ -90,7 +106,7 @@ pub(crate) struct GuardedFile {
     file: File,
     name: String,
     expected: Arc<Expected>,
-    /// What was written since the last sync. On NFS, the free space does not show that yet.
+    /// The bytes written since the last sync. On NFS, the reported free space does not reflect them yet.
     unsynced_bytes: u64,
 }
 
@@ -117,11 +133,12 @@ pub(super) fn space_of(directory: &Path) -> Option<Space> {
     (system.f_blocks > 0).then(|| Space { free: bytes(system.f_bavail), total: bytes(system.f_blocks) })
 }
 
-/// Whether a new link has the inode number of its file. sshfs and others make up a number for each name, and another
-/// one once the kernel has forgotten the name. So do some file systems without links.
+/// Tests whether the file system has stable inode numbers, by checking that a new hard link has the same number as its
+/// file. sshfs and similar file systems make up a number for each name, and change it when the kernel evicts the name
+/// from its cache. Some file systems without hard links do the same, so a failure to link also counts as unstable.
 fn has_stable_ids(guard: &Guard) -> bool {
     let (file, link) = (guard.data.join(LOCK), guard.data.join("lock.tmp"));
-    // A crash may have left it.
+    // A crash may have left the test link behind.
     let _ = fs::remove_file(&link);
     let is_same = guard.with_spare(|| fs::hard_link(&file, &link)).is_ok() && file_id(&file) == file_id(&link);
     let _ = fs::remove_file(&link);
@@ -129,7 +146,7 @@ fn has_stable_ids(guard: &Guard) -> bool {
 }
 
 impl Guard {
-    /// Whether a file is gone that the next start would need, and cannot be put back. That is final.
+    /// Whether a file that the next start would need is lost and cannot be restored. Once true, this stays true.
     pub(crate) fn has_lost_files(&self) -> bool {
         self.lost.get().is_some()
     }
@@ -139,7 +156,8 @@ impl Guard {
         1 + u64::from(self.history.is_some())
     }
 
-    /// The space on the disk. The spare file counts as free, so that it does not shorten the history.
+    /// The space on the disk. The spare file counts as free space, so that the history is not pruned just because the
+    /// spare file has grown.
     pub(super) fn space(&self) -> Option<Space> {
         let space = space_of(&self.data)?;
         Some(Space { free: space.free.saturating_add(self.spare.as_ref().map_or(0, Spare::held_bytes)), ..space })
@@ -153,18 +171,20 @@ impl Guard {
         }
     }
 
-    fn lose(&self, name: &str, how: &str) {
+    /// Records that the file `name` is lost. Only the first loss is logged.
+    fn mark_lost(&self, name: &str, how: &str) {
         if self.lost.set(name.to_owned()).is_ok() {
             error!("{} was {how}, and cannot be put back", self.data.join(name).display());
         }
     }
 
-    /// Fails after a loss, because the names may then lead to the operator's files.
+    /// Fails if a file was lost. The server must not change the directory after that, because files with the server's
+    /// names may now be ones that the operator has put there.
     fn ensure_intact(&self) -> io::Result<()> {
         self.lost.get().map_or(Ok(()), |name| Err(io::Error::other(format!("{name} was removed or changed"))))
     }
 
-    /// Puts back what was removed from the directory or from its history, as far as that is possible.
+    /// Checks all files, and restores those that were removed from the data directory or from its history, if possible.
     pub(super) fn check(&self) {
         self.repair(&mut lock(&self.live));
     }
@@ -173,9 +193,10 @@ impl Guard {
         if self.has_lost_files() {
             return;
         }
+        // First check the data directory, and restore removed files from the history.
         let (history, mut restored) = (self.data.join(HISTORY), Vec::new());
         if let Some((name, _)) = live.files.iter().find(|(name, file)| file.differs_from(&self.data.join(name))) {
-            return self.lose(name, "replaced or shortened");
+            return self.mark_lost(name, "replaced or shortened");
         }
         for (name, file) in live.files.iter().filter(|(name, _)| is_missing(&self.data.join(name))) {
             let link = history.join(name);
@@ -183,7 +204,7 @@ impl Guard {
             {
                 restored.push(name.as_str());
             } else if !is_temporary(name) {
-                self.lose(name, "removed");
+                self.mark_lost(name, "removed");
             }
         }
         if !restored.is_empty() {
@@ -196,6 +217,7 @@ impl Guard {
         if self.has_lost_files() {
             return;
         }
+        // If the lock file was removed or replaced, lock the directory again, or a second server could open it.
         if !live.files.is_empty()
             && !live.lock.as_ref().is_some_and(|lock| lock.is_at(&self.data.join(LOCK)))
             && self.data.exists()
@@ -203,6 +225,7 @@ impl Guard {
         {
             (live.new_lock, live.lock) = (Some(new_lock), live.expect(&self.data.join(LOCK)).ok());
         }
+        // Finally, recreate the links that are missing from the history.
         let mut unlinked = live.files.clone();
         unlinked.retain(|name, file| self.history.is_some() && !file.is_at(&history.join(name)));
         for name in unlinked.keys() {
@@ -221,7 +244,7 @@ impl Guard {
         }
     }
 
-    /// Takes charge of the directory's lock and files.
+    /// Starts guarding the lock file and the existing data files.
     fn begin(&self) -> io::Result<()> {
         let mut live = lock(&self.live);
         live.has_stable_ids = has_stable_ids(self);
@@ -236,10 +259,10 @@ impl Guard {
         history::data_files(&self.data).iter().try_for_each(|name| self.add(name).map(drop))
     }
 
-    /// Guards the file that has this name now.
+    /// Starts guarding the file that currently has this name, and links it into the history.
     fn add(&self, name: &str) -> io::Result<Arc<Expected>> {
         let mut live = lock(&self.live);
-        // On an overlay file system, the first link can change the inode.
+        // Link before reading the inode number, because on an overlay file system the first link can change it.
         self.link(name, &mut live);
         let expected = Arc::new(live.expect(&self.data.join(name))?);
         live.files.insert(name.to_owned(), Arc::clone(&expected));
@@ -261,17 +284,19 @@ impl Guard {
         }
     }
 
-    /// Forgets a file that the directory no longer has. The history keeps it, unless it was unfinished.
+    /// Stops guarding a file that the server has removed or renamed. Its link stays in the history, unless it was an
+    /// unfinished (`.tmp`) file.
     fn retire(&self, name: &str, live: &mut Live) {
         if is_temporary(name) {
-            // It has no link if the history is switched off.
+            // Ignore errors: there is no link if the history is switched off.
             let _ = fs::remove_file(self.data.join(HISTORY).join(name));
         }
         live.files.remove(name);
         live.listed_at = None;
     }
 
-    /// Returns the history as it is now, and a lock under which no file is retired.
+    /// Locks the history and `live`, and lists the history again if its listing is out of date. No file can be retired
+    /// while the caller holds the second lock.
     fn listed(&self) -> (Option<MutexGuard<'_, History>>, MutexGuard<'_, Live>) {
         let (mut history, mut live) = (self.history.as_ref().map(lock), lock(&self.live));
         if let Some(history) = &mut history
@@ -283,12 +308,15 @@ impl Guard {
         (history, live)
     }
 
-    /// See [`History::prune`]. After a loss of files, the history is left for the operator.
+    /// Prunes the history with [`History::prune`], and returns whether anything was removed. Does nothing once a file
+    /// has been lost, because the operator may need the history to recover the data.
     ///
-    /// `missing_bytes` is called again under the history's lock, because the other thread may have made room meanwhile.
+    /// `missing_bytes` returns how much space must be freed. It is called again under the history's lock, because
+    /// another thread may have freed space in the meantime.
     pub(super) fn prune(&self, missing_bytes: impl Fn() -> u64) -> bool {
         if missing_bytes() > 0 {
-            // A copy may just have been saved or removed.
+            // Force a new listing. An operator may just have created or removed hard links to the history's files,
+            // which changes how much space pruning would free.
             lock(&self.live).listed_at = None;
         }
         let (history, live) = self.listed();
@@ -297,12 +325,14 @@ impl Guard {
         !self.has_lost_files() && history.is_some_and(|mut history| history.prune(missing_bytes(), space, shrunk_at))
     }
 
-    /// Prunes the history as far as its limits and the space for other programs demand.
+    /// The regular background pruning: enforces the history's limits, and keeps some disk space free for other
+    /// programs.
     pub(super) fn prune_for_others(&self) -> bool {
         self.prune(|| self.space().map_or(0, Space::missing_bytes))
     }
 
-    /// Calls `measure` while no file passes from the directory to the history, or leaves that.
+    /// Calls `measure` with the history's extent. During the call, no file can be retired or pruned, so the measurement
+    /// counts no file twice.
     pub(super) fn with_extent(&self, measure: impl FnOnce(Extent)) {
         let (history, _live) = self.listed();
         measure(history.as_ref().map(|it| it.extent()).unwrap_or_default());
@@ -314,12 +344,13 @@ impl Guard {
 pub(crate) struct GuardedFiles {
     files: RealFiles,
     guard: Arc<Guard>,
-    /// `Some` until the first change.
+    /// The history's settings. [`begin_changes`](Self::begin_changes) takes them, so `None` means that it has run.
     retention: Option<Retention>,
 }
 
 impl GuardedFiles {
-    /// Locks or creates a directory. `step_bytes` is how much of the spare file is released at a time.
+    /// Locks a data directory, and creates it if necessary. `step_bytes` is how much of the spare file is released at a
+    /// time.
     ///
     /// # Errors
     ///
@@ -352,8 +383,9 @@ impl GuardedFiles {
         Arc::clone(&self.guard)
     }
 
-    /// Takes charge of the files and the history. That waits for the first change, because a start that is refused must
-    /// change nothing.
+    /// Must be called before a file is created, opened or removed. The first call prepares the history and starts
+    /// guarding the files. That is not done earlier, because a start that is refused must leave the directory
+    /// unchanged. Fails if a file has been lost.
     fn begin_changes(&mut self) -> io::Result<()> {
         if let Some(retention) = self.retention.take() {
             let data = &self.guard.data;
@@ -366,17 +398,18 @@ impl GuardedFiles {
         self.guard.ensure_intact()
     }
 
-    /// Returns the length of an open file. Fails if somebody has shortened it, which the next write would hide.
+    /// Returns the expected length of an open file. Fails if somebody has truncated the file. This is checked before
+    /// each write, because the write would extend the file again and hide the damage.
     fn checked_length(&self, open: &mut GuardedFile) -> io::Result<u64> {
         let bytes = open.expected.bytes.load(Ordering::Acquire);
         if open.file.seek(SeekFrom::End(0))? < bytes {
-            self.guard.lose(&open.name, "replaced or shortened");
+            self.guard.mark_lost(&open.name, "replaced or shortened");
             self.guard.ensure_intact()?;
         }
         Ok(bytes)
     }
 
-    /// Lets the history give way to `bytes` that are about to be stored, as far as that is necessary.
+    /// Prunes the history if that is necessary to make room for `bytes` that are about to be stored.
     fn make_room(&self, bytes: u64) {
         let missing_bytes = || self.guard.space().map_or(0, |space| space.missing_for(bytes));
         if self.guard.history.is_some() && missing_bytes() > 0 {
@@ -384,8 +417,9 @@ impl GuardedFiles {
         }
     }
 
-    /// Makes room for the next start if `error`, which ends the process, is for lack of space.
-    fn give_way(&self, error: io::Error) -> io::Error {
+    /// Handles an `error` that cannot be retried, and so ends the process. If the disk was full, this prunes the
+    /// history so that the next start has room, and adds that fact to the message.
+    fn prune_if_full(&self, error: io::Error) -> io::Error {
         if !is_full(&error) || !self.guard.prune(|| 1) {
             return error;
         }
@@ -393,15 +427,19 @@ impl GuardedFiles {
         io::Error::new(error.kind(), format!("{error}. {advice}"))
     }
 
-    /// Repeats `change` for as long as it lacks space that the spare file or the history can free. A quota does not
-    /// show in the free space. A sync is never repeated.
+    /// Runs `change`, and retries it while the disk is full and the spare file or the history can free space. Making
+    /// room in advance is not always enough, because a quota is not visible in the free space.
+    ///
+    /// Never use this for a sync. After a failed sync the kernel may have dropped the data, so a retry could report
+    /// success for data that is lost.
     fn with_room<T>(&mut self, mut change: impl FnMut(&mut RealFiles) -> io::Result<T>) -> io::Result<T> {
         loop {
             let result = self.guard.with_spare(|| change(&mut self.files));
             if !result.as_ref().is_err_and(is_full) {
                 return result;
             }
-            // The watcher may just have removed the last generation.
+            // If there is nothing left to prune, try one last time: the watcher thread may just have removed the last
+            // generation.
             if !self.guard.prune(|| 1) {
                 return change(&mut self.files);
             }
@@ -418,7 +456,7 @@ impl Files for GuardedFiles {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = self.files.list()?;
-        // Recovery would remove it as an unfinished snapshot.
+        // Hide the spare file, or recovery would remove it as an unfinished snapshot.
         names.retain(|name| name != SPARE || self.guard.spare.is_none());
         Ok(names)
     }
@@ -461,7 +499,8 @@ impl Files for GuardedFiles {
 
     fn set_length(&mut self, open: &mut GuardedFile, length: u64) -> io::Result<()> {
         let before = self.checked_length(open)?;
-        // The server's own cut must not look like a loss, so no check may overlap it.
+        // Lower the expected length before truncating, and do so under the lock. Otherwise a concurrent check could
+        // mistake the server's own truncation for damage.
         if length < before {
             let _live = lock(&self.guard.live);
             open.expected.bytes.store(length, Ordering::Release);
@@ -473,14 +512,15 @@ impl Files for GuardedFiles {
 
     fn sync(&mut self, open: &mut GuardedFile) -> io::Result<()> {
         open.unsynced_bytes = 0;
-        self.files.sync(&mut open.file).map_err(|error| self.give_way(error))
+        self.files.sync(&mut open.file).map_err(|error| self.prune_if_full(error))
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
         let mut live = lock(&self.guard.live);
         self.guard.repair(&mut live);
         self.guard.ensure_intact()?;
-        // A full XFS refuses even a rename. It may have filled up by allocating beyond the end of this file.
+        // A full XFS refuses even a rename. It may be full because it has preallocated blocks beyond the end of this
+        // file. So if the spare file does not help, free those blocks by truncating the file to its length, and retry.
         let mut renamed = self.guard.with_spare(|| self.files.rename(from, to));
         if self.guard.spare.is_some() && renamed.as_ref().is_err_and(is_full) {
             let trimmed = self.files.open(from).and_then(|file| file.set_len(file.metadata()?.len()));
@@ -488,7 +528,7 @@ impl Files for GuardedFiles {
         }
         if let Err(error) = renamed {
             drop(live);
-            return Err(self.give_way(error));
+            return Err(self.prune_if_full(error));
         }
         self.guard.link(to, &mut live);
         let renamed = live.files.remove(from);
@@ -508,7 +548,7 @@ impl Files for GuardedFiles {
     }
 
     fn sync_directory(&mut self) -> io::Result<()> {
-        self.files.sync_directory().map_err(|error| self.give_way(error))
+        self.files.sync_directory().map_err(|error| self.prune_if_full(error))
     }
 }
 

@@ -1,10 +1,11 @@
-//! The spare file, which holds free space while the disk is low, so that other programs cannot take it.
+//! The spare file, which reserves free space while the disk is low on space, so that other programs cannot take it.
 //!
-//! The watcher grows the file with `fallocate`. The disk thread truncates it to make room for a snapshot or the log. No
-//! data is ever stored in it, so it has no effect on durability. Every operation is best effort: see
-//! [`disk_space`](super::disk_space) for why recovery from a full disk does not depend on the space being held.
+//! The watcher thread grows the file with `fallocate`. The disk thread truncates it when it needs room for a snapshot
+//! or the log. The file never contains keys or log entries, so it has no effect on durability. Every operation is best
+//! effort: [`disk_space`](super::disk_space) explains why recovery from a full disk works even if the space could not
+//! be reserved.
 //!
-//! The file's first line is a [`Note`] for the next start.
+//! The file's first line is a [`Note`], which passes state to the next start of the server.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -18,12 +19,13 @@ use rustix::fs::OFlags;
 
 use super::guarded::{is_full, lock, space_of};
 
-/// The name of an unfinished snapshot, so that earlier releases remove the file when they start. No snapshot has index 0.
+/// The spare file's name. It looks like an unfinished snapshot, so that an earlier release removes the file after a
+/// downgrade. It cannot clash with a real snapshot, because none has index 0.
 pub(super) const SPARE: &str = "snapshot-000000000000.tmp";
-/// This much at the beginning of the file is for the note, and is never released.
+/// The number of bytes at the beginning of the file that are set aside for the note. They are never released.
 const NOTE_BYTES: u64 = 4 << 10;
 
-/// What a server that is low on space leaves for its next start.
+/// The state that a server which is low on space saves for its next start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Note {
     /// The [recoverable capacity](super::disk_space), in bytes.
@@ -33,12 +35,13 @@ pub(super) struct Note {
 }
 
 impl Note {
-    /// The line has a fixed length, so that it can be overwritten on a full disk.
+    /// Formats the note. The line has a fixed length, so that it can be overwritten in place on a full disk.
     fn line(self) -> String {
         format!("{:020} {}\n", self.recoverable_bytes.unwrap_or(0), u8::from(self.has_run_out))
     }
 
-    /// A file without a valid line was created on a disk that had no block left for it.
+    /// Parses the file's first line. An invalid line means that the disk had no free block when the file was created,
+    /// so it is read as "the server has run out of space".
     fn parse(line: &[u8]) -> Note {
         let fields = str::from_utf8(line).ok().and_then(|line| line.strip_suffix('\n')?.split_once(' '));
         let recoverable_bytes = fields.and_then(|(bytes, _)| bytes.parse().ok()).filter(|bytes| *bytes > 0);
@@ -46,12 +49,12 @@ impl Note {
     }
 }
 
-/// How much space to hold.
+/// How much space the spare file should reserve, and what its note should say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Holding {
     /// The file grows to this size, as far as the disk has room.
     pub wanted_bytes: u64,
-    /// A larger file is cut to this size.
+    /// The file is truncated to this size if it is larger.
     pub most_bytes: u64,
     pub recoverable_bytes: u64,
 }
@@ -59,10 +62,11 @@ pub(super) struct Holding {
 #[derive(Debug)]
 pub(super) struct Spare {
     directory: PathBuf,
-    /// How much is released at a time. Twice as much is left free when the file grows, so that the watcher does not take
-    /// back what the disk thread has just released.
+    /// How many bytes are released at a time. When the file grows, it leaves two such steps free, so that the watcher
+    /// thread does not take back what the disk thread has just released.
     step_bytes: u64,
-    /// The space that the file holds. It is readable without the lock, which is held during slow calls.
+    /// The space that the file reserves. This is an atomic so that it can be read without the lock on `note`, which is
+    /// held during slow system calls.
     held_bytes: AtomicU64,
     /// The note in the file; `None` if there is no file. The lock also serializes changes of the file.
     note: Mutex<Option<Note>>,
@@ -94,7 +98,8 @@ fn allocate(_: &File, _: u64, _: u64) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// The space that truncating the file would free. A copy of the directory may have made it sparse, or linked it.
+/// The space that truncating the file would free. It counts as 0 if the file is sparse or has other hard links, either
+/// of which can result from copying the directory.
 fn releasable_bytes(metadata: &fs::Metadata) -> u64 {
     let is_whole = metadata.nlink() == 1 && metadata.blocks() * 512 + NOTE_BYTES >= metadata.len();
     if is_whole { metadata.len().saturating_sub(NOTE_BYTES) } else { 0 }
@@ -122,8 +127,9 @@ impl Spare {
         self.held_bytes.load(Ordering::Acquire)
     }
 
-    /// Opens the file. Removes it instead if it has further hard links, or belongs to another user. It is opened by name
-    /// each time, because an operator may remove it.
+    /// Opens the file. If it has other hard links, or this user may not write to it, it is removed first, and created
+    /// again if `may_create` is set. No handle is kept between calls, because an operator may remove the file at any
+    /// time.
     fn open(&self, may_create: bool) -> io::Result<File> {
         let path = self.directory.join(SPARE);
         let mut options = File::options();
@@ -135,8 +141,8 @@ impl Spare {
         }
     }
 
-    /// Records the size of the file, or that it is unusable.
-    fn count(&self, file: Option<&File>) {
+    /// Updates `held_bytes` from the file's size. `None` means that the file is unusable, and holds no space.
+    fn update_held_bytes(&self, file: Option<&File>) {
         let metadata = file.and_then(|file| file.metadata().ok());
         self.held_bytes.store(metadata.map_or(0, |metadata| releasable_bytes(&metadata)), Ordering::Release);
     }
@@ -153,11 +159,12 @@ impl Spare {
             let _ =
                 self.update_note(file, &mut note, holding.recoverable_bytes).and_then(|()| self.resize(file, holding));
         }
-        self.count(file.as_ref());
+        self.update_held_bytes(file.as_ref());
     }
 
     fn update_note(&self, file: &File, note: &mut Option<Note>, recoverable_bytes: u64) -> io::Result<()> {
-        // The capacity varies a little with each measurement, which is not worth a sync.
+        // The capacity varies a little with each measurement. A change of up to one step is not worth a write and a
+        // sync.
         let is_close = |noted: u64| noted.abs_diff(recoverable_bytes) <= self.step_bytes;
         let is_current = note.is_some_and(|note| !note.has_run_out && note.recoverable_bytes.is_some_and(is_close));
         if is_current && file.metadata()?.len() > 0 {
@@ -178,13 +185,15 @@ impl Spare {
             self.held_bytes.store(held, Ordering::Release);
             file.set_len(NOTE_BYTES + held)?;
         }
-        // This leaves ext4's reserved blocks alone, even if the server runs as root.
+        // `space_of` does not count the blocks that ext4 reserves for root, so the file never takes them, even if the
+        // server runs as root.
         let available = space_of(&self.directory).map_or(0, |space| space.free).saturating_sub(2 * self.step_bytes);
         let more = wanted_bytes.saturating_sub(held).min(available).next_multiple_of(NOTE_BYTES);
         if more == 0 {
             return Ok(());
         }
-        // After a failure, XFS can leave blocks beyond the end of the file, where they would not be counted.
+        // After a failed `fallocate`, XFS can leave allocated blocks beyond the end of the file, which `held_bytes`
+        // would miss. Truncating the file to its current length frees them.
         allocate(file, NOTE_BYTES + held, more).or_else(|_| file.set_len(file.metadata()?.len()))
     }
 
@@ -192,26 +201,30 @@ impl Spare {
     pub(super) fn remove(&self) {
         let mut note = lock(&self.note);
         if !self.is_final.load(Ordering::Acquire) && note.take().is_some() {
-            self.count(None);
-            // XFS frees a removed file in the background, and the disk would seem low again meanwhile.
+            self.update_held_bytes(None);
+            // Truncate first. XFS frees a removed file in the background, and until then the disk would appear to be
+            // low on space again.
             let _ = self.open(false).and_then(|file| file.set_len(0));
             let _ = fs::remove_file(self.directory.join(SPARE));
         }
     }
 
-    /// Frees up to `bytes`, and returns the file if it had any space. The caller holds the lock.
+    /// Shrinks the file by `bytes`, rounded up to whole blocks, or by all that it holds. Returns the file if any space
+    /// was freed. The caller must hold the lock on `note`.
     fn truncate_by(&self, bytes: u64) -> Option<File> {
         let file = self.open(false).ok();
-        self.count(file.as_ref());
+        self.update_held_bytes(file.as_ref());
         let held = Some(self.held_bytes()).filter(|held| *held > 0)?;
         let left = held.saturating_sub(bytes.next_multiple_of(NOTE_BYTES));
-        // The space must never count as held and as free at once.
+        // Update the counter before truncating, so that a concurrent measurement does not count the same space both as
+        // reserved and as free.
         self.held_bytes.store(left, Ordering::Release);
         file.filter(|file| file.set_len(NOTE_BYTES + left).is_ok())
     }
 
-    /// Frees the space for a part of a snapshot before it is written, in whole steps. A write that finds the disk full
-    /// is slow, because the file system first flushes its journal or its other files.
+    /// Releases the space for the byte range `part` of a snapshot, in whole steps, before that range is written.
+    /// Waiting for the write to fail would be slow, because a full file system first flushes its journal or other
+    /// files.
     pub(super) fn release_for_snapshot(&self, part: Range<u64>) {
         let bytes = part.end.next_multiple_of(self.step_bytes) - part.start.next_multiple_of(self.step_bytes);
         if bytes > 0 && self.held_bytes() > 0 {
@@ -220,8 +233,11 @@ impl Spare {
         }
     }
 
-    /// Repeats `change` for as long as it fails for lack of space and the file has some to give. `change` must not be a
-    /// sync.
+    /// Runs `change`. If it fails because the disk is full, releases space from the file in growing steps and retries,
+    /// until it succeeds or the file has no space left.
+    ///
+    /// `change` must not be a sync. After a failed sync the kernel may have dropped the data, so a retry could report
+    /// success for data that is lost.
     pub(super) fn with_room<T>(&self, mut change: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let mut result = change();
         if !result.as_ref().is_err_and(is_full) {
@@ -232,7 +248,8 @@ impl Spare {
         while result.as_ref().is_err_and(is_full)
             && let Some(file) = self.truncate_by(bytes)
         {
-            // ext4 reuses freed blocks only after their journal commit. If that fails, so does the change.
+            // ext4 reuses freed blocks only after a journal commit, which the sync forces. Its error can be ignored,
+            // because `change` then fails too.
             let _ = file.sync_all();
             result = change();
             bytes = bytes.saturating_add(bytes / 2);
@@ -240,7 +257,8 @@ impl Spare {
         result
     }
 
-    /// Tells the next start that this process exits for lack of space.
+    /// Records in the note that this process is exiting for lack of space. After this call, the note is not changed and
+    /// the file is not removed.
     pub(super) fn note_run_out(&self, recoverable_bytes: u64) {
         let _note = lock(&self.note);
         self.is_final.store(true, Ordering::Release);

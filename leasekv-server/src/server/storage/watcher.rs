@@ -1,5 +1,9 @@
-//! The thread that measures the disk for [`DiskSpace`](super::disk_space::DiskSpace). It also has the files checked,
-//! prunes the history, and resizes the spare file. All of that can block, so it must not run on the event loop.
+//! The watcher thread, which measures the disk for [`DiskSpace`](super::disk_space::DiskSpace). It also checks that the
+//! data files still exist, prunes the history of old files, and resizes the spare file, which reserves disk space. All
+//! of this can block, so it must not run on the event loop.
+//!
+//! The thread wakes up every [`INTERVAL`], or sooner on request, and publishes a [`Measurement`]. A full examination
+//! looks at every file. While the directory is idle, most rounds only read the free space.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -17,8 +21,8 @@ use leasekv::disk::log::index_before;
 
 /// The interval between measurements.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// While nothing is written and no name changes, the files are only examined again after this time per file. So an idle
-/// server's cost does not grow with its log.
+/// While the directory is idle, the time between full examinations is this long for each file, up to [`MAX_IDLE_TIME`].
+/// So the CPU usage of an idle server does not grow with the number of log segments.
 const IDLE_TIME_PER_FILE: Duration = Duration::from_millis(50);
 const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
 /// With fewer free inodes, the next segments or the next snapshot cannot be created.
@@ -32,7 +36,7 @@ pub(super) struct Measurement {
     pub free_bytes: u64,
     /// The size of the disk, without the blocks that ext4 reserves for root.
     pub total_bytes: u64,
-    /// The value of [`Watcher::written_bytes`] at that time.
+    /// The value of [`Watcher::written_bytes`] when the measurement began.
     pub written_bytes: u64,
     pub files: FileSizes,
     pub history: Extent,
@@ -42,22 +46,24 @@ pub(super) struct Measurement {
 /// The snapshots and the log in the data directory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FileSizes {
-    /// The size and the index of the newest whole snapshot.
+    /// The size and the index of the newest finished snapshot.
     pub snapshot_bytes: u64,
     pub snapshot_index: u64,
-    /// The size of the segments that are needed with that snapshot.
+    /// The size of the log segments that this snapshot has not made obsolete.
     pub log_bytes: u64,
     /// The size of an unfinished snapshot, and of obsolete files whose removal will free space.
     pub transient_bytes: u64,
     /// Whether a snapshot or a segment has hard links besides the server's own.
     pub has_shared_files: bool,
+    /// The number of snapshots and segments.
     pub count: u32,
 }
 
 /// What the event loop wants done with the spare file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum SpareOrder {
-    /// Leave it as the last process has left it, because the size of the keys is not known yet.
+    /// Leave the file as the previous process has left it. This applies until the log is replayed, because the size of
+    /// the keyspace is not known before that.
     #[default]
     Keep,
     Remove,
@@ -69,16 +75,19 @@ pub(super) enum SpareOrder {
 pub(super) struct Watcher {
     /// The bytes of log that were written since the start. The event loop sets this.
     pub written_bytes: AtomicU64,
-    /// Set by the event loop when the disk becomes low, and reset once the log has named the copies that take space.
+    /// Set by the event loop when the disk becomes low on space. The watcher thread resets it, and warns about any
+    /// saved copies of data files that take up space.
     pub has_become_low: AtomicBool,
     pub order: Mutex<SpareOrder>,
     pub measurement: Mutex<Measurement>,
     pub guard: Option<Arc<Guard>>,
-    /// The index of the newest snapshot, and the number of the first segment that is needed with it.
+    /// A cache for [`replaced_segments`](Self::replaced_segments): the index of the newest snapshot, and the number of
+    /// the first segment that is still needed after it.
     pub log_start: Mutex<(u64, u64)>,
 }
 
-/// Changes whenever the server writes to the log, or anybody adds or removes a name in the directory or its history.
+/// A fingerprint for detecting that the directory is idle. It changes whenever the server writes to the log, or anybody
+/// creates, renames or removes a file in the data directory or its history.
 #[derive(Debug, PartialEq, Eq)]
 struct Activity {
     written_bytes: u64,
@@ -96,15 +105,16 @@ struct Listed {
 }
 
 impl Listed {
-    /// `None` if the name is not the server's own, such as `snapshot-saved` or `log-7`.
+    /// The segment number or snapshot index in the file's name. `None` if the server would not create such a name, as
+    /// with `snapshot-saved` or `log-7` (which is not padded to 12 digits).
     fn number(&self) -> Option<u64> {
         let (kind, digits) = self.name.strip_suffix(".tmp").unwrap_or(&self.name).split_once('-')?;
         digits.parse().ok().filter(|number| matches!(kind, "snapshot" | "log") && format!("{number:012}") == digits)
     }
 }
 
-/// Whether the file system of `directory` has space, but no inodes. A full XFS reports that it has neither, and Btrfs
-/// reports no inodes at all.
+/// Whether the file system of `directory` has free space, but has run out of inodes. Two cases must not count: a full
+/// XFS also reports no free inodes, and Btrfs always reports a total of 0 inodes.
 pub(super) fn is_out_of_inodes(directory: &Path) -> bool {
     rustix::fs::statvfs(directory).is_ok_and(|system| {
         system.f_files > 0
@@ -139,7 +149,9 @@ impl Watcher {
         guard.with_extent(measure);
     }
 
-    /// Measures only the free space, for a directory that has not changed. Returns `false` if it needs to be examined.
+    /// A cheap measurement for a directory that has not changed: it reuses the last file sizes, and only reads the free
+    /// space. Returns `false` if a full examination is needed after all, because files are about to change or the
+    /// history was just pruned.
     fn examine_idle(&self, directory: &Path) -> bool {
         let Measurement { files, history, .. } = self.measurement();
         let prunes = |guard: &Arc<Guard>| history.reclaimable_bytes > 0 && guard.prune_for_others();
@@ -150,7 +162,8 @@ impl Watcher {
         true
     }
 
-    /// Measures the free space. If that is unknown, it counts as endless.
+    /// Measures the free space, and publishes a new [`Measurement`]. If the file system does not report its free space,
+    /// the space counts as unlimited.
     pub(super) fn measure(
         &self,
         directory: &Path,
@@ -162,7 +175,8 @@ impl Watcher {
         let before = space_of(directory).unwrap_or(Space { free: u64::MAX, total: u64::MAX });
         let files = list();
         let held_bytes = self.spare().map_or(0, Spare::held_bytes);
-        // Files grow and go while they are listed. Their space must not count both as free and as theirs.
+        // Files may grow or be removed while they are being listed. Use the smaller of the free space before and after
+        // the listing, so that no bytes count both as free and as part of a file.
         let free = space_of(directory).map_or(before.free, |after| after.free.min(before.free));
         let free_bytes = free.saturating_add(held_bytes + files.transient_bytes + history.reclaimable_bytes);
         let total_bytes = before.total.saturating_sub(reserved_for_root(directory));
@@ -171,12 +185,14 @@ impl Watcher {
             Measurement { free_bytes, total_bytes, written_bytes, files, history, is_out_of_inodes };
     }
 
+    /// Lists the snapshots and segments in `directory`, and adds up their sizes.
     pub(super) fn list(&self, directory: &Path) -> FileSizes {
         let own_links = self.guard.as_ref().map_or(1, |guard| guard.own_links());
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
         let files = entries.filter_map(|entry| {
             let (name, metadata) = (entry.file_name().into_string().ok()?, entry.metadata().ok()?);
-            // XFS allocates beyond the end of a growing file, and frees that space when the file is closed.
+            // XFS preallocates blocks beyond the end of a growing file, and frees them when the file is closed. So
+            // count the allocated blocks of an unfinished file, not its length.
             let is_growing = name.ends_with(".tmp") && self.spare().is_some();
             let bytes = if is_growing { metadata.blocks() * 512 } else { metadata.len() };
             Some(Listed { name, bytes, is_shared: metadata.nlink() > own_links })
@@ -200,14 +216,16 @@ impl Watcher {
             snapshot_bytes: newest.map_or(0, |file| file.bytes),
             snapshot_index: index.unwrap_or(0),
             log_bytes: log.iter().map(|file| file.bytes).sum(),
-            // An unfinished snapshot may still be empty, but the directory is not idle.
+            // Count at least one byte per file. An unfinished snapshot may still be empty, and `examine_idle` relies on
+            // this sum to notice that the directory is not idle.
             transient_bytes: transient.map(|file| file.bytes.max(1)).sum(),
             has_shared_files,
             count,
         }
     }
 
-    /// How many of the sorted segments `log` the snapshot through `index` has replaced. Reads a few frames once for each snapshot.
+    /// Returns how many segments at the start of the sorted list `log` are made obsolete by the snapshot with this
+    /// `index`. This takes a binary search that reads from the segments, so the result is cached for each snapshot.
     fn replaced_segments(&self, directory: &Path, index: u64, log: &[Listed]) -> Option<usize> {
         let mut start = lock(&self.log_start);
         if start.0 != index {
@@ -224,7 +242,8 @@ impl Watcher {
         Activity { written_bytes: self.written_bytes.load(Ordering::Relaxed), directories }
     }
 
-    /// Carries out the [`SpareOrder`]. After a loss of files, the directory is left for the operator.
+    /// Carries out the [`SpareOrder`]. Does nothing once data files have been lost, so that the operator finds the
+    /// directory unchanged.
     fn resize_spare(&self) {
         let is_intact = self.guard.as_ref().is_some_and(|guard| !guard.has_lost_files());
         let Some(spare) = self.spare().filter(|_| is_intact) else { return };
@@ -233,7 +252,8 @@ impl Watcher {
             SpareOrder::Keep => {}
             SpareOrder::Remove => spare.remove(),
             SpareOrder::Hold(holding) => {
-                // These files keep their space from other programs just as well, so the history is not pruned for it.
+                // Unfinished files, obsolete files and the history already keep their space from other programs, and
+                // the server can free them when it needs to. So the spare file only has to reserve the rest.
                 let Measurement { files, history, .. } = self.measurement();
                 let wanted_bytes =
                     holding.wanted_bytes.saturating_sub(files.transient_bytes + history.reclaimable_bytes);

@@ -172,13 +172,13 @@ fn keys_that_take_no_disk_space_yet_need_room_for_two_snapshots() {
 
 #[test]
 fn a_request_leaves_a_quarter_of_the_majoritys_reserve_or_three_if_it_adds_data() {
-    for (headroom_mib, is_cluster_short, expected_mib) in [
+    for (headroom_mib, is_cluster_low, expected_mib) in [
         (200, false, [104, 168, 1_000]),
         (200, true, [0, 32, 1_000]),
         (100, true, [4, 68, 900]),
         (100, false, [32, 96, 128]),
     ] {
-        let room = with_headroom(headroom_mib * MIB).room(is_cluster_short);
+        let room = with_headroom(headroom_mib * MIB).room(is_cluster_low);
         assert_eq!([room.for_growth, room.for_others, room.free_bytes], expected_mib.map(|it| it << 20));
     }
     let space = with_headroom(0);
