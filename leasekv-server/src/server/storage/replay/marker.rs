@@ -3,8 +3,8 @@
 //!
 //! The record is the first line of the file `lock`. That is safe for downgrades, because releases without this module
 //! ignore the file's contents. The line lists the indexes of the skipped entries, followed by the index of the entry
-//! that is being applied. For example, `5 20` means that entry 5 was skipped, and that the process was applying entry
-//! 20. The record is not synced, because it only has to survive the end of the process, not a power loss.
+//! that is being applied. For example, `5 20` means that entry 5 was skipped, and that the process was applying
+//! entry 20. The record is not synced, because it only has to survive the end of the process, not a power loss.
 //!
 //! An entry is recorded only if it was on disk at the start and may be expensive to apply. So a server that is killed
 //! while it serves clients leaves no record, and normal operation has no overhead.
