@@ -94,21 +94,40 @@ impl Failures {
     }
 }
 
-/// Tells of the replica's first death from `since` on, or else of a pause that never ended.
-fn stop_of(id: Id, since: Duration, faults: &[Fault]) -> Option<String> {
-    let death = faults.iter().filter(|it| it.time >= since).find_map(|it| match it.kind {
+/// Describes the faults that may have kept replica `id` from answering a request sent at `sent`: a pause, and its first
+/// death from then on.
+fn stop_of(id: Id, sent: Duration, faults: &[Fault]) -> Option<String> {
+    let death = faults.iter().filter(|it| it.time >= sent).find_map(|it| match it.kind {
         FaultKind::Kill { replica, .. } if replica == id => Some(format!("was killed at {}", seconds(it.time))),
         FaultKind::Died { replica } if replica == id => Some(format!("died at {}", seconds(it.time))),
         _ => None,
     });
-    let last = faults.iter().rfind(|it| match it.kind {
-        FaultKind::Pause { replica } | FaultKind::Resume { replica } | FaultKind::Start { replica, .. } => {
-            replica == id
-        }
-        _ => false,
+    let pauses = pauses_of(id, faults);
+    // The socket of a paused replica can overflow, so even a pause that ends may lose the request.
+    let at_sending = pauses.iter().find(|(start, end)| *start <= sent && end.is_none_or(|end| sent < end));
+    let endless = pauses.last().filter(|(_, end)| end.is_none() && death.is_none());
+    let pause = at_sending.or(endless).map(|&(start, end)| match end {
+        Some(end) => format!("was paused from {} to {}", seconds(start), seconds(end)),
+        None => format!("was paused from {} on", seconds(start)),
     });
-    let pause = last.filter(|it| matches!(it.kind, FaultKind::Pause { .. }));
-    death.or_else(|| pause.map(|it| format!("was paused from {} on", seconds(it.time))))
+    pause.into_iter().chain(death).reduce(|pause, death| format!("{pause}, and {death}"))
+}
+
+/// The start of each pause of replica `id`, and the time at which it was resumed or killed.
+fn pauses_of(id: Id, faults: &[Fault]) -> Vec<(Duration, Option<Duration>)> {
+    let mut pauses = Vec::new();
+    for fault in faults {
+        match fault.kind {
+            FaultKind::Pause { replica } if replica == id => pauses.push((fault.time, None)),
+            FaultKind::Resume { replica } | FaultKind::Kill { replica, .. } if replica == id => {
+                if let Some((_, end @ None)) = pauses.last_mut() {
+                    *end = Some(fault.time);
+                }
+            }
+            _ => {}
+        }
+    }
+    pauses
 }
 
 fn note(mid: Mid, attempt: &SentAttempt, outcome: &str) -> Note {

@@ -79,6 +79,24 @@ fn an_unanswered_attempt_is_named_with_the_end_of_its_replica() {
 }
 
 #[test]
+fn an_unanswered_attempt_is_named_with_the_pause_in_which_it_was_sent() {
+    // The second request is sent at 1.5 s. All replicas are paused, because it may go to any of them.
+    let pause = |id: u16| json!({"type": "pause", "time": 0.25, "replica": Id(id), "duration": 0.5});
+    let power_loss = json!({"type": "power_loss", "time": 0.875, "down": 1});
+    for (last, death) in [(None, ""), (Some(power_loss), ", and was killed at 1.8750 s")] {
+        let events: Vec<Value> = (0..5).map(pause).chain(last).collect();
+        let mut stage = stage(json!({ "events": events })).ready();
+        first_request(&mut stage);
+        for time in [1.25, 1.5, 1.75, 1.875] {
+            stage.advance_to(time);
+        }
+        let lines = named(stage);
+        assert!(!lines[0].contains("paused"), "{lines:?}");
+        assert!(lines[1].ends_with(&format!(" was paused from 1.2500 s to 1.7500 s{death}")), "{lines:?}");
+    }
+}
+
+#[test]
 fn an_attempt_that_no_replica_got_is_named() {
     let mut unready = stage(json!({}));
     unready.advance_to(1.0);
