@@ -609,14 +609,14 @@ mod tests {
     }
 
     /// A run without requests in which all replicas start and 0000 leads. Then `last` happens.
-    fn ending_with(last: Input<'_, ()>) -> Report {
+    fn ending_with<'a>(last: impl IntoIterator<Item = Input<'a, ()>>) -> Report {
         let mut simulation = Simulation::new(Arc::new(config(json!({"requests": 0}))), 7, false);
         let message = |from: usize, body| {
             Input::Message(from, Envelope { src: Id(from as u16), leader: Id(0), kind: "any".into(), body })
         };
         (0..5).for_each(|from| simulation.step(Duration::ZERO, message(from, Body::Hello)));
         simulation.step(Duration::ZERO, message(0, Body::Broadcast(())));
-        simulation.step(Duration::from_secs(1), last);
+        last.into_iter().for_each(|input| simulation.step(Duration::from_secs(1), input));
         while simulation.fire(Duration::from_secs(100)) {}
         Report::of(simulation.finish())
     }
@@ -628,11 +628,18 @@ mod tests {
             assert!(texts.iter().all(|it| it.contains("FAIL")), "{texts:?}");
             texts.map(|it| it.matches(DIFFERENCES).count())
         };
-        let mut crashed = ending_with(Input::Exited(3, 1));
+        let mut crashed = ending_with([Input::Exited(3, 1)]);
         assert_eq!(links(&crashed), [1, 1]);
         crashed.verdict.errors.push("6 puts unanswered".to_owned());
         assert_eq!(links(&crashed), [0, 0]);
-        assert_eq!(links(&ending_with(Input::Unreadable(3, "empty".to_owned()))), [0, 0]);
+        assert_eq!(links(&ending_with([Input::Unreadable(3, "empty".to_owned())])), [0, 0]);
+
+        // If the run ends early without a majority, the course's program would go on and count unanswered requests.
+        let ended_early = |run: Report| Report { warnings: vec!["no completed request".to_owned()], ..run };
+        let three_crashes = || ending_with([2, 3, 4].map(|replica| Input::Exited(replica, 1)));
+        assert_eq!(links(&three_crashes()), [1, 1]);
+        assert_eq!(links(&ended_early(three_crashes())), [0, 0]);
+        assert_eq!(links(&ended_early(ending_with([Input::Exited(3, 1)]))), [1, 1]);
 
         let mut cut_off = finished();
         assert_eq!(links(&cut_off), [0, 0]);

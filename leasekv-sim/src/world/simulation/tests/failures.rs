@@ -50,6 +50,19 @@ fn after_ten_failures_the_rest_is_counted() {
 }
 
 #[test]
+fn an_early_unanswered_attempt_comes_before_later_fails() {
+    let mut stage = stage(json!({})).ready();
+    let (to, first) = first_request(&mut stage);
+    let (_, mut request) = requests(&stage.advance_to(1.5)).remove(0);
+    for _ in 0..10 {
+        request = requests(&stage.answer(0, &request, AnswerKind::Fail)).remove(0).1;
+    }
+    let lines = named(stage);
+    assert_eq!(lines[0], line(&first, &format!("sent to {}, and got no answer", Id(to as u16))));
+    assert_eq!(lines[10..], ["and 2 more"]);
+}
+
+#[test]
 fn an_unanswered_attempt_is_named_with_the_end_of_its_replica() {
     let (to, _) = first_request(&mut stage(json!({})).ready());
     let id = Id(to as u16);
