@@ -271,7 +271,11 @@ impl Reloader {
     }
 
     fn conclude(&mut self, Reading { copies, outcome }: Reading, apply: impl FnOnce(Reload) -> Result<(), String>) {
-        self.seen.last = Some(Arc::clone(&copies));
+        let is_first = self.seen.last.replace(Arc::clone(&copies)).is_none();
+        // The start has read a pipe, which cannot be read again. That is no failure until a file of its group changes.
+        if is_first && outcome.is_none() && copies.source().is_err() {
+            self.seen.judged = Some(Arc::clone(&copies));
+        }
         let Some(outcome) = outcome else { return };
         let (trigger, earlier, is_valid) = (self.trigger, self.refusal.take(), outcome.is_ok());
         let is_optional = trigger == Trigger::Change && earlier.is_none();
@@ -324,7 +328,7 @@ impl Reload {
                 (before.iter().any(|text| !after.contains(text)), "a password is removed"),
                 (before.first() != after.first(), "the first has changed"),
             ]);
-            info!("{trigger}: passwords for {port}: {}; {changes}", new.len());
+            info!("{trigger}: passwords for {port}: {}; {changes}", after.len());
         };
         match contents {
             Contents::Tls(new) => {

@@ -137,6 +137,7 @@ fn swapped_files_are_loaded_once_and_unchanged_ones_never() {
     // This is likely to precede the first comparison of two reads.
     server.secret.set(&[("second", "early")]);
     server.await_login(&["early"]);
+    server.cluster.await_log(0, "passwords for --listen: 2; a password is new");
     server.secret.set(&[]);
     server.let_it_look();
     assert_eq!(["TLS files", " users: ", "for --listen:"].map(|text| server.count(text)), [0, 0, 1]);
@@ -182,6 +183,31 @@ fn a_refusal_is_logged_once_and_lasts_until_the_files_are_usable() {
     server.cluster.await_log(0, "file change: reloaded the TLS files for new connections; the certificate has changed");
     server.secret.set(&[("second", "")]);
     wait_until("no reload has failed", || server.info("reload_failed").is_none().then_some(()));
+}
+
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_password_from_a_pipe_is_no_failure_until_a_file_of_its_group_changes() {
+    let secret = Secret::new(|directory| write(directory, &[("second", ""), ("users", USERS)]));
+    let pipe = secret.path("first");
+    assert!(child::command("mkfifo").arg(&pipe).status().expect("it runs").success());
+    std::thread::spawn(move || fs::write(pipe, "first").expect("a pipe"));
+    let (options, users) = (secret.password_options(), format!("--users-file={}", secret.path("users")));
+    let cluster = Cluster::launch(1, &[&options[0], &options[1], &options[2], &users], None);
+
+    // These two reloads take several reads of all files.
+    for name in ["one", "two"] {
+        secret.set(&[("users", &format!("user default on\nuser {name} on >secret ~* +@all"))]);
+        let accepts = || cluster.client(0).submit(&["AUTH", name, "secret"]) == Value::ok();
+        wait_until("it has the user", || accepts().then_some(()));
+    }
+    let mut client = cluster.client(0);
+    assert_eq!(client.submit(&["AUTH", "first"]), Value::ok());
+    assert!(!client.submit(&["INFO"]).text().contains("reload_failed"), "{}", cluster.log(0));
+
+    secret.set(&[("second", "second")]);
+    cluster.await_log(0, "first\" is not a regular file");
+    assert!(client.submit(&["INFO"]).text().contains("reload_failed"));
 }
 
 #[test]
@@ -298,6 +324,11 @@ fn status_shows_which_members_have_loaded_each_round_of_a_rotation() {
     secrets[..2].iter().for_each(|secret| secret.set(&[("second", "")]));
     await_counts([1, 0]);
     secrets[2].set(&[("second", "")]);
+    await_counts([0, 0]);
+
+    // Only a new link shows which password the others send.
+    cluster.kill(2);
+    start(&mut cluster, 2);
     await_counts([0, 0]);
     assert!((0..3).all(|position| !cluster.log(position).contains("password is wrong")));
 }
