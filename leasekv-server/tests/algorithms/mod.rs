@@ -14,7 +14,11 @@ use crate::needs::{Need, trials};
 pub(crate) fn trials() -> Vec<Trial> {
     trials!(
         Need::probe("openssl", child::command("openssl").arg("version")),
-        [a_reload_refuses_an_unsupported_algorithm_in_plain_words, a_start_and_a_single_server_only_warn]
+        [
+            a_reload_refuses_an_unsupported_algorithm_in_plain_words,
+            a_start_and_a_single_server_only_warn,
+            status_notes_an_unsupported_algorithm
+        ]
     )
     .into()
 }
@@ -130,4 +134,29 @@ fn a_start_and_a_single_server_only_warn() {
             "{log}"
         );
     }
+}
+
+/// The note comes from `certificate_unsupported` in `INFO`. To get that far, `status` trusts the intermediate authority.
+fn status_notes_an_unsupported_algorithm() {
+    let directory = tempfile::tempdir().expect("a directory");
+    issue(directory.path(), &[(P256, ""), (P256, ""), (P256, "")]);
+    let mut cluster = start(2, directory.path());
+    let status = |cluster: &Cluster| {
+        let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+        command.args(["status", "--at", &cluster.address(0).to_string(), "--tls-ca"]);
+        let output = command.arg(directory.path().join("1.pem")).output().expect("it runs");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    };
+    let report = wait_until("it is healthy", || Some(status(&cluster)).filter(|it| it.contains("\nhealthy")));
+    assert!(!report.contains("unsupported"), "{report}");
+
+    issue(directory.path(), &[(P521, ""), (P256, ""), (P256, "")]);
+    (0..2).for_each(|position| cluster.kill(position));
+    (0..2).for_each(|position| cluster.spawn(position, &[]));
+    let notes = [1, 2].map(|id| {
+        format!("note: the certificate of member 000{id} or one of its issuers has an unsupported algorithm")
+    });
+    let has_notes = |report: &String| notes.iter().all(|note| report.contains(note));
+    let report = wait_until("it has a note for each member", || Some(status(&cluster)).filter(has_notes));
+    assert!(!report.contains("not signed by an authority"), "{report}");
 }
