@@ -16,16 +16,15 @@ fullnameOverride: ""
 # The number of members, usually 3 or 5. Before you lower it, follow "Add or remove members" in the guide.
 replicaCount: 3
 
-# The limit for the keys, in mb or gb. See docs/server/production.md for the memory and the disk that they need.
+# The limit for the keys, such as 2gb or 512Mi. See docs/server/production.md for the memory and the disk that they need.
 maxMemory: 256mb
 # The limit for the clients' unfinished requests, and again for their unread replies.
 maxBuffers: 64mb
 # The chart refuses a memory limit below 3.5 times maxMemory plus 100 MiB. The default also leaves room for full buffers and
-# the largest scripts.
+# the largest scripts. The request for memory equals the limit, unless you set it.
 resources:
   requests:
     cpu: 500m
-    memory: 2048Mi
   limits:
     memory: 2048Mi
 

@@ -72,11 +72,11 @@ securityContext:
 {{- define "leasekv.mebibytes" -}}
 {{- $units := dict "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "mb" 1048576 "gb" 1073741824 }}
 {{- $unit := regexFind "[A-Za-z]*$" (toString .) }}
-{{- divf (mulf (trimSuffix $unit (toString .)) (get $units $unit | default 1)) 1048576 | floor | int64 }}
+{{- divf (mulf (trimSuffix $unit (toString .)) (get $units $unit | default (get $units (lower $unit)) | default 1)) 1048576 | floor | int64 }}
 {{- end }}
 
 {{- define "leasekv.keysMebibytes" -}}
-{{ include "leasekv.mebibytes" (lower .Values.maxMemory) }}
+{{ include "leasekv.mebibytes" .Values.maxMemory }}
 {{- end }}
 
 {{/* Empty if the members have no memory limit. */}}

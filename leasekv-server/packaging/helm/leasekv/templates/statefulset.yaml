@@ -77,8 +77,8 @@ spec:
             {{- end }}
             - --reload-on-change
             # Change these two together with the memory in `resources`: see docs/server/production.md.
-            - --max-memory={{ .Values.maxMemory }}
-            - --max-buffers={{ .Values.maxBuffers }}
+            - --max-memory={{ include "leasekv.keysMebibytes" . }}mb
+            - --max-buffers={{ include "leasekv.mebibytes" .Values.maxBuffers }}mb
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -129,8 +129,12 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 3
           {{- with .Values.resources }}
+          {{- $resources := deepCopy . }}
+          {{- with (.limits).memory }}
+          {{- $resources = merge $resources (dict "requests" (dict "memory" .)) }}
+          {{- end }}
           resources:
-            {{- toYaml . | nindent 12 }}
+            {{- toYaml $resources | nindent 12 }}
           {{- end }}
           {{- with .Values.securityContext }}
           securityContext:
