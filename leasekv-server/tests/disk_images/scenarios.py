@@ -415,7 +415,8 @@ def filling_beside_release(run: Run) -> str:
         value, keys = "x" * 256 * KIB, 100
         for key in range(keys):
             expect(accepted(cluster, "SET", key, value), f"key {key} is refused")
-        sizes = [SMALL, LARGE, MIB, 4 * MIB, 8 * MIB]
+        # Whether a message above 3/4 of the reserve fits depends on the last segment's length, in both programs.
+        sizes = [SMALL, LARGE, MIB, 4 * MIB, 5 * MIB]
         messages = sum(accepted(cluster, "PUBLISH", "channel", "x" * size) for size in sizes for _ in range(2))
         while accepted(cluster, "SET", keys, value):
             keys += 1
