@@ -1,10 +1,13 @@
-//! Reads the TLS files, the password files and the users again: after SIGHUP, and with `--reload-on-change`
-//! when they have changed.
+//! Reloads the TLS files, the password files and the users file: after SIGHUP and, with `--reload-on-change`, whenever
+//! they have changed.
 //!
-//! Threads do the reading, because a file system may hang. Each group of files has its own, so that it delays no other.
+//! The files are read on threads, because a file system may hang. Files that are used together form a [`Group`], such
+//! as a certificate and its key. Each group is read on its own thread, so that one that hangs does not delay the
+//! others. If a group's new files are invalid, its previous contents stay in use.
 //!
-//! Changes are found by reading and comparing the contents. That works on any file system, and with the symbolic links that
-//! Kubernetes swaps. A half-written file can be valid, so two reads in a row must agree.
+//! To detect changes, the files are read once a second and their contents are compared. That works on any file system,
+//! and with the symbolic links that Kubernetes swaps. A half-written file can look valid, so a change is applied only
+//! after two consecutive reads have returned the same bytes.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -30,21 +33,23 @@ use crate::server::session::Shared;
 use crate::server::session::connections::{Connections, Remote};
 use leasekv::text::{excerpt, printable};
 
-/// A reload counts as failed after this time. If it still ends, its files are used.
+/// A reload is reported as failed after this time. If its read completes later, the files are still applied.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The time between two looks at a thread, until its timeout.
+/// The time between two checks whether a reading thread has finished. This applies until the read times out.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// The most threads that may hang in one group of files. A further reload waits until one of them ends.
+/// The maximum number of reading threads per group of files. If that many hang, a further reload waits until one of
+/// them has finished.
 const MAX_THREADS: usize = 16;
-/// The time from the end of one search for changes to the next.
+/// The time from the end of one check for changes to the start of the next.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-/// Searches for changes pause while this many threads hang, which leaves the other ones to SIGHUP.
+/// Checks for changes are suspended while this many threads hang. That reserves the remaining threads for SIGHUP.
 const MAX_WATCH_THREADS: usize = MAX_THREADS / 2;
-/// The largest file that is searched for changes. A larger one is refused.
+/// The maximum size of a file that is checked for changes. A check refuses a larger one.
 const MAX_WATCHED_BYTES: u64 = 16 << 20;
-/// How long a connection that a reload ends may wait for its last replies. That outlasts a failover.
+/// If a reload ends a session, its connection may wait this long for its pending replies. That is longer than a
+/// failover takes.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most characters of a list of changes in the log.
+/// The maximum length of a list of changes in the log, in characters.
 const MAX_LISTED_CHARS: usize = 2_000;
 
 /// Files that are used together.
@@ -65,10 +70,10 @@ pub(super) enum Contents {
     Users(UsersFile),
 }
 
-/// `None` if the settings name no such files.
+/// The parsed contents of a group, or an error message. The contents are `None` if the settings name no such files.
 type Outcome = Result<Option<Contents>, String>;
 
-/// The cause of a reload. Its text begins the lines in the log.
+/// The cause of a reload. Its `Display` text is the prefix of the reload's log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trigger {
     Signal,
@@ -81,21 +86,21 @@ impl fmt::Display for Trigger {
     }
 }
 
-/// Files that have been read again, and are to be used.
+/// The new contents of a group of files, ready to be applied.
 #[derive(Debug)]
 pub(super) struct Reload {
     pub contents: Contents,
     pub trigger: Trigger,
-    /// Whether it is dropped without a word if the server uses such contents already. So it is at the first search for
-    /// changes, which does not know the bytes that the start has read.
+    /// Whether to skip this reload silently if the server already uses the same contents. The first check for changes
+    /// needs this: it does not know which bytes were read at startup, and so always reports a change.
     is_optional: bool,
 }
 
-/// The result of a thread.
+/// The result of a reading thread.
 #[derive(Debug)]
 struct Reading {
     copies: Arc<Copies>,
-    /// `None` if a search for changes has found nothing to do.
+    /// `None` if a check for changes has found nothing to apply.
     outcome: Option<Outcome>,
 }
 
@@ -113,10 +118,11 @@ impl Group {
         }
     }
 
-    /// The files that `problem` names, or else all. Only the log gets the problem itself, which may quote a secret.
+    /// Returns the names of the files that the error message `problem` mentions, or of all files in the group if it
+    /// mentions none. Only these names are shown outside the log, because the message itself may quote a secret.
     fn files_with(&self, problem: &str, settings: &Settings) -> String {
         let mut names = Vec::from_iter(self.files(settings).iter().map(|file| printable(&file.to_string_lossy())));
-        // One path may be the beginning of another.
+        // Match the character after the name too, because one path may be a prefix of another.
         let is_named = |name: &String| [':', '"'].iter().any(|end| problem.contains(&format!("{name}{end}")));
         if names.iter().any(is_named) {
             names.retain(is_named);
@@ -142,14 +148,16 @@ impl Group {
 #[derive(Clone, Debug, Default)]
 struct Seen {
     last: Option<Arc<Copies>>,
-    /// The copies that were last adopted or refused.
+    /// The file contents that were last applied or rejected.
     judged: Option<Arc<Copies>>,
-    /// Whether they were valid, but refused for a reason that may pass, such as the time or the set of peers.
+    /// Whether those contents were valid, but were rejected for a reason that may be transient, such as the current
+    /// time or the set of peers.
     may_be_accepted_later: bool,
 }
 
 impl Seen {
-    /// Whether a search for changes that has read `copies` must try to adopt them.
+    /// Whether a check for changes that has read `copies` must try to apply them. They must equal the previous read,
+    /// and must either be new or have been rejected for a transient reason.
     fn is_due(&self, copies: &Copies) -> bool {
         self.last.as_deref() == Some(copies) && (self.judged.as_deref() != Some(copies) || self.may_be_accepted_later)
     }
@@ -161,7 +169,7 @@ pub(super) struct Reloader {
     group: Group,
     /// Whether a signal has arrived since the last reload began.
     is_requested: bool,
-    /// When the next search for changes is due. `None` without `--reload-on-change`.
+    /// When the next check for changes is due. `None` without `--reload-on-change`.
     watch_at: Option<Instant>,
     /// The thread of the last read, until it has ended.
     reader: Option<JoinHandle<Reading>>,
@@ -174,7 +182,7 @@ pub(super) struct Reloader {
     seen: Seen,
     /// Why `seen.judged` was refused.
     refusal: Option<String>,
-    /// Why no read has ended since, if one should have.
+    /// Why the latest read is overdue, if it is: it has timed out, or its thread could not be started.
     delay: Option<String>,
 }
 
@@ -203,12 +211,12 @@ impl Reloader {
         self.watch_at = (!self.group.files(settings).is_empty()).then(system::now);
     }
 
-    /// The files at fault, if the last reload has failed or a read hangs.
+    /// The names of the affected files, if the last reload has failed or a read hangs.
     fn failed(&self, settings: &Settings) -> Option<String> {
         self.delay.as_ref().or(self.refusal.as_ref()).map(|problem| self.group.files_with(problem, settings))
     }
 
-    /// The time until the next call of [`advance`](Self::advance), if that is urgent.
+    /// The time until [`advance`](Self::advance) must be called again. `None` if no timer is running.
     fn pause(&self) -> Option<Duration> {
         match self.deadline {
             Some(_) => Some(POLL_INTERVAL),
@@ -228,11 +236,13 @@ impl Reloader {
             self.conclude(reader.join().expect("reading does not panic"), |reload| apply(reload, settings));
         }
         if self.deadline.take_if(|at| *at <= system::now()).is_some() {
-            // The read gets longer each time before another takes its place, so that a slow one ends at last.
+            // Double the wait before a timed-out read is replaced by a new one. A read that is merely slow then
+            // eventually gets enough time to finish.
             self.watch_in(TIMEOUT * (1 << self.abandoned.len().min(MAX_WATCH_THREADS)));
-            self.note_delay(format!("reading the files has not ended in {TIMEOUT:?}"));
+            self.note_delay(format!("reading the files has not finished within {TIMEOUT:?}"));
         }
-        // A signal does not wait for a search, which may have read the files before they were changed.
+        // A signal replaces a running check for changes, because that check may have read the files before they were
+        // changed.
         if self.is_requested && (self.deadline.is_none() || self.trigger == Trigger::Change) {
             self.begin(Trigger::Signal, settings);
         }
@@ -246,7 +256,7 @@ impl Reloader {
         self.watch_at = self.watch_at.map(|_| system::now() + time);
     }
 
-    /// Does nothing while too many threads hang.
+    /// Starts a thread that reads the files. Does nothing while too many earlier threads hang.
     fn begin(&mut self, trigger: Trigger, settings: &Settings) {
         let (max_threads, max_bytes) = match trigger {
             Trigger::Signal => (MAX_THREADS, u64::MAX),
@@ -270,9 +280,12 @@ impl Reloader {
         }
     }
 
+    /// Applies the result of a finished read. Logs an error, unless a check for changes has already logged the same
+    /// error for the same contents.
     fn conclude(&mut self, Reading { copies, outcome }: Reading, apply: impl FnOnce(Reload) -> Result<(), String>) {
         let is_first = self.seen.last.replace(Arc::clone(&copies)).is_none();
-        // The start has read a pipe, which cannot be read again. That is no failure until a file of its group changes.
+        // The first check may find a file that is not regular, such as a pipe. It was read at startup and cannot be
+        // read again. Do not report that as a failure until a file of this group changes.
         if is_first && outcome.is_none() && copies.source().is_err() {
             self.seen.judged = Some(Arc::clone(&copies));
         }
@@ -309,7 +322,7 @@ impl Reloader {
 }
 
 impl Reload {
-    /// Uses new certificates or passwords. `usage` is `None` while the server is no member yet.
+    /// Applies new certificates or passwords. `usage` is `None` while the server is not a member yet.
     pub(super) fn apply(
         self,
         settings: &mut Settings,
@@ -326,7 +339,7 @@ impl Reload {
             let changes = list_if([
                 (after.iter().any(|text| !before.contains(text)), "a password is new"),
                 (before.iter().any(|text| !after.contains(text)), "a password is removed"),
-                (before.first() != after.first(), "the first has changed"),
+                (before.first() != after.first(), "the first password has changed"),
             ]);
             info!("{trigger}: passwords for {port}: {}; {changes}", after.len());
         };
@@ -337,7 +350,8 @@ impl Reload {
                 if is_optional && changes.iter().all(|(applies, _)| !applies) {
                     return Ok(());
                 }
-                // Nothing would repeat a signal, so that cannot wait.
+                // Postpone a certificate that is not valid yet, but only for a detected change, which is retried. A
+                // signal is not retried, so it must take effect now.
                 if trigger == Trigger::Change {
                     tls.check_is_due(&new, files)?;
                 }
@@ -378,7 +392,7 @@ impl Reloads {
         self.reloaders.iter_mut().for_each(|it| it.watch(settings));
     }
 
-    /// The time until the next call of [`advance`](Self::advance), if that is urgent.
+    /// The time until [`advance`](Self::advance) must be called again. `None` if no timer is running.
     pub(super) fn pause(&self) -> Option<Duration> {
         self.reloaders.iter().filter_map(Reloader::pause).min()
     }
@@ -390,7 +404,7 @@ impl Reloads {
         self.reloaders.iter_mut().for_each(Reloader::request);
     }
 
-    /// Begins the reads that are due, and uses the files that have been read again.
+    /// Starts the reads that are due, and applies the results of those that have finished.
     pub(super) fn advance(&mut self, shared: &mut Shared, output: &mut Output) {
         let (node, present_users, mut users) = (&shared.node, &shared.connections.users, None);
         for reloader in &mut self.reloaders {
@@ -429,7 +443,10 @@ fn list_if(changes: impl IntoIterator<Item = (bool, &'static str)>) -> String {
     list(&Vec::from_iter(changes.into_iter().filter(|(applies, _)| *applies).map(|(_, what)| what.to_owned())))
 }
 
-/// Gives open connections their new rights. Those that may not stay get no more messages, and close after their replies.
+/// Replaces the users, and applies their new permissions to the open connections.
+///
+/// A connection is closed if its user is removed or disabled, or may no longer subscribe, monitor or track keys as the
+/// connection does. It gets no more published messages, but still gets its pending replies.
 pub(super) fn replace_users(users: Users, trigger: Trigger, shared: &mut Shared, output: &mut Output) {
     let (Shared { node, connections, .. }, mut closing) = (shared, Vec::new());
     for connection in connections.iter_mut() {
@@ -441,7 +458,7 @@ pub(super) fn replace_users(users: Users, trigger: Trigger, shared: &mut Shared,
                 client.change_rights(new, ConnectionId(connection.id), connection.from, &mut node.member);
             }
             new => {
-                let what = new.map_or("is removed or disabled", |_| "has lost a right to subscribe, monitor or track");
+                let what = new.map_or("is removed or disabled", |_| "may no longer subscribe, monitor or track keys");
                 client.closing_reason = Some(format!("its user {} {what}", old.name()));
                 client.closes_at = Some(node.now() + CLOSING_TIMEOUT);
                 client.subscriptions.unsubscribe_all(connection.id, &node.member);
@@ -556,7 +573,7 @@ mod tests {
             ("/tls: there is no certificate in it", "/tls"),
             ("/tls.key: there is no private key in it", "/tls.key"),
             ("\"/ca\" is not a regular file", "/ca"),
-            ("reading the files has not ended in 5s", "/tls or /tls.key or /ca"),
+            ("reading the files has not finished within 5s", "/tls or /tls.key or /ca"),
         ] {
             assert_eq!(Group::Tls.files_with(problem, &settings), files, "{problem}");
         }

@@ -163,7 +163,7 @@ fn no_job_is_lost_or_doubled() {
         "users: 2; app is removed, successor is new;",
         "--listen: 1; nothing has changed\n",
         "--listen: 2; a password is new\n",
-        "--listen: 2; the first has changed\n",
+        "--listen: 2; the first password has changed\n",
         "--listen: 1; a password is removed\n",
         "--listen-standalone: 1; nothing has changed\n",
         "--listen-standalone: 1; a password is new, a password is removed",

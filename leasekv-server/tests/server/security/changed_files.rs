@@ -242,7 +242,7 @@ fn a_certificate_is_loaded_when_it_becomes_valid_or_at_a_signal() {
 fn a_file_that_hangs_is_reported_once_and_delays_neither_other_files_nor_the_end() {
     let mut server = Watching::start();
     let marker = Stalls::hang_file(&server.secret.path("second"));
-    server.cluster.await_log(0, "of --listen: reading the files has not ended");
+    server.cluster.await_log(0, "of --listen: reading the files has not finished");
     server.let_it_look();
     assert!(server.info("reload_failed").is_some());
 
@@ -250,7 +250,7 @@ fn a_file_that_hangs_is_reported_once_and_delays_neither_other_files_nor_the_end
     server.secret.set(&[("second", "late")]);
     Stalls::spare_later_calls(&marker);
     server.await_login(&["late"]);
-    assert_eq!((server.count("has not ended"), server.info("reload_failed")), (1, None));
+    assert_eq!((server.count("has not finished"), server.info("reload_failed")), (1, None));
     assert!(server.cluster.terminate(0).success());
 }
 

@@ -218,8 +218,8 @@ fn a_file_that_hangs_delays_neither_clients_nor_other_files_nor_the_end() {
     fs::write(server.path("standalone"), "new").expect("a file");
     let hanging = [hang("key"), hang("second")];
     server.reload(1);
-    server.cluster.await_log(0, "previous ones: reading the files has not ended");
-    server.cluster.await_log(0, "of --listen: reading the files has not ended");
+    server.cluster.await_log(0, "previous ones: reading the files has not finished");
+    server.cluster.await_log(0, "of --listen: reading the files has not finished");
     assert_eq!(["second", "new"].map(|it| server.accepts(it)), [[true, false], [false, true]]);
 
     // Files that arrive late are used.
