@@ -1,4 +1,4 @@
-"""Checks of what docs/server/standalone.md promises beyond linearizability: for connections, pops and subscribers."""
+"""Checks of what docs/server/guarantees.md promises beyond linearizability: for connections, pops and subscribers."""
 
 from __future__ import annotations
 

@@ -10,6 +10,15 @@
 //!
 //! A closed port opens again only when none of this holds, and the member's data is fresh. If the member has a leader
 //! but a request waits too long for a commit, only the connections with unanswered requests are closed.
+//!
+//! A leader counts as having no leader while it is not connected to a majority in both directions, or has committed
+//! nothing since its restart. A member whose disk hangs cannot serve once its keys are five seconds behind the
+//! leader's, so its port closes after about ten seconds. Time in which the member itself was frozen does not count
+//! towards the five seconds.
+//!
+//! A single server and a newly bootstrapped cluster accept connections at once, and let their requests wait. But while
+//! some member of a new cluster has never started, the log version is too old for forwarding, so a leader closes its
+//! connections when it stops leading.
 
 use std::time::Duration;
 

@@ -41,6 +41,16 @@
 //!   after the link opened.
 //! - A former leader cannot commit its entries without being elected again, and it receives its peers' [`TimeReport`]s
 //!   before their votes.
+//!
+//! # Limits
+//!
+//! - Members that pause together may close their connections too, and so may a learner that is paused along with its
+//!   application. A pop that was committed just before the freeze loses its element.
+//! - If the leader begins a long script or command in the first three seconds of the pause, it keeps the member's old
+//!   link until a second after that ends. If the member resumes by then, old writes can run.
+//! - The leader cannot count time during which its own clock was paused, or which it has lost in a restart.
+//! - A restarted leader and the members of a new cluster begin with their wall clocks. If those differ by over four
+//!   seconds, members may miss a pause, or close their connections once without one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -9,6 +9,10 @@
 //! next take less. The direct requests are classified in the same way. Slow and quick sources never share an entry, and
 //! entries alternate between the two classes. A quick request therefore waits for one long script, however many are
 //! queued.
+//!
+//! When an origin fails, the leader drops those of its requests that have not begun. It notices a killed process at
+//! once, and a silent one after three seconds, but only between two scripts. If only a client disconnects, its request
+//! still runs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -39,6 +39,21 @@
 //! A follower becomes degraded only while a majority without it is serving clients, so its clients have somewhere to
 //! go. A fault that delays all members, such as a stalled leader, stops the health reports. They expire within 1.5 s +
 //! 3 s, which is before any echo is overdue, so such a fault degrades no member.
+//!
+//! # Limits
+//!
+//! A steady fault is detected early enough for HAProxy to send new clients elsewhere within 30 s. Others take longer,
+//! and the port may flap:
+//!
+//! - With packet loss, each echo that gets through restarts the detection, and five good seconds open the port. With
+//!   light traffic, the port can stay open for over a minute even at 30 % loss. Loss can also delay the detection of a
+//!   wrong MTU.
+//! - A fault is noticed only when traffic suffers from it, which takes long if the bandwidth is only slightly too low.
+//!   If it is too low only for the requests of this member's own clients, the port opens again once they have left.
+//!
+//! A slow disk and long commands do not make a member degraded. Nor does a network partition: when it heals, the port
+//! opens as soon as the member has caught up. A learner is never degraded, because its clients may have no other
+//! member.
 
 mod probes;
 #[cfg(test)]

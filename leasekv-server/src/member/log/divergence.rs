@@ -2,6 +2,14 @@
 //!
 //! Raft rules that out, unless a voter has lost acknowledged entries, as when an older copy of its directory goes
 //! unnoticed. This member may then have the last copy of those entries, so it must not overwrite them.
+//!
+//! The check has two gaps:
+//!
+//! - A member records on disk that a write is committed only with the next write. So after a restart, its very last
+//!   writes can still be overwritten.
+//! - Both sides may use the same term, whether one member was stopped for the copy or all. The member with the newer
+//!   data then stops only if the leader sends it a different write for one of its committed entries. Otherwise the
+//!   members keep different data, `status` says healthy, and only `member verify` reports it.
 
 use super::batch::Batch;
 use leasekv::consensus::{Body, Consensus, Index, LogId, Message};

@@ -37,6 +37,27 @@
 //!   correct time.
 //! - The reply to `TIME` expires no key, so a follower uses a [more accurate estimate](LogTime::us_at) for it.
 //! - In log version 1, the log time is simply the wall clock.
+//!
+//! # How late keys expire after a failover
+//!
+//! - If the new leader kept running, keys are late by the delay of its predecessor's last timestamp. That is usually
+//!   milliseconds, but seconds if the connection had just stalled, or the member was just frozen.
+//! - If it has restarted and got no entry since, they are late by the same delay at the peer that reports the time,
+//!   plus the delay of the report, plus 0.2 % of the time since the last entry.
+//! - If that peer lacks the old leader's entries, or a member's wall clock is behind, they are late by at most the time
+//!   from the last entry to the restart. An idle cluster logs an entry every five seconds.
+//!
+//! Until the next commit, a follower's `READONLY` reads can see expired keys for as long.
+//!
+//! # The accuracy of `TIME`
+//!
+//! On a fast network, all members show the leader's wall clock within 2 ms. A follower lags by the shortest recent
+//! delay from the leader, and up to 1 ms more. Between writes, the drift of its clock adds to that. A step of the
+//! leader's wall clock below [`JUMP_MS`] shows only after the next write. A member that has restarted and reaches no
+//! other shows its own wall clock.
+//!
+//! The reply needs neither the disk nor a leader. Scripts that share a log entry may run ahead of it by a microsecond
+//! each, because each script gets a later time than the one before.
 
 use std::collections::BTreeMap;
 

@@ -7,6 +7,30 @@
 //! Stopping a healthy cluster by mistake is as bad as a split brain. So evidence from a server of another cluster can
 //! stop only a *single server* that has never had a peer. Any other member stops only on proof from its own cluster: a
 //! peer rejects its directory, or the leader's log contradicts a committed entry. [`Stop`] lists the cases.
+//!
+//! # Limits
+//!
+//! Detection takes time, and some cases are never detected. In each of these, both sides can grant the same lock:
+//!
+//! - A server with the directory of a single server gets `--members`, and no listed member answers within a second of
+//!   its start. It serves until it reaches a listed member that serves, or until a former peer connects to it. About
+//!   ten seconds after two such servers reach each other, at most one that is in use serves.
+//! - A server that began alone, and has got peers or a standby since, loses its directory while its options do not list
+//!   them. It serves until a former peer connects to it. That usually takes half a second, but up to 10 s after a
+//!   further restart. It serves again [`CALLER_TIMEOUT`] after the last such connection.
+//! - A sole voter starts from an older copy, and its standby does not answer within a second. It serves until the
+//!   standby answers.
+//! - After `member recover`, a majority of the former members returns behind a network partition. They serve until they
+//!   reach the recovered member, and then exit. The recovered cluster lacks the writes that they have acknowledged.
+//! - All members of an outdated `--members` list lose their directories, in a cluster that was recovered, shrunk or
+//!   enlarged. Or a majority loses its directories in a cluster with `--peers`. Both sides serve until an operator
+//!   stops one. A warning about unsafe options precedes these cases.
+//! - An old cluster returns after a restore elsewhere, or `member recover` is run on two survivors or with `--force`.
+//!   Both sides serve until an operator stops one.
+//! - All members start without their directories. No server can notice that, and only `leasekv_keys` drops.
+//! - An older copy of a directory goes unnoticed, and forms a majority with members that lack the same writes. A member
+//!   that has stored those writes as committed stops serving instead of overwriting them, with the gaps that
+//!   `member/log/divergence.rs` describes.
 
 use std::fmt;
 use std::time::Duration;

@@ -7,6 +7,10 @@
 //! The leader never pops for a client of another member, because that member may have failed, and the element would be
 //! lost. It only marks in the entry where requests end, so that each member can answer its own blocked `XREAD`s between
 //! two requests.
+//!
+//! A trial serves pops up to 16 MiB of replies, 1 MiB of log or 50 ms of work. The remaining pops run in later entries,
+//! as those of a follower do. At the standalone port, replies are stored in the log, so `XREADGROUP` then takes a sync
+//! for each further MiB of them.
 
 use std::collections::VecDeque;
 

@@ -64,6 +64,10 @@ const MAX_EXPIRED_PER_ENTRY: usize = 1000;
 /// From log version 5 on, this limit for all databases together applies instead.
 const MAX_EXPIRED_IN_ALL: usize = 4000;
 /// From log version 7 on, fields of hashes have this limit of their own, so neither keys nor fields wait for the others.
+///
+/// An entry frees one more field for each TTL that it sets. Until all expired fields of a hash are freed, they count in
+/// `MEMORY USAGE`, and `HRANDFIELD` visits the whole hash. Freeing fields takes several times as long as freeing as
+/// many keys, unless all fields of the hash have expired.
 const MAX_EXPIRED_FIELDS: usize = 250;
 /// The steps in which [`Keyspace::free_some`] and [`Frozen::free_some`] free garbage.
 const FREED_AT_ONCE: usize = 64;

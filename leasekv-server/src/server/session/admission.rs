@@ -16,6 +16,10 @@
 //! For example, in the pipeline `SET`, `INFO`, the `INFO` must see the effect of the `SET`. So `decide` returns
 //! [`Hold::EarlierReplies`], and the caller sets [`Client::must_drain`]. The reply to `SET` clears that flag. `INFO` is
 //! then parsed again, and runs.
+//!
+//! Some replies must be buffered even beyond a client's share of `--max-buffers`: replies to writes that are already in
+//! the log, to reads sent before such writes, and to blocked readers that a write wakes. If these pile up to twice
+//! `--max-buffers` plus 32 MiB, the event loop disconnects the clients with the most unread data.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! A server that began alone, has got peers, and then starts with a wrong directory. It needs no vote to lead, so it must
-//! stop serving by itself. The times are those of "Split brain" in `detection.md`.
+//! stop serving by itself. The times are those of "Limits" in `member/peers/split_brain.rs`.
 
 use super::changes::{join, reach_goal};
 use crate::member::goal::Goal;

@@ -1,4 +1,4 @@
-//! Tests of "Split brain" in `detection.md`: after an operator's mishap, can two clients hold one lock?
+//! Tests of "Split brain" in `guarantees.md`: after an operator's mishap, can two clients hold one lock?
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};

@@ -3,6 +3,10 @@
 //! A plain command names its keys. For a transaction or a script, the reads and writes of its commands are followed in
 //! order. For example, after `GET a`, `SET a 1`, `GET b` in one transaction, the reply shows the current value of `b`,
 //! which must be tracked, and an outdated value of `a`, which must be invalidated.
+//!
+//! For a script at a follower, the leader reports which keys it has used. That report is missing if a link or the
+//! leader fails at that moment, if the scripts of one log entry name more than 4 MiB of keys, or if the calls of one
+//! request have more than 16 MiB. The next write then invalidates the client's whole cache.
 
 use std::collections::BTreeSet;
 
