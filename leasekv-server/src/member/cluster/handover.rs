@@ -12,6 +12,8 @@
 //! over, it *withdraws* instead: it steps down and closes its links, so that the others hold an election as after a
 //! crash. If the links stayed open, its queued appends would delay that election, and it would then win because it has
 //! the longest log.
+//!
+//! Writes pause for up to seven round trips to the successor.
 
 use std::time::Duration;
 

@@ -11,10 +11,14 @@
 //! startup 3 with ID `a` and counter 50. A copy made earlier in that run has a counter below 50. A copy made before
 //! that run gets a different random ID for its startup 3. Both are rejected. The check misses a copy that is newer than
 //! the last stamp that the peer has stored.
+//!
+//! So a peer that joined after the copy was made cannot detect it. A very recent copy is still refused while the
+//! original is running and connected.
 
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of startups recorded in a data directory. Beyond that, the oldest record is dropped.
+/// A start that fails on its options or certificates adds no record.
 pub const MAX_STARTS: usize = 200;
 
 /// The record of one run of the member's process.

@@ -12,6 +12,7 @@ use crate::redis::rights::{Denial, Requester};
 /// A request counts as repeated if it has last come within so many ticks.
 const REPETITION_TICKS: u8 = 10;
 const MAX_SERIES: usize = 256;
+/// A series logs this many events. Later ones are only counted.
 const LINES_PER_SERIES: usize = 5;
 /// A series reports its count after 2, 4, 8, ... ticks, and from this age on at this interval.
 const REPORT_TICKS: u64 = 32;

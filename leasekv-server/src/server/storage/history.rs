@@ -15,6 +15,9 @@
 //! snapshot-600, log-7 ..         the newest generation, still in the data directory
 //! ```
 //!
+//! Both the log and the snapshots count towards the history's size. With 100,000 keys of 1,000 bytes, each `SET` adds
+//! 1,500 to 2,500 bytes, so 4 GiB last about 5 minutes at 10,000 `SET`s a second, and 4 hours at 100.
+//!
 //! Generations are removed whole, oldest first, so pruning leaves no gap. The newest one is never removed. This module
 //! lists and removes the files, and [`Rules`] decides when to do so.
 

@@ -3,6 +3,9 @@
 //! For scripts and transactions, the log stores the writes that they made (their *outcome*), so these are listed like
 //! any other writes. A large outcome is split over several entries. It is reassembled, and listed at the index of its
 //! last part. Values are never shown.
+//!
+//! `FUNCTION LOAD` and `FUNCTION DELETE` show the library's name in place of a key. The newest writes are marked as
+//! "not known to be committed" until the member has stored a commit index that covers them.
 
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::ops::ControlFlow::{Break, Continue};

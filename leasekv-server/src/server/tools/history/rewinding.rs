@@ -37,7 +37,8 @@ use leasekv::consensus::{Index, Payload};
 /// A member that has not written to its log for this long is assumed to have stopped. An idle leader appends an entry
 /// every five seconds, and each member stores its commit index along with that entry.
 const MAX_WRITE_INTERVAL: Duration = Duration::from_secs(8);
-/// The longest wait for a running member to store that an entry is committed.
+/// How long the dump keeps waiting for a running member to store that an entry is committed. This is checked only
+/// between two writes to the log, so the whole wait can be longer by up to [`MAX_WRITE_INTERVAL`].
 const MAX_WAIT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of restarts because the member's files changed while they were being read.

@@ -15,6 +15,10 @@
 //! A key is always read after its name was taken, so a change during the read reports the name again. After a
 //! successful finish, each key has therefore been compared after its last change. Tracking does not cover function
 //! libraries, so they are copied before the first pass and in each finish.
+//!
+//! Besides the current parts of values, the import keeps the reported names and the names of all streams in memory.
+//! `SWAPDB` and `CONFIG RESETSTAT` at the source count as gaps. Any flush ends the import, even in a database that is
+//! not selected, because the source does not report which database was flushed.
 
 use std::time::{Duration, Instant};
 

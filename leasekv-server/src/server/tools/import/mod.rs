@@ -11,6 +11,9 @@
 //! A key that cannot be copied is reported as "not carried over", and the code calls it *lost*. The import then copies
 //! the remaining keys, and fails at the end.
 //!
+//! The import's memory grows with the size of single elements, and not with the number of keys. A continued import
+//! needs up to about 60 MB more, to recognize the keys that it has written.
+//!
 //! Each file in this table may use only the files above it.
 //!
 //! | file | contents |

@@ -14,6 +14,12 @@
 //! - The budget is halved whenever the source closes the connection instead of replying.
 //!
 //! After each pipeline, the source's eviction counter is checked before the replies are used.
+//!
+//! The protection has gaps. A run of elements above about 400 KiB can exceed the room even in small parts, and a
+//! compressed list is larger than `MEMORY USAGE` reports. A source without `maxmemory` has no known room.
+//!
+//! The optional commands have fallbacks with a cost. Without `TIME`, TTLs become longer by the delay of a reply.
+//! Without `MEMORY USAGE`, sizes are unknown, so collections are read slowly.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;

@@ -13,6 +13,13 @@
 //! By default, Redis limits the output buffer of a subscriber, but not that of a normal client. So the connection also
 //! subscribes to a channel. If the import is frozen or partitioned, the source then closes the connection instead of
 //! running out of memory.
+//!
+//! That limit applies to each connection, including a lost one that the source has not noticed. So after a reconnect,
+//! we close the previous connection with `CLIENT KILL ID`, or print that command if it is not allowed. Connections
+//! left by earlier runs appear in the source's `CLIENT LIST TYPE pubsub` with the flag `t`.
+//!
+//! One kind of write is missed: a `BITFIELD` that fails by `OVERFLOW FAIL` can still create a string, or pad it with
+//! zeros, and the source reports no name for it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::BuildHasher;

@@ -11,6 +11,10 @@
 //! For example, suppose that all keys are selected and 60 of them expire during the comparison. If the counter rises by
 //! 61, a client has written. If it does not rise, none has. If it rises by 1 to 60, the counter proves nothing, and the
 //! reported names decide.
+//!
+//! The names are weaker evidence than the counter. They can miss a client whose keys exist only for a moment, one that
+//! only renews a key that another database has too, and one that leaves hashes unchanged while their fields expire.
+//! Without `--follow` there are no names, so a write can go unnoticed if only some keys are selected or keys expire.
 
 use std::fmt;
 
