@@ -9,7 +9,7 @@
 //!
 //! If the connection were closed while the result is unknown, the pop could still commit, and the element would be
 //! lost. So when a leader without a majority disconnects its other clients, this connection stays open, for up to
-//! [`SERVED_TIMEOUT`].
+//! [`SERVED_TIMEOUT`]. A client with `CLIENT TRACKING` is still disconnected as usual, because its cache may be stale.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
