@@ -1,4 +1,6 @@
 //! Libraries of functions: their first line, what they declare, and the requests that load and call them.
+//!
+//! Unlike in Redis, `FUNCTION LIST` sorts libraries by name, and `FUNCTION STATS` never shows a running function.
 
 use std::ops::Range;
 

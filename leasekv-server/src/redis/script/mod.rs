@@ -18,6 +18,8 @@
 //! | `numbers`, `format` | the functions of `math` and `bit`, and numbers as text |
 //! | `json`, `msgpack`, `structs` | the functions of `cjson`, `cmsgpack` and `struct` |
 //! | `arguments`, `error` | the arguments and the errors of these functions |
+//!
+//! `math.random` gives each script other numbers. Settings of `collectgarbage` have no effect.
 
 mod arguments;
 pub mod cache;

@@ -10,6 +10,15 @@
 //! | `sleep ms` | lets time pass. A dialogue begins 5,000 s after 1970 |
 //! | `hello 3` | switches from RESP2 to RESP3 |
 //! | `events letters` | sets `notify-keyspace-events`, which is `AE` at first |
+//!
+//! Besides the manual's examples, these replies of 7.0 are kept:
+//!
+//! - `OBJECT ENCODING` says `quicklist` for a short list and `hashtable` for a small set of strings, where 7.4 says
+//!   `listpack`. So such a set does not keep the order of insertion. A small hash whose fields have TTLs is a
+//!   `listpack`, not a `listpackex`.
+//! - Some invalid arguments are accepted, as in `BITCOUNT missing 0`, and some errors have their old texts, such as
+//!   that of an unbalanced `XREAD`.
+//! - `COMMAND INFO` gives `BLPOP` and its relatives the flag `noscript`, although scripts may call them.
 
 mod collections;
 mod keys;
