@@ -119,7 +119,7 @@ fn links_lead_to_files_and_the_readme_to_every_page() {
 
 /// All files that the documentation mentions must exist. So if a file is renamed, the documentation must be updated.
 fn files_that_the_pages_name_exist() {
-    const DIRECTORIES: [&str; 7] = ["src", "tests", "benches", "examples", "configs", "leasekv-sim", "leasekv-server"];
+    const DIRECTORIES: [&str; 6] = ["src", "tests", "examples", "configs", "leasekv-sim", "leasekv-server"];
     let mut files = Vec::new();
     for directory in DIRECTORIES {
         files.push(Path::new(ROOT).join(directory));

@@ -1,29 +1,23 @@
 #!/usr/bin/env python3
-"""Measures the standalone port: failures of the leader, latency, throughput, and the shares of blocked consumers.
+"""Measures what clients of the standalone ports notice when the leader fails.
 
-It needs root, nftables, iproute2 and redis-benchmark. All traffic and all rules stay in network namespaces that it
-makes. Exit status: 0 measured, 1 a promise was broken, 2 it cannot run.
+It needs root, nftables and iproute2. All traffic and all rules stay in network namespaces that it makes.
+Exit status: 0 measured, 1 a promise was broken, 2 it cannot run.
 """
 
 from __future__ import annotations
 
 import argparse
-import itertools
 import math
 import multiprocessing
 import random
-import re
-import select
 import shutil
 import signal
-import statistics
-import subprocess
 import sys
 import tempfile
 import time
-from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -32,11 +26,10 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "faults")
 
 from history import Operation, Violation
 from nemesis import Round
-from network import STANDALONE_PORT, CannotRun, Network, check_machine
+from network import CannotRun, Network, check_machine
 from periods import now
 from plain import BothPorts, in_script, in_transaction, pop, push
-from resp import PASSWORD
-from servers import TIED, Cluster, Server
+from servers import Cluster, Server
 from workloads import Client, Step
 
 KINDS = ["kill", "freeze", "cut"]
@@ -217,118 +210,19 @@ def failures(options: argparse.Namespace) -> None:
         )
 
 
-def benchmark(server: Server, command: str, connections: int, requests: int, output: str) -> list[str]:
-    words = f"-h {server.host.ip} -p {STANDALONE_PORT} -a {PASSWORD} -t {command} -c {connections} -n {requests}"
-    return [*TIED, "redis-benchmark", *words.split(), "-d", "256", "-r", "10000", output]
-
-
-def spread(values: list[float], form: str) -> str:
-    return f"{statistics.median(values):{form}} ({min(values):{form}} to {max(values):{form}})"
-
-
-def compare(name: str, at_leader: list[float], elsewhere: list[float], form: str) -> None:
-    ratios = [other / leader for leader, other in zip(at_leader, elsewhere)]
-    row(name, spread(at_leader, form), spread(elsewhere, form), spread(ratios, ".2f"))
-
-
-def latency(options: argparse.Namespace) -> None:
-    def median_ms(server: Server, command: str) -> float:
-        lines = subprocess.check_output(benchmark(server, command, 1, 1000, "--csv"), text=True).splitlines()
-        names, values = (line.replace('"', "").split(",") for line in lines[-2:])
-        return float(values[names.index("p50_latency_ms")])
-
-    heading("one connection", "at the leader", "at a follower", "ratio")
-    with three_members(options) as cluster:
-        for command in ("set", "get"):
-            at_leader, at_follower = [], []
-            for turn in range(options.repeats):
-                leader, *followers = lineup(cluster)
-                at_leader.append(median_ms(leader, command))
-                at_follower.append(median_ms(followers[turn % 2], command))
-            compare(f"median latency of `{command.upper()}`, ms", at_leader, at_follower, ".3f")
-
-
-def rate(servers: list[Server], command: str) -> float:
-    """Three clients share 64 connections. They run for the same time, so that none has the machine to itself."""
-    commands = [benchmark(server, command, count, 10**9, "-q") for server, count in zip(servers, (21, 21, 22))]
-    clients = [subprocess.Popen(each, stdout=subprocess.PIPE, text=True) for each in commands]
-    time.sleep(2)
-    has_failed = any(client.poll() is not None for client in clients)
-    for client in clients:
-        client.kill()
-    rates = [re.findall(r"rps=\S+ \(overall: ([\d.]+)\)", client.communicate()[0]) for client in clients]
-    if has_failed or not all(rates):
-        raise Violation("redis-benchmark has failed")
-    return sum(float(each[-1]) for each in rates)
-
-
-def throughput(options: argparse.Namespace) -> None:
-    heading("64 connections", "at the leader", "spread over all members", "ratio")
-    with three_members(options) as cluster:
-        for command in ("set", "get"):
-            at_leader, at_all = [], []
-            for _ in range(options.repeats):
-                servers = lineup(cluster)
-                at_leader.append(rate(servers[:1] * 3, command))
-                at_all.append(rate(servers, command))
-            compare(f"`{command.upper()}`s a second", at_leader, at_all, ",.0f")
-
-
-def shares(cluster: Cluster, consumers: list[Server], producer: Server, key: str, elements: int) -> Counter[Server]:
-    """Pushes each element when the one before has arrived, and its consumer waits again."""
-    with ExitStack() as stack:
-        pusher, *connections = (
-            stack.enter_context(closing(cluster.connect(server.host, cluster.patience, standalone=True)))
-            for server in [producer, *consumers]
-        )
-        waiting = {each.socket: (each, server) for each, server in zip(connections, consumers)}
-        for connection in connections:
-            connection.send([["BLPOP", key, 0]])
-        counts: Counter[Server] = Counter()
-        for element in range(elements):
-            time.sleep(0.005)
-            pusher.call("RPUSH", key, element)
-            ready = select.select(list(waiting), [], [], cluster.patience)[0]
-            if len(ready) != 1 or waiting[ready[0]][0].receive() != [key, str(element)]:
-                raise Violation(f"element {element} has not reached exactly one consumer")
-            connection, server = waiting[ready[0]]
-            counts[server] += 1
-            connection.send([["BLPOP", key, 0]])
-        return counts
-
-
-def fairness(options: argparse.Namespace) -> None:
-    heading("consumers at the leader and the followers", "pushes at", "their shares of 600 elements, %")
-    with three_members(options) as cluster:
-        for number, (layout, at) in enumerate(itertools.product([(1, 1, 1), (4, 1, 1), (1, 4, 1)], (0, 1))):
-            servers = lineup(cluster)
-            consumers = [server for server, count in zip(servers, layout) for _ in range(count)]
-            counts = shares(cluster, consumers, servers[at], f"queue:{number}", 600)
-            percents = " / ".join(f"{counts[server] / 6:.0f}" for server in servers)
-            row(" / ".join(map(str, layout)), ["the leader", "the first follower"][at], percents)
-
-
-ROWS = {"failures": failures, "latency": latency, "throughput": throughput, "fairness": fairness}
-
-
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
     add("program", type=Path, metavar="PROGRAM")
-    add("--row", action="append", choices=ROWS, help="measure only this; may be repeated")
     add("--failures", type=int, default=1000, help="of the leader, of all kinds together (default: 1000)")
     add("--clusters", type=int, default=4, help="that share the failures, side by side (default: 4)")
-    add("--repeats", type=int, default=9, help="for latency and throughput (default: 9)")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         check_machine()
         if not options.program.is_file():
             raise CannotRun(f"{options.program} is not a file")
-        if not shutil.which("redis-benchmark"):
-            raise CannotRun("install redis-tools")
-        for name in options.row or ROWS:
-            ROWS[name](options)
+        failures(options)
     except Violation as violation:
         print(f"VIOLATION: {violation}")
         return 1

@@ -1,4 +1,4 @@
-//! A common interface to the wire protocols of the benchmarked servers.
+//! A common interface to the requests that a load sends, and to their responses.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -19,29 +19,22 @@ pub(crate) fn key(mut number: u64) -> [u8; 16] {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// The request has succeeded. The number is the length of the response in bytes.
-    Done(usize),
+    /// The request has succeeded.
+    Done,
     /// The request was refused, with this error message.
     Refused(String),
 }
 
 /// The client's side of a protocol on one connection.
 pub(crate) trait Codec: Send {
-    /// Appends the protocol's opening bytes, such as the HTTP/2 preface.
-    fn open(&mut self, to: &mut Vec<u8>);
-
     /// Appends a request that sets a key to [`VALUE`].
     fn put(&mut self, key: &[u8], to: &mut Vec<u8>);
-
-    /// Appends a request that reads a key.
-    fn get(&mut self, key: &[u8], to: &mut Vec<u8>);
 
     /// Appends what follows each single request or pipeline.
     fn end_batch(&mut self, _to: &mut Vec<u8>) {}
 
     /// Parses the next response in `input`. Returns the number of bytes consumed, and the response if it is complete.
-    /// If the server expects an acknowledgement, as for an HTTP/2 PING, appends it to `output`.
-    fn parse_answer(&mut self, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>);
+    fn parse_answer(&mut self, input: &[u8]) -> (usize, Option<Answer>);
 }
 
 /// A blocking connection that sends one request at a time.
@@ -54,17 +47,11 @@ pub(crate) struct BlockingClient {
 
 impl BlockingClient {
     /// Connects to a server. `timeout` is the timeout for connecting and for each read.
-    pub(crate) fn connect(
-        address: SocketAddr,
-        mut codec: Box<dyn Codec>,
-        timeout: Duration,
-    ) -> io::Result<BlockingClient> {
+    pub(crate) fn connect(address: SocketAddr, codec: Box<dyn Codec>, timeout: Duration) -> io::Result<BlockingClient> {
         let socket = TcpStream::connect_timeout(&address, timeout)?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(timeout))?;
-        let mut output = Vec::new();
-        codec.open(&mut output);
-        Ok(BlockingClient { socket, codec, input: Vec::new(), output })
+        Ok(BlockingClient { socket, codec, input: Vec::new(), output: Vec::new() })
     }
 
     /// Sets a key to [`VALUE`], and waits for the response.
@@ -74,7 +61,7 @@ impl BlockingClient {
         loop {
             self.socket.write_all(&self.output)?;
             self.output.clear();
-            let (used, answer) = self.codec.parse_answer(&self.input, &mut self.output);
+            let (used, answer) = self.codec.parse_answer(&self.input);
             self.input.drain(..used);
             if let Some(answer) = answer {
                 return Ok(answer);

@@ -11,8 +11,6 @@ use comfy_table::presets::ASCII_MARKDOWN;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use crate::KEYS;
-use crate::load::{Load, Until};
 use crate::resp::Wait;
 use crate::systems::{Kind, System};
 
@@ -95,24 +93,18 @@ pub(crate) fn latencies(duration: Duration) -> Table {
     let header = ["mean latency of 16 workers, ms", "SET", "script", "MULTI", "SET at a follower", "script", "MULTI"];
     table.load_style(ASCII_MARKDOWN).set_header(header);
     let release = std::env::var("BENCH_RELEASE").ok();
-    let kinds = [Kind::Leasekv, Kind::ValkeyReplicated(Wait::Receipt), Kind::Etcd].into_iter();
+    let kinds = [Kind::Leasekv, Kind::ValkeyReplicated(Wait::Receipt)].into_iter();
     let programs = kinds.filter(|it| it.is_installed()).map(|kind| (kind, kind.name(), kind.program()));
     let programs: Vec<_> = programs.chain(release.as_deref().map(|it| (Kind::Leasekv, "release", it))).collect();
     for (ms, (kind, name, program)) in [2, 40].into_iter().flat_map(|ms| programs.iter().map(move |it| (ms, *it))) {
-        let mut system = System::start_distant(kind, program, Duration::from_millis(ms));
-        let figures = if kind == Kind::Etcd {
-            let load =
-                Load { is_put: true, connections: WORKERS, pipeline: 1, keys: KEYS, until: Until::Elapsed(duration) };
-            vec![WORKERS as f64 * 1e3 / system.load(&load).per_second]
-        } else {
-            let (leader, pause) = (system.leader(), Duration::from_millis(ms));
-            // leasekv first measures its commits.
-            mean_latency(&system, leader, Request::Set, pause, duration);
-            let members = [leader, (leader + 1) % 3].into_iter().take(if kind == Kind::Leasekv { 2 } else { 1 });
-            let requests = [Request::Set, Request::Script, Request::Transaction];
-            members.flat_map(|at| requests.map(|it| mean_latency(&system, at, it, pause, duration))).collect()
-        };
-        table.add_row([format!("{ms} ms: {name}")].into_iter().chain(figures.iter().map(|it| format!("{it:.1}"))));
+        let system = System::start_distant(kind, program, Duration::from_millis(ms));
+        let (leader, pause) = (system.leader(), Duration::from_millis(ms));
+        // leasekv first measures its commits.
+        mean_latency(&system, leader, Request::Set, pause, duration);
+        let members = [leader, (leader + 1) % 3].into_iter().take(if kind == Kind::Leasekv { 2 } else { 1 });
+        let requests = [Request::Set, Request::Script, Request::Transaction];
+        let figures = members.flat_map(|at| requests.map(|it| mean_latency(&system, at, it, pause, duration)));
+        table.add_row([format!("{ms} ms: {name}")].into_iter().chain(figures.map(|it| format!("{it:.1}"))));
     }
     table
 }

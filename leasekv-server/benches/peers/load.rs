@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
-use crate::codec::{Answer, Codec, VALUE, key};
+use crate::codec::{Answer, Codec, key};
 
 /// The timeout for connecting to a server, and for each wait for responses.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -18,8 +18,6 @@ pub(crate) const WARM_UP: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
-    /// Whether the requests are writes; otherwise they are reads.
-    pub is_put: bool,
     pub connections: usize,
     /// The number of requests that a connection sends before it waits for their responses.
     pub pipeline: u64,
@@ -46,19 +44,6 @@ pub(crate) struct Measurement {
     pub p99_ms: f64,
     /// The CPU time per request, summed over all servers, in microseconds. [`run`] leaves it NaN for its caller to set.
     pub cpu_us: f64,
-}
-
-impl Measurement {
-    /// Returns the median of each figure over several measurements.
-    pub(crate) fn median(all: &[Measurement]) -> Measurement {
-        let median = |figure: fn(&Measurement) -> f64| crate::table::median(all.iter().map(figure));
-        Measurement {
-            per_second: median(|it| it.per_second),
-            median_ms: median(|it| it.median_ms),
-            p99_ms: median(|it| it.p99_ms),
-            cpu_us: median(|it| it.cpu_us),
-        }
-    }
 }
 
 struct Connection {
@@ -93,11 +78,7 @@ impl Requests<'_> {
         for _ in 0..connection.waiting {
             let key = key(self.next * Self::STRIDE % self.load.keys);
             self.next += 1;
-            let Connection { codec, output, .. } = connection;
-            match self.load.is_put {
-                true => codec.put(&key, output),
-                false => codec.get(&key, output),
-            }
+            connection.codec.put(&key, &mut connection.output);
         }
         connection.codec.end_batch(&mut connection.output);
         connection.sent_at = Instant::now();
@@ -122,7 +103,7 @@ impl Connection {
     }
 
     /// Reads and parses responses, and returns their number.
-    fn receive(&mut self, buffer: &mut [u8], is_put: bool) -> Result<u64, String> {
+    fn receive(&mut self, buffer: &mut [u8]) -> Result<u64, String> {
         let mut answers = 0;
         loop {
             let count = match self.socket.read(buffer) {
@@ -137,13 +118,12 @@ impl Connection {
             let mut at = 0;
             loop {
                 let input = &self.input[at..];
-                let (used, answer) = self.codec.parse_answer(input, &mut self.output);
+                let (used, answer) = self.codec.parse_answer(input);
                 at += used;
                 match answer {
                     None => break,
                     Some(Answer::Refused(text)) => return Err(text),
-                    Some(Answer::Done(bytes)) if is_put || bytes > VALUE.len() => answers += 1,
-                    Some(Answer::Done(_)) => return Err("a key has no value".to_owned()),
+                    Some(Answer::Done) => answers += 1,
                 }
             }
             self.input.drain(..at);
@@ -178,7 +158,7 @@ pub(crate) fn run(
             poll.registry().register(&mut socket, Token(position), both)?;
             Ok(socket)
         });
-        let mut connection = Connection {
+        let connection = Connection {
             socket: socket.map_err(|error| error.to_string())?,
             codec: new_codec(),
             input: Vec::new(),
@@ -186,7 +166,6 @@ pub(crate) fn run(
             waiting: 0,
             sent_at: Instant::now(),
         };
-        connection.codec.open(&mut connection.output);
         connections.push(connection);
     }
     let began = Instant::now();
@@ -213,7 +192,7 @@ pub(crate) fn run(
         }
         for event in &events {
             let connection = &mut connections[event.token().0];
-            let count = connection.receive(&mut buffer, load.is_put)?;
+            let count = connection.receive(&mut buffer)?;
             let now = Instant::now();
             if now >= counted_from {
                 answers += count;

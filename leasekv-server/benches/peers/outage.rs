@@ -6,11 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use comfy_table::Table;
+use comfy_table::presets::ASCII_MARKDOWN;
+
 use crate::codec::{Answer, BlockingClient, key};
 use crate::systems::{Kind, System};
-use crate::table::{Table, median};
+use crate::table::{median, rounded};
 
-/// The number of leader failures per system and kind of fault.
+/// The number of leader failures per kind of fault.
 const KILLS: usize = 20;
 const CLIENTS: u64 = 8;
 /// The timeout after which a client connects to another server.
@@ -22,25 +25,16 @@ const RECOVERY_TIME: Duration = Duration::from_secs(2);
 pub(crate) type Fault = fn(&mut System, usize);
 
 /// Measures how long writes are unavailable after the leader is killed (`kill -9`) or frozen (`SIGSTOP`).
-pub(crate) fn measure(systems: &mut [System], table: &mut Table) {
-    compare(systems, System::kill, "kill -9", 120.0, table);
-    compare(systems, System::freeze, "SIGSTOP", 1_000.0, table);
-}
-
-/// Makes the leader of each benchmarked store fail repeatedly. Adds the median and the longest outage to `table`.
-fn compare(systems: &mut [System], fault: Fault, name: &str, wanted_ms: f64, table: &mut Table) {
-    let mut all: Vec<(Kind, Vec<f64>)> = systems.iter().map(|it| (it.kind, Vec::new())).collect();
-    for _ in 0..KILLS {
-        for (system, (_, outages)) in systems.iter_mut().zip(&mut all) {
-            outages.push(outage(system, fault).as_secs_f64() * 1_000.0);
-        }
+pub(crate) fn measure() -> Table {
+    let mut table = Table::new();
+    table.load_style(ASCII_MARKDOWN).set_header(["outage of leasekv, ms", "median", "longest"]);
+    let mut system = System::start(Kind::Leasekv);
+    for (name, fault) in [("kill -9", System::kill as Fault), ("SIGSTOP", System::freeze)] {
+        let outages: Vec<f64> = (0..KILLS).map(|_| outage(&mut system, fault).as_secs_f64() * 1e3).collect();
+        let longest = outages.iter().copied().fold(0.0, f64::max);
+        table.add_row([format!("after {name} of the leader"), rounded(median(outages.into_iter())), rounded(longest)]);
     }
-    let medians: Vec<(Kind, f64)> =
-        all.iter().map(|(kind, outages)| (*kind, median(outages.iter().copied()))).collect();
-    let longest: Vec<(Kind, f64)> =
-        all.iter().map(|(kind, outages)| (*kind, outages.iter().copied().fold(0.0, f64::max))).collect();
-    table.value_at_most(&format!("outage after {name} of the leader, median, ms"), &medians, wanted_ms);
-    table.value_at_most(&format!("  the longest of {KILLS}, ms"), &longest, 1_000.0);
+    table
 }
 
 /// State shared by the clients and the thread that kills the leader.
@@ -98,7 +92,7 @@ fn put_until_over(client: u64, kind: Kind, addresses: &[SocketAddr], shared: &Sh
         };
         let sent_at = Instant::now();
         match connected.and_then(|it| it.put(&key(client * 1_000 + number % 1_000))) {
-            Ok(Answer::Done(_)) => {
+            Ok(Answer::Done) => {
                 let dead_at = *shared.dead_at.lock().expect("nobody panics");
                 if dead_at.is_some_and(|dead_at| sent_at > dead_at) {
                     let mut first = shared.acknowledged_at.lock().expect("nobody panics");

@@ -11,9 +11,9 @@ use std::time::Duration;
 use comfy_table::Table;
 use comfy_table::presets::ASCII_MARKDOWN;
 
-use crate::costs::is_selected;
 use crate::events::{Cluster, Periods};
 use crate::resp::Wait;
+use crate::shapes::is_selected;
 use crate::steady::{self, Request, Sample};
 use crate::systems::Kind;
 use crate::table::{median, rounded};

@@ -1,5 +1,5 @@
-//! The points of the memory sweep: each type of data with many numbers and lengths of elements, at several ages. The
-//! benchmark measures resident memory on a sample of them, and a unit test counts the allocated bytes.
+//! Test data for measuring memory: each type of data with many numbers and lengths of elements, at several ages. A
+//! unit test counts the allocated bytes at these points, and the part `aging` writes a few of them.
 
 use std::fmt;
 use std::ops::Range;

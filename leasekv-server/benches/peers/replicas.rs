@@ -14,7 +14,8 @@ use crate::systems::{Kind, System};
 use crate::table::{median, rounded};
 use crate::{KEYS, ROUNDS};
 
-type Part = fn(Duration) -> Table;
+/// A part of this benchmark, which takes the length of each measurement.
+pub(crate) type Part = fn(Duration) -> Table;
 
 pub(crate) const PARTS: [(&str, Part); 6] = [
     ("replicas", writes),
@@ -53,7 +54,7 @@ fn writes(duration: Duration) -> Table {
     for (what, connections, pipeline) in
         [("1 connection", 1, 1), ("64 connections", 64, 1), ("64 with pipelines of 16", 64, 16)]
     {
-        let load = Load { is_put: true, connections, pipeline, keys: KEYS, until: Until::Elapsed(duration) };
+        let load = Load { connections, pipeline, keys: KEYS, until: Until::Elapsed(duration) };
         let all = take_turns(&mut systems, ROUNDS, |_, system| {
             let measured = system.load(&load);
             [measured.per_second, measured.median_ms, measured.p99_ms, measured.cpu_us]

@@ -6,22 +6,20 @@ pub(crate) struct Resp;
 
 impl Resp {
     /// Parses several lines as one answer. A bulk string counts as one line.
-    pub(crate) fn parse_lines(lines: usize, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>) {
+    pub(crate) fn parse_lines(lines: usize, input: &[u8]) -> (usize, Option<Answer>) {
         let mut end = 0;
         for _ in 0..lines {
-            match Resp.parse_answer(&input[end..], output) {
-                (used, Some(Answer::Done(_))) => end += used,
+            match Resp.parse_answer(&input[end..]) {
+                (used, Some(Answer::Done)) => end += used,
                 (used, Some(refused)) => return (end + used, Some(refused)),
                 (_, None) => return (0, None),
             }
         }
-        (end, Some(Answer::Done(end)))
+        (end, Some(Answer::Done))
     }
 }
 
 impl Codec for Resp {
-    fn open(&mut self, _: &mut Vec<u8>) {}
-
     fn put(&mut self, key: &[u8], to: &mut Vec<u8>) {
         to.extend_from_slice(b"*3\r\n$3\r\nSET\r\n$16\r\n");
         to.extend_from_slice(key);
@@ -30,13 +28,7 @@ impl Codec for Resp {
         to.extend_from_slice(b"\r\n");
     }
 
-    fn get(&mut self, key: &[u8], to: &mut Vec<u8>) {
-        to.extend_from_slice(b"*2\r\n$3\r\nGET\r\n$16\r\n");
-        to.extend_from_slice(key);
-        to.extend_from_slice(b"\r\n");
-    }
-
-    fn parse_answer(&mut self, input: &[u8], _: &mut Vec<u8>) -> (usize, Option<Answer>) {
+    fn parse_answer(&mut self, input: &[u8]) -> (usize, Option<Answer>) {
         let Some(line) = input.iter().position(|byte| *byte == b'\n') else {
             return (0, None);
         };
@@ -51,7 +43,7 @@ impl Codec for Resp {
             _ => line + 1,
         };
         match end <= input.len() {
-            true => (end, Some(Answer::Done(end))),
+            true => (end, Some(Answer::Done)),
             false => (0, None),
         }
     }
@@ -95,15 +87,9 @@ impl Waiting {
 }
 
 impl Codec for Waiting {
-    fn open(&mut self, _: &mut Vec<u8>) {}
-
     fn put(&mut self, key: &[u8], to: &mut Vec<u8>) {
         self.unanswered += 1;
         Resp.put(key, to);
-    }
-
-    fn get(&mut self, _: &[u8], _: &mut Vec<u8>) {
-        unreachable!("only puts are measured with replicas");
     }
 
     fn end_batch(&mut self, to: &mut Vec<u8>) {
@@ -112,10 +98,10 @@ impl Codec for Waiting {
         }
     }
 
-    fn parse_answer(&mut self, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>) {
+    fn parse_answer(&mut self, input: &[u8]) -> (usize, Option<Answer>) {
         // The waits have no timeout, so any reply but an error is a success.
         let lines = if self.unanswered == 1 { 1 + self.wait.requests().1 } else { 1 };
-        let (used, answer) = Resp::parse_lines(lines, input, output);
+        let (used, answer) = Resp::parse_lines(lines, input);
         self.unanswered -= usize::from(answer.is_some());
         (used, answer)
     }

@@ -1,17 +1,15 @@
 //! Measures the standalone port with `redis-benchmark`, beside a Valkey that syncs every write and beside an earlier
 //! release. Each ratio is of two runs in the same round, so that a change of the machine's speed affects both.
 
-use std::io::{Seek, Write};
 use std::net::SocketAddr;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use comfy_table::Table;
 use comfy_table::presets::ASCII_MARKDOWN;
 
 use crate::outage::{Fault, outage};
-use crate::requests::{run_jobs_at, synced_peer};
-use crate::systems::{Kind, System};
+use crate::systems::{Kind, System, synced_peer};
 use crate::table::{median, rounded};
 
 const ROUNDS: usize = 7;
@@ -24,17 +22,14 @@ const SCRIPT: &str = "redis.call('hincrby',KEYS[1],'n',1) redis.call('set',KEYS[
 /// The keys that `redis-benchmark` reads and writes. [`System::fill`] sets the same ones.
 const KEY: &str = "key:__rand_int__";
 
-/// Linux limits the length of a program's argument to about this.
-const MAX_ARGUMENT_BYTES: usize = 128_000;
-
 /// A load of `redis-benchmark`.
 #[derive(Clone, Copy)]
-pub(crate) struct Load<'a> {
-    pub(crate) command: &'a [&'a str],
-    pub(crate) connections: u64,
-    pub(crate) pipeline: u64,
-    pub(crate) keys: u64,
-    pub(crate) is_at_follower: bool,
+struct Load<'a> {
+    command: &'a [&'a str],
+    connections: u64,
+    pipeline: u64,
+    keys: u64,
+    is_at_follower: bool,
 }
 
 impl<'a> Load<'a> {
@@ -43,21 +38,14 @@ impl<'a> Load<'a> {
     }
 
     /// Returns the requests per second, and the processor time of all servers for one request in microseconds.
-    pub(crate) fn run(self, system: &System, requests: u64) -> [f64; 2] {
+    fn run(self, system: &System, requests: u64) -> [f64; 2] {
         let port = address(system, self.is_at_follower).port().into();
         let options =
             [("-p", port), ("-c", self.connections), ("-P", self.pipeline), ("-r", self.keys), ("-n", requests)];
         let mut command = Command::new("redis-benchmark");
         command.args(options.iter().flat_map(|(name, value)| [(*name).to_owned(), value.to_string()]));
-        let mut words = self.command;
-        if let Some(last) = words.last().filter(|last| last.len() > MAX_ARGUMENT_BYTES) {
-            let mut file = tempfile::tempfile().expect("a file");
-            file.write_all(last.as_bytes()).and_then(|()| file.rewind()).expect("a file");
-            command.arg("-x").stdin(file);
-            words = &words[..words.len() - 1];
-        }
         let before = system.processor_time();
-        let output = command.arg("--csv").args(words).output().expect("redis-benchmark is installed");
+        let output = command.arg("--csv").args(self.command).output().expect("redis-benchmark is installed");
         let time = system.processor_time() - before;
         assert!(output.status.success(), "redis-benchmark: {}", String::from_utf8_lossy(&output.stderr));
         let text = String::from_utf8_lossy(&output.stdout);
@@ -160,11 +148,26 @@ impl Comparison {
     }
 }
 
+/// Runs `queues.js`, which needs Node.js, and `bullmq` and `ioredis` in `NODE_PATH`. Returns the number of completed
+/// jobs, and the seconds that they took. Both are NaN if the script could not run.
+fn run_jobs(address: SocketAddr, jobs: u32) -> [f64; 2] {
+    let output = Command::new("node")
+        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/benches/peers/queues.js"))
+        .args([address.port().to_string(), jobs.to_string()])
+        .stderr(Stdio::inherit())
+        .output();
+    let output = output.inspect_err(|error| println!("cannot run node: {error}"));
+    let text = output.map_or(Vec::new(), |output| output.stdout);
+    let text = String::from_utf8_lossy(&text);
+    let mut figures = text.split_whitespace().flat_map(str::parse);
+    std::array::from_fn(|_| figures.next().unwrap_or(f64::NAN))
+}
+
 /// BullMQ's jobs per second, and the processor time for one in microseconds.
 pub(crate) fn job_rates(systems: &mut [System], rounds: usize, duration: Duration) -> [Figures; 2] {
     take_turns(systems, rounds, |_, system| {
         let (before, count) = (system.processor_time(), (JOBS_PER_SECOND * duration.as_secs_f64()).ceil());
-        let [jobs, seconds] = run_jobs_at(address(system, false), "process", count as u32);
+        let [jobs, seconds] = run_jobs(address(system, false), count as u32);
         [jobs / seconds, (system.processor_time() - before).as_secs_f64() * 1e6 / jobs]
     })
 }

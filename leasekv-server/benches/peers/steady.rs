@@ -72,7 +72,7 @@ impl Connection<'_> {
         assert!(count > 0, "the server has closed a connection");
         self.input.extend_from_slice(&buffer[..count]);
         let lines = 1 + usize::from(self.waits_for_replica);
-        while let (used, Some(answer)) = Resp::parse_lines(lines, &self.input, &mut Vec::new()) {
+        while let (used, Some(answer)) = Resp::parse_lines(lines, &self.input) {
             if let Answer::Refused(text) = answer {
                 panic!("{:?} has failed: {text}", self.request);
             }

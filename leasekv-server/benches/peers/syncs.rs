@@ -41,7 +41,7 @@ fn measure(system: &System, sync: Duration, duration: Duration) -> [f64; 2] {
         let mut client = BlockingClient::connect(address, system.kind.codec(), 1_000 * sync).expect("a connection");
         Vec::from_iter(arrivals.iter().skip(first).step_by(CONNECTIONS).map(|arrival| {
             thread::sleep((began + *arrival).saturating_duration_since(Instant::now()));
-            assert!(matches!(client.put(&key(first as u64)), Ok(Answer::Done(_))));
+            assert!(matches!(client.put(&key(first as u64)), Ok(Answer::Done)));
             (began + *arrival).elapsed().div_duration_f64(sync)
         }))
     };

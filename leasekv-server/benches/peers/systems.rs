@@ -4,7 +4,6 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -14,7 +13,6 @@ use tempfile::TempDir;
 
 use crate::addresses::free_addresses;
 use crate::codec::{Answer, BlockingClient, Codec, key};
-use crate::grpc::Grpc;
 use crate::load::{self, Load, Measurement, Until};
 use crate::resp::{Resp, Wait, Waiting};
 
@@ -31,14 +29,8 @@ pub(crate) enum Kind {
     Leasekv,
     /// A single leasekv-server.
     LeasekvAlone,
-    /// A cluster of three etcds.
-    Etcd,
-    /// A single Redis without persistence.
-    Redis,
     /// A single Redis that syncs its log before it acknowledges a write.
     RedisSynced,
-    /// A single Redis that syncs its log once a second.
-    RedisLogged,
     /// A single Valkey that syncs its log before it acknowledges a write.
     ValkeySynced,
     /// Such a Valkey with two replicas, which sync as well.
@@ -51,10 +43,7 @@ impl Kind {
         match self {
             Kind::Leasekv => "leasekv",
             Kind::LeasekvAlone => "leasekv, alone",
-            Kind::Etcd => "etcd",
-            Kind::Redis => "Redis",
             Kind::RedisSynced => "Redis, synced",
-            Kind::RedisLogged => "Redis with a log",
             Kind::ValkeySynced => "Valkey, synced",
             Kind::ValkeyReplicated(Wait::Never) => "Valkey, 2 replicas, no wait",
             Kind::ValkeyReplicated(Wait::Sync) => "Valkey, 2 replicas, WAITAOF",
@@ -67,8 +56,7 @@ impl Kind {
     pub(crate) fn program(self) -> &'static str {
         match self {
             Kind::Leasekv | Kind::LeasekvAlone => &SERVER,
-            Kind::Etcd => "etcd",
-            Kind::Redis | Kind::RedisSynced | Kind::RedisLogged => "redis-server",
+            Kind::RedisSynced => "redis-server",
             Kind::ValkeySynced | Kind::ValkeyReplicated(_) => "valkey-server",
         }
     }
@@ -78,10 +66,9 @@ impl Kind {
         output.is_ok_and(|output| output.status.success())
     }
 
-    /// Returns the codec for talking to this system: gRPC for etcd, RESP for the others.
+    /// Returns the codec for talking to this system.
     pub(crate) fn codec(self) -> Box<dyn Codec> {
         match self {
-            Kind::Etcd => Box::new(Grpc::default()),
             Kind::ValkeyReplicated(wait) => Box::new(Waiting::new(wait)),
             _ => Box::new(Resp),
         }
@@ -89,19 +76,22 @@ impl Kind {
 
     fn servers(self) -> usize {
         match self {
-            Kind::Leasekv | Kind::Etcd | Kind::ValkeyReplicated(_) => 3,
+            Kind::Leasekv | Kind::ValkeyReplicated(_) => 3,
             _ => 1,
         }
     }
 }
 
-/// The running servers of one benchmarked system, such as an etcd cluster.
+/// Valkey, or Redis if that is missing.
+pub(crate) fn synced_peer() -> Kind {
+    if Kind::ValkeySynced.is_installed() { Kind::ValkeySynced } else { Kind::RedisSynced }
+}
+
+/// The running servers of one benchmarked system.
 pub(crate) struct System {
     pub(crate) kind: Kind,
     /// The addresses for clients.
     pub(crate) addresses: Vec<SocketAddr>,
-    /// The addresses for connections between the servers, if the system needs separate ones.
-    peer_addresses: Vec<SocketAddr>,
     /// The addresses at which the servers reach each other, if that takes time. Otherwise empty.
     relays: Vec<SocketAddr>,
     /// The addresses of leasekv's standalone ports; empty if it has none.
@@ -149,15 +139,17 @@ impl System {
         let mut system = System {
             kind,
             addresses: free_addresses(kind.servers()),
-            peer_addresses: free_addresses(kind.servers()),
             relays: free_addresses(if round_trip.is_zero() { 0 } else { kind.servers() }),
             standalone_addresses,
             program: program.to_owned(),
             processes: Vec::new(),
             directory: directory.expect("a directory"),
         };
-        let targets = if kind == Kind::Etcd { &system.peer_addresses } else { &system.addresses };
-        system.relays.iter().zip(targets).for_each(|(from, to)| crate::distance::relay(*from, *to, round_trip));
+        system
+            .relays
+            .iter()
+            .zip(&system.addresses)
+            .for_each(|(from, to)| crate::distance::relay(*from, *to, round_trip));
         for position in 0..kind.servers() {
             let process = system.spawn(position);
             system.processes.push(process);
@@ -171,7 +163,7 @@ impl System {
 
     /// Makes the other Valkeys replicas of the first, and waits until they have its keys.
     pub(crate) fn replicate(&self) {
-        let master = self.reached_at(&self.addresses)[0];
+        let master = self.peer_addresses()[0];
         let request = format!("REPLICAOF {} {}\r\nINFO\r\n", master.ip(), master.port());
         for replica in &self.addresses[1..] {
             // A replica rewrites its log after the first transfer, and reports no sync until then.
@@ -179,25 +171,20 @@ impl System {
         }
     }
 
-    /// Where the servers reach each other if they listen at `addresses`.
-    fn reached_at<'a>(&'a self, addresses: &'a [SocketAddr]) -> &'a [SocketAddr] {
-        if self.relays.is_empty() { addresses } else { &self.relays }
+    /// The addresses at which the servers reach each other.
+    fn peer_addresses(&self) -> &[SocketAddr] {
+        if self.relays.is_empty() { &self.addresses } else { &self.relays }
     }
 
     fn spawn(&self, position: usize) -> Child {
-        let named = |addresses: &[SocketAddr]| {
-            let named = addresses.iter().zip(1..);
-            let named: Vec<String> = named.map(|(address, id)| format!("{id}=http://{address}")).collect();
-            named.join(",")
-        };
-        let (address, peer_address) = (self.addresses[position], self.peer_addresses[position]);
+        let address = self.addresses[position];
         let id = (position + 1).to_string();
         let data = self.directory.path().join(&id);
         fs::create_dir_all(&data).expect("a directory");
         let mut command = Command::new(&self.program);
         match self.kind {
             Kind::Leasekv | Kind::LeasekvAlone => {
-                let members: Vec<String> = self.reached_at(&self.addresses).iter().map(SocketAddr::to_string).collect();
+                let members: Vec<String> = self.peer_addresses().iter().map(SocketAddr::to_string).collect();
                 command
                     .args(["--listen", &address.to_string()])
                     .args(["--members", &members.join(",")])
@@ -208,31 +195,10 @@ impl System {
                     command.args(["--listen-standalone", &address.to_string()]);
                 }
             }
-            Kind::Etcd => {
-                let (address, peer_address) = (format!("http://{address}"), format!("http://{peer_address}"));
-                command
-                    .args(["--name", &id, "--initial-cluster"])
-                    .arg(named(self.reached_at(&self.peer_addresses)))
-                    .args(["--listen-client-urls", &address])
-                    .args(["--advertise-client-urls", &address])
-                    .args(["--listen-peer-urls", &peer_address])
-                    .args([
-                        "--initial-advertise-peer-urls",
-                        &format!("http://{}", self.reached_at(&self.peer_addresses)[position]),
-                    ])
-                    .arg("--data-dir")
-                    .arg(&data);
-            }
-            Kind::Redis | Kind::RedisSynced | Kind::RedisLogged | Kind::ValkeySynced | Kind::ValkeyReplicated(_) => {
-                let synced = match self.kind {
-                    Kind::RedisLogged => "everysec",
-                    _ => "always",
-                };
-                let is_logged = self.kind != Kind::Redis;
+            Kind::RedisSynced | Kind::ValkeySynced | Kind::ValkeyReplicated(_) => {
                 command
                     .args(["--bind", "127.0.0.1", "--port", &address.port().to_string()])
-                    .args(["--save", "", "--appendfsync", synced, "--appendonly"])
-                    .arg(if is_logged { "yes" } else { "no" })
+                    .args(["--save", "", "--appendfsync", "always", "--appendonly", "yes"])
                     .args(["--aof-use-rdb-preamble", "no", "--repl-diskless-sync-delay", "0"])
                     // Turn off log rewriting, which would distort the measurements.
                     .args(["--auto-aof-rewrite-percentage", "0", "--dir"])
@@ -257,13 +223,11 @@ impl System {
     }
 
     fn leads(&self, position: usize) -> bool {
-        let (request, leader_marker) = match self.kind {
-            Kind::Leasekv | Kind::LeasekvAlone => ("INFO replication\r\nQUIT\r\n", "raft_role:leader"),
-            Kind::Etcd => ("GET /metrics HTTP/1.0\r\n\r\n", "\netcd_server_is_leader 1\n"),
-            Kind::Redis | Kind::RedisSynced | Kind::RedisLogged | Kind::ValkeySynced | Kind::ValkeyReplicated(_) => {
-                ("INFO replication\r\nQUIT\r\n", "role:master")
-            }
+        let leader_marker = match self.kind {
+            Kind::Leasekv | Kind::LeasekvAlone => "raft_role:leader",
+            Kind::RedisSynced | Kind::ValkeySynced | Kind::ValkeyReplicated(_) => "role:master",
         };
+        let request = "INFO replication\r\nQUIT\r\n";
         ask(self.addresses[position], request).is_ok_and(|answer| answer.contains(leader_marker))
     }
 
@@ -342,8 +306,7 @@ impl System {
     }
 
     pub(crate) fn fill(&mut self, keys: u64) {
-        let pipeline = if self.kind == Kind::Etcd { 1 } else { 16 };
-        self.load(&Load { is_put: true, connections: 64, pipeline, keys, until: Until::EachKey });
+        self.load(&Load { connections: 64, pipeline: 16, keys, until: Until::EachKey });
     }
 
     /// The total processor time of all servers.
@@ -383,23 +346,6 @@ impl System {
         kib.unwrap_or(0) * 1_024
     }
 
-    /// The length of a server's files, without the zeros at their ends, which are preallocated space, and without its history.
-    pub(crate) fn stored_bytes(&self, position: usize) -> usize {
-        fn bytes(path: &Path) -> usize {
-            if let Ok(files) = fs::read_dir(path) {
-                return files
-                    .flatten()
-                    .filter(|file| file.file_name() != "history")
-                    .map(|file| bytes(&file.path()))
-                    .sum();
-            }
-            let contents = fs::read(path).unwrap_or_default();
-            let last = contents.iter().rposition(|byte| *byte != 0);
-            last.map_or(0, |last| last + 1)
-        }
-        bytes(&self.directory.path().join((position + 1).to_string()))
-    }
-
     /// Whether a leasekv-server is writing a snapshot.
     pub(crate) fn writes_snapshot(&self, position: usize) -> bool {
         let data = self.directory.path().join((position + 1).to_string());
@@ -417,7 +363,7 @@ impl System {
         loop {
             let put = BlockingClient::connect(self.addresses[0], self.kind.codec(), TIMEOUT)
                 .and_then(|mut connection| connection.put(&key(0)));
-            if matches!(put, Ok(Answer::Done(_))) {
+            if matches!(put, Ok(Answer::Done)) {
                 return;
             }
             assert!(Instant::now() < until, "{} stays away", self.kind.name());

@@ -46,8 +46,6 @@ pub(crate) fn encode(words: &[&[u8]], to: &mut Vec<u8>) {
 }
 
 impl Codec for Client {
-    fn open(&mut self, _: &mut Vec<u8>) {}
-
     fn put(&mut self, key: &[u8], to: &mut Vec<u8>) {
         let [release, limit] = self.hashes.each_ref().map(String::as_bytes);
         match (self.usage, self.held_lock.take()) {
@@ -65,10 +63,6 @@ impl Codec for Client {
         self.awaited.push_back(if matches!(self.usage, Use::Transaction) { 6 } else { 1 });
     }
 
-    fn get(&mut self, _: &[u8], _: &mut Vec<u8>) {
-        unreachable!("all uses write");
-    }
-
     fn end_batch(&mut self, to: &mut Vec<u8>) {
         if let Some(lines) = self.awaited.back_mut().filter(|_| self.waits_for_replica) {
             encode(&[b"WAIT", b"1", b"0"], to);
@@ -76,8 +70,8 @@ impl Codec for Client {
         }
     }
 
-    fn parse_answer(&mut self, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>) {
-        let (used, answer) = Resp::parse_lines(*self.awaited.front().unwrap_or(&1), input, output);
+    fn parse_answer(&mut self, input: &[u8]) -> (usize, Option<Answer>) {
+        let (used, answer) = Resp::parse_lines(*self.awaited.front().unwrap_or(&1), input);
         self.awaited.pop_front_if(|_| answer.is_some());
         (used, answer)
     }
@@ -102,7 +96,7 @@ fn compare(kind: Kind, peer: Kind, pipeline: u64, duration: Duration) -> Table {
         results.add(what, &rates, "");
         results.add("  processor time of all servers for one, µs", &times, "");
     };
-    let load = Load { is_put: true, connections: 64, pipeline, keys: KEYS, until: Until::Elapsed(duration) };
+    let load = Load { connections: 64, pipeline, keys: KEYS, until: Until::Elapsed(duration) };
     for (what, usage) in
         [("locks", Use::Lock), ("rate limiter", Use::Limiter), ("MULTI INCR EXPIRE EXEC", Use::Transaction)]
     {
