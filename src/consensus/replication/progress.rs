@@ -22,7 +22,7 @@ pub(crate) enum State {
     /// The follower's log matches. New entries are sent without waiting for a response.
     Replicate,
     /// The follower needs entries that the leader has removed. It is sent a snapshot instead.
-    Snapshot(SnapshotTransfer),
+    Snapshot(Box<SnapshotTransfer>),
 }
 
 /// One follower's state from the leader's point of view.

@@ -486,7 +486,7 @@ impl Replicator {
             progress.next, snapshot.last.index
         );
         let pipeline = core.sends_entries_once().then(|| Pipeline::new(&core.options.limits));
-        progress.state = State::Snapshot(SnapshotTransfer::new(snapshot, pipeline));
+        progress.state = State::Snapshot(Box::new(SnapshotTransfer::new(snapshot, pipeline)));
     }
 
     /// Whether a follower waits for a snapshot to be taken.
