@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ::log::{error, info, warn};
+use ::log::{debug, error, info, warn};
 
 use super::configuration::Configuration;
 use super::core::{Core, Envelope};
@@ -453,6 +453,9 @@ impl<C: Command> Consensus<C> {
     /// Rejects a message from an old term (Raft §5.1).
     fn reject_stale_term(&mut self, from: Id, body: &Body<C>) {
         let core = &mut self.core;
+        if matches!(body, Body::PreVote(_) | Body::Vote(_)) {
+            debug!("not voting for {from}: its term is older than {}", core.term);
+        }
         let is_request = matches!(body, Body::Append(_) | Body::Snapshot(_) | Body::PreVote(_) | Body::Vote(_));
         if is_request && let Role::Leader(leader) = &mut self.role {
             return leader.replicator.note_seeks_leader(from);
