@@ -25,7 +25,7 @@ pub(crate) enum Type {
     Set,
     /// The elements are values.
     Hash,
-    /// The elements are the names of fields with lifetimes.
+    /// The elements are the names of fields with TTLs.
     ExpiringHash,
     SortedSet,
     Stream,

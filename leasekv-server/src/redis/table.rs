@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use super::database::split_prefix;
 use super::errors::Error;
 use super::keyspace::commands::expiry::FarExpiry;
-use super::keyspace::commands::{bitmaps, field_lifetimes, sorting};
+use super::keyspace::commands::{bitmaps, field_ttls, sorting};
 use super::keyspace::streams::reading::XreadArgs;
 use super::keyspace::{MomentaryHandler, ReadHandler, WriteHandler};
 use super::number::integer;
@@ -329,7 +329,7 @@ impl Spec {
             Op::Pfcount => args.len() > 2,
             // Only a trial can shorten such a time.
             Op::Set | Op::Getex | Op::Expireat | Op::Pexpireat => FarExpiry::of(spec, args).is_some(),
-            Op::Hgetex => field_lifetimes::may_repeat_values(args),
+            Op::Hgetex => field_ttls::may_repeat_values(args),
             _ => spec.is_always_costly,
         }
     }

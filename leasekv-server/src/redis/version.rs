@@ -7,7 +7,7 @@
 //! | 3 | changes of members; all collections, and channels |
 //! | 4 | corrections of scripts |
 //! | 5 | trials, forwarding, checkpoints, the cluster's ID, databases in a cluster, and corrections of commands |
-//! | 6 | Redis 7.4: lifetimes of hash fields, functions, consumers that empty polls create, and a few options |
+//! | 6 | Redis 7.4: TTLs of hash fields, functions, consumers that empty polls create, and a few options |
 //! | 7 | the second count of memory; expired keys go before expired fields, and `WATCH` removes those of its keys |
 //! | 8 | nothing in the log; every leader checks the rights that come with a script |
 //!
@@ -82,8 +82,8 @@ impl LogVersion {
         self >= Self::TYPES
     }
 
-    /// Whether fields of hashes can have lifetimes.
-    pub(crate) fn has_field_lifetimes(self) -> bool {
+    /// Whether fields of hashes can have TTLs.
+    pub(crate) fn has_field_ttls(self) -> bool {
         self >= Self::REDIS_7_4
     }
 

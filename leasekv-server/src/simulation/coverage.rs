@@ -88,13 +88,13 @@ pub(crate) enum Case {
     /// A member has got such a copy for the rest of the run.
     LastingCopy,
     ReadAtCutOffLeaderWithLease,
-    /// A lifetime was checked after a new leader had taken the time from times of day.
-    LifetimeAfterDowntime,
+    /// A TTL was checked after a new leader had taken the time from times of day.
+    TtlAfterDowntime,
 }
 
 impl Case {
     /// New cases go before this one.
-    const LAST: Case = Case::LifetimeAfterDowntime;
+    const LAST: Case = Case::TtlAfterDowntime;
 }
 
 #[derive(Debug, Default)]

@@ -23,15 +23,15 @@ use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use leasekv::consensus::{Index, LogId, RoleName, Term};
 use leasekv::machine::clock::TRUE_RATE_PPB;
 
-/// What the rounding of clocks to milliseconds may add to a lifetime or take off it, at its start and at each election.
+/// What the rounding of clocks to milliseconds may add to a TTL or take off it, at its start and at each election.
 const ROUNDING: Duration = Duration::from_millis(3);
 /// How much older than its entry a timestamp may be, if that entry has waited for earlier parts of an outcome, or if it is
 /// only known that a snapshot has it.
 const UNKNOWN_AGE: Duration = Duration::from_secs(2);
 
-/// A lifetime that a client has given to a key, at some time between `sent_at` and `made_at`.
+/// A TTL that a client has given to a key, at some time between `sent_at` and `made_at`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Lifetime {
+pub(crate) struct Ttl {
     pub(crate) sent_at: Duration,
     pub(crate) made_at: Duration,
     pub(crate) length: Duration,
@@ -63,7 +63,7 @@ pub(crate) struct Expiry {
 
 impl Expiry {
     /// The earliest and the latest time at which a key may expire, as far as the faults up to `now` explain.
-    pub(crate) fn end(&self, Lifetime { sent_at, made_at, length }: Lifetime, now: Duration) -> Range<Duration> {
+    pub(crate) fn end(&self, Ttl { sent_at, made_at, length }: Ttl, now: Duration) -> Range<Duration> {
         if self.trusted_since.is_none_or(|since| sent_at < since) {
             return Duration::ZERO..Duration::MAX;
         }

@@ -1,4 +1,4 @@
-"""Tests that the lifetimes which redis-om gives to fields outlast a failover.
+"""Tests that the TTLs which redis-om gives to fields outlast a failover.
 
 Usage: as for caches.py.
 """

@@ -72,8 +72,8 @@ pub(crate) fn fill(client: &mut Client) {
     send(client, "XGROUP CREATE stream all 0; XREADGROUP GROUP all ann COUNT 300 STREAMS stream >; SELECT 0");
 }
 
-/// Stores small and large hashes whose fields have lifetimes.
-pub(crate) fn fill_with_field_lifetimes(client: &mut Client) {
+/// Stores small and large hashes whose fields have TTLs.
+pub(crate) fn fill_with_field_ttls(client: &mut Client) {
     call(client, &[b"HSET", b"odd\xff", b"", b"1", b"\0\r\n", b"2", b"FIELDS", b"3"]);
     call(client, &[b"HEXPIRE", b"odd\xff", b"5000", b"FIELDS", b"2", b"", b"\0\r\n"]);
     send(
@@ -199,7 +199,7 @@ pub(crate) fn await_expiry(mut client: Client) {
     }
 }
 
-/// Asserts that two servers have the same keys, values and lifetimes.
+/// Asserts that two servers have the same keys, values and TTLs.
 #[track_caller]
 pub(crate) fn assert_equal(left: Client, right: Client) {
     let (left, right) = (contents(left), contents(right));

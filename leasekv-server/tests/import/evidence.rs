@@ -42,9 +42,9 @@ fn without_cursor(reply: &str) -> Option<String> {
 }
 
 pub(crate) fn a_pass_notices_a_scan_that_ends_early() {
-    for (lifetime, options) in [(", 'EX', 1000", &[][..]), ("", &["--match", "k*"]), ("", &[])] {
+    for (ttl, options) in [(", 'EX', 1000", &[][..]), ("", &["--match", "k*"]), ("", &[])] {
         let (source, target) = sides("SET kept 1");
-        repeat(&mut source.client(), 500, &format!("r('SET', 'k' .. i, i {lifetime})"));
+        repeat(&mut source.client(), 500, &format!("r('SET', 'k' .. i, i {ttl})"));
         let proxy = Proxy::start(source.address);
         proxy.change_replies(without_cursor);
         let mut command = import(&format!("redis://{}", proxy.address), target.address(0));

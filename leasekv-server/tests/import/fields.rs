@@ -1,8 +1,8 @@
-//! Imports hashes whose fields have lifetimes.
+//! Imports hashes whose fields have TTLs.
 
 use libtest_mimic::Trial;
 
-use super::contents::{assert_equal, call, fill_with_field_lifetimes, repeat, send};
+use super::contents::{assert_equal, call, fill_with_field_ttls, repeat, send};
 use super::follower::Follower;
 use super::following::{Application, await_copy};
 use super::programs::{Redis, import, run};
@@ -38,7 +38,7 @@ fn sides(program: &str, requests: &str) -> (Redis, Cluster) {
 /// The target accepts only short requests.
 fn move_in_and_out(program: &str) {
     let (source, target) = (Redis::start_program(program, &[]), Cluster::start(1, &["--max-request", "4096"]));
-    fill_with_field_lifetimes(&mut source.client());
+    fill_with_field_ttls(&mut source.client());
     let body =
         "r('HSET', 'together', 'field' .. i, i) r('HEXPIREAT', 'together', 4000000000, 'FIELDS', 1, 'field' .. i)";
     repeat(&mut source.client(), 2_000, body);
@@ -52,7 +52,7 @@ fn move_in_and_out(program: &str) {
 /// A user without `TIME` and `INFO` can only ask for the time that is left.
 fn need_no_clock(program: &str) {
     let (source, target) = sides(program, "ACL SETUSER mover on >secret ~* +@read +select -@dangerous");
-    fill_with_field_lifetimes(&mut source.client());
+    fill_with_field_ttls(&mut source.client());
     run(&mut import(&format!("redis://mover:secret@{}", source.address), target.address(0)), 0, &[]);
     assert_equal(source.client(), target.client(0));
 
@@ -122,7 +122,7 @@ fn for_each_change(source: &Redis, requests: impl Fn(&str) -> &str) {
 fn are_corrected_by_the_next_run(program: &str) {
     let (source, target) = sides(program, "PING");
     for_each_change(&source, |_| "HSET % a 1 b 2; HEXPIRE % 5000 FIELDS 1 a");
-    // The source then shows no lifetimes in this database.
+    // The source then shows no TTLs in this database.
     send(&mut source.client(), "SELECT 1; HSET last a 1; HEXPIRE last 5000 FIELDS 1 a");
     import_and_fail(&source, &target);
     for_each_change(&source, |change| change);
@@ -143,7 +143,7 @@ fn hide_no_foreign_hash(program: &str) {
     follower.expect(1, &[r#"differs: "foreign" in database 0: only the target has it"#]);
 }
 
-/// The source has no lifetimes at first.
+/// The source has no TTLs at first.
 fn are_followed(program: &str) {
     let (source, target) = sides(program, "PING");
     for_each_change(&source, |_| "HSET % a 1 b 2");

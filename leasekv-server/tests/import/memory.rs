@@ -87,7 +87,7 @@ pub(crate) fn a_limit_on_output_buffers_is_no_obstacle() {
     run(&mut import(&source.url(), target.address(0)), 0, &["imported 566 keys; both sides are equal"]);
 }
 
-/// Makes the source evict its keys with a lifetime, and lifts the limit again.
+/// Makes the source evict its keys with a TTL, and lifts the limit again.
 pub(super) fn evict(client: &mut Client) {
     send(client, "CONFIG SET maxmemory-policy volatile-lru maxmemory-eviction-tenacity 100 maxmemory 1");
     send(client, "CONFIG SET maxmemory 0");

@@ -90,7 +90,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             sources_that_lack_keys_are_refused,
             a_redis_that_is_starting_with_a_dump_is_awaited,
             a_single_database_joins_others,
-            a_source_with_another_clock_keeps_its_lifetimes,
+            a_source_with_another_clock_keeps_its_ttls,
             keys_beyond_the_limits_are_named,
             a_target_with_other_data_is_refused,
             a_full_target_ends_the_import,

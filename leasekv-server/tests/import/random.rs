@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rand::prelude::*;
 
-use super::contents::{assert_equal, await_expiry, fill, fill_with_field_lifetimes, has_command};
+use super::contents::{assert_equal, await_expiry, fill, fill_with_field_ttls, has_command};
 use super::follower::Follower;
 use super::programs::{Redis, import};
 use crate::client::{Client, Value};
@@ -171,7 +171,7 @@ fn play(program: &str, seed: u64) {
     fill(&mut source.client());
     let mut lines = WRITES.to_vec();
     if has_command(&mut source.client(), "HEXPIRE") {
-        fill_with_field_lifetimes(&mut source.client());
+        fill_with_field_ttls(&mut source.client());
         lines.extend(FIELD_WRITES);
     }
     if has_command(&mut source.client(), "HSETEX") {

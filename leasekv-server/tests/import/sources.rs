@@ -274,7 +274,7 @@ fn serve_oddly(connection: TcpStream, is_loading: bool) {
     }
 }
 
-pub(crate) fn a_source_with_another_clock_keeps_its_lifetimes() {
+pub(crate) fn a_source_with_another_clock_keeps_its_ttls() {
     let (listener, target) = (TcpListener::bind("127.0.0.1:0").expect("a port"), Cluster::start(1, &[]));
     let url = format!("redis://{}", listener.local_addr().expect("an address"));
     std::thread::spawn(move || {

@@ -26,7 +26,7 @@ mod answers;
 mod blocking;
 mod connections;
 mod events;
-mod field_lifetimes;
+mod field_ttls;
 mod functions;
 mod options;
 mod parsing;
@@ -65,9 +65,9 @@ pub(crate) fn trials() -> Vec<Trial> {
         redis_7_4.trial("newer_options_are_the_same_in_resp2", || options::compare(Protocol::Resp2)),
         redis_7_4.trial("newer_options_are_the_same_in_resp3", || options::compare(Protocol::Resp3)),
         against_redis("keyspace_notifications_are_the_same", events::compare),
-        redis_7_4.trial("field_lifetimes_are_those_of_redis_7_4", || field_lifetimes::compare(Release::REDIS_7_4)),
-        redis_8.trial("field_lifetimes_are_those_of_redis_8", || field_lifetimes::compare(Release::REDIS_8)),
-        redis_7_4.and(&redis_8).trial("field_lifetimes_are_described_alike", field_lifetimes::compare_command_info),
+        redis_7_4.trial("field_ttls_are_those_of_redis_7_4", || field_ttls::compare(Release::REDIS_7_4)),
+        redis_8.trial("field_ttls_are_those_of_redis_8", || field_ttls::compare(Release::REDIS_8)),
+        redis_7_4.and(&redis_8).trial("field_ttls_are_described_alike", field_ttls::compare_command_info),
         against_redis("all_ports_answer_as_redis_7_0", ports::compare_with_7_0),
         redis_7_4.trial("all_ports_answer_as_redis_7_4", ports::compare_with_7_4),
         redis_8.trial("all_ports_answer_as_redis_8", ports::compare_with_8),

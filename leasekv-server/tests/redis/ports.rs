@@ -6,7 +6,7 @@ use super::releases::Release;
 use super::replies::{NAMED_LIMIT, show};
 use super::server::Redis;
 use super::setting::{Connection, PERIOD, Setting, Words, spec};
-use super::{events, field_lifetimes, options, types};
+use super::{events, field_ttls, options, types};
 use crate::cluster::{Cluster, STANDALONE};
 
 /// Each setting meets each of the ten kinds of sequences.
@@ -29,13 +29,13 @@ pub(super) fn compare_with_7_0() {
 
 pub(super) fn compare_with_7_4() {
     compare(Release::REDIS_7_4, 4 * PERIOD, |seed| match seed % 4 {
-        3 => field_lifetimes::random_commands(Release::REDIS_7_4, seed),
+        3 => field_ttls::random_commands(Release::REDIS_7_4, seed),
         templates => options::random_commands(templates as usize, true, seed),
     });
 }
 
 pub(super) fn compare_with_8() {
-    compare(Release::REDIS_8, PERIOD, |seed| field_lifetimes::random_commands(Release::REDIS_8, seed));
+    compare(Release::REDIS_8, PERIOD, |seed| field_ttls::random_commands(Release::REDIS_8, seed));
 }
 
 /// Like [`types::comparable`], but also without the order of keys, and without times that count from the present.

@@ -165,7 +165,7 @@ def wait_until_listening(server: subprocess.Popen[bytes], port: int) -> None:
 
 
 def lift_field_tests(path: Path) -> None:
-    """Lets the tests of fields' lifetimes run against an external server, without those of Redis' files and replication."""
+    """Lets the tests of fields' TTLs run against an external server, without those of Redis' files and replication."""
     parts = path.read_text().split('\nstart_server {tags {"external:skip needs:debug"}} {')
     text = "\nstart_server {} {".join(parts[:-1])
     # Redis pauses its cleanup to test the lazy kind. Here the cleanup just goes on.

@@ -103,9 +103,9 @@ const WITNESS_QUEUE_TIME: Duration = Duration::from_millis(50);
 /// How often a follower sends health reports.
 const TESTIMONY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a received health report stays valid.
-const TESTIMONY_LIFETIME: Duration = Duration::from_secs(3);
+const REPORT_TTL: Duration = Duration::from_secs(3);
 // If the leader stops, all health reports must have expired by the time that echoes become overdue.
-const _: () = assert!(WELL_ECHO_AGE.as_millis() + TESTIMONY_LIFETIME.as_millis() < OVERDUE_AFTER.as_millis());
+const _: () = assert!(WELL_ECHO_AGE.as_millis() + REPORT_TTL.as_millis() < OVERDUE_AFTER.as_millis());
 
 /// The inputs of the health check in one turn of the event loop.
 #[derive(Clone, Copy, Debug)]
@@ -306,7 +306,7 @@ impl Health {
         let Some(link) = &mut self.link else {
             return;
         };
-        self.testimonies.retain(|_, testimony| now.since(testimony.at) < TESTIMONY_LIFETIME);
+        self.testimonies.retain(|_, testimony| now.since(testimony.at) < REPORT_TTL);
         self.witnesses = count_witnesses(&self.testimonies, members, link);
         self.state = self.state.next(link, self.witnesses, turn.is_fresh, step, now);
 

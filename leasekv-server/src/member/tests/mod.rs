@@ -3,10 +3,10 @@
 mod blocking;
 mod divergence;
 mod gate;
-mod lifetimes;
 pub(super) mod machines;
 mod memory;
 mod outcomes;
+mod ttls;
 
 use super::{Batch, Member};
 use leasekv::consensus::Consensus;

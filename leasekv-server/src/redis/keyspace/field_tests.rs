@@ -1,4 +1,4 @@
-//! Tests of the lifetimes of hash fields while time passes. `tests/redis` compares the commands with a real Redis.
+//! Tests of the TTLs of hash fields while time passes. `tests/redis` compares the commands with a real Redis.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ fn delay_cleanup(keyspace: &mut Keyspace, entries: usize) {
     }
 }
 
-/// A write that gives `count` fields of the hash `key` a lifetime of `ms`.
+/// A write that gives `count` fields of the hash `key` a TTL of `ms`.
 fn expiring_fields(key: &str, count: usize, ms: u64) -> String {
     let pairs: String = (0..count).map(|number| format!(" f{number} v")).collect();
     format!("hsetex {key} px {ms} fields {count}{pairs}")
@@ -70,7 +70,7 @@ fn a_field_ends_at_its_time_and_the_key_with_its_last_field() {
 }
 
 #[test]
-fn a_hash_without_lifetimes_has_its_old_size_and_snapshot() {
+fn a_hash_without_ttls_has_its_old_size_and_snapshot() {
     let plain = keyspace_after(&["hset h a 1 b 2"]);
     for undoing in ["hpersist h fields 1 a", "hset h a 1", "hgetex h persist fields 1 a"] {
         let keyspace = keyspace_after(&["hset h a 1 b 2", "hexpire h 9 fields 1 a", undoing]);

@@ -209,7 +209,7 @@ impl Keyspace {
     }
 
     /// Whether a stored field of any hash has a deadline.
-    pub(crate) fn has_field_lifetimes(&self) -> bool {
+    pub(crate) fn has_field_ttls(&self) -> bool {
         self.replicated.databases.all().any(|(_, items)| items.expiring_hashes() > 0)
     }
 

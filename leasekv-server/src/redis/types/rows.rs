@@ -107,7 +107,7 @@ pub(crate) type Words = Vec<Vec<u8>>;
 /// collection's type, which must not be a stream. `rows` are the encoded elements.
 ///
 /// Returns the command's name and the arguments for each element: for a hash, `HSET` and `[field, value]` pairs.
-/// The lifetimes of its fields need further commands: see [`field_deadline`].
+/// The TTLs of its fields need further commands: see [`field_deadline`].
 pub(crate) fn restore_command(tag: &[u8], rows: &[&[u8]]) -> postcard::Result<(&'static [u8], Vec<Words>)> {
     Ok(match tag {
         b"h" => {
@@ -124,7 +124,7 @@ pub(crate) fn restore_command(tag: &[u8], rows: &[&[u8]]) -> postcard::Result<(&
     })
 }
 
-/// The name and the deadline of the field in a hash's `row`; `None` if it has no lifetime.
+/// The name and the deadline of the field in a hash's `row`; `None` if it has no TTL.
 pub(crate) fn field_deadline(row: &[u8]) -> Option<(&[u8], u64)> {
     let ((name, ..), deadline_ms) = hash_row(row).ok()?;
     Some((name, deadline_ms?))

@@ -25,7 +25,7 @@ pub(crate) enum Format {
 impl Format {
     /// The earliest format that can hold all of `keyspace`.
     pub(super) fn of(keyspace: &Keyspace) -> Format {
-        if keyspace.has_libraries() || keyspace.has_field_lifetimes() { Format::Third } else { Format::Second }
+        if keyspace.has_libraries() || keyspace.has_field_ttls() { Format::Third } else { Format::Second }
     }
 
     /// The text of a backup's first request, up to its label.

@@ -431,7 +431,7 @@ mod tests {
 
     /// The large hash has many items in several chunks, and the first of them have no TTLs.
     #[test]
-    fn lifetimes_of_fields_follow_all_fields_of_their_hash() {
+    fn ttls_of_fields_follow_all_fields_of_their_hash() {
         const MAX: usize = 2_000;
         let (mut keyspace, value) = (Keyspace::latest(7), vec![b'v'; 1_000]);
         let hashes = [("few", 2_000, 700), ("many", 2_000, 2), ("one", 1, 1), ("none", 3, usize::MAX)];
@@ -455,7 +455,7 @@ mod tests {
             last = args[0].to_vec();
             run(&mut restored, &args);
         }
-        let lifetimes = |keyspace: &Keyspace, key: &str| {
+        let ttls = |keyspace: &Keyspace, key: &str| {
             let names = Vec::from_iter((1..=2_000).map(|number| format!("field {number}")));
             let words = ["HPEXPIRETIME", key, "FIELDS", "2000"].into_iter().chain(names.iter().map(String::as_str));
             let (args, mut reply) = (Vec::from_iter(words.map(str::as_bytes)), Vec::new());
@@ -463,7 +463,7 @@ mod tests {
             reply
         };
         for (key, ..) in hashes {
-            assert!(lifetimes(&restored, key) == lifetimes(&keyspace, key), "{key}");
+            assert!(ttls(&restored, key) == ttls(&keyspace, key), "{key}");
         }
     }
 

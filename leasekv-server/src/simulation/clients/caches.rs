@@ -104,7 +104,7 @@ impl Cache {
         for _ in 0..cluster.rng.random_range(1..4) {
             let version = LogVersion::new(cluster.version(cluster.connections[id].member));
             let (prefix, reads, reads_that_write, writes) = match cluster.rng.random_bool(0.3) {
-                true if version.has_field_lifetimes() => (HASH, HASH_READS, HASH_READS_THAT_WRITE, HASH_WRITES),
+                true if version.has_field_ttls() => (HASH, HASH_READS, HASH_READS_THAT_WRITE, HASH_WRITES),
                 _ => ("cached", READS, READS_THAT_WRITE, WRITES),
             };
             let (key, value) =

@@ -8,7 +8,7 @@ use rand::RngExt;
 use super::connection::Request;
 use super::{Client, PendingRequest, WriteOutcome};
 use crate::simulation::cluster::Cluster;
-use crate::simulation::timekeeping::{Expiry, Lifetime};
+use crate::simulation::timekeeping::{Expiry, Ttl};
 use crate::simulation::world::{Plan, World};
 
 /// The number of different locks.
@@ -156,8 +156,8 @@ impl Lock {
         let Some((_, taken_at)) = next.grant else {
             return false;
         };
-        let lifetime = Lifetime { sent_at: self.requested_at, made_at: self.requested_at, length: self.ttl };
-        taken_at < expiry.end(lifetime, taken_at).start && self.released_at.is_none_or(|released| taken_at < released)
+        let ttl = Ttl { sent_at: self.requested_at, made_at: self.requested_at, length: self.ttl };
+        taken_at < expiry.end(ttl, taken_at).start && self.released_at.is_none_or(|released| taken_at < released)
     }
 }
 

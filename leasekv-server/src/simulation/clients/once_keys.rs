@@ -8,7 +8,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::WriteOutcome;
 use super::connection::Request;
-use crate::simulation::timekeeping::{Expiry, Lifetime};
+use crate::simulation::timekeeping::{Expiry, Ttl};
 
 /// The maximum size of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;
@@ -131,7 +131,7 @@ impl OnceKey {
     pub(crate) fn check(&mut self, read: KeyRead, reply: &[u8], now: Duration, expiry: &Expiry) -> Result<(), String> {
         let is_there = self.exists_in_reply(reply)?;
         let made_at = self.exists_since.unwrap_or(now);
-        let end = self.ttl.map(|length| expiry.end(Lifetime { sent_at: self.sent_at, made_at, length }, now));
+        let end = self.ttl.map(|length| expiry.end(Ttl { sent_at: self.sent_at, made_at, length }, now));
         let end = end.map(|end| match read.is_readonly {
             true if expiry.has_guessed_since(self.sent_at) => Duration::ZERO..Duration::MAX,
             true => {

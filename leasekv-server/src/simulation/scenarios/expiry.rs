@@ -7,9 +7,9 @@ use crate::simulation::SECOND;
 use crate::simulation::clients::connection::request;
 use crate::simulation::world::{Plan, World};
 
-const LIFETIME: Duration = Duration::from_secs(60);
+const TTL: Duration = Duration::from_secs(60);
 const TOLERANCE: Duration = Duration::from_millis(500);
-/// What the clocks' usual rates and the wait for a reply may take off a lifetime.
+/// What the clocks' usual rates and the wait for a reply may take off a TTL.
 const DRIFT: Duration = Duration::from_millis(250);
 
 /// A quiet cluster whose wall clocks agree.
@@ -24,9 +24,9 @@ fn cluster(seed: u64, log_bytes: usize) -> World {
 /// Sets the key, as the test's first request. Returns when it must expire.
 fn set_key(world: &mut World, leader: usize) -> Duration {
     let client = world.connect(leader);
-    world.send(client, &format!("SET key value PX {}", LIFETIME.as_millis()));
+    world.send(client, &format!("SET key value PX {}", TTL.as_millis()));
     world.await_replies(1);
-    world.cluster.now + LIFETIME
+    world.cluster.now + TTL
 }
 
 /// Replaces the leader, and checks the time that the key has left. Returns the new leader.

@@ -60,11 +60,11 @@ fn a_restore_counts_the_keys_that_have_expired() {
     let mut client = target.client(0);
     assert_eq!(client.submit(&["DBSIZE"]), Value::Integer(2));
 
-    // The lifetime is doubled until the backup is made within it.
-    let mut lifetime_ms = 250;
+    // The TTL is doubled until the backup is made within it.
+    let mut ttl_ms = 250;
     let backup = wait_until("the backup has the key", || {
-        lifetime_ms *= 2;
-        send(&mut client, &format!("SET brief 1 PX {lifetime_ms}"));
+        ttl_ms *= 2;
+        send(&mut client, &format!("SET brief 1 PX {ttl_ms}"));
         Some(target.dump(0)).filter(|it| String::from_utf8_lossy(it).contains("brief"))
     });
     await_reply("it has expired", || client.submit(&["EXISTS", "brief"]), &Value::Integer(0));

@@ -220,7 +220,7 @@ fn assert_contents(cluster: &Cluster, release: &str, name: &str) {
     assert_eq!(ask(&mut cluster.leader_client(), &["CONFIG", "GET", "notify-keyspace-events"])[1], "xE");
 }
 
-/// Checks the keys, the lifetimes of fields and the functions.
+/// Checks the keys, the TTLs of fields and the functions.
 fn assert_contents_of_0_4_0(cluster: &Cluster) {
     assert_keys(cluster, "0.4.0", "single", &["0", "3"]);
     for (tag, fields) in ["snapshot", "tail"].into_iter().flat_map(|tag| [3, 40, 700].map(|fields| (tag, fields))) {

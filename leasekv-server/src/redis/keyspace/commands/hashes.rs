@@ -1,5 +1,5 @@
-//! The commands for hashes. Commands shared with other types are in `tables.rs`, and those for the lifetimes of fields in
-//! `field_lifetimes.rs`.
+//! The commands for hashes. Commands shared with other types are in `tables.rs`, and those for the TTLs of fields in
+//! `field_ttls.rs`.
 
 use super::arguments::{integer, integer_or};
 use super::tables::{MAX_COMPACT_BYTES, MAX_SMALL_LEN, TableBacked};

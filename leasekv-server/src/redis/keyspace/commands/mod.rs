@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `expiry`, `names`, `scans`, `copying`, `objects` | the commands for keys of any type |
 //! | `strings`, `lists`, `hashes`, `sets`, `sorted_sets`, `ranges`, `streams` | the commands for one type |
-//! | `field_lifetimes` | the commands for the lifetimes of hash fields |
+//! | `field_ttls` | the commands for the TTLs of hash fields |
 //! | `bitmaps`, `hyperloglogs` | the commands for strings with these contents |
 //! | `tables`, `combining`, `sorting`, `arguments` | commands and arguments that several types share |
 //! | `selecting` | how many elements a command returns |
@@ -14,7 +14,7 @@ pub(crate) mod bitmaps;
 pub(crate) mod combining;
 pub(super) mod copying;
 pub(crate) mod expiry;
-pub(crate) mod field_lifetimes;
+pub(crate) mod field_ttls;
 pub(crate) mod hashes;
 pub(crate) mod hyperloglogs;
 pub(crate) mod lists;

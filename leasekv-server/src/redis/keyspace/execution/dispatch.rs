@@ -11,7 +11,7 @@ use crate::redis::chance::Chance;
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
-use crate::redis::keyspace::commands::{copying, expiry, field_lifetimes, scans};
+use crate::redis::keyspace::commands::{copying, expiry, field_ttls, scans};
 use crate::redis::keyspace::limits::{CommandResult, MAX_TOKEN_BYTES, MAX_VALUE_BYTES, TOO_LONG};
 use crate::redis::keyspace::observing::Flush;
 use crate::redis::keyspace::storage::items::Items;
@@ -289,7 +289,7 @@ impl Keyspace {
                     Ok(())
                 }
                 Op::FieldTtl => {
-                    field_lifetimes::ttl(items, spec, args, now_ms, reply)?;
+                    field_ttls::ttl(items, spec, args, now_ms, reply)?;
                     self.count_lookups(items, spec, args, missed);
                     Ok(())
                 }

@@ -461,7 +461,7 @@ fn a_list_that_expires_in_a_trial_ends_no_wait() {
 }
 
 #[test]
-fn a_read_counts_lifetimes_and_idle_times_up_to_its_own_moment() {
+fn a_read_counts_ttls_and_idle_times_up_to_its_own_moment() {
     let mut keyspace = Keyspace::latest(1);
     for line in ["set k v px 2000", "xadd s 1 f v", "xgroup create s g 0", "xreadgroup group g c streams s >"] {
         run(&mut keyspace, line);

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_with_a_lifetime_are_not_counted() {
+    fn keys_with_a_ttl_are_not_counted() {
         let lines = "# Keyspace;db0:keys=3,expires=1,avg_ttl=5;db2:keys=1,expires=1,avg_ttl=5;db11:keys=4,expires=0";
         assert_eq!([0, 1, 2, 11].map(|it| lasting_keys(&info(lines), it)), [2..=2, 0..=0, 0..=0, 4..=4]);
         assert_eq!(lasting_keys(&info("db0:keys=9,expires=2,avg_ttl=5,subexpiry=3"), 0), 4..=7);

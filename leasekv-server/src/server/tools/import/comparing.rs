@@ -136,7 +136,7 @@ pub(super) fn only_at_target(
     })?;
     let found = missing.into_iter().zip(ttls).filter(|(_, ms)| *ms != -2);
     let mut found: Vec<_> = found.map(|(name, ms)| (name, (0..=TOLERANCE_MS as i64).contains(&ms))).collect();
-    if source.tells_field_lifetimes && writer.has_field_lifetimes() {
+    if source.reports_field_ttls && writer.has_field_ttls() {
         surplus_fields::mark_expiring(source, writer, database, &mut found)?;
     }
     Ok(found)
@@ -183,17 +183,17 @@ pub(super) fn differences(
         }
     })?;
     checks.run(writer)?;
-    let may_expire = source.tells_field_lifetimes && writer.has_field_lifetimes();
+    let may_expire = source.reports_field_ttls && writer.has_field_ttls();
     // All fields that were read match, but the lengths leave room for extra fields in the target. If fields can expire,
     // the lengths prove nothing, so the target's hash is scanned for such fields.
     for (key, tally) in checks.hashes.into_values().filter(|(_, tally)| !tally.is_even()) {
         let differs = match tally.source_length.cmp(&tally.target_length) {
             _ if checks.found.contains_key(&key.name) => continue,
-            Ordering::Greater if !database.has_field_lifetimes => true,
+            Ordering::Greater if !database.has_field_ttls => true,
             _ if may_expire => {
                 surplus_fields::exist(source, writer, (Some(database.number), database.into), &key.name)?
             }
-            order => order.is_lt() || order.is_gt() && !source.tells_field_lifetimes,
+            order => order.is_lt() || order.is_gt() && !source.reports_field_ttls,
         };
         if differs {
             note(&mut checks.found, &key.name, key.end_ms, if tally.is_missing { ONLY_AT_SOURCE } else { OTHER_VALUE });
@@ -205,12 +205,12 @@ pub(super) fn differences(
 /// The reply that is expected from the target.
 enum Expected {
     Kind,
-    Lifetime,
+    Ttl,
     Part(Query, Part),
     Reply(Value),
     /// The replies to `HMGET` (this variant) and to `HPEXPIRETIME` (the next one) must match these fields.
     Values(Rc<[Field]>),
-    FieldLifetimes(Rc<[Field]>),
+    FieldTtls(Rc<[Field]>),
 }
 
 /// Requests for the target, and their expected replies.
@@ -235,7 +235,7 @@ impl Checks {
                     self.hashes.insert(key.name.clone(), (Rc::clone(key), Tally::default()));
                 }
                 self.ask(key, &[b"TYPE", &key.name], Expected::Kind, writer);
-                self.ask(key, &[b"PEXPIRETIME", &key.name], Expected::Lifetime, writer);
+                self.ask(key, &[b"PEXPIRETIME", &key.name], Expected::Ttl, writer);
             }
             Event::Part(key, ..) if self.found.contains_key(&key.name) => {}
             Event::Part(key, query, part) => self.add_part(key, query, part, writer),
@@ -277,8 +277,8 @@ impl Checks {
                 Expected::Values(Rc::clone(&some)),
                 writer,
             );
-            if writer.has_field_lifetimes() {
-                let expected = Expected::FieldLifetimes(Rc::clone(&some));
+            if writer.has_field_ttls() {
+                let expected = Expected::FieldTtls(Rc::clone(&some));
                 fields::request(&[b"HPEXPIRETIME", &key.name], &names, |words| self.ask(key, words, expected, writer));
             } else if some.iter().any(|it| it.end_ms.is_some()) {
                 note(&mut self.found, &key.name, key.end_ms, OTHER_FIELD_TTL);
@@ -324,7 +324,7 @@ fn mismatch(
 ) -> Option<&'static str> {
     match (tally, expected) {
         (Some(tally), Expected::Kind) if reply.bytes() == b"none" => tally.is_missing = true,
-        (Some(tally), Expected::Lifetime) if reply.integer() == Some(fields::MISSING) => tally.is_missing = true,
+        (Some(tally), Expected::Ttl) if reply.integer() == Some(fields::MISSING) => tally.is_missing = true,
         (Some(tally), Expected::Part(_, Part::Length(length))) => {
             (tally.source_length, tally.target_length) = (*length, reply.integer().unwrap_or(i64::MAX));
         }
@@ -340,10 +340,10 @@ fn mismatch(
 fn plain_mismatch(key: &Key, expected: &Expected, reply: Value, arrival: Arrival) -> Option<&'static str> {
     let (is_equal, how) = match expected {
         Expected::Values(fields) => (fields::count_equal(fields, &reply).is_some(), OTHER_VALUE),
-        Expected::FieldLifetimes(fields) => (fields::have_same_lifetimes(fields, &reply, arrival), OTHER_FIELD_TTL),
+        Expected::FieldTtls(fields) => (fields::have_same_ttls(fields, &reply, arrival), OTHER_FIELD_TTL),
         Expected::Kind if reply.bytes() == b"none" => (false, ONLY_AT_SOURCE),
         Expected::Kind => (Kind::parse(reply.bytes()) == Some(key.kind), "the target has a different type"),
-        Expected::Lifetime => {
+        Expected::Ttl => {
             let end_ms = reply.integer().filter(|ms| *ms >= 0).map(|ms| ms.saturating_sub(arrival.clock_offset_ms));
             (
                 key.end_ms.zip(end_ms).map_or(key.end_ms == end_ms, |(a, b)| are_near(a, b)),

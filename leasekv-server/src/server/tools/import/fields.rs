@@ -79,7 +79,7 @@ pub(super) fn pair(words: Vec<Vec<u8>>) -> Vec<Field> {
 
 /// Sets the fields' expiry times from the numbers in the source's reply. Drops the fields that have expired since their
 /// values were read.
-pub(super) fn with_lifetimes(fields: Vec<Field>, reported: &[i64], timing: Timing, arrival: Arrival) -> Vec<Field> {
+pub(super) fn with_ttls(fields: Vec<Field>, reported: &[i64], timing: Timing, arrival: Arrival) -> Vec<Field> {
     let unexpired = fields.into_iter().zip(reported).filter(|(_, reported)| **reported != MISSING);
     unexpired.map(|(field, reported)| Field { end_ms: timing.end_ms(*reported, arrival), ..field }).collect()
 }
@@ -105,7 +105,7 @@ pub(super) fn count_equal(fields: &[Field], reply: &Value) -> Option<i64> {
 }
 
 /// Whether the target's reply to `HPEXPIRETIME` matches the expiry times of `fields`, within the tolerance.
-pub(super) fn have_same_lifetimes(fields: &[Field], reply: &Value, arrival: Arrival) -> bool {
+pub(super) fn have_same_ttls(fields: &[Field], reply: &Value, arrival: Arrival) -> bool {
     let is_same = |(field, reported): (&Field, i64)| match (field.end_ms, Timing::Absolute.end_ms(reported, arrival)) {
         _ if reported == MISSING => is_expiring(field.end_ms),
         (Some(a), Some(b)) => are_near(a, b),
@@ -146,9 +146,8 @@ mod tests {
     }
 
     #[test]
-    fn lifetimes_are_converted_to_the_clock_of_the_import() {
-        let convert =
-            |timing| with_lifetimes(fields(&[None; 4]), &[-1, MISSING, 5_000, i64::MAX], timing, arrival(700));
+    fn ttls_are_converted_to_the_clock_of_the_import() {
+        let convert = |timing| with_ttls(fields(&[None; 4]), &[-1, MISSING, 5_000, i64::MAX], timing, arrival(700));
         assert_eq!(convert(Timing::Absolute), fields(&[None, Some(4_300), Some(LATEST_END_MS)]));
         assert_eq!(convert(Timing::Relative), fields(&[None, Some(5_130), Some(LATEST_END_MS)]));
     }
@@ -168,7 +167,7 @@ mod tests {
             (Some(due), -1, false),
         ] {
             let reply = Value::List(vec![Value::Integer(reported)]);
-            assert_eq!(have_same_lifetimes(&fields(&[end_ms]), &reply, arrival(0)), is_same, "{end_ms:?} {reported}");
+            assert_eq!(have_same_ttls(&fields(&[end_ms]), &reply, arrival(0)), is_same, "{end_ms:?} {reported}");
         }
         let reply = Value::List(vec![Value::Text(b"v".into()), Value::Null]);
         let counts = [Some(due), Some(late), None].map(|end_ms| count_equal(&fields(&[None, end_ms]), &reply));

@@ -139,7 +139,7 @@ pub(super) enum Step {
         cursor: Bytes,
     },
     /// The TTLs of the hash fields that the previous step has read.
-    FieldLifetimes(Timing, Vec<Bytes>),
+    FieldTtls(Timing, Vec<Bytes>),
     /// The length of a long string, to check it against the target's limit for values.
     StringLength,
     /// The number of elements in a collection.
@@ -267,7 +267,7 @@ impl Query {
             Step::SortedSet(from) => range(b"ZRANGE", *from, count, &[b"WITHSCORES"]),
             Step::Set { cursor } => to.push(&[b"SSCAN", name, cursor, b"COUNT", digits]),
             Step::Hash { cursor } => to.push(&[b"HSCAN", name, cursor, b"COUNT", digits]),
-            Step::FieldLifetimes(timing, names) => fields::request(&[timing.command(), name], names, |it| to.push(it)),
+            Step::FieldTtls(timing, names) => fields::request(&[timing.command(), name], names, |it| to.push(it)),
             Step::StringLength => to.push(&[b"STRLEN", name]),
             Step::Length => key.ask_length(to),
             Step::Groups => to.push(&[b"XINFO", b"GROUPS", name]),
@@ -300,7 +300,7 @@ impl Query {
                     _ => (Part::Fields(fields::pair(words)), next.map(|cursor| Step::Hash { cursor })),
                 }
             }
-            Step::FieldLifetimes(..) => unreachable!("only its reading has the fields"),
+            Step::FieldTtls(..) => unreachable!("only its reading has the fields"),
             Step::StringLength if reply.integer() > Some(MAX_VALUE_BYTES as i64) => {
                 return Err(Failure::unfit("its value has more than 16 MiB"));
             }
@@ -402,7 +402,7 @@ pub(super) enum Depth {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Extras {
     /// How to read the TTLs of hash fields; `None` if no field has one.
-    pub field_lifetimes: Option<Timing>,
+    pub field_ttls: Option<Timing>,
     pub depth: Depth,
 }
 
@@ -510,7 +510,7 @@ impl Reading {
                 Some(self.bytes.unwrap_or(usize::MAX).saturating_sub(*from).min(query.part_bytes) + SPARE_BYTES)
             }
             Step::StringLength | Step::Length => Some(SPARE_BYTES),
-            Step::FieldLifetimes(_, names) => Some(names.len() * SPARE_BYTES),
+            Step::FieldTtls(_, names) => Some(names.len() * SPARE_BYTES),
             // A few elements may make up most of a collection, so assume that the reply has all of it. The factor 2
             // allows for RESP being less compact than the stored value.
             _ => Some(self.bytes?.saturating_mul(2).max(query.count.saturating_mul(self.recent_bytes))),
@@ -532,10 +532,10 @@ impl Reading {
     /// read. Returns `None` if the query must be repeated with fewer elements, if the TTLs of the fields must be read
     /// first, or if the source has refused to report a length that is not needed.
     pub(super) fn accept(&mut self, query: &Query, reply: Value, arrival: Arrival) -> Result<Option<Part>, Failure> {
-        if let Step::FieldLifetimes(timing, names) = &query.step {
+        if let Step::FieldTtls(timing, names) = &query.step {
             let expiries = known(fields::numbers(&reply, names.len()), &reply)?;
             let fields = std::mem::take(&mut self.fields);
-            return Ok(Some(Part::Fields(fields::with_lifetimes(fields, &expiries, *timing, arrival))));
+            return Ok(Some(Part::Fields(fields::with_ttls(fields, &expiries, *timing, arrival))));
         }
         let element_bytes = arrival.bytes.div_ceil(self.count);
         // Later elements may be larger than these, so the mean size of all elements counts too. That mean says nothing
@@ -562,10 +562,10 @@ impl Reading {
             }
             None => self.count = self.count.min(self.first_count),
         }
-        if let (Part::Fields(fields), Some(timing)) = (&mut part, self.extras.field_lifetimes)
+        if let (Part::Fields(fields), Some(timing)) = (&mut part, self.extras.field_ttls)
             && !fields.is_empty()
         {
-            self.steps.push(Step::FieldLifetimes(timing, fields.iter().map(|it| it.name.clone()).collect()));
+            self.steps.push(Step::FieldTtls(timing, fields.iter().map(|it| it.name.clone()).collect()));
             self.fields = std::mem::take(fields);
             return Ok(None);
         }
@@ -601,7 +601,7 @@ mod tests {
 
     /// The requests that read `key` in parts of 1,000 bytes, given each reply and its size, and then any failure.
     fn requests(key: &Key, replies: Vec<(Value, usize)>) -> Vec<String> {
-        let mut reading = Reading::new(key, Extras { field_lifetimes: None, depth: Depth::Copy });
+        let mut reading = Reading::new(key, Extras { field_ttls: None, depth: Depth::Copy });
         let (mut replies, mut lines) = (replies.into_iter(), Vec::new());
         while let Some(query) = reading.next_query(1_000) {
             let mut encoded = Requests::default();

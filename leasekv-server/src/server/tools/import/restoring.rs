@@ -12,7 +12,7 @@ use super::error::Error;
 use super::ownership::{Fingerprint, Listing};
 use super::report::{Report, counted};
 use super::selection::Selection;
-use super::target::{Destination, NO_FIELD_LIFETIMES, Target};
+use super::target::{Destination, NO_FIELD_TTLS, Target};
 use super::writer::{End, Writer};
 use super::{extras, libraries, staging};
 use crate::redis::database::DATABASES;
@@ -46,8 +46,8 @@ impl BackupFile {
 pub(super) fn restore(file: BackupFile, selection: &Selection, destination: &Destination) -> Result<String, Error> {
     let report = Report::new();
     let backup = Backup::check(file, selection, &report)?;
-    if backup.has_field_lifetimes && !Target::to(destination, 0, &report).check_field_lifetimes()? {
-        return Err(format!("the backup has hash fields with TTLs, {NO_FIELD_LIFETIMES}. Nothing was imported").into());
+    if backup.has_field_ttls && !Target::to(destination, 0, &report).check_field_ttls()? {
+        return Err(format!("the backup has hash fields with TTLs, {NO_FIELD_TTLS}. Nothing was imported").into());
     }
     let mut writer = Writer::begin(destination, backup.name(), selection, Some(&backup), &report)?;
     let restored = backup.restore(&mut writer, &report).and_then(|summary| {
@@ -67,7 +67,7 @@ struct Backup<'a> {
     /// The number of its keys that are selected.
     selected: u64,
     /// Whether any selected key is a hash with field TTLs.
-    has_field_lifetimes: bool,
+    has_field_ttls: bool,
 }
 
 #[derive(PartialEq, Eq)]
@@ -151,7 +151,7 @@ impl<'a> Backup<'a> {
     ) -> Result<Backup<'a>, Error> {
         report.begin("checked", None);
         let (mut selected, mut left_out, mut has_extras) = (0, [0; DATABASES], false);
-        let (mut last, mut is_scattered, mut has_field_lifetimes) = (None, false, false);
+        let (mut last, mut is_scattered, mut has_field_ttls) = (None, false, false);
         let contents = read(&file, &shown, report, |request| {
             if extras::is_extra(request.words) {
                 has_extras |= request.words[0] != b"FUNCTION" || !selection.takes_all_keys();
@@ -160,7 +160,7 @@ impl<'a> Backup<'a> {
                 let key = Some(Fingerprint::of(request.database, request.key));
                 is_scattered |= std::mem::replace(&mut last, key) != key && !request.is_first();
             }
-            has_field_lifetimes |= request.words[0] == b"HPEXPIREAT" && request.is_selected(selection);
+            has_field_ttls |= request.words[0] == b"HPEXPIREAT" && request.is_selected(selection);
             if request.is_first() && request.is_selected(selection) {
                 selected += 1;
             } else if let Some(keys) = left_out.get_mut(request.database).filter(|_| request.is_first()) {
@@ -187,7 +187,7 @@ impl<'a> Backup<'a> {
         if selected == 0 && contents.keys > 0 {
             report.say("warning: none of the backup's keys is selected");
         }
-        Ok(Backup { file, shown, contents, selection, selected, has_field_lifetimes })
+        Ok(Backup { file, shown, contents, selection, selected, has_field_ttls })
     }
 
     /// Identifies the backup when an import is continued.

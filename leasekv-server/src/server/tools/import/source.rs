@@ -254,12 +254,12 @@ pub(super) struct Database {
     /// The number of keys that are known to have a TTL.
     expiring_keys: u64,
     /// Whether its hashes may have fields with a TTL, which must then be read.
-    pub has_field_lifetimes: bool,
+    pub has_field_ttls: bool,
 }
 
 impl Database {
     pub(super) fn empty(number: usize, into: usize) -> Database {
-        Database { number, into, keys: Some(0), expiring_keys: 0, has_field_lifetimes: false }
+        Database { number, into, keys: Some(0), expiring_keys: 0, has_field_ttls: false }
     }
 }
 
@@ -327,7 +327,7 @@ pub(super) struct Source<'a> {
     /// Which command reads the TTLs of hash fields.
     field_timing: Timing,
     /// Whether the source supports `HPTTL`.
-    pub tells_field_lifetimes: bool,
+    pub reports_field_ttls: bool,
     /// Whether the source supports `MEMORY USAGE`. This is assumed until it refuses the command.
     has_sizes: bool,
     /// The budget for the replies to one pipeline. It is halved when the source cuts the connection, and recovers slowly.
@@ -418,7 +418,7 @@ impl<'a> Source<'a> {
             eviction,
             has_expiry_times,
             field_timing,
-            tells_field_lifetimes: false,
+            reports_field_ttls: false,
             has_sizes: true,
             budget_bytes,
             keys_at_start: None,
@@ -461,7 +461,7 @@ impl<'a> Source<'a> {
         };
         let probe = self.link.ask_one(0, &[b"HPTTL", PROBE, b"FIELDS", b"1", PROBE])?;
         let is_unknown = matches!(ErrorReply::parse(&probe.problem()), ErrorReply::UnknownCommand);
-        self.tells_field_lifetimes = !matches!(probe, Value::Error(_));
+        self.reports_field_ttls = !matches!(probe, Value::Error(_));
         let mut databases = Vec::new();
         for number in numbers {
             match self.link.retry(|connection| connection.select(number))? {
@@ -475,13 +475,13 @@ impl<'a> Source<'a> {
             let (keys, expiring_keys) = (size.or(count("keys=")), count("expires=").unwrap_or(0));
             let mut expiring =
                 counts.filter_map(|it| it.strip_prefix("subexpiry=").or(it.strip_prefix("keys_with_volatile_items=")));
-            let has_field_lifetimes = match expiring.next() {
+            let has_field_ttls = match expiring.next() {
                 // With `--follow`, a client may set the first field TTL at any time.
-                Some(count) => count != "0" || self.link.dialer.origin.is_followed && self.tells_field_lifetimes,
-                None => !is_unknown && (!is_listed || self.tells_field_lifetimes),
+                Some(count) => count != "0" || self.link.dialer.origin.is_followed && self.reports_field_ttls,
+                None => !is_unknown && (!is_listed || self.reports_field_ttls),
             };
             let into = self.selection().into.unwrap_or(number);
-            databases.push(Database { number, into, keys, expiring_keys, has_field_lifetimes });
+            databases.push(Database { number, into, keys, expiring_keys, has_field_ttls });
         }
         Ok(databases)
     }
@@ -610,7 +610,7 @@ impl<'a> Source<'a> {
         depth: Depth,
         mut visit: impl FnMut(Event) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let extras = Extras { field_lifetimes: database.has_field_lifetimes.then_some(self.field_timing), depth };
+        let extras = Extras { field_ttls: database.has_field_ttls.then_some(self.field_timing), depth };
         let keys = self.look_up(database.number, names, &mut visit)?;
         let keys = self.measure(database.number, keys)?.into_iter();
         let mut unread: VecDeque<_> = keys
@@ -871,7 +871,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_asked_for_lifetimes_unless_none_can_have_one() {
+    fn fields_are_asked_for_ttls_unless_none_can_have_one() {
         for (rules, given, expected) in [
             ("INFO => db0:keys=1,subexpiry=0", "", false),
             ("INFO => db0:keys=1,subexpiry=0", "follow", true),
@@ -883,7 +883,7 @@ mod tests {
             let server = Scripted::new(rules);
             let (origin, report) = (server.origin(given), Report::new());
             let databases = Source::open(&origin, Duration::MAX, &report).and_then(|mut it| it.databases());
-            assert_eq!(databases.expect("it is fit")[0].has_field_lifetimes, expected, "{rules}, {given}");
+            assert_eq!(databases.expect("it is fit")[0].has_field_ttls, expected, "{rules}, {given}");
         }
     }
 

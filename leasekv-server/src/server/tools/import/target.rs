@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a new cluster may take to switch to a log version that the import can use.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) const NO_FIELD_LIFETIMES: &str = "which the target cannot store before it has switched to log version 6: upgrade \
+pub(super) const NO_FIELD_TTLS: &str = "which the target cannot store before it has switched to log version 6: upgrade \
                                              all members, and start them without --hold-version";
 
 /// The cluster that gets the keys.
@@ -74,8 +74,8 @@ pub(super) fn permitted(reply: Value) -> Result<Value, Trouble> {
 
 impl TargetDialer<'_> {
     /// Whether the target is known to support TTLs of fields.
-    pub(super) fn has_field_lifetimes(&self) -> bool {
-        self.version.is_some_and(LogVersion::has_field_lifetimes)
+    pub(super) fn has_field_ttls(&self) -> bool {
+        self.version.is_some_and(LogVersion::has_field_ttls)
     }
 
     fn connect(&mut self, address: &str) -> Result<Connection, Trouble> {
@@ -176,11 +176,11 @@ impl<'a> Target<'a> {
     }
 
     /// Whether the target supports field TTLs. If it did not before, asks again, because it may have switched since.
-    pub(super) fn check_field_lifetimes(&mut self) -> Result<bool, Error> {
-        if !self.dialer.has_field_lifetimes() {
+    pub(super) fn check_field_ttls(&mut self) -> Result<bool, Error> {
+        if !self.dialer.has_field_ttls() {
             self.dialer.version = log_version(&self.ask_one(0, &[b"INFO"])?);
         }
-        Ok(self.dialer.has_field_lifetimes())
+        Ok(self.dialer.has_field_ttls())
     }
 
     /// Counts the keys in these databases.

@@ -27,7 +27,7 @@ use super::ownership::{self, Fingerprint, Listing};
 use super::report::{Report, counted};
 use super::selection::{Existing, MARKER, Selection};
 use super::staging::Staging;
-use super::target::{Destination, NO_FIELD_LIFETIMES, Target, no_permission, permitted};
+use super::target::{Destination, NO_FIELD_TTLS, Target, no_permission, permitted};
 use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::tools::remote::ErrorReply;
@@ -507,11 +507,11 @@ impl<'a> Writer<'a> {
         mut names: &[&[u8]],
         end: End,
     ) -> Result<(), Error> {
-        if !self.has_field_lifetimes()
+        if !self.has_field_ttls()
             && !self.report.is_lost(database, key)
-            && !self.settled_target()?.check_field_lifetimes()?
+            && !self.settled_target()?.check_field_ttls()?
         {
-            return self.give_up(database, key, &format!("some of its fields have a TTL, {NO_FIELD_LIFETIMES}"));
+            return self.give_up(database, key, &format!("some of its fields have a TTL, {NO_FIELD_TTLS}"));
         }
         let (word, time) = match end {
             End::Own(ms) => (&b""[..], Some((2, ms))),
@@ -525,8 +525,8 @@ impl<'a> Writer<'a> {
     }
 
     /// Whether the target is known to support TTLs of fields.
-    pub(super) fn has_field_lifetimes(&self) -> bool {
-        self.target.dialer.has_field_lifetimes()
+    pub(super) fn has_field_ttls(&self) -> bool {
+        self.target.dialer.has_field_ttls()
     }
 
     /// Adds a request to the batch, or gives up its key if the target could not accept the request. `time` is as for

@@ -1,4 +1,4 @@
-//! A client that gives lifetimes to the fields of one hash, and reads them at all members, one request after the other.
+//! A client that gives TTLs to the fields of one hash, and reads them at all members, one request after the other.
 //!
 //! A field must not end early or late, and none may come back once a read has missed it. The end of a field must abort a
 //! transaction that watches the hash, and must be announced. The client takes another hash if it loses the reply to a write.
@@ -14,17 +14,17 @@ use crate::simulation::clients::connection::{ConnectionId, Owner};
 use crate::simulation::cluster::Cluster;
 use crate::simulation::coverage::Case;
 use crate::simulation::pick;
-use crate::simulation::timekeeping::Lifetime;
+use crate::simulation::timekeeping::Ttl;
 
 /// No other clients use it.
 const DATABASE: usize = 5;
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// The replies of `HPTTL` for a field without a lifetime, and for a missing one.
+/// The replies of `HPTTL` for a field without a TTL, and for a missing one.
 const ENDLESS: i64 = -1;
 const MISSING: i64 = -2;
 
 /// In the requests, `@` stands for the key, `^` for its channel, `?` for the step's field, `%` for a new value and
-/// `~` for a lifetime.
+/// `~` for a TTL.
 const TIMES: &str = "HPTTL @ FIELDS 3 a b c";
 const VALUES: &str = "HMGET @ a b c";
 
@@ -94,7 +94,7 @@ enum Action {
     PlainWrite(Change),
     /// Lets a [`CROWD`] expire at once, and then the step's field. The next step follows without a pause.
     WriteBehindCrowd,
-    /// A transaction that reads the lifetimes, writes, and then reads the lifetimes and the values.
+    /// A transaction that reads the TTLs, writes, and then reads the TTLs and the values.
     Transaction(Change),
     /// Subscribes to the events of the hash, and watches it.
     Watch,
@@ -117,7 +117,7 @@ struct Step {
 #[derive(Clone, Copy, Debug)]
 struct Field {
     value: i64,
-    lifetime: Option<Lifetime>,
+    ttl: Option<Ttl>,
 }
 
 /// The fields that were written, and that no read has missed since.
@@ -145,12 +145,12 @@ pub(super) struct Fields {
 }
 
 fn may_have_ended(field: &Field, cluster: &Cluster) -> bool {
-    field.lifetime.is_some_and(|it| cluster.expiry.end(it, cluster.now).start <= cluster.now)
+    field.ttl.is_some_and(|it| cluster.expiry.end(it, cluster.now).start <= cluster.now)
 }
 
 /// Whether a field that had `left` to live at `asked_at` is late.
 fn is_late(field: &Field, asked_at: Duration, left: Duration, cluster: &Cluster) -> bool {
-    field.lifetime.is_some_and(|it| asked_at + left > cluster.expiry.end(it, cluster.now).end)
+    field.ttl.is_some_and(|it| asked_at + left > cluster.expiry.end(it, cluster.now).end)
 }
 
 /// `None` for null.
@@ -159,26 +159,26 @@ fn number(text: &str) -> Option<i64> {
 }
 
 impl Step {
-    fn lifetime(&self, now: Duration) -> Option<Lifetime> {
-        Some(Lifetime { sent_at: self.sent_at, made_at: now, length: self.length })
+    fn ttl(&self, now: Duration) -> Option<Ttl> {
+        Some(Ttl { sent_at: self.sent_at, made_at: now, length: self.length })
     }
 
     /// Returns the field after a write. `left` is its reply to `HPTTL`, and is changed, too.
     fn apply(&self, change: Change, old: Option<Field>, left: &mut i64, now: Duration) -> Option<Field> {
-        let (kept, new) = (old.and_then(|it| it.lifetime), self.lifetime(now));
+        let (kept, new) = (old.and_then(|it| it.ttl), self.ttl(now));
         let field = match change {
             Change::Nothing => old,
-            Change::Set => Some(Field { value: self.value, lifetime: None }),
-            Change::SetExpiring => Some(Field { value: self.value, lifetime: new }),
-            Change::SetKeeping => Some(Field { value: self.value, lifetime: kept }),
-            Change::Increment => Some(Field { value: old.map_or(0, |it| it.value) + 1, lifetime: kept }),
-            Change::Expire => old.map(|it| Field { lifetime: new, ..it }),
-            Change::Persist => old.map(|it| Field { lifetime: None, ..it }),
+            Change::Set => Some(Field { value: self.value, ttl: None }),
+            Change::SetExpiring => Some(Field { value: self.value, ttl: new }),
+            Change::SetKeeping => Some(Field { value: self.value, ttl: kept }),
+            Change::Increment => Some(Field { value: old.map_or(0, |it| it.value) + 1, ttl: kept }),
+            Change::Expire => old.map(|it| Field { ttl: new, ..it }),
+            Change::Persist => old.map(|it| Field { ttl: None, ..it }),
             Change::Delete => None,
         };
         *left = match field {
             None => MISSING,
-            Some(Field { lifetime: None, .. }) => ENDLESS,
+            Some(Field { ttl: None, .. }) => ENDLESS,
             Some(_) if matches!(change, Change::SetExpiring | Change::Expire) => self.length.as_millis() as i64,
             Some(_) => *left,
         };
@@ -209,13 +209,13 @@ impl Step {
     fn check_times(&self, hash: &mut Hash, told: &[String], cluster: &mut Cluster) -> Result<Vec<i64>, String> {
         let times: Vec<i64> = told.iter().filter_map(|it| number(it)).collect();
         if times.len() != NAMES.len() {
-            return Err(format!("{told:?} are no lifetimes"));
+            return Err(format!("{told:?} are not TTLs"));
         }
         for (field, ms) in hash.iter_mut().zip(&times) {
             self.check_existence(field, *ms != MISSING, cluster)?;
             let Some(it) = field else { continue };
             let (left, end) =
-                (Duration::from_millis(*ms.max(&0) as u64), it.lifetime.map(|it| cluster.expiry.end(it, cluster.now)));
+                (Duration::from_millis(*ms.max(&0) as u64), it.ttl.map(|it| cluster.expiry.end(it, cluster.now)));
             let is_early = end.as_ref().is_some_and(|end| cluster.now + left < end.start);
             if (*ms == ENDLESS) != end.is_none() || is_early || is_late(it, self.sent_at, left, cluster) {
                 return Err(format!("HPTTL is {ms}, but the field must end in {end:?}"));
@@ -254,7 +254,7 @@ impl Step {
         told.ends_with(&expected).then_some(()).ok_or_else(|| format!("{told:?} does not end with {expected:?}"))
     }
 
-    /// The transaction reads the lifetimes, and so does the request after it.
+    /// The transaction reads the TTLs, and so does the request after it.
     fn check_watch(&self, watch: &Watch, hash: &mut Hash, cluster: &mut Cluster) -> Result<(), String> {
         let is_aborted = self.told[0] == "_";
         let (inside, after) = self.told.split_at(if is_aborted { 1 } else { NAMES.len() + 1 });
@@ -347,7 +347,7 @@ impl Fields {
 impl Probe for Fields {
     fn take_turn(&mut self, cluster: &mut Cluster, owner: Owner) -> Result<(), Complaint> {
         let member = cluster.ready_member();
-        if self.step.is_some() || !LogVersion::new(cluster.version(member)).has_field_lifetimes() {
+        if self.step.is_some() || !LogVersion::new(cluster.version(member)).has_field_ttls() {
             return Ok(());
         }
         let Some(&id) = self.connections.get(&member) else {

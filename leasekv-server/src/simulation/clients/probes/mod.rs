@@ -3,8 +3,8 @@
 //! | file | checks |
 //! | --- | --- |
 //! | `workers` | that blocked clients are woken, time out, and get each element once |
-//! | `lifetimes` | the lifetimes of keys of all types, which are rewritten |
-//! | `fields` | the lifetimes of hash fields, at all members, with watches and notifications |
+//! | `ttls` | the TTLs of keys of all types, which are rewritten |
+//! | `fields` | the TTLs of hash fields, at all members, with watches and notifications |
 //! | `subscribers` | that a subscriber gets each message once, or is disconnected |
 //! | `dialogues` | what a session remembers: watches, databases, subscriptions and tracking |
 //! | `readers` | that a new leader serves no outdated keys |
@@ -17,11 +17,11 @@ mod bystander;
 mod dialogues;
 mod fields;
 mod hoarder;
-mod lifetimes;
 mod readers;
 pub(crate) mod restricted;
 mod stranded;
 mod subscribers;
+mod ttls;
 mod workers;
 
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Probes {
     pub(crate) fn start(cluster: &mut Cluster) -> Probes {
         let mut all: Vec<Box<dyn Probe>> = vec![
             Box::new(workers::Workers::default()),
-            Box::new(lifetimes::Lifetimes::default()),
+            Box::new(ttls::Ttls::default()),
             Box::new(fields::Fields::new(cluster)),
             Box::new(subscribers::Subscribers::default()),
             Box::new(dialogues::Dialogues::default()),

@@ -1,4 +1,4 @@
-//! The commands for the lifetimes of hash fields. Their syntax and errors are those of Redis 7.4, and of Redis 8 for
+//! The commands for the TTLs of hash fields. Their syntax and errors are those of Redis 7.4, and of Redis 8 for
 //! HGETDEL, HGETEX and HSETEX.
 
 use std::collections::BTreeSet;
@@ -69,7 +69,7 @@ fn set_deadlines<'n>(
         }
         Ok(changes)
     })?;
-    // One write can give many lifetimes, and the cleanup must keep pace. This is part of the log's meaning.
+    // One write can give many TTLs, and the cleanup must keep pace. This is part of the log's meaning.
     if !has_passed {
         items.clean_up_fields(changes);
     }
@@ -181,7 +181,7 @@ pub(crate) fn hgetdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> C
 
 /// What HGETEX or HSETEX does to the deadlines of its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Lifetime {
+enum Ttl {
     Keep,
     Clear,
     Until(u64),
@@ -192,7 +192,7 @@ enum Lifetime {
 struct Options<'a> {
     /// The names; for HSETEX, each with its value.
     fields: Words<'a>,
-    lifetime: Option<Lifetime>,
+    ttl: Option<Ttl>,
     /// `true` for `FXX`, `false` for `FNX`.
     must_exist: Option<bool>,
 }
@@ -200,8 +200,8 @@ struct Options<'a> {
 impl<'a> Options<'a> {
     fn parse(mut rest: Words<'a>, clock: Clock, sets: bool) -> Result<Options<'a>, Error> {
         let (command, keyword, named, width) = match sets {
-            true => ("hsetex", "KEEPTTL", Lifetime::Keep, 2),
-            false => ("hgetex", "PERSIST", Lifetime::Clear, 1),
+            true => ("hsetex", "KEEPTTL", Ttl::Keep, 2),
+            false => ("hgetex", "PERSIST", Ttl::Clear, 1),
         };
         let units = [("ex", Unit::Seconds), ("px", Unit::Ms), ("exat", Unit::UnixSeconds), ("pxat", Unit::UnixMs)];
         let mut options = Options::default();
@@ -215,14 +215,14 @@ impl<'a> Options<'a> {
                 options.fields =
                     rest.split_off(..width * count).ok_or(Error::constant("ERR wrong number of arguments"))?;
             } else if unit.is_some() || is(word, keyword) {
-                if options.lifetime.is_some() {
+                if options.ttl.is_some() {
                     let text = format!("ERR Only one of EX, PX, EXAT, PXAT or {keyword} arguments can be specified");
                     return Err(Error::new(text));
                 }
-                options.lifetime = Some(match unit {
+                options.ttl = Some(match unit {
                     Some(unit) => {
                         let number = rest.split_off_first().ok_or(Error::constant("ERR missing expire time"))?;
-                        Lifetime::Until(parse_deadline(Expiry { unit, number }, clock, command)?)
+                        Ttl::Until(parse_deadline(Expiry { unit, number }, clock, command)?)
                     }
                     None => named,
                 });
@@ -247,34 +247,34 @@ pub(crate) fn may_repeat_values(args: &[&[u8]]) -> bool {
 
 pub(crate) fn hgetex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
     items.stored::<Hash>(args[1])?;
-    let Options { fields, lifetime, .. } = Options::parse(&args[2..], items.clock, false)?;
-    let deletes = matches!(lifetime, Some(Lifetime::Until(deadline_ms)) if deadline_ms <= items.clock.ms);
+    let Options { fields, ttl, .. } = Options::parse(&args[2..], items.clock, false)?;
+    let deletes = matches!(ttl, Some(Ttl::Until(deadline_ms)) if deadline_ms <= items.clock.ms);
     write_values(items, args[1], fields, deletes, reply)?;
     let names = fields.iter().copied();
-    match lifetime.unwrap_or(Lifetime::Keep) {
-        Lifetime::Keep => {}
-        Lifetime::Clear => {
+    match ttl.unwrap_or(Ttl::Keep) {
+        Ttl::Keep => {}
+        Ttl::Clear => {
             let clear = |hash: &mut Hash| Ok(fields.iter().filter(|name| hash.clear_deadline(name)).count());
             items.edit_fields(args[1], "hpersist", names, clear)?;
         }
-        Lifetime::Until(deadline_ms) => set_deadlines(items, args[1], names, deadline_ms, |_, _| true)?,
+        Ttl::Until(deadline_ms) => set_deadlines(items, args[1], names, deadline_ms, |_, _| true)?,
     }
     Ok(())
 }
 
 pub(crate) fn hsetex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> CommandResult {
-    let Options { fields, lifetime, must_exist } = Options::parse(&args[2..], items.clock, true)?;
+    let Options { fields, ttl, must_exist } = Options::parse(&args[2..], items.clock, true)?;
     let (pairs, _) = fields.as_chunks();
     let names = pairs.iter().map(|[name, _]| *name);
     let changes = items.edit_fields(args[1], "hset", names.clone(), |hash| {
         if must_exist.is_some_and(|exists| pairs.iter().any(|[name, _]| hash.get(name).is_some() != exists)) {
             return Ok(0);
         }
-        let set = if lifetime.is_some() { Hash::set_keeping_deadline } else { Hash::set };
+        let set = if ttl.is_some() { Hash::set_keeping_deadline } else { Hash::set };
         pairs.iter().for_each(|[name, value]| _ = set(hash, name, value));
         Ok(pairs.len())
     })?;
-    if let Some(Lifetime::Until(deadline_ms)) = lifetime.filter(|_| changes > 0) {
+    if let Some(Ttl::Until(deadline_ms)) = ttl.filter(|_| changes > 0) {
         set_deadlines(items, args[1], names, deadline_ms, |_, _| true)?;
     }
     reply.count((changes > 0).into());

@@ -1,4 +1,4 @@
-//! Tests that backups, restores and the history keep the lifetimes of hash fields.
+//! Tests that backups, restores and the history keep the TTLs of hash fields.
 
 use super::dump_at::{PROGRAM, run_with_input};
 use crate::child;
@@ -29,7 +29,7 @@ fn restore(backup: &[u8], target: &Cluster, options: &str, status: i32) -> Strin
 }
 
 #[test]
-fn a_backup_has_format_3_only_while_fields_have_lifetimes() {
+fn a_backup_has_format_3_only_while_fields_have_ttls() {
     let (mut source, target) = (Cluster::start(1, &[]), Cluster::start(1, &["--max-request", "4096"]));
     let mut client = source.client(0);
     send(&mut client, "HSET mixed a 1 b 2 c 3");
@@ -38,14 +38,11 @@ fn a_backup_has_format_3_only_while_fields_have_lifetimes() {
     let pairs: String = (0..2_000).map(|number| format!("field{number} 1 ")).collect();
     send(&mut client, &format!("HSETEX large PXAT {END} FIELDS 2001 {pairs}a 1"));
 
-    // The lifetime is doubled until the backup is made within it.
-    let mut lifetime_ms = 250;
+    // The TTL is doubled until the backup is made within it.
+    let mut ttl_ms = 250;
     let backup = wait_until("the backup has the brief fields", || {
-        lifetime_ms *= 2;
-        send(
-            &mut client,
-            &format!("HSETEX brief PX {lifetime_ms} FIELDS 2 a 1 b 2; HPEXPIRE mixed {lifetime_ms} FIELDS 1 c"),
-        );
+        ttl_ms *= 2;
+        send(&mut client, &format!("HSETEX brief PX {ttl_ms} FIELDS 2 a 1 b 2; HPEXPIRE mixed {ttl_ms} FIELDS 1 c"));
         Some(source.dump(0)).filter(|it| String::from_utf8_lossy(it).contains("brief"))
     });
     assert!(has_format(&backup, 3));
@@ -65,7 +62,7 @@ fn a_backup_has_format_3_only_while_fields_have_lifetimes() {
 }
 
 #[test]
-fn a_past_moment_has_the_lifetimes_of_its_fields() {
+fn a_past_moment_has_the_ttls_of_its_fields() {
     let (source, target) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
     let requests = format!("HSETEX hash PXAT {END} FIELDS 2 a 1 b 2; HSET hash c 3; HGETEX hash PERSIST FIELDS 1 a");
     send(&mut source.client(0), &format!("{requests}; HPERSIST hash FIELDS 1 b; HGETDEL hash FIELDS 1 c; SET last 1"));
@@ -86,7 +83,7 @@ fn a_past_moment_has_the_lifetimes_of_its_fields() {
 }
 
 #[test]
-fn a_target_that_has_not_switched_gets_no_hash_without_its_lifetimes() {
+fn a_target_that_has_not_switched_gets_no_hash_without_its_ttls() {
     let (source, mut target) = (Cluster::start(1, &[]), Cluster::held_at_version_5());
     send(&mut source.client(0), &format!("HSET plain a 1; HSETEX timed PXAT {END} FIELDS 1 a 1; HSET timed b 2"));
     send(&mut target.leader_client(), "FLUSHALL");

@@ -1,4 +1,4 @@
-//! A client that rewrites one key of any type, changes its lifetime, and asks for the time that it has left.
+//! A client that rewrites one key of any type, changes its TTL, and asks for the time that it has left.
 //!
 //! It stays with its key through all faults, unless it loses the reply to a write. So each `PTTL` judges the log's clock.
 
@@ -12,11 +12,11 @@ use crate::simulation::clients::connection::{ConnectionId, Owner, words};
 use crate::simulation::cluster::Cluster;
 use crate::simulation::coverage::Case;
 use crate::simulation::judge::read;
-use crate::simulation::timekeeping::Lifetime;
+use crate::simulation::timekeeping::Ttl;
 
 /// No other clients use it.
 const DATABASE: usize = 3;
-/// The replies of `PTTL` for a key without a lifetime, and for a missing one.
+/// The replies of `PTTL` for a key without a TTL, and for a missing one.
 const ENDLESS: i64 = -1;
 const MISSING: i64 = -2;
 
@@ -51,11 +51,11 @@ struct Key {
     kind: Kind,
     /// Zero until the first write.
     size: i64,
-    lifetime: Option<Lifetime>,
+    ttl: Option<Ttl>,
 }
 
 #[derive(Default)]
-pub(super) struct Lifetimes {
+pub(super) struct Ttls {
     connection: Option<ConnectionId>,
     key: Option<Key>,
     /// When the unanswered requests were sent, and their change if they write.
@@ -94,15 +94,15 @@ impl Key {
 
     /// Checks the reply to a `PTTL` that was sent at `asked_at`.
     fn check_time_left(&self, left: i64, asked_at: Duration, cluster: &mut Cluster) -> Result<(), String> {
-        let Some(lifetime) = self.lifetime else {
+        let Some(ttl) = self.ttl else {
             let expected = if self.size == 0 { MISSING } else { ENDLESS };
             return (left == expected).then_some(()).ok_or(format!("PTTL is {left} instead of {expected}"));
         };
-        let (end, time_left) = (cluster.expiry.end(lifetime, cluster.now), Duration::from_millis(left.max(0) as u64));
+        let (end, time_left) = (cluster.expiry.end(ttl, cluster.now), Duration::from_millis(left.max(0) as u64));
         let is_early = cluster.now + time_left < end.start;
         let is_late = left != MISSING && asked_at + time_left > end.end;
-        if cluster.expiry.has_guessed_since(lifetime.sent_at) && end.start > cluster.now {
-            cluster.coverage.count(Case::LifetimeAfterDowntime);
+        if cluster.expiry.has_guessed_since(ttl.sent_at) && end.start > cluster.now {
+            cluster.coverage.count(Case::TtlAfterDowntime);
         }
         match left == ENDLESS || is_early || is_late {
             true => Err(format!("PTTL is {left}, but the key must end in {end:?}")),
@@ -116,19 +116,17 @@ impl Key {
             (told[0], told[0] == MISSING || matches!(change, Change::Replace(_) | Change::Overwrite));
         self.size = if is_new { 2 } else { self.size + 2 };
         let left;
-        (self.lifetime, left) = match change {
-            Change::Expire(length) => (Some(Lifetime { sent_at, made_at: now, length }), length.as_millis() as i64),
-            Change::Nothing | Change::Rename if !is_new => (self.lifetime, before),
+        (self.ttl, left) = match change {
+            Change::Expire(length) => (Some(Ttl { sent_at, made_at: now, length }), length.as_millis() as i64),
+            Change::Nothing | Change::Rename if !is_new => (self.ttl, before),
             _ => (None, ENDLESS),
         };
         let is_right = told.ends_with(&[left, self.size]);
-        is_right
-            .then_some(())
-            .ok_or(format!("{told:?} does not end with the lifetime {left} and the size {}", self.size))
+        is_right.then_some(()).ok_or(format!("{told:?} does not end with the TTL {left} and the size {}", self.size))
     }
 }
 
-impl Probe for Lifetimes {
+impl Probe for Ttls {
     fn take_turn(&mut self, cluster: &mut Cluster, owner: Owner) -> Result<(), Complaint> {
         if self.pending.is_some() || !cluster.rng.random_bool(0.4) {
             return Ok(());
@@ -146,14 +144,14 @@ impl Probe for Lifetimes {
             }
         }
         let (number, kind) = (cluster.next_number(), *KINDS.choose(&mut cluster.rng).expect("there are some"));
-        let key = self.key.get_or_insert(Key { number, kind, size: 0, lifetime: None });
+        let key = self.key.get_or_insert(Key { number, kind, size: 0, ttl: None });
         let longest_ms = [200, 2_000, 60_000][cluster.rng.random_range(0..3)];
         let expire = Change::Expire(Duration::from_millis(cluster.rng.random_range(1..longest_ms)));
         let others = [Change::Nothing, Change::Rename, Change::Persist, Change::Replace(kind), Change::Overwrite];
         let change = match cluster.rng.random_range(0..10) {
             0..3 => others.choose(&mut cluster.rng).copied(),
             3 => Some(expire),
-            4..9 if key.lifetime.is_none() => Some(expire),
+            4..9 if key.ttl.is_none() => Some(expire),
             _ => None,
         };
         let lines = key.lines(change, cluster);

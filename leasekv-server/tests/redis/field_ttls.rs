@@ -1,4 +1,4 @@
-//! Compares random commands for the lifetimes of hash fields with a real Redis: their replies and their events.
+//! Compares random commands for the TTLs of hash fields with a real Redis: their replies and their events.
 
 use leasekv_server::redis::{Keyspace, Protocol};
 use rand::rngs::Xoshiro256PlusPlus;
