@@ -79,7 +79,7 @@ pub(super) enum Meaning {
     Accesses(Vec<(u64, u64, Accesses)>),
     /// To the other followers: a health report, which says that the sender is serving its clients. `has_queue` means
     /// that it sees queueing delay on its link to the leader. See [`health`](super::health).
-    Testimony { has_queue: bool },
+    HealthReport { has_queue: bool },
     /// To the leader: a probe that is padded, so that it needs full-size packets.
     PaddedProbe { number: u64 },
     /// From the leader: the echo of such a probe, with the same padding.
@@ -93,7 +93,7 @@ impl Meaning {
     pub(super) fn of(parcel: Parcel) -> Meaning {
         match (parcel.items.is_empty(), parcel) {
             (_, Parcel { appendix: Some(Appendix::Accesses(all)), .. }) => Meaning::Accesses(all),
-            (true, Parcel { first: 1, run, .. }) => Meaning::Testimony { has_queue: run != 0 },
+            (true, Parcel { first: 1, run, .. }) => Meaning::HealthReport { has_queue: run != 0 },
             (true, Parcel { first: 2, run, .. }) => Meaning::PaddedProbe { number: run },
             (true, Parcel { first: 3, run, .. }) => Meaning::PaddedEcho { number: run },
             (true, Parcel { first: 4, run, .. }) => Meaning::FormerTime { ms: run },
@@ -105,7 +105,7 @@ impl Meaning {
         let (first, run, padding, appendix) = match self {
             Meaning::Requests(parcel) => return Message::Parcel(Parcel { term, ..parcel }),
             Meaning::Accesses(all) => (0, 0, 0, Some(Appendix::Accesses(all))),
-            Meaning::Testimony { has_queue } => (1, has_queue.into(), 0, None),
+            Meaning::HealthReport { has_queue } => (1, has_queue.into(), 0, None),
             Meaning::PaddedProbe { number } => (2, number, PADDING_BYTES, None),
             Meaning::PaddedEcho { number } => (3, number, PADDING_BYTES, None),
             Meaning::FormerTime { ms } => (4, ms, 0, None),
@@ -199,8 +199,8 @@ mod tests {
     #[test]
     fn signals_are_the_parcels_of_release_0_7_0() {
         for (meaning, first, run, padding) in [
-            (Meaning::Testimony { has_queue: false }, 1, 0, 0),
-            (Meaning::Testimony { has_queue: true }, 1, 1, 0),
+            (Meaning::HealthReport { has_queue: false }, 1, 0, 0),
+            (Meaning::HealthReport { has_queue: true }, 1, 1, 0),
             (Meaning::PaddedProbe { number: 77 }, 2, 77, 16_384),
             (Meaning::PaddedEcho { number: 77 }, 3, 77, 16_384),
         ] {

@@ -295,8 +295,8 @@ impl Member {
 
     /// Returns the leader's ID if this voter is degraded: its link to the leader is too poor to serve clients, while
     /// the other members serve theirs.
-    pub(crate) fn sick_link(&self) -> Option<Id> {
-        self.forwarding.health.sick_link()
+    pub(crate) fn degraded_link(&self) -> Option<Id> {
+        self.forwarding.health.degraded_link()
     }
 
     /// Whether a round trip to the leader takes so long that a client with this blocking `timeout` might give up during

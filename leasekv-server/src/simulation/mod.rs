@@ -25,7 +25,7 @@
 //! | `coverage` | counts the rare cases that runs have met |
 //! | `short_runs`, `deadlines` | runs with dense faults, and with lasting ones |
 //! | `freezes` | runs in which clients give up on a member that stands still |
-//! | `health` | runs with one sick member, and with strains that must raise no alarm |
+//! | `health` | runs with one degraded member, and with strains that must raise no alarm |
 //! | `scenarios` | tests of single cases |
 
 mod clients;

@@ -28,7 +28,7 @@ pub(super) enum Kind {
     Deadlines,
     /// A run with many requests, and faults that last for seconds.
     Long,
-    /// A run with a sick member or a strained cluster: see [`health`](super::health).
+    /// A run with a degraded member or a strained cluster: see [`health`](super::health).
     Health,
     /// A run with [`freezes`](super::freezes), and clients that give up.
     Freezes,

@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
-from health import SICKNESSES, play_long_rounds
+from health import DEGRADATIONS, play_long_rounds
 from history import Violation
 from nemesis import FAULTS, FEWEST_VOTERS, MOST_VOTERS, Round, schedule
 from network import CannotRun, Network, check_machine
@@ -50,8 +50,8 @@ def parse_options() -> argparse.Namespace:
     add("--faults", type=fault_names, default=FAULTS, metavar="NAME,...", help=f"some of: {', '.join(FAULTS)}")
     add("--patience", type=float, default=30, metavar="SECONDS", help="for recovery after a healing (default: 30)")
     add("--mistake", metavar="NAME", help="a deliberate bug to find: LearnersCount or LeaseSurvivesRestart")
-    lasting = f"instead, play lasting faults, each for a minute: all, or some of {', '.join(SICKNESSES)}"
-    add("--sick", nargs="+", default=[], choices=["all", *SICKNESSES], metavar="NAME", help=lasting)
+    lasting = f"instead, play lasting faults, each for a minute: all, or some of {', '.join(DEGRADATIONS)}"
+    add("--sick", nargs="+", default=[], choices=["all", *DEGRADATIONS], metavar="NAME", help=lasting)
     add("--update-from", type=Path, metavar="PROGRAM", help="instead, check that an update raises no false alarm")
     return parser.parse_args()
 
@@ -115,8 +115,8 @@ def find_violations(cluster: Cluster, options: argparse.Namespace) -> Iterator[s
     if options.mistake and "deliberate mistake" not in cluster.servers[0].log.read_text():
         raise CannotRun("--mistake needs a server that was built with `--features mistakes`")
     if update or options.sick:
-        sicknesses = SICKNESSES if "all" in options.sick else options.sick
-        yield from play_long_rounds(cluster, options.seed, update, sicknesses, say)
+        degradations = DEGRADATIONS if "all" in options.sick else options.sick
+        yield from play_long_rounds(cluster, options.seed, update, degradations, say)
         return
     workload = (BothPorts if cluster.has_standalone_ports else Workload)(cluster, options.seed)
     try:

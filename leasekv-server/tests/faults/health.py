@@ -18,8 +18,8 @@ from resp import Connection
 from servers import Cluster, Server
 from visitors import PATIENCE, Visitors, start_haproxy
 
-SICKNESSES = ["mtu-in", "mtu-out", "narrow-follower", "lossy-follower"]
-SICKNESSES += ["blocked-leader", "narrow-leader", "one-large-write"]
+DEGRADATIONS = ["mtu-in", "mtu-out", "narrow-follower", "lossy-follower"]
+DEGRADATIONS += ["blocked-leader", "narrow-leader", "one-large-write"]
 # Seconds: until all new clients are served, until the repair, for `member transfer`, and for the old leader after it.
 NOTICE_TIME, FAULT_TIME, TRANSFER_TIME, CATCH_UP_TIME = 30, 45, 15, 15
 # With values of up to this size, the clients write 200 kB a second.
@@ -114,7 +114,7 @@ class LongRound(Round):
     def wait_until_ready(self) -> None:
         self.cluster.wait_for("all members to be ready", lambda: all(map(is_ready, self.cluster.servers)))
 
-    def play_sickness(self, name: str) -> None:
+    def play_degradation(self, name: str) -> None:
         visitors = Visitors(self.cluster, self.rng, 20 if name == "one-large-write" else MAX_BYTES)
         with closing(visitors), ExitStack() as stack:
             time.sleep(2)
@@ -182,12 +182,12 @@ class LongRound(Round):
 
 
 def play_long_rounds(
-    cluster: Cluster, seed: int, update: str | None, sicknesses: list[str], say: Callable[[str], None]
+    cluster: Cluster, seed: int, update: str | None, degradations: list[str], say: Callable[[str], None]
 ) -> Iterator[str]:
     """Updates the members to the program `update`, if there is one, and then plays the faults. Yields violations."""
     play = LongRound(cluster, random.Random(seed), say)
     rounds = {"update": partial(play.play_update, update)} if update else {}
-    rounds |= {name: partial(play.play_sickness, name) for name in sicknesses}
+    rounds |= {name: partial(play.play_degradation, name) for name in degradations}
     try:
         start_haproxy(cluster)
         for name, play_round in rounds.items():

@@ -55,7 +55,7 @@ pub(super) struct Situation {
     /// A request has waited too long for a commit.
     pub is_stuck: bool,
     /// The member is degraded. See [`health`](crate::member::health).
-    pub is_sick: bool,
+    pub is_degraded: bool,
     /// The member has just resumed after a long freeze. See [`freezes`](super::freezes).
     pub has_thawed: bool,
 }
@@ -91,7 +91,7 @@ impl Patience {
         let waited = self.held_back_for.filter(|_| self.availability == Availability::Starting);
         self.held_back_for = waited.map(|time| if seen.is_held_back { time + step } else { Duration::ZERO });
         let expects_switch = self.held_back_for.is_some_and(|time| time < OLD_VERSION_TIMEOUT);
-        let must_close = seen.is_sick || seen.has_thawed || seen.is_held_back && !expects_switch;
+        let must_close = seen.is_degraded || seen.has_thawed || seen.is_held_back && !expects_switch;
         if self.availability == Availability::Closed && (must_close || !seen.has_leader || !seen.is_fresh) {
             return None;
         }
@@ -115,7 +115,7 @@ mod tests {
         is_able: true,
         is_held_back: false,
         is_stuck: false,
-        is_sick: false,
+        is_degraded: false,
         has_thawed: false,
     };
     const LEADERLESS: Situation = Situation { has_leader: false, ..WORKING };
@@ -133,10 +133,10 @@ mod tests {
     }
 
     #[test]
-    fn a_sick_member_closes_at_once_and_opens_when_it_has_recovered() {
-        let sick = || (1..=20).map(|second| (second, Situation { is_sick: true, ..WORKING }));
-        assert_eq!(play(sick()), (vec![(1, Closing::All)], Availability::Closed));
-        assert_eq!(play(sick().chain([(21, WORKING)])).1, Availability::Open);
+    fn a_degraded_member_closes_at_once_and_opens_when_it_has_recovered() {
+        let degraded = || (1..=20).map(|second| (second, Situation { is_degraded: true, ..WORKING }));
+        assert_eq!(play(degraded()), (vec![(1, Closing::All)], Availability::Closed));
+        assert_eq!(play(degraded().chain([(21, WORKING)])).1, Availability::Open);
     }
 
     #[test]

@@ -140,7 +140,7 @@ impl Forwarding {
     /// Makes the next turn repair what may have been lost on the previous link to `peer`.
     pub(super) fn note_link_opened(&mut self, peer: Id, now: Time) {
         self.informed.note_link_opened(peer);
-        self.health.note_break(peer);
+        self.health.note_reconnect(peer);
         // The peer may have restarted without this member noticing that the old connection broke.
         self.inbox.drop_parcels(|origin| origin == peer);
         self.probe_at = Time::ZERO;
@@ -164,13 +164,13 @@ impl Forwarding {
     /// dropped. If it still has subscribers, it sends their list on the new connection.
     pub(super) fn note_peer_connected(&mut self, peer: Id, core: &Core) {
         self.freezes.hurry();
-        self.health.note_break(peer);
+        self.health.note_reconnect(peer);
         core.keyspace().channels().elsewhere.remove(&peer.0);
     }
 
     /// Drops the health report, requests, claims and subscriber counts of `peer`, which may have crashed.
     pub(super) fn note_peer_disconnected(&mut self, peer: Id, core: &Core, clients: &mut Clients) {
-        self.health.forget_testimony(peer);
+        self.health.forget_report(peer);
         clients.blocked.claims.remove_all(|member| member == peer);
         self.inbox.drop_parcels(|origin| origin == peer);
         core.keyspace().channels().elsewhere.remove(&peer.0);
@@ -220,7 +220,7 @@ impl Forwarding {
                 Meaning::Requests(_) | Meaning::PaddedProbe { .. } if !serves_origins => {}
                 Meaning::Requests(parcel) => inbox.accept(from, parcel),
                 Meaning::Accesses(all) => origin.note_accesses(all),
-                Meaning::Testimony { has_queue } => health.note_testimony(from, term, has_queue, core.now()),
+                Meaning::HealthReport { has_queue } => health.note_report(from, term, has_queue, core.now()),
                 Meaning::PaddedProbe { number } => {
                     self.outbox.push((from, Meaning::PaddedEcho { number }.encode(term)))
                 }
@@ -489,7 +489,7 @@ impl Forwarding {
             },
             is_held_back: !has_switched && matches!(core.leadership, Leadership::Following(_)),
             is_stuck: self.origin.first_arrival().is_some_and(has_timed_out),
-            is_sick: self.health.sick_link().is_some(),
+            is_degraded: self.health.degraded_link().is_some(),
             has_thawed: self.freezes.must_close(core),
         };
         self.freezes.has_thawed = false;
@@ -501,7 +501,7 @@ impl Forwarding {
             Closing::All if seen.has_thawed => {
                 warn!("closing the standalone connections: this member was frozen for too long")
             }
-            Closing::All if seen.is_sick => {
+            Closing::All if seen.is_degraded => {
                 warn!("closing the standalone connections: the link to the leader is too poor")
             }
             Closing::All if seen.is_held_back => info!("closing the standalone connections: another member leads"),

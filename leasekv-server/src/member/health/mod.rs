@@ -74,7 +74,7 @@ const LATE_AFTER: Duration = Duration::from_millis(1_500);
 /// An echo is *overdue* after this long, plus the allowance for load.
 const OVERDUE_AFTER: Duration = Duration::from_secs(5);
 /// How long echoes must stay overdue before the follower is degraded.
-const SICK_AFTER: Duration = Duration::from_secs(5);
+const DEGRADED_AFTER: Duration = Duration::from_secs(5);
 /// The allowance per byte of load, which equals 83 kB/s. A link that is at least this fast counts as busy and not as
 /// faulty, however long its queue is.
 const TIME_PER_BYTE: Duration = Duration::from_micros(12);
@@ -88,7 +88,7 @@ const RECOVERY_TIME: Duration = Duration::from_secs(5);
 const RECOVERY_ECHO_AGE: Duration = Duration::from_secs(3);
 /// How long a follower stays degraded while it has too few healthy peers. It does not recover at once, because a poor
 /// network also loses their health reports.
-const SICK_WITHOUT_WITNESSES: Duration = Duration::from_secs(20);
+const DEGRADED_WITHOUT_HEALTHY_PEERS: Duration = Duration::from_secs(20);
 /// How long a follower counts as [late](Health::is_late) at most. If it is not degraded by then, it may stay slow
 /// indefinitely, and its blocked clients must not wait forever.
 const MAX_LATE: Duration = Duration::from_secs(15);
@@ -97,11 +97,11 @@ const MAX_LATE: Duration = Duration::from_secs(15);
 /// health reports.
 const WELL_ECHO_AGE: Duration = Duration::from_millis(1_500);
 /// A follower sends no health reports while a request of its clients has been waiting for this long.
-const WITNESS_REQUEST_AGE: Duration = Duration::from_secs(5);
+const HEALTHY_REQUEST_AGE: Duration = Duration::from_secs(5);
 /// A health report indicates queueing delay if the average round trip exceeds the shortest one by more than this.
-const WITNESS_QUEUE_TIME: Duration = Duration::from_millis(50);
+const REPORTED_QUEUE_TIME: Duration = Duration::from_millis(50);
 /// How often a follower sends health reports.
-const TESTIMONY_INTERVAL: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a received health report stays valid.
 const REPORT_TTL: Duration = Duration::from_secs(3);
 // If the leader stops, all health reports must have expired by the time that echoes become overdue.
@@ -131,12 +131,12 @@ enum State {
     Suspect { overdue_for: Duration, bytes_before: u64 },
     /// The follower is degraded. `failed_at` is the last time at which it did not meet the conditions for recovery. The
     /// other field is the last time at which the leader and the healthy peers formed a majority.
-    Sick { failed_at: Time, witnessed_at: Time },
+    Degraded { failed_at: Time, had_healthy_peers_at: Time },
 }
 
 /// Whether the leader and the healthy peers form a majority without this voter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Witnesses {
+enum HealthyPeers {
     /// They do not, or this member is not a voter.
     #[default]
     TooFew,
@@ -149,30 +149,35 @@ enum Witnesses {
 
 impl State {
     /// Returns the state after a turn. `step` is the time since the previous turn.
-    fn next(self, link: &Link, witnesses: Witnesses, is_fresh: bool, step: Duration, now: Time) -> State {
+    fn next(self, link: &Link, healthy_peers: HealthyPeers, is_fresh: bool, step: Duration, now: Time) -> State {
         match self {
-            State::Sick { failed_at, witnessed_at } => {
+            State::Degraded { failed_at, had_healthy_peers_at } => {
                 let failed_at = if is_fresh && link.has_echo_within(RECOVERY_ECHO_AGE, now) { failed_at } else { now };
-                let witnessed_at = if witnesses == Witnesses::TooFew { witnessed_at } else { now };
-                match now.since(failed_at) >= RECOVERY_TIME || now.since(witnessed_at) >= SICK_WITHOUT_WITNESSES {
+                let had_healthy_peers_at =
+                    if healthy_peers == HealthyPeers::TooFew { had_healthy_peers_at } else { now };
+                match now.since(failed_at) >= RECOVERY_TIME
+                    || now.since(had_healthy_peers_at) >= DEGRADED_WITHOUT_HEALTHY_PEERS
+                {
                     true => State::Healthy,
-                    false => State::Sick { failed_at, witnessed_at },
+                    false => State::Degraded { failed_at, had_healthy_peers_at },
                 }
             }
             // A long step means that this process was paused, so the echoes may simply be waiting unread in a socket.
             _ if step > LONGEST_STEP || !has_waited(link, OVERDUE_AFTER, now) => State::Healthy,
             State::Healthy => State::Suspect { overdue_for: Duration::ZERO, bytes_before: link.received_bytes },
             // The link has delivered so much data that it is busy, not faulty.
-            State::Suspect { bytes_before, .. } if excused(link, link.received_bytes - bytes_before) >= SICK_AFTER => {
+            State::Suspect { bytes_before, .. }
+                if allowance(link, link.received_bytes - bytes_before) >= DEGRADED_AFTER =>
+            {
                 State::Healthy
             }
             // Pause the timer: the clients may have no better member, or this is a partition. A partition closes the
             // port anyway, and the port should open again as soon as the partition heals.
-            State::Suspect { .. } if witnesses != Witnesses::Enough || !link.is_open => self,
-            State::Suspect { overdue_for, bytes_before } if overdue_for + step < SICK_AFTER => {
+            State::Suspect { .. } if healthy_peers != HealthyPeers::Enough || !link.is_open => self,
+            State::Suspect { overdue_for, bytes_before } if overdue_for + step < DEGRADED_AFTER => {
                 State::Suspect { overdue_for: overdue_for + step, bytes_before }
             }
-            State::Suspect { .. } => State::Sick { failed_at: now, witnessed_at: now },
+            State::Suspect { .. } => State::Degraded { failed_at: now, had_healthy_peers_at: now },
         }
     }
 }
@@ -182,18 +187,18 @@ fn keeps_breaking(link: &Link) -> bool {
 }
 
 /// The allowance for a load of `bytes`: how much delay that load explains.
-fn excused(link: &Link, bytes: u64) -> Duration {
+fn allowance(link: &Link, bytes: u64) -> Duration {
     if keeps_breaking(link) { Duration::ZERO } else { TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX) }
 }
 
 /// Whether the oldest unanswered probe has waited for `time`, plus the allowance for the requests ahead of it.
 fn has_waited(link: &Link, time: Duration, now: Time) -> bool {
-    link.oldest_unanswered().is_some_and(|probe| now.since(probe.sent_at) >= time + excused(link, probe.bytes_ahead))
+    link.oldest_unanswered().is_some_and(|probe| now.since(probe.sent_at) >= time + allowance(link, probe.bytes_ahead))
 }
 
 /// The last health report from a peer.
 #[derive(Debug)]
-struct Testimony {
+struct HealthReport {
     at: Time,
     has_queue: bool,
 }
@@ -205,10 +210,10 @@ pub(crate) struct Health {
     state: State,
     /// The link to the last known leader; `None` if this member was the last leader, or has known none.
     link: Option<Link>,
-    testimonies: BTreeMap<Id, Testimony>,
-    witnesses: Witnesses,
+    reports: BTreeMap<Id, HealthReport>,
+    healthy_peers: HealthyPeers,
     /// When this member's next health report is due.
-    testify_at: Time,
+    report_at: Time,
     last_turn: Time,
     /// When this member was last well, and how many bytes the link had received by then.
     last_well: (Time, u64),
@@ -220,8 +225,8 @@ impl Health {
     }
 
     /// Returns the leader's ID if this member is degraded.
-    pub(crate) fn sick_link(&self) -> Option<Id> {
-        self.link.as_ref().filter(|_| matches!(self.state, State::Sick { .. })).map(|link| link.leader)
+    pub(crate) fn degraded_link(&self) -> Option<Id> {
+        self.link.as_ref().filter(|_| matches!(self.state, State::Degraded { .. })).map(|link| link.leader)
     }
 
     /// Whether the last round trip took at least `limit`, or a probe has waited that long beyond its allowance. `limit`
@@ -237,9 +242,9 @@ impl Health {
     pub(crate) fn is_late(&self, term: Term, now: Time) -> bool {
         let (well_at, bytes_before) = self.last_well;
         self.link_in(term).is_some_and(|link| {
-            self.witnesses == Witnesses::Enough
+            self.healthy_peers == HealthyPeers::Enough
                 && has_waited(link, LATE_AFTER, now)
-                && (excused(link, link.received_bytes - bytes_before)..MAX_LATE).contains(&now.since(well_at))
+                && (allowance(link, link.received_bytes - bytes_before)..MAX_LATE).contains(&now.since(well_at))
         })
     }
 
@@ -276,7 +281,7 @@ impl Health {
     }
 
     /// Records that a connection to or from `peer` was replaced.
-    pub(crate) fn note_break(&mut self, peer: Id) {
+    pub(crate) fn note_reconnect(&mut self, peer: Id) {
         self.measure(peer, |link| link.reconnects = link.reconnects.saturating_add(1));
     }
 
@@ -288,14 +293,14 @@ impl Health {
         self.measure(from, |link| link.note_echo(number, now));
     }
 
-    pub(super) fn note_testimony(&mut self, from: Id, term: Term, has_queue: bool, now: Time) {
+    pub(super) fn note_report(&mut self, from: Id, term: Term, has_queue: bool, now: Time) {
         if self.link_in(term).is_some() {
-            self.testimonies.insert(from, Testimony { at: now, has_queue });
+            self.reports.insert(from, HealthReport { at: now, has_queue });
         }
     }
 
-    pub(super) fn forget_testimony(&mut self, from: Id) {
-        self.testimonies.remove(&from);
+    pub(super) fn forget_report(&mut self, from: Id) {
+        self.reports.remove(&from);
     }
 
     /// Updates the state, and sends any probe or health report that is due. Call this in each turn. No timer is needed,
@@ -306,42 +311,42 @@ impl Health {
         let Some(link) = &mut self.link else {
             return;
         };
-        self.testimonies.retain(|_, testimony| now.since(testimony.at) < REPORT_TTL);
-        self.witnesses = count_witnesses(&self.testimonies, members, link);
-        self.state = self.state.next(link, self.witnesses, turn.is_fresh, step, now);
+        self.reports.retain(|_, report| now.since(report.at) < REPORT_TTL);
+        self.healthy_peers = count_healthy_peers(&self.reports, members, link);
+        self.state = self.state.next(link, self.healthy_peers, turn.is_fresh, step, now);
 
         // With a wrong MTU, small probes get through on each new connection, and would hide the fault. A padded probe
         // stalls such a link, so padding is used only while the cluster has a majority without this member.
         let has_stalled =
             link.reconnects > 0 && link.oldest_unanswered().is_some_and(|probe| now.since(probe.sent_at) >= LATE_AFTER);
         let is_padded =
-            self.witnesses != Witnesses::TooFew && (has_stalled || matches!(self.state, State::Sick { .. }));
+            self.healthy_peers != HealthyPeers::TooFew && (has_stalled || matches!(self.state, State::Degraded { .. }));
         link.probe(is_padded, turn.request_bytes as u64, now, outbox);
 
         if !turn.is_fresh || !link.has_echo_within(WELL_ECHO_AGE, now) {
             return;
         }
         self.last_well = (now, link.received_bytes);
-        let is_witness =
-            members.is_voter(members.own_id()) && turn.is_serving && turn.request_age < WITNESS_REQUEST_AGE;
-        if is_witness && self.testify_at <= now {
-            self.testify_at = now + TESTIMONY_INTERVAL;
+        let is_healthy_peer =
+            members.is_voter(members.own_id()) && turn.is_serving && turn.request_age < HEALTHY_REQUEST_AGE;
+        if is_healthy_peer && self.report_at <= now {
+            self.report_at = now + REPORT_INTERVAL;
             let others = members.peers().iter().filter(|id| **id != link.leader && members.is_voter(**id));
-            let has_queue = link.queue_time > WITNESS_QUEUE_TIME;
-            outbox.extend(others.map(|id| (*id, Meaning::Testimony { has_queue }.encode(link.term))));
+            let has_queue = link.queue_time > REPORTED_QUEUE_TIME;
+            outbox.extend(others.map(|id| (*id, Meaning::HealthReport { has_queue }.encode(link.term))));
         }
     }
 }
 
-fn count_witnesses(testimonies: &BTreeMap<Id, Testimony>, members: &Members, link: &Link) -> Witnesses {
-    let is_majority = |counts: fn(&Testimony) -> bool| {
-        members.is_quorum(|id| id == link.leader || testimonies.get(&id).is_some_and(counts))
+fn count_healthy_peers(reports: &BTreeMap<Id, HealthReport>, members: &Members, link: &Link) -> HealthyPeers {
+    let is_majority = |counts: fn(&HealthReport) -> bool| {
+        members.is_quorum(|id| id == link.leader || reports.get(&id).is_some_and(counts))
     };
     if !members.is_voter(members.own_id()) || !is_majority(|_| true) {
-        Witnesses::TooFew
-    } else if keeps_breaking(link) || is_majority(|testimony| !testimony.has_queue) {
-        Witnesses::Enough
+        HealthyPeers::TooFew
+    } else if keeps_breaking(link) || is_majority(|report| !report.has_queue) {
+        HealthyPeers::Enough
     } else {
-        Witnesses::Loaded
+        HealthyPeers::Loaded
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 const LEADER: Id = Id(2);
-const WITNESS: Id = Id(3);
+const PEER: Id = Id(3);
 
 /// The conditions of a follower and its link during one second.
 #[derive(Clone, Copy)]
@@ -14,8 +14,8 @@ struct Second {
     is_cut: bool,
     has_echoes: bool,
     passes_padding: bool,
-    has_witness: bool,
-    witness_has_queue: bool,
+    has_healthy_peer: bool,
+    peer_has_queue: bool,
     breaks: bool,
     received: usize,
     request_bytes: usize,
@@ -28,8 +28,8 @@ const WELL: Second = Second {
     is_cut: false,
     has_echoes: true,
     passes_padding: true,
-    has_witness: true,
-    witness_has_queue: false,
+    has_healthy_peer: true,
+    peer_has_queue: false,
     breaks: false,
     received: 0,
     request_bytes: 0,
@@ -38,11 +38,11 @@ const LATE: Second = Second { has_echoes: false, ..WELL };
 
 /// Runs each phase for its number of seconds. Returns the seconds in which the follower becomes degraded, or recovers.
 fn changes(phases: &[(usize, Second)]) -> Vec<u64> {
-    changes_of(|health, _| health.sick_link().is_some(), phases)
+    changes_of(|health, _| health.degraded_link().is_some(), phases)
 }
 
 fn changes_of(verdict: fn(&Health, Time) -> bool, phases: &[(usize, Second)]) -> Vec<u64> {
-    let (members, mut health) = (Members::new(Id(1), &[LEADER, WITNESS]), Health::new(u64::MAX - 7));
+    let (members, mut health) = (Members::new(Id(1), &[LEADER, PEER]), Health::new(u64::MAX - 7));
     let mut changes = Vec::new();
     let tenths = phases.iter().flat_map(|(seconds, second)| std::iter::repeat_n(second, 10 * seconds));
     for (tenth, second) in (0..).zip(tenths).filter(|(_, second)| second.runs) {
@@ -51,11 +51,11 @@ fn changes_of(verdict: fn(&Health, Time) -> bool, phases: &[(usize, Second)]) ->
         health.follow(leader, term, now);
         health.note_links(|_| !second.is_cut);
         health.note_bytes(LEADER, second.received / 10, 0);
-        if second.has_witness {
-            health.note_testimony(WITNESS, Term(1), second.witness_has_queue, now);
+        if second.has_healthy_peer {
+            health.note_report(PEER, Term(1), second.peer_has_queue, now);
         }
         if second.breaks && tenth % 20 == 0 {
-            health.note_break(LEADER);
+            health.note_reconnect(LEADER);
         }
         let request_bytes = second.request_bytes;
         health.update(
@@ -84,7 +84,7 @@ fn changes_of(verdict: fn(&Health, Time) -> bool, phases: &[(usize, Second)]) ->
 }
 
 #[test]
-fn a_narrow_link_makes_a_voter_sick_until_it_has_had_echoes_for_five_seconds() {
+fn a_narrow_link_makes_a_voter_degraded_until_it_has_had_echoes_for_five_seconds() {
     let narrow = Second { received: 50_000, ..LATE };
     assert_eq!(changes(&[(20, narrow), (2, WELL), (8, narrow), (20, WELL)]), [10, 35]);
 }
@@ -95,7 +95,7 @@ fn small_probes_do_not_hide_a_link_that_drops_large_packets() {
 }
 
 #[test]
-fn load_in_either_direction_is_an_excuse_unless_the_link_keeps_breaking() {
+fn load_in_either_direction_gets_an_allowance_unless_the_link_keeps_breaking() {
     for loaded in [Second { received: 100_000, ..LATE }, Second { request_bytes: 16 << 20, ..LATE }] {
         assert!(changes(&[(100, loaded)]).is_empty());
         // The fifth reconnect is at second 8.
@@ -104,19 +104,19 @@ fn load_in_either_direction_is_an_excuse_unless_the_link_keeps_breaking() {
 }
 
 #[test]
-fn a_sick_member_recovers_only_with_fresh_keys_also_under_a_new_leader() {
+fn a_degraded_member_recovers_only_with_fresh_keys_also_under_a_new_leader() {
     assert_eq!(changes(&[(12, LATE), (30, Second { is_fresh: false, ..WELL }), (10, WELL)]), [10, 47]);
-    assert_eq!(changes(&[(12, LATE), (10, Second { leader: (WITNESS, Term(2)), ..WELL })]), [10, 17]);
+    assert_eq!(changes(&[(12, LATE), (10, Second { leader: (PEER, Term(2)), ..WELL })]), [10, 17]);
 }
 
 #[test]
 fn a_new_leader_ends_a_suspicion() {
-    let replaced = Second { leader: (WITNESS, Term(2)), ..LATE };
+    let replaced = Second { leader: (PEER, Term(2)), ..LATE };
     assert!(changes(&[(9, Second { received: 50_000, ..LATE }), (4, replaced)]).is_empty());
 }
 
 #[test]
-fn partitions_make_nobody_sick() {
+fn partitions_make_nobody_degraded() {
     let cut = Second { is_cut: true, ..LATE };
     assert!(changes(&[(3, LATE), (60, cut), (10, WELL)]).is_empty());
     assert!(changes(&[(2, LATE), (2, cut), (1, Second { breaks: true, ..WELL })].repeat(20)).is_empty());
@@ -124,16 +124,16 @@ fn partitions_make_nobody_sick() {
 
 #[test]
 fn reconnections_at_the_end_of_a_cut_do_not_keep_the_port_closed() {
-    let cut = Second { has_witness: false, ..LATE };
+    let cut = Second { has_healthy_peer: false, ..LATE };
     let reconnecting = Second { is_cut: true, breaks: true, ..cut };
     let catching_up = Second { is_cut: true, is_fresh: false, ..WELL };
     assert!(changes(&[(10, WELL), (6, cut), (6, reconnecting), (1, catching_up), (10, WELL)]).is_empty());
 }
 
 #[test]
-fn a_witness_that_returns_before_the_leader_does_not_keep_the_port_closed() {
-    let cut = Second { has_witness: false, ..LATE };
-    let closing = Second { has_witness: true, is_cut: true, ..cut };
+fn a_healthy_peer_that_returns_before_the_leader_does_not_keep_the_port_closed() {
+    let cut = Second { has_healthy_peer: false, ..LATE };
+    let closing = Second { has_healthy_peer: true, is_cut: true, ..cut };
     assert!(changes(&[(10, WELL), (5, cut), (1, closing), (10, WELL)]).is_empty());
 }
 
@@ -152,38 +152,38 @@ fn a_member_that_has_recovered_does_not_close_again_under_load() {
 }
 
 #[test]
-fn nobody_becomes_or_stays_sick_without_witnesses() {
-    let alone = Second { has_witness: false, ..LATE };
+fn nobody_becomes_or_stays_degraded_without_healthy_peers() {
+    let alone = Second { has_healthy_peer: false, ..LATE };
     assert!(changes(&[(5, WELL), (2, LATE), (300, alone), (2, LATE), (10, WELL)]).is_empty());
     assert_eq!(changes(&[(20, LATE), (60, alone)]), [10, 42]);
 }
 
 #[test]
-fn a_member_is_late_only_for_a_while_with_witnesses_and_without_load() {
+fn a_member_is_late_only_for_a_while_with_healthy_peers_and_without_load() {
     let lateness = |seconds, second| {
         changes_of(|health, now| health.is_late(Term(1), now), &[(10, WELL), (seconds, second), (10, WELL)])
     };
     assert_eq!(lateness(4, LATE), [11, 14]);
     assert_eq!(lateness(60, Second { received: 50_000, ..LATE }), [11, 26]);
-    assert_eq!(lateness(60, Second { has_witness: false, ..LATE }), [11, 13]);
+    assert_eq!(lateness(60, Second { has_healthy_peer: false, ..LATE }), [11, 13]);
     assert!(lateness(60, Second { received: 100_000, ..LATE }).is_empty());
     assert!(lateness(60, Second { request_bytes: 16 << 20, ..LATE }).is_empty());
 }
 
 #[test]
-fn a_long_turn_of_its_own_does_not_make_a_member_sick() {
+fn a_long_turn_of_its_own_does_not_make_a_member_degraded() {
     assert!(changes(&[(8, LATE), (20, Second { runs: false, ..LATE }), (3, LATE), (10, WELL)]).is_empty());
 }
 
 #[test]
-fn repeated_pauses_of_its_process_do_not_make_a_member_sick() {
+fn repeated_pauses_of_its_process_do_not_make_a_member_degraded() {
     let pause = [(2, Second { runs: false, ..LATE }), (2, Second { breaks: true, is_fresh: false, ..WELL })];
     assert!(changes(&pause.repeat(20)).is_empty());
 }
 
 #[test]
-fn a_witness_with_a_queue_counts_only_against_a_broken_link_or_a_sick_member() {
-    let queued = |second| Second { witness_has_queue: true, ..second };
+fn a_healthy_peer_with_a_queue_counts_only_against_a_broken_link_or_a_degraded_member() {
+    let queued = |second| Second { peer_has_queue: true, ..second };
     let wrong_mtu = queued(Second { passes_padding: false, ..WELL });
     assert!(changes(&[(60, queued(Second { received: 50_000, ..LATE }))]).is_empty());
     let breaking = queued(Second { breaks: true, ..LATE });
@@ -194,10 +194,10 @@ fn a_witness_with_a_queue_counts_only_against_a_broken_link_or_a_sick_member() {
 }
 
 #[test]
-fn a_witness_tells_a_queue_from_distance() {
+fn a_healthy_peer_distinguishes_queueing_from_distance() {
     // The echoes take these times in turn. Returns what the last health report says.
     let has_queue = |round_trips_ms: &[u64]| {
-        let (members, mut health) = (Members::new(Id(1), &[LEADER, WITNESS]), Health::new(0));
+        let (members, mut health) = (Members::new(Id(1), &[LEADER, PEER]), Health::new(0));
         let (mut round_trips, mut echoes, mut last) = (round_trips_ms.iter().cycle(), Vec::new(), None);
         for ms in (0..20_000).step_by(10) {
             let (now, mut outbox) = (Time::from_epoch(Duration::from_millis(ms)), Vec::new());
@@ -220,7 +220,7 @@ fn a_witness_tells_a_queue_from_distance() {
                 }
             }
         }
-        last.expect("a testimony") == Meaning::Testimony { has_queue: true }
+        last.expect("a health report") == Meaning::HealthReport { has_queue: true }
     };
     assert!(!has_queue(&[300, 340]));
     assert!(!has_queue(&[10, 10, 10, 10, 10, 10, 10, 200]));
@@ -269,7 +269,7 @@ fn an_echo_is_overdue_after_five_seconds_and_one_more_for_each_83_kb_ahead() {
     ] {
         let state = State::Healthy.next(
             &probed(bytes_ahead),
-            Witnesses::Enough,
+            HealthyPeers::Enough,
             true,
             Duration::from_millis(step_ms),
             at(now_ms),
@@ -279,38 +279,42 @@ fn an_echo_is_overdue_after_five_seconds_and_one_more_for_each_83_kb_ahead() {
 }
 
 #[test]
-fn a_member_is_sick_after_five_more_seconds_below_83_kb_a_second_or_with_five_reconnects() {
-    for (overdue_ms, bytes, reconnects, is_sick) in
+fn a_member_is_degraded_after_five_more_seconds_below_83_kb_a_second_or_with_five_reconnects() {
+    for (overdue_ms, bytes, reconnects, is_degraded) in
         [(4_999, 0, 0, false), (5_000, 415_000, 0, true), (5_000, 420_000, 4, false), (5_000, 420_000, 5, true)]
     {
         let (mut link, step) = (probed(0), Duration::from_millis(100));
         (link.received_bytes, link.reconnects) = (1_000_000 + bytes, reconnects);
         let suspect = State::Suspect { overdue_for: Duration::from_millis(overdue_ms) - step, bytes_before: 1_000_000 };
-        let state = suspect.next(&link, Witnesses::Enough, true, step, at(10_000));
-        assert_eq!(matches!(state, State::Sick { .. }), is_sick, "{overdue_ms} ms, {bytes} bytes, {reconnects}");
+        let state = suspect.next(&link, HealthyPeers::Enough, true, step, at(10_000));
+        assert_eq!(
+            matches!(state, State::Degraded { .. }),
+            is_degraded,
+            "{overdue_ms} ms, {bytes} bytes, {reconnects}"
+        );
     }
 }
 
 #[test]
-fn a_member_recovers_after_five_good_seconds_or_twenty_without_witnesses() {
-    for (echoed_ms, witnesses, now_ms, has_recovered) in [
-        (4_000, Witnesses::Enough, 4_999, false),
-        (2_001, Witnesses::Enough, 5_000, true),
-        (2_000, Witnesses::Enough, 5_000, false),
-        (0, Witnesses::TooFew, 19_999, false),
-        (0, Witnesses::TooFew, 20_000, true),
-        (0, Witnesses::Loaded, 20_000, false),
+fn a_member_recovers_after_five_good_seconds_or_twenty_without_healthy_peers() {
+    for (echoed_ms, healthy_peers, now_ms, has_recovered) in [
+        (4_000, HealthyPeers::Enough, 4_999, false),
+        (2_001, HealthyPeers::Enough, 5_000, true),
+        (2_000, HealthyPeers::Enough, 5_000, false),
+        (0, HealthyPeers::TooFew, 19_999, false),
+        (0, HealthyPeers::TooFew, 20_000, true),
+        (0, HealthyPeers::Loaded, 20_000, false),
     ] {
-        let (mut link, sick) = (probed(0), State::Sick { failed_at: at(0), witnessed_at: at(0) });
+        let (mut link, degraded) = (probed(0), State::Degraded { failed_at: at(0), had_healthy_peers_at: at(0) });
         link.note_echo(echoed_ms, at(now_ms));
-        let state = sick.next(&link, witnesses, true, Duration::ZERO, at(now_ms));
-        assert_eq!(matches!(state, State::Healthy), has_recovered, "{echoed_ms}, {witnesses:?}, {now_ms}");
+        let state = degraded.next(&link, healthy_peers, true, Duration::ZERO, at(now_ms));
+        assert_eq!(matches!(state, State::Healthy), has_recovered, "{echoed_ms}, {healthy_peers:?}, {now_ms}");
     }
 }
 
 #[test]
 fn pops_are_delayed_from_one_and_a_half_seconds_without_an_echo_until_fifteen() {
-    let health = Health { link: Some(probed(0)), witnesses: Witnesses::Enough, ..Health::new(0) };
+    let health = Health { link: Some(probed(0)), healthy_peers: HealthyPeers::Enough, ..Health::new(0) };
     assert_eq!([1_499, 1_500, 14_999, 15_000].map(|ms| health.is_late(Term(1), at(ms))), [false, true, true, false]);
 }
 
@@ -344,8 +348,8 @@ fn a_link_ignores_an_echo_for_another_process_and_counts_each_byte_once() {
 }
 
 #[test]
-fn a_witness_serves_its_clients_and_reports_a_queue_of_over_50_ms() {
-    let members = Members::new(Id(1), &[LEADER, WITNESS]);
+fn a_healthy_peer_serves_its_clients_and_reports_a_queue_of_over_50_ms() {
+    let members = Members::new(Id(1), &[LEADER, PEER]);
     let aged = |ms| Turn { request_age: Duration::from_millis(ms), ..turn(&members, 1_499) };
     for (turn, queue_ms, has_queue) in [
         (aged(4_999), 50, Some(false)),
@@ -358,20 +362,20 @@ fn a_witness_serves_its_clients_and_reports_a_queue_of_over_50_ms() {
         let (mut link, mut outbox) = (probed(0), Vec::new());
         (link.echoed, link.queue_time) = (Some(at(0)), Duration::from_millis(queue_ms));
         Health { link: Some(link), ..Health::new(0) }.update(turn, &mut outbox);
-        let expected = has_queue.map(|has_queue| (WITNESS, Meaning::Testimony { has_queue }.encode(Term(1))));
+        let expected = has_queue.map(|has_queue| (PEER, Meaning::HealthReport { has_queue }.encode(Term(1))));
         assert_eq!(outbox.into_iter().find(|(to, _)| *to != LEADER), expected, "{turn:?}");
     }
 }
 
 #[test]
-fn a_testimony_counts_for_three_seconds_in_its_term() {
-    let members = Members::new(Id(1), &[LEADER, WITNESS]);
+fn a_health_report_counts_for_three_seconds_in_its_term() {
+    let members = Members::new(Id(1), &[LEADER, PEER]);
     for (term, ms, expected) in
-        [(1, 2_999, Witnesses::Enough), (1, 3_000, Witnesses::TooFew), (2, 0, Witnesses::TooFew)]
+        [(1, 2_999, HealthyPeers::Enough), (1, 3_000, HealthyPeers::TooFew), (2, 0, HealthyPeers::TooFew)]
     {
         let mut health = Health { link: Some(probed(0)), ..Health::new(0) };
-        health.note_testimony(WITNESS, Term(term), false, at(0));
+        health.note_report(PEER, Term(term), false, at(0));
         health.update(turn(&members, ms), &mut Vec::new());
-        assert_eq!(health.witnesses, expected, "term {term} after {ms} ms");
+        assert_eq!(health.healthy_peers, expected, "term {term} after {ms} ms");
     }
 }

@@ -27,7 +27,7 @@ pub(crate) struct Progress {
     /// The time of the last turn, if requests were waiting then.
     awaited_at: Option<Time>,
     /// Whether another member has been busy with a long command or message since the last turn.
-    has_excuse: bool,
+    was_peer_busy: bool,
 }
 
 impl Progress {
@@ -37,14 +37,14 @@ impl Progress {
     }
 
     pub(crate) fn note_peer_busy(&mut self) {
-        self.has_excuse = true;
+        self.was_peer_busy = true;
     }
 
     /// Call this in each turn, before timeouts are handled. `is_awaited` means that requests are waiting for the log.
     pub(crate) fn note_turn(&mut self, now: Time, is_awaited: bool) {
-        let has_excuse = take(&mut self.has_excuse);
+        let was_peer_busy = take(&mut self.was_peer_busy);
         match replace(&mut self.awaited_at, is_awaited.then_some(now)) {
-            Some(last) if !has_excuse => self.note(now.min(self.at + now.since(last).saturating_sub(LONGEST_STEP))),
+            Some(last) if !was_peer_busy => self.note(now.min(self.at + now.since(last).saturating_sub(LONGEST_STEP))),
             _ => self.note(now),
         }
     }
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_begins_again_with_progress_or_an_excuse_and_pauses_during_a_freeze() {
+    fn a_wait_begins_again_with_progress_or_a_busy_peer_and_pauses_during_a_freeze() {
         let mut progress = Progress::default();
         let timeout_at = |progress: &Progress| progress.timeout_at(at(2), Duration::from_secs(10));
         (2..=5).for_each(|second| progress.note_turn(at(second), true));

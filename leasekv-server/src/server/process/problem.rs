@@ -29,7 +29,7 @@ pub(crate) enum Unready {
     /// another cluster.
     SecondCluster(Id),
     /// This voter is degraded: its link to the given leader is too slow or lossy to serve clients.
-    Sick(Id),
+    Degraded(Id),
 }
 
 impl Unready {
@@ -62,7 +62,7 @@ impl fmt::Display for Unready {
                  directories aside, run `leasekv-server member recover` at member {id}, and start all with --members. To keep this \
                  cluster's data: stop member {id}, move its directory aside, and start it again"
             ),
-            Unready::Sick(id) => write!(
+            Unready::Degraded(id) => write!(
                 f,
                 "this member cannot serve clients, although the others can: its link to the leader, member {id}, is too poor. \
                  Check the MTU, packet loss and bandwidth at both ends"
@@ -152,7 +152,7 @@ mod tests {
         }
         assert!(Unready::Starting.is_usual_at_start());
         let problems = [NotAdmitted(peers::Problem::Stranger(id)), NoLeader(Some(id)), NoMajority(Some(id))];
-        let others = [Unready::LostFiles, Unready::SecondCluster(id), Unready::Sick(id)];
+        let others = [Unready::LostFiles, Unready::SecondCluster(id), Unready::Degraded(id)];
         for reason in problems.map(Unready::Problem).iter().chain(&others) {
             assert!(!reason.is_usual_at_start(), "{reason:?}");
         }

@@ -37,7 +37,7 @@ pub(super) struct Facts<'a> {
     /// A voter that is running, but is connected with this member in only one direction.
     pub half_linked_voter: Option<Id>,
     /// The leader, if the link to it is too poor to serve clients.
-    pub sick_link: Option<Id>,
+    pub degraded_link: Option<Id>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -71,8 +71,8 @@ impl Facts<'_> {
             (DiskState::Works, Standing::Stopped(stop)) => Some(Unready::Stopped(stop.clone())),
             (DiskState::Works, Standing::Serving) => {
                 let problem = self.problem().or(self.is_behind_after_snapshot.then_some(Problem::Behind));
-                let sick = self.sick_link.filter(|_| !self.is_refused()).map(Unready::Sick);
-                rival().map(Unready::SecondCluster).or(sick).or(problem.map(Unready::Problem))
+                let degraded = self.degraded_link.filter(|_| !self.is_refused()).map(Unready::Degraded);
+                rival().map(Unready::SecondCluster).or(degraded).or(problem.map(Unready::Problem))
             }
         }
     }
@@ -145,7 +145,7 @@ mod tests {
         refused_peer: None,
         unlinked_leader: None,
         half_linked_voter: None,
-        sick_link: None,
+        degraded_link: None,
     };
 
     fn reason(facts: Facts<'_>) -> Option<Unready> {
@@ -223,13 +223,13 @@ mod tests {
 
     #[test]
     fn a_cause_is_named_before_what_follows_from_it() {
-        let sick = Facts { role: Role::Follower { is_current: false }, sick_link: Some(PEER), ..READY };
-        assert_eq!(reason(sick), Some(Unready::Sick(PEER)));
-        let refused = Facts { admission: Some(REFUSED), ..sick };
+        let degraded = Facts { role: Role::Follower { is_current: false }, degraded_link: Some(PEER), ..READY };
+        assert_eq!(reason(degraded), Some(Unready::Degraded(PEER)));
+        let refused = Facts { admission: Some(REFUSED), ..degraded };
         assert_eq!(reason(refused), Some(Unready::Problem(Problem::NotAdmitted(REFUSED))));
-        assert_eq!(sick.unready(|| Some(PEER)), Some(Unready::SecondCluster(PEER)));
-        assert_eq!(reason(Facts { standing: &Standing::Starting, ..sick }), Some(Unready::Starting));
-        let stopped = Facts { standing: &Standing::Stopped(Stop::ForgotPeer(PEER)), ..sick };
+        assert_eq!(degraded.unready(|| Some(PEER)), Some(Unready::SecondCluster(PEER)));
+        assert_eq!(reason(Facts { standing: &Standing::Starting, ..degraded }), Some(Unready::Starting));
+        let stopped = Facts { standing: &Standing::Stopped(Stop::ForgotPeer(PEER)), ..degraded };
         assert_eq!(stopped.unready(|| Some(PEER)), Some(Unready::Stopped(Stop::ForgotPeer(PEER))));
         assert_eq!(reason(Facts { disk: DiskState::Hangs, ..stopped }), Some(Unready::DiskHangs));
         assert_eq!(reason(Facts { disk: DiskState::LostFiles, ..stopped }), Some(Unready::LostFiles));

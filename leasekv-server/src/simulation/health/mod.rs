@@ -4,13 +4,13 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `visitors` | the clients, and the promises that always hold |
-//! | `sickness` | faults after which one member cannot serve, and must step aside |
+//! | `degradation` | faults after which one member cannot serve, and must step aside |
 //! | `strain` | conditions that must raise no alarm |
 //! | `scenarios` | single cases: a large value, short partitions, blocked pops at a late member, and a leader that leaves |
 //! | `subscribers` | the traffic of subscriptions, and their counts after faults |
 
+mod degradation;
 mod scenarios;
-mod sickness;
 mod strain;
 mod subscribers;
 mod visitors;
@@ -25,22 +25,22 @@ use super::system::defects::Route;
 use super::world::{Plan, World};
 use super::{SECOND, play_many};
 use crate::member::forwarding::Mistake;
-use sickness::Sickness;
+use degradation::Degradation;
 use strain::Strain;
 
 pub(super) use strain::SCRIPT_TIME;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Condition {
-    Sick(Sickness),
+    Degraded(Degradation),
     Strained(Strain),
 }
 
 impl Condition {
     /// The runs take the conditions in turn.
     pub(super) fn of_run(number: u64) -> Condition {
-        let sick = Sickness::ALL.map(Condition::Sick);
-        let all = [&sick[..], &Strain::ALL.map(Condition::Strained)].concat();
+        let degraded = Degradation::ALL.map(Condition::Degraded);
+        let all = [&degraded[..], &Strain::ALL.map(Condition::Strained)].concat();
         all[(number % all.len() as u64) as usize]
     }
 
@@ -61,7 +61,7 @@ impl Condition {
         let pause = (5 * SECOND).mul_f64(world.cluster.rng.random());
         world.run_for(SECOND + pause);
         let played = match self {
-            Condition::Sick(sickness) => sickness.play(world),
+            Condition::Degraded(degradation) => degradation.play(world),
             Condition::Strained(strain) => strain.play(world),
         };
         played.map_err(|what| format!("{self:?}: {what}"))
@@ -101,24 +101,26 @@ fn a_long_script_closes_no_connection_that_waits_for_a_commit() {
 
 #[test]
 #[ignore = "slow"]
-fn clients_are_served_beside_a_sick_member() {
-    assert_no_violations(Sickness::ALL.into_iter().flat_map(|sickness| seeds_of(Condition::Sick(sickness)).take(1)));
+fn clients_are_served_beside_a_degraded_member() {
+    assert_no_violations(
+        Degradation::ALL.into_iter().flat_map(|degradation| seeds_of(Condition::Degraded(degradation)).take(1)),
+    );
 }
 
 #[test]
 #[ignore = "slow"]
 fn members_that_trust_signs_of_life_or_changed_frames_are_found() {
-    let is_missed = |sickness: &Sickness| {
-        let mistake = match sickness {
+    let is_missed = |degradation: &Degradation| {
+        let mistake = match degradation {
             // An operator cures the first, and the second need not close a port.
-            Sickness::NarrowLeader | Sickness::LossyFollower => return false,
-            Sickness::ChangedBits => Mistake::IgnoresChecksums,
+            Degradation::NarrowLeader | Degradation::LossyFollower => return false,
+            Degradation::ChangedBits => Mistake::IgnoresChecksums,
             _ => Mistake::TrustsSignsOfLife,
         };
-        let seeds = seeds_of(Condition::Sick(*sickness)).take(20);
+        let seeds = seeds_of(Condition::Degraded(*degradation)).take(20);
         let (broken, _) = play_many(seeds, 1, |seed| Plan { forwarding_mistake: Some(mistake), ..plan(seed) });
         println!("{broken:?}");
         broken.is_empty()
     };
-    assert_eq!(Vec::from_iter(Sickness::ALL.into_iter().filter(is_missed)), []);
+    assert_eq!(Vec::from_iter(Degradation::ALL.into_iter().filter(is_missed)), []);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::sickness::Sickness;
+use super::degradation::Degradation;
 use super::visitors::{Sign, Visitors, is_open};
 use super::{Condition, routes_from, routes_to};
 use crate::member::forwarding::Mistake;
@@ -15,8 +15,8 @@ use crate::simulation::system::with_network;
 use crate::simulation::world::{Plan, World};
 
 /// Returns a cluster of three, and its leader.
-pub(super) fn cluster(sickness: Sickness, forwarding_mistake: Option<Mistake>) -> (World, usize) {
-    let mut world = quiet_world(1, Plan { forwarding_mistake, ..Condition::Sick(sickness).plan(3, false) });
+pub(super) fn cluster(degradation: Degradation, forwarding_mistake: Option<Mistake>) -> (World, usize) {
+    let mut world = quiet_world(1, Plan { forwarding_mistake, ..Condition::Degraded(degradation).plan(3, false) });
     world.run_for(SECOND);
     let leader = world.cluster.leader();
     (world, leader)
@@ -42,7 +42,7 @@ pub(super) fn send(world: &mut World, index: usize, line: &str) -> ConnectionId 
 #[test]
 fn a_narrow_follower_serves_again_once_it_has_received_a_large_value() {
     for (bytes, bytes_a_second) in [(1_000_000, 60_000), (2_000_000, 60_000), (1_000_000, 30_000)] {
-        let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+        let (mut world, leader) = cluster(Degradation::NarrowFollower, None);
         let follower = (leader + 1) % 3;
         for routes in [routes_from(follower), routes_to(follower)] {
             with_network(|network| network.defects.narrow(routes, bytes_a_second));
@@ -61,7 +61,7 @@ fn a_narrow_follower_serves_again_once_it_has_received_a_large_value() {
 #[test]
 fn partitions_of_four_seconds_one_second_apart_close_nothing() {
     for phase in 0..4 {
-        let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+        let (mut world, leader) = cluster(Degradation::NarrowFollower, None);
         let follower = (leader + 1) % 3;
         world.run_for(SECOND / 7 * phase);
         let mut visitors = Visitors::new(&mut world, 20, 6 * SECOND);
@@ -82,7 +82,7 @@ fn partitions_of_four_seconds_one_second_apart_close_nothing() {
 /// Returns what its worker gets, and whether the job is left for another member's client.
 fn pop_at_late_member(pop: &str, seconds: usize, mistake: Option<Mistake>) -> (String, bool) {
     const BYTES_A_SECOND: usize = 20_000;
-    let (mut world, leader) = cluster(Sickness::NarrowFollower, mistake);
+    let (mut world, leader) = cluster(Degradation::NarrowFollower, mistake);
     let (late, healthy) = ((leader + 1) % 3, (leader + 2) % 3);
     let worker = send(&mut world, late, pop);
     with_network(|network| network.defects.narrow([(leader, late)].into(), BYTES_A_SECOND));
@@ -108,7 +108,7 @@ fn a_deferred_pop_times_out() {
 #[test]
 fn a_pop_does_not_time_out_beside_a_job_that_its_late_member_has_missed() {
     for tenths in 5..40 {
-        let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+        let (mut world, leader) = cluster(Degradation::NarrowFollower, None);
         let late = (leader + 1) % 3;
         let worker = send(&mut world, late, "PING");
         world.cluster.cut_off(late);
@@ -130,7 +130,7 @@ fn a_pop_does_not_time_out_beside_a_job_that_its_late_member_has_missed() {
 /// comes to that follower, where an older one waits. Returns whether the job has been taken after `seconds`.
 fn is_popped_over_slow_link(lag_seconds: usize, seconds: usize) -> bool {
     const BYTES_A_SECOND: usize = 20_000;
-    let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+    let (mut world, leader) = cluster(Degradation::NarrowFollower, None);
     let late = (leader + 1) % 3;
     let keep_full = |world: &mut World, seconds| {
         for _ in 0..5 * seconds {
@@ -163,7 +163,7 @@ fn a_pop_that_finds_a_job_as_its_link_becomes_slow_does_not_wait_for_its_timeout
 #[test]
 fn a_pop_whose_timeout_is_shorter_than_two_round_trips_takes_only_one() {
     for round_trip in [700, 1_200, 1_600].map(Duration::from_millis) {
-        let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+        let (mut world, leader) = cluster(Degradation::NarrowFollower, None);
         let distant = (leader + 1) % 3;
         for tenths in 1..=10 {
             set_latency(leader, distant, round_trip * tenths / 10);
@@ -181,7 +181,7 @@ fn a_pop_whose_timeout_is_shorter_than_two_round_trips_takes_only_one() {
 
 #[test]
 fn a_pop_that_has_made_way_is_deferred_once_its_list_has_been_empty() {
-    let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+    let (mut world, leader) = cluster(Degradation::NarrowFollower, None);
     let late = (leader + 1) % 3;
     let older = send(&mut world, late, "BLPOP jobs 120");
     // The newer pop looks at the list between the push and the older one's pop.
@@ -220,7 +220,7 @@ fn transfer_behind_write(world: &mut World, leader: usize, successor: usize, byt
 #[test]
 fn writes_that_wait_for_slow_disks_force_no_transfer() {
     for bytes in [15 << 10, 120_000] {
-        let (mut world, leader) = cluster(Sickness::NarrowLeader, None);
+        let (mut world, leader) = cluster(Degradation::NarrowLeader, None);
         (1..3).for_each(|step| world.cluster.set_sync((leader + step) % 3, 3 * SECOND));
         let reply = transfer_behind_write(&mut world, leader, (leader + 1) % 3, bytes);
         assert!(!reply.contains("backlog"), "{reply}");
@@ -230,7 +230,7 @@ fn writes_that_wait_for_slow_disks_force_no_transfer() {
 #[test]
 fn a_backlog_begins_at_16_kib() {
     for (bytes, is_backlog) in [(15 << 10, false), (17 << 10, true)] {
-        let (mut world, leader) = cluster(Sickness::NarrowLeader, None);
+        let (mut world, leader) = cluster(Degradation::NarrowLeader, None);
         with_network(|network| network.defects.narrow(routes_from(leader), 15_000));
         let reply = transfer_behind_write(&mut world, leader, (leader + 1) % 3, bytes);
         assert_eq!(reply.contains("backlog"), is_backlog, "{reply}");
@@ -240,7 +240,7 @@ fn a_backlog_begins_at_16_kib() {
 #[test]
 fn a_leader_that_commits_its_backlog_hands_over_to_the_named_member() {
     for step in 1..3 {
-        let (mut world, leader) = cluster(Sickness::NarrowLeader, None);
+        let (mut world, leader) = cluster(Degradation::NarrowLeader, None);
         let named = (leader + step) % 3;
         with_network(|network| network.defects.narrow(routes_from(leader), 100_000));
         let reply = transfer_behind_write(&mut world, leader, named, 120_000);
@@ -253,7 +253,7 @@ fn a_leader_that_commits_its_backlog_hands_over_to_the_named_member() {
 #[test]
 fn a_leader_whose_followers_have_stopped_exits_at_once_unless_a_write_waits() {
     for has_write in [false, true] {
-        let (mut world, leader) = cluster(Sickness::NarrowLeader, None);
+        let (mut world, leader) = cluster(Degradation::NarrowLeader, None);
         (1..3).for_each(|step| world.cluster.stop((leader + step) % 3, None));
         if has_write {
             world.run_for(SECOND / 10);

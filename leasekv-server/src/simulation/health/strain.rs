@@ -1,5 +1,5 @@
-//! Conditions in which a cluster is slow or unusual, but no member is sick. None may close a connection, fail `/ready` or
-//! cause an election, unless the manual gives another reason than sickness.
+//! Conditions in which a cluster is slow or unusual, but no member is degraded. None may close a connection, fail `/ready` or
+//! cause an election, unless the manual gives another reason than degradation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,12 +65,12 @@ fn writes(count: usize, bytes: usize) -> Vec<Request> {
     vec![request(&["SET", "load", &"v".repeat(bytes)]); count]
 }
 
-/// Whether a member that is not sick has received no entry for five seconds.
+/// Whether a member that is not degraded has received no entry for five seconds.
 /// A full entry of 1 MiB takes longer on a slow link.
 fn is_stale(world: &World, index: usize) -> bool {
     world.cluster.machines[index].node().is_some_and(|node| {
         let (log, now) = (node.member.consensus().log(), enter(world.cluster.machines[index].host, || node.now()).0);
-        node.member.sick_link().is_none()
+        node.member.degraded_link().is_none()
             && log.held_since(log.last_index()).is_some_and(|at| now.since(at) >= 5 * SECOND)
     })
 }
@@ -103,14 +103,14 @@ impl Strain {
             let loading = loaders.iter().map(|loader| &world.cluster.connections[loader.connection]);
             signs.extend(loading.filter(|loader| loader.has_ended).map(|loader| (loader.member, Sign::Fails(began))));
             let now = world.cluster.now;
-            // An overloaded leader that doubts its majority may be replaced. That must close nothing and make nobody sick.
+            // An overloaded leader that doubts its majority may be replaced. That must close nothing and make nobody degraded.
             has_elected |= world.cluster.leader_term(leader) != term || world.cluster.leader_count() > 1;
             if !has_elected {
                 was_in_doubt = self == Strain::Overload && signs.contains(&(leader, Sign::Unready));
             }
             if was_in_doubt {
                 signs.retain(|(index, sign)| {
-                    *sign != Sign::Unready || world.cluster.member(*index).sick_link().is_some()
+                    *sign != Sign::Unready || world.cluster.member(*index).degraded_link().is_some()
                 });
             }
             for (index, sign) in signs.into_iter().filter(|(index, sign)| !self.explains(world, *index, *sign)) {
@@ -128,7 +128,7 @@ impl Strain {
         Ok(())
     }
 
-    /// Whether the manual gives another reason than sickness for a sign.
+    /// Whether the manual gives another reason than degradation for a sign.
     fn explains(self, world: &World, index: usize, sign: Sign) -> bool {
         match (self, sign) {
             // A learner counts for no majority.

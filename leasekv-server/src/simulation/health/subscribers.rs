@@ -1,7 +1,7 @@
 //! What subscriptions cost the links, and how their counts at other members survive faults.
 
+use super::degradation::Degradation;
 use super::scenarios::{cluster, send};
-use super::sickness::Sickness;
 use super::{routes_from, routes_to};
 use crate::simulation::SECOND;
 use crate::simulation::clients::connection::words;
@@ -24,7 +24,7 @@ fn ask(world: &mut World, index: usize, line: &str) -> String {
 
 #[test]
 fn idle_channels_delay_no_write_and_hide_no_pattern() {
-    let (mut world, leader) = cluster(Sickness::NarrowLeader, None);
+    let (mut world, leader) = cluster(Degradation::NarrowLeader, None);
     send(&mut world, leader, "PSUBSCRIBE n*");
     subscribe_to_many(&mut world, leader, 5_000);
     world.run_for(3 * SECOND);
@@ -38,7 +38,7 @@ fn idle_channels_delay_no_write_and_hide_no_pattern() {
 
 #[test]
 fn counts_are_right_after_a_partition_a_reset_and_a_restart() {
-    let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+    let (mut world, leader) = cluster(Degradation::NarrowFollower, None);
     let follower = (leader + 1) % 3;
     let faults: [fn(&mut World, usize); 3] = [
         |world, index| world.cluster.cut_off(index),
@@ -57,7 +57,7 @@ fn counts_are_right_after_a_partition_a_reset_and_a_restart() {
 
 #[test]
 fn counts_are_right_after_a_full_link_has_dropped_a_change() {
-    let (mut world, leader) = cluster(Sickness::NarrowFollower, None);
+    let (mut world, leader) = cluster(Degradation::NarrowFollower, None);
     let (sender, receiver) = ((leader + 1) % 3, (leader + 2) % 3);
     world.cluster.limits.link_bytes = Some(50_000);
     world.cluster.stop(sender, Some(SECOND));

@@ -32,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const MAX_BYTES: usize = 20_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sickness {
+pub(crate) enum Degradation {
     /// Large packets from a follower, to it, or both are dropped.
     WrongMtu,
     /// Bits change on the links.
@@ -48,26 +48,27 @@ pub(crate) enum Sickness {
     OneLargeWrite,
 }
 
-impl Sickness {
-    pub(super) const ALL: [Sickness; 7] = [
-        Sickness::WrongMtu,
-        Sickness::ChangedBits,
-        Sickness::NarrowFollower,
-        Sickness::LossyFollower,
-        Sickness::BlockedLeader,
-        Sickness::NarrowLeader,
-        Sickness::OneLargeWrite,
+impl Degradation {
+    pub(super) const ALL: [Degradation; 7] = [
+        Degradation::WrongMtu,
+        Degradation::ChangedBits,
+        Degradation::NarrowFollower,
+        Degradation::LossyFollower,
+        Degradation::BlockedLeader,
+        Degradation::NarrowLeader,
+        Degradation::OneLargeWrite,
     ];
 
     pub(super) fn play(self, world: &mut World) -> Result<(), String> {
         let buffer_bytes = pick(&[128 << 10, LARGE_BUFFER_BYTES], &mut world.cluster.rng);
         with_network(|network| network.buffer_bytes = buffer_bytes);
-        let mut visitors = Visitors::new(world, if self == Sickness::OneLargeWrite { 20 } else { MAX_BYTES }, PATIENCE);
+        let mut visitors =
+            Visitors::new(world, if self == Degradation::OneLargeWrite { 20 } else { MAX_BYTES }, PATIENCE);
         visitors.warm_up(world)?;
         let victim = self.begin(world);
         match self {
-            Sickness::ChangedBits => return change_bits(world, &mut visitors),
-            Sickness::NarrowLeader => transfer(world, &mut visitors, victim)?,
+            Degradation::ChangedBits => return change_bits(world, &mut visitors),
+            Degradation::NarrowLeader => transfer(world, &mut visitors, victim)?,
             _ => {}
         }
         self.judge(world, &mut visitors, victim)?;
@@ -85,16 +86,18 @@ impl Sickness {
         let some = directions[first..end].iter().cloned();
         let followers = world.cluster.initial_members - 1;
         match self {
-            Sickness::WrongMtu => defects.wrong_mtu.extend(some.flatten()),
-            Sickness::ChangedBits => {}
-            Sickness::NarrowFollower => {
+            Degradation::WrongMtu => defects.wrong_mtu.extend(some.flatten()),
+            Degradation::ChangedBits => {}
+            Degradation::NarrowFollower => {
                 let bytes_a_second = rng.random_range(10_000..30_000);
                 directions.iter().for_each(|routes| defects.narrow(routes.clone(), bytes_a_second));
             }
-            Sickness::LossyFollower => defects.lossy.extend(directions.iter().flatten()),
-            Sickness::BlockedLeader => defects.blocked_port = Some(leader),
-            Sickness::NarrowLeader => defects.narrow(routes_from(leader), followers * rng.random_range(40_000..70_000)),
-            Sickness::OneLargeWrite => {
+            Degradation::LossyFollower => defects.lossy.extend(directions.iter().flatten()),
+            Degradation::BlockedLeader => defects.blocked_port = Some(leader),
+            Degradation::NarrowLeader => {
+                defects.narrow(routes_from(leader), followers * rng.random_range(40_000..70_000))
+            }
+            Degradation::OneLargeWrite => {
                 defects.wrong_mtu = routes_to(leader);
                 let client = world.connect_standalone(follower);
                 world.send_all(client, &[request(&["SET", "large", &"v".repeat(3_000)])]);
@@ -102,7 +105,7 @@ impl Sickness {
         }
         world.cluster.log(|| format!("{self:?} begins, with leader {leader} and follower {follower}: {defects:?}"));
         with_network(|network| network.defects = defects);
-        if matches!(self, Sickness::BlockedLeader | Sickness::NarrowLeader) { leader } else { follower }
+        if matches!(self, Degradation::BlockedLeader | Degradation::NarrowLeader) { leader } else { follower }
     }
 
     fn judge(self, world: &mut World, visitors: &mut Visitors, victim: usize) -> Result<(), String> {
@@ -113,12 +116,12 @@ impl Sickness {
             let fail =
                 |what: &str| Err(format!("{lasted:?} after the fault of {victim} at {began:?}, {what}: {signs:?}"));
             // Below a narrow leader, all members may have given up.
-            if self == Sickness::NarrowLeader && lasted < RECOVERY_TIME {
+            if self == Degradation::NarrowLeader && lasted < RECOVERY_TIME {
                 continue;
             }
             for (index, sign) in &signs {
                 match sign {
-                    Sign::Fails(_) if self == Sickness::LossyFollower && *index == victim => {}
+                    Sign::Fails(_) if self == Degradation::LossyFollower && *index == victim => {}
                     Sign::Fails(arrival) if *arrival >= began + NOTICE_TIME => return fail("a client is not served"),
                     Sign::Refuses | Sign::ClosesIdle if *index != victim => return fail("a healthy member closes"),
                     Sign::Unready if *index != victim && lasted >= NOTICE_TIME => {
@@ -128,8 +131,8 @@ impl Sickness {
                 }
             }
             match is_open(victim) {
-                true if has_refused && self != Sickness::LossyFollower => return fail("its port opens again"),
-                true if self == Sickness::BlockedLeader && lasted > BLOCKED_TIME => return fail("its port is open"),
+                true if has_refused && self != Degradation::LossyFollower => return fail("its port opens again"),
+                true if self == Degradation::BlockedLeader && lasted > BLOCKED_TIME => return fail("its port is open"),
                 true => {}
                 false if lasted >= NOTICE_TIME && !signs.contains(&(victim, Sign::Unready)) => {
                     return fail("it is ready, but refuses clients");
