@@ -158,7 +158,7 @@ impl Member {
     }
 
     fn awaits_round(&self) -> bool {
-        self.requests.latest_unconfirmed().is_some() || self.forwarding.inbox.has_questions()
+        self.requests.latest_unconfirmed().is_some() || self.forwarding.inbox.has_read_index_requests()
     }
 
     /// Whether the next entry has an expensive request.

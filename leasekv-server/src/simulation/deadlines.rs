@@ -119,8 +119,8 @@ pub(super) fn play(world: &mut World) -> Result<(), String> {
         world.clients.is_silent = false;
         repair(world);
     }
-    let thaws = world.cluster.machines.iter().map(|machine| machine.frozen_until);
-    world.run_until(thaws.fold(world.cluster.now.max(world.cluster.disturbance.until), Duration::max));
+    let freeze_ends = world.cluster.machines.iter().map(|machine| machine.frozen_until);
+    world.run_until(freeze_ends.fold(world.cluster.now.max(world.cluster.disturbance.until), Duration::max));
     world.cluster.end_faults();
     world.wait_for("the crowd's replies", 120 * SECOND, |it| !has_crowd(it))?;
     world.run_until(world.cluster.now + RECONNECT_TIME + 2 * SECOND);

@@ -352,7 +352,7 @@ fn a_member_that_gets_a_twentieth_of_the_time_keeps_its_clients() {
 }
 
 #[test]
-fn a_thawed_follower_sends_no_waiting_write_to_a_leader_that_is_busy() {
+fn a_resumed_follower_sends_no_waiting_write_to_a_leader_that_is_busy() {
     // The short write waits in the outbox. The long one does not fit into the socket, and waits in the link's buffer.
     for (bytes, is_in_outbox) in [(1, true), (15_000, false)] {
         let plan = Plan { has_faults: false, has_changes: true, has_scripts: true, keeps_log: true, ..Plan::default() };
@@ -385,7 +385,7 @@ fn a_thawed_follower_sends_no_waiting_write_to_a_leader_that_is_busy() {
 }
 
 #[test]
-fn the_questions_of_many_idle_followers_cause_no_entries() {
+fn the_time_requests_of_many_idle_followers_cause_no_entries() {
     let mut world = quiet_world(1, Plan { members: 5, ..Plan::default() });
     world.run_for(20 * SECOND);
     let before = world.cluster.applied(0);

@@ -116,7 +116,7 @@ pub(crate) struct Duty {
     /// Its last freeze, with any that it has prolonged.
     freeze: Range<Duration>,
     /// The end of its last freeze that was not short.
-    thawed_at: Option<Duration>,
+    resumed_at: Option<Duration>,
     pub(crate) vigil: Vigil,
 }
 
@@ -127,7 +127,7 @@ impl Duty {
         self.owed_at += (time.end - time.start).saturating_sub(SECOND);
         self.freeze = if self.freeze.end == time.start { self.freeze.start..time.end } else { time };
         if self.freeze.end - self.freeze.start >= SHORT_FREEZE {
-            self.thawed_at = Some(self.freeze.end);
+            self.resumed_at = Some(self.freeze.end);
         }
     }
 }
@@ -379,7 +379,7 @@ impl Cluster {
             false => !(leads && is_undisturbed),
         };
         // If its clock does not show a freeze, a member learns of it from its peers.
-        let may_have_thawed = (machine.duty.thawed_at.max(self.expiry.jumped_at(SHORT_FREEZE))).is_some_and(|at| {
+        let may_have_resumed = (machine.duty.resumed_at.max(self.expiry.jumped_at(SHORT_FREEZE))).is_some_and(|at| {
             machine.duty.owed_at <= at + RECONNECT_TIME || connection.opened_at <= at + RECONNECT_TIME
         });
         let is_sole_voter = machine.member().is_some_and(|it| it.members().is_sole_voter());
@@ -395,7 +395,7 @@ impl Cluster {
             (Cause::ClientLeft, connection.has_left),
             (Cause::Condition, self.plan.condition.is_some()),
             (Cause::Asked, connection.is_to_be_closed),
-            (Cause::Freeze, is_standalone && may_have_thawed && !is_sole_voter),
+            (Cause::Freeze, is_standalone && may_have_resumed && !is_sole_voter),
         ];
         causes.into_iter().find_map(|(cause, applies)| applies.then_some(cause))
     }

@@ -57,7 +57,7 @@ pub(super) struct Situation {
     /// The member is degraded. See [`health`](crate::member::health).
     pub is_degraded: bool,
     /// The member has just resumed after a long freeze. See [`freezes`](super::freezes).
-    pub has_thawed: bool,
+    pub must_close_after_freeze: bool,
 }
 
 /// The connections that must be closed.
@@ -69,7 +69,7 @@ pub(super) enum Closing {
 
 /// The state of the standalone port, with the timers that close it.
 #[derive(Debug)]
-pub(crate) struct Patience {
+pub(crate) struct PortState {
     pub(super) availability: Availability,
     last_turn: Time,
     /// For how long in a row the member has had no leader, or has been unable to serve.
@@ -79,9 +79,9 @@ pub(crate) struct Patience {
     held_back_for: Option<Duration>,
 }
 
-impl Patience {
-    pub(crate) fn new(availability: Availability, now: Time) -> Patience {
-        Patience { availability, last_turn: now, unable_for: Duration::ZERO, held_back_for: Some(Duration::ZERO) }
+impl PortState {
+    pub(crate) fn new(availability: Availability, now: Time) -> PortState {
+        PortState { availability, last_turn: now, unable_for: Duration::ZERO, held_back_for: Some(Duration::ZERO) }
     }
 
     /// Updates the port's state in a turn. Returns which connections must be closed, if any.
@@ -91,7 +91,7 @@ impl Patience {
         let waited = self.held_back_for.filter(|_| self.availability == Availability::Starting);
         self.held_back_for = waited.map(|time| if seen.is_held_back { time + step } else { Duration::ZERO });
         let expects_switch = self.held_back_for.is_some_and(|time| time < OLD_VERSION_TIMEOUT);
-        let must_close = seen.is_degraded || seen.has_thawed || seen.is_held_back && !expects_switch;
+        let must_close = seen.is_degraded || seen.must_close_after_freeze || seen.is_held_back && !expects_switch;
         if self.availability == Availability::Closed && (must_close || !seen.has_leader || !seen.is_fresh) {
             return None;
         }
@@ -116,7 +116,7 @@ mod tests {
         is_held_back: false,
         is_stuck: false,
         is_degraded: false,
-        has_thawed: false,
+        must_close_after_freeze: false,
     };
     const LEADERLESS: Situation = Situation { has_leader: false, ..WORKING };
     const HELD_BACK: Situation = Situation { is_able: false, is_held_back: true, ..WORKING };
@@ -124,12 +124,12 @@ mod tests {
 
     /// Plays turns at these seconds. Returns the closings with their seconds, and the last availability.
     fn play(turns: impl IntoIterator<Item = (u64, Situation)>) -> (Vec<(u64, Closing)>, Availability) {
-        let mut patience = Patience::new(Availability::Starting, Time::ZERO);
+        let mut port = PortState::new(Availability::Starting, Time::ZERO);
         let mut turn = |(second, seen)| {
             let now = Time::ZERO + Duration::from_secs(second);
-            Some((second, patience.update(now, seen)?))
+            Some((second, port.update(now, seen)?))
         };
-        (turns.into_iter().filter_map(&mut turn).collect(), patience.availability)
+        (turns.into_iter().filter_map(&mut turn).collect(), port.availability)
     }
 
     #[test]
@@ -162,9 +162,9 @@ mod tests {
 
     #[test]
     fn a_long_freeze_closes_the_port_for_a_turn_at_least() {
-        let thawed = [(1, WORKING), (2, Situation { has_thawed: true, ..WORKING })];
-        assert_eq!(play(thawed), (vec![(2, Closing::All)], Availability::Closed));
-        assert_eq!(play(thawed.into_iter().chain([(3, WORKING)])).1, Availability::Open);
+        let resumed = [(1, WORKING), (2, Situation { must_close_after_freeze: true, ..WORKING })];
+        assert_eq!(play(resumed), (vec![(2, Closing::All)], Availability::Closed));
+        assert_eq!(play(resumed.into_iter().chain([(3, WORKING)])).1, Availability::Open);
     }
 
     #[test]
@@ -181,9 +181,9 @@ mod tests {
     #[test]
     fn a_member_waits_five_seconds_in_a_row_for_a_leader_and_two_for_the_switch() {
         for (seen, limit_ms) in [(LEADERLESS, 5_000), (HELD_BACK, 2_000)] {
-            let mut patience = Patience::new(Availability::Starting, Time::ZERO);
+            let mut port = PortState::new(Availability::Starting, Time::ZERO);
             let closed_ms =
-                (1..9_000).find(|ms| patience.update(Time::from_epoch(Duration::from_millis(*ms)), seen).is_some());
+                (1..9_000).find(|ms| port.update(Time::from_epoch(Duration::from_millis(*ms)), seen).is_some());
             assert_eq!(closed_ms, Some(limit_ms));
         }
         let outages = (1..=20).map(|second| (second, if second % 5 == 0 { WORKING } else { LEADERLESS }));

@@ -69,7 +69,7 @@ pub(crate) const LONG_FREEZE: Duration = Duration::from_secs(5);
 const LONG_GAIN_MS: i128 = 4_200;
 /// How often a follower asks the leader for its time. Several pauses with no response between them add up, and count as
 /// one freeze.
-const QUESTION_INTERVAL: Duration = Duration::from_millis(500);
+const TIME_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The log's time minus this member's clock, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,7 +103,7 @@ struct Estimate {
 #[derive(Debug, Default)]
 pub(super) struct Freezes {
     /// Whether a long freeze was detected since the end of the last turn.
-    pub has_thawed: bool,
+    pub has_detected_freeze: bool,
     estimate: Option<Estimate>,
     /// Whether `estimate` is based on the time of an established leader. Until then, it is at best a guess from wall
     /// clocks.
@@ -191,24 +191,25 @@ impl Freezes {
         if self.estimate.is_some_and(|old| term >= old.term && at >= old.since && offset.is_far_above(old.offset)) {
             // Forget the pending request too. Its response may be from before the freeze, and would lower the estimate
             // again.
-            (self.has_thawed, self.estimate, self.asked) = (true, Some(Estimate { offset, term, since: at }), None);
+            (self.has_detected_freeze, self.estimate, self.asked) =
+                (true, Some(Estimate { offset, term, since: at }), None);
         }
     }
 
     /// Whether the standalone connections must be closed because of a freeze. A sole voter keeps its clients, because
     /// nothing can have been written while it was frozen.
     pub(super) fn must_close(&self, core: &Core) -> bool {
-        self.has_thawed && !core.consensus.members().is_sole_voter()
+        self.has_detected_freeze && !core.consensus.members().is_sole_voter()
     }
 
-    pub(super) fn is_question_due(&self, now: Time) -> bool {
+    pub(super) fn is_time_request_due(&self, now: Time) -> bool {
         self.ask_at <= now
     }
 
-    pub(super) fn note_question(&mut self, serial: u64, now: Time) {
+    pub(super) fn note_time_request(&mut self, serial: u64, now: Time) {
         self.asked.get_or_insert((serial, now));
         self.new_links.values_mut().for_each(|first| *first = first.or(Some(serial)));
-        self.ask_at = now + QUESTION_INTERVAL;
+        self.ask_at = now + TIME_REQUEST_INTERVAL;
     }
 
     /// Handles the leader's response to the request `serial`. It also counts as the response to all earlier requests,
@@ -229,7 +230,7 @@ impl Freezes {
         if term < old.term {
             return;
         }
-        self.has_thawed |= least.is_far_above(old.offset);
+        self.has_detected_freeze |= least.is_far_above(old.offset);
         if self.knows_time && term > old.term {
             self.former = Some(old);
         }
@@ -258,14 +259,14 @@ mod tests {
     /// These helpers take times in seconds, and return whether a freeze is detected.
     impl Freezes {
         fn answered(&mut self, asked: u64, arrived: u64, log: u64) -> bool {
-            self.note_question(asked, at(asked));
+            self.note_time_request(asked, at(asked));
             self.note_answer(asked, Term(1), log * 1_000, at(arrived));
-            take(&mut self.has_thawed)
+            take(&mut self.has_detected_freeze)
         }
 
         fn reported(&mut self, arrived: u64, log: u64) -> bool {
             self.note_time(Term(1), log * 1_000, at(arrived));
-            take(&mut self.has_thawed)
+            take(&mut self.has_detected_freeze)
         }
     }
 
@@ -273,17 +274,17 @@ mod tests {
     fn delays_neither_feign_a_freeze_nor_hide_one() {
         let mut it = Freezes::default();
         assert!(!it.answered(0, 20, 100) && !it.reported(21, 121), "the answer was late");
-        assert!(!it.answered(30, 50, 150), "the question was late");
+        assert!(!it.answered(30, 50, 150), "the request was late");
         assert!(!it.reported(51, 154), "this peer lags");
         assert!(it.reported(51, 157));
     }
 
     #[test]
-    fn a_new_link_waits_for_the_answer_to_a_new_question() {
+    fn a_new_link_waits_for_the_answer_to_a_new_time_request() {
         let mut it = Freezes::default();
-        it.note_question(1, at(1));
+        it.note_time_request(1, at(1));
         it.note_link_opened(Id(2));
-        it.note_question(2, at(1));
+        it.note_time_request(2, at(1));
         for (serial, waits) in [(1, true), (2, false)] {
             it.note_answer(serial, Term(1), 0, at(1));
             assert_eq!(it.new_links.contains_key(&Id(2)), waits);
@@ -292,11 +293,11 @@ mod tests {
 
     /// If a round trip takes longer than the interval between requests, no response is ever for the latest request.
     #[test]
-    fn further_questions_do_not_prolong_the_wait_of_a_new_link() {
+    fn further_time_requests_do_not_prolong_the_wait_of_a_new_link() {
         let mut it = Freezes::default();
         it.note_link_opened(Id(2));
-        it.note_question(1, at(1));
-        it.note_question(2, at(2));
+        it.note_time_request(1, at(1));
+        it.note_time_request(2, at(2));
         it.note_answer(1, Term(1), 0, at(3));
         assert!(it.new_links.is_empty());
     }
@@ -307,7 +308,7 @@ mod tests {
             let mut it = Freezes::default();
             it.answered(0, 0, 100);
             it.note_time(Term(1), 100_000 + gain_ms, at(0));
-            assert_eq!(it.has_thawed, is_freeze);
+            assert_eq!(it.has_detected_freeze, is_freeze);
         }
     }
 
@@ -366,7 +367,7 @@ mod tests {
     fn a_freeze_is_noticed_once_despite_an_old_answer() {
         let mut it = Freezes::default();
         it.answered(0, 0, 100);
-        it.note_question(1, at(1));
+        it.note_time_request(1, at(1));
         assert!(it.reported(1, 111));
         it.note_answer(1, Term(1), 101_000, at(1));
         assert!(!it.reported(1, 111) && !it.answered(2, 2, 112));

@@ -21,7 +21,7 @@ use std::time::Duration;
 use ::log::warn;
 
 use super::mistakes::{Mistake, makes};
-use super::questions::Questions;
+use super::read_index::ReadIndexRequests;
 use crate::budget::Budget;
 use crate::member::clients::Load;
 use crate::member::clients::tracking::Accesses;
@@ -87,7 +87,7 @@ pub(crate) struct Inbox {
     is_direct_slow: bool,
     /// Whether the last entry had slow requests.
     was_slow: bool,
-    pub(super) questions: Questions,
+    pub(super) read_index_requests: ReadIndexRequests,
     /// The last commit index that was sent to the other members.
     announced: Index,
     /// Whether the last entry contained parcels. If so, the direct requests go first when there is no room for both.
@@ -119,8 +119,8 @@ impl Inbox {
         self.bytes
     }
 
-    pub(crate) fn has_questions(&self) -> bool {
-        self.questions.latest_arrival().is_some()
+    pub(crate) fn has_read_index_requests(&self) -> bool {
+        self.read_index_requests.latest_arrival().is_some()
     }
 
     /// The number of the next request that is expected in `run`.

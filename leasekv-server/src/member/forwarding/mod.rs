@@ -34,7 +34,7 @@
 //! | --- | --- |
 //! | `mistakes` | deliberate bugs, which the simulation must find |
 //! | `origin` | the requests of this member's clients |
-//! | `questions` | the ReadIndex requests that wait until the leader has confirmed its leadership |
+//! | `read_index` | the ReadIndex requests that wait until the leader has confirmed its leadership |
 //! | `inbox` | the requests that the leader has received |
 //! | `subscribers` | sends this member's Pub/Sub subscriber counts to the other members |
 //! | `copies` | counts how many members have an entry on their disks |
@@ -48,7 +48,7 @@ mod freezes;
 mod inbox;
 mod mistakes;
 mod origin;
-mod questions;
+mod read_index;
 mod subscribers;
 
 use std::time::Duration;
@@ -61,7 +61,7 @@ use super::log::{Core, Format, Freshness, Leadership, Reads, is_confirmed};
 use super::message::Meaning;
 use super::peers::Peers;
 use super::peers::handshake::DiskState;
-use availability::{Closing, Patience, Situation};
+use availability::{Closing, PortState, Situation};
 use copies::Copies;
 use freezes::{Freezes, is_time_settled};
 use leasekv::consensus::{LogId, Term, Time};
@@ -95,7 +95,7 @@ pub(super) struct Forwarding {
     pub inbox: Inbox,
     pub health: Health,
     /// Whether the standalone port is open, and the timers that close it.
-    patience: Patience,
+    port: PortState,
     freezes: Freezes,
     informed: subscribers::Informed,
     outbox: Vec<(Id, Message)>,
@@ -123,7 +123,7 @@ impl Forwarding {
             origin: Origin::new(id, seed),
             inbox: Inbox::default(),
             health: Health::new(seed),
-            patience: Patience::new(if may_be_behind { Availability::Closed } else { Availability::Starting }, now),
+            port: PortState::new(if may_be_behind { Availability::Closed } else { Availability::Starting }, now),
             freezes: Freezes::default(),
             informed: subscribers::Informed::default(),
             outbox: Vec::new(),
@@ -177,7 +177,7 @@ impl Forwarding {
     }
 
     pub(super) fn note_long_freeze(&mut self) {
-        self.freezes.has_thawed = true;
+        self.freezes.has_detected_freeze = true;
     }
 
     pub(super) fn ask_for_copies(&mut self, core: &Core) {
@@ -199,7 +199,7 @@ impl Forwarding {
     }
 
     pub(super) fn availability(&self) -> Availability {
-        self.patience.availability
+        self.port.availability
     }
 
     /// Handles a message from the member `from`. Requests from origins are ignored unless this member leads, and
@@ -240,7 +240,7 @@ impl Forwarding {
                 origin.resend(run, number);
             }
             Message::Question { serial } if serial & ONLY_TIME != 0 => self.answer(from, serial, core, clients),
-            Message::Question { serial } => inbox.questions.add(from, serial, core.now()),
+            Message::Question { serial } => inbox.read_index_requests.add(from, serial, core.now()),
             Message::Answer { serial, commit, at_ms } => {
                 origin.note_answer(serial, commit.index, at_ms);
                 *reported = commit.max(*reported);
@@ -329,7 +329,7 @@ impl Forwarding {
         self.update_inbox(core);
         self.freezes.note_turn(core);
         self.send_requests(core, clients);
-        self.answer_questions(core, clients, reads);
+        self.answer_read_index_requests(core, clients, reads);
         let keyspace = core.keyspace();
         self.origin.run_reads(core.applied(), keyspace, clients);
         if let Some(connection) = self.turn_filled_by.take() {
@@ -377,8 +377,8 @@ impl Forwarding {
         {
             self.send(leader, Message::Parcel(parcel), core, clients);
         }
-        if let Some(question) = self.origin.question(is_probe_due) {
-            self.send(leader, question, core, clients);
+        if let Some(read_index_request) = self.origin.read_index_request(is_probe_due) {
+            self.send(leader, read_index_request, core, clients);
         }
     }
 
@@ -386,10 +386,10 @@ impl Forwarding {
     /// clients, because clients can connect while it is frozen. No timer is needed, because heartbeats cause enough
     /// turns.
     fn ask_for_time(&mut self, core: &Core) {
-        let is_due = self.is_linked && self.freezes.is_question_due(core.now()) && is_time_settled(core);
+        let is_due = self.is_linked && self.freezes.is_time_request_due(core.now()) && is_time_settled(core);
         if let Some(leader) = core.consensus.leader().filter(|id| is_due && *id != core.id()) {
-            let (serial, has_reads) = self.origin.extra_question();
-            self.freezes.note_question(serial, core.now());
+            let (serial, has_reads) = self.origin.extra_read_index_request();
+            self.freezes.note_time_request(serial, core.now());
             self.outbox
                 .push((leader, Message::Question { serial: if has_reads { serial } else { serial | ONLY_TIME } }));
         }
@@ -397,9 +397,9 @@ impl Forwarding {
 
     /// Responds to the ReadIndex requests for which this member's leadership is confirmed, and requests a round of
     /// heartbeats to confirm it for the others.
-    fn answer_questions(&mut self, core: &mut Core, clients: &mut Clients, reads: &mut Reads) {
-        let answerable = self.inbox.questions.take_answerable(|arrived_at| is_confirmed(arrived_at, core));
-        if let Some(latest) = self.inbox.questions.latest_arrival() {
+    fn answer_read_index_requests(&mut self, core: &mut Core, clients: &mut Clients, reads: &mut Reads) {
+        let answerable = self.inbox.read_index_requests.take_answerable(|arrived_at| is_confirmed(arrived_at, core));
+        if let Some(latest) = self.inbox.read_index_requests.latest_arrival() {
             core.consensus.request_round(latest);
         }
         reads.has_readers |= !answerable.is_empty();
@@ -490,15 +490,15 @@ impl Forwarding {
             is_held_back: !has_switched && matches!(core.leadership, Leadership::Following(_)),
             is_stuck: self.origin.first_arrival().is_some_and(has_timed_out),
             is_degraded: self.health.degraded_link().is_some(),
-            has_thawed: self.freezes.must_close(core),
+            must_close_after_freeze: self.freezes.must_close(core),
         };
-        self.freezes.has_thawed = false;
-        let Some(closing) = self.patience.update(now, seen) else {
+        self.freezes.has_detected_freeze = false;
+        let Some(closing) = self.port.update(now, seen) else {
             return;
         };
         match closing {
             _ if !self.is_in_use(clients) => {}
-            Closing::All if seen.has_thawed => {
+            Closing::All if seen.must_close_after_freeze => {
                 warn!("closing the standalone connections: this member was frozen for too long")
             }
             Closing::All if seen.is_degraded => {

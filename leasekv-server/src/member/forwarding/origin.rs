@@ -71,7 +71,7 @@ struct Pending {
     serial: u64,
     /// For a read outside the log, the leader's ReadIndex response: the index to apply before the read, and the log's
     /// time in milliseconds at which the read runs.
-    point: Option<(Index, u64)>,
+    read_index: Option<(Index, u64)>,
     /// How long the request took in the leader's trial, if the leader has reported that.
     took: Option<Duration>,
     /// What the request's scripts did in the trial, as recorded by this member or reported by the leader.
@@ -223,7 +223,7 @@ impl Origin {
         if request.interest.needs_calls() {
             self.observed_below = self.next_serial;
         }
-        Pending { request, args, role, serial: self.next_serial - 1, point: None, took: None, scripts: None }
+        Pending { request, args, role, serial: self.next_serial - 1, read_index: None, took: None, scripts: None }
     }
 
     /// Begins a new run if there is none, or if `term` is later than the run's and none of the run's requests can still
@@ -364,17 +364,17 @@ impl Origin {
 
     /// Returns a ReadIndex request if reads have arrived since the last one. With `repeats`, also returns one if the
     /// last request is still unanswered.
-    pub(super) fn question(&mut self, repeats: bool) -> Option<Message> {
-        self.reads.back().filter(|last| last.point.is_none() && (repeats || last.serial >= self.asked))?;
+    pub(super) fn read_index_request(&mut self, repeats: bool) -> Option<Message> {
+        self.reads.back().filter(|last| last.read_index.is_none() && (repeats || last.serial >= self.asked))?;
         self.asked = self.next_serial;
         Some(Message::Question { serial: self.asked })
     }
 
     /// Returns the serial number for an additional ReadIndex request, which asks for the leader's time. The number is
     /// higher than all earlier ones. Also returns whether any reads wait for the response.
-    pub(super) fn extra_question(&mut self) -> (u64, bool) {
+    pub(super) fn extra_read_index_request(&mut self) -> (u64, bool) {
         self.next_serial += 1;
-        (self.next_serial, self.question(true).is_some())
+        (self.next_serial, self.read_index_request(true).is_some())
     }
 
     /// Whether this process has issued `serial`, and not an earlier process of the same member.
@@ -386,9 +386,9 @@ impl Origin {
     /// sent.
     pub(super) fn note_answer(&mut self, serial: u64, index: Index, at_ms: u64) {
         if (self.first_serial..=self.asked).contains(&serial) {
-            let answered = self.reads.partition_point(|read| read.point.is_some());
+            let answered = self.reads.partition_point(|read| read.read_index.is_some());
             for read in self.reads.range_mut(answered..).take_while(|read| read.serial < serial) {
-                read.point = Some((index, at_ms));
+                read.read_index = Some((index, at_ms));
             }
         }
     }
@@ -414,8 +414,8 @@ impl Origin {
             if let Ok(position) = self.reads.binary_search_by_key(&serial, |read| read.serial) {
                 let (read, next) = (&mut self.reads[position], core.consensus.log().entry(core.applied().next()));
                 let next_ms = next.and_then(|entry| entry.command()).map(|batch| batch.at_ms);
-                let has_point = read.point.is_some_and(|(index, _)| index <= core.applied());
-                if !has_point && limit_ms.zip(next_ms).is_none_or(|(limit_ms, next_ms)| next_ms <= limit_ms) {
+                let has_read_index = read.read_index.is_some_and(|(index, _)| index <= core.applied());
+                if !has_read_index && limit_ms.zip(next_ms).is_none_or(|(limit_ms, next_ms)| next_ms <= limit_ms) {
                     return;
                 }
                 let wait = core.keyspace().blocking_request(read.request.spec, &read.args());
@@ -435,11 +435,11 @@ impl Origin {
     pub(super) fn run_reads(&mut self, applied: Index, keyspace: &Keyspace, clients: &mut Clients) {
         let mut count = 0;
         while let Some(read) = self.reads.front()
-            && let Some((index, at_ms)) = read.point
+            && let Some((index, at_ms)) = read.read_index
             && index <= applied
         {
             if count % PREFETCHED_REQUESTS == 0 {
-                let next = self.reads.iter().take(PREFETCHED_REQUESTS).take_while(|next| next.point.is_some());
+                let next = self.reads.iter().take(PREFETCHED_REQUESTS).take_while(|next| next.read_index.is_some());
                 keyspace.prefetch_requests(next.map(|next| (next.request.spec, next.args())));
             }
             count += 1;
@@ -495,7 +495,7 @@ impl Origin {
             if clients.must_pause(request, &args) {
                 return clients.paused.push(request.clone(), &args);
             }
-            let now_ms = read.point.map_or(0, |(_, at_ms)| at_ms).max(keyspace.time_ms());
+            let now_ms = read.read_index.map_or(0, |(_, at_ms)| at_ms).max(keyspace.time_ms());
             clients.run(request, &args, keyspace, |keyspace, reply| request.read(&args, keyspace, now_ms, reply));
         }
     }
@@ -601,7 +601,7 @@ impl Origin {
     fn run_earlier_reads(&mut self, keyspace: &Keyspace, clients: &mut Clients) {
         let serial = self.queue.front().map_or(0, |first| first.serial);
         while let Some(read) = self.reads.pop_front_if(|read| read.serial < serial) {
-            self.read_or_defer(Pending { point: None, ..read }, keyspace, clients);
+            self.read_or_defer(Pending { read_index: None, ..read }, keyspace, clients);
         }
     }
 
@@ -709,17 +709,17 @@ mod tests {
     }
 
     #[test]
-    fn an_extra_question_has_a_new_number_and_serves_the_reads_that_wait() {
+    fn an_extra_read_index_request_has_a_new_number_and_serves_the_reads_that_wait() {
         let mut idle = origin_with(&[]);
-        let [(first, has_reads), (second, _)] = [(); 2].map(|()| idle.extra_question());
+        let [(first, has_reads), (second, _)] = [(); 2].map(|()| idle.extra_read_index_request());
         assert!(first < second && !has_reads);
         assert_eq!([0, first, second, second + 1].map(|serial| idle.has_issued(serial)), [false, true, true, false]);
         let mut origin = origin_with(&[(Protocol::Resp2, "get a")]);
-        let (serial, has_reads) = origin.extra_question();
+        let (serial, has_reads) = origin.extra_read_index_request();
         assert!(has_reads);
-        for (serial, point) in [(serial + 1, None), (serial, Some((Index(5), 77)))] {
+        for (serial, read_index) in [(serial + 1, None), (serial, Some((Index(5), 77)))] {
             origin.note_answer(serial, Index(5), 77);
-            assert_eq!(origin.reads[0].point, point);
+            assert_eq!(origin.reads[0].read_index, read_index);
         }
     }
 }

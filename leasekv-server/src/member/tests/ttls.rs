@@ -317,7 +317,7 @@ fn a_new_leader_goes_on_from_the_last_answer_of_its_predecessor_and_of_nobody_el
 }
 
 #[test]
-fn only_a_leader_answers_a_question_for_the_time_and_it_awaits_no_round() {
+fn only_a_leader_answers_a_time_request_and_it_awaits_no_round() {
     let mut machines = upgraded_cluster(3);
     let (leader, only_time) = (machines.leader(), 1 << 63 | 7);
     for (position, serial, is_answered) in

@@ -249,7 +249,7 @@ impl Server {
     /// next step, and no link reopens before that step.
     fn notice_freeze(&mut self) {
         let Server { keep_alive, links, shared: Shared { node, .. }, .. } = self;
-        if keep_alive.take_thawed() {
+        if keep_alive.take_resumed_after_freeze() {
             node.member.note_long_freeze();
             // Such writes may already be in the member's outbox or in a link's send buffer. A leader that was busy may
             // still have that connection open and would accept them, so close the links and discard their buffers.

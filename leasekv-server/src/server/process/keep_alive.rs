@@ -67,7 +67,7 @@ struct State {
     /// peers, because the thread is then parked.
     ran_at: Option<Duration>,
     /// Whether the process has resumed after a long freeze, and the event loop has not handled that yet.
-    has_thawed: bool,
+    has_resumed_after_freeze: bool,
 }
 
 impl State {
@@ -75,7 +75,8 @@ impl State {
     /// and the thread call this, because either may be the first to run after a freeze.
     fn note_running(&mut self) {
         let before = std::mem::replace(&mut self.ran_at, self.has_peers.then(system::time_since_boot));
-        self.has_thawed |= before.zip(self.ran_at).is_some_and(|(before, now)| now >= before + LONG_FREEZE);
+        self.has_resumed_after_freeze |=
+            before.zip(self.ran_at).is_some_and(|(before, now)| now >= before + LONG_FREEZE);
     }
 }
 
@@ -114,10 +115,10 @@ impl KeepAlive {
     }
 
     /// Returns whether the process has resumed after a long freeze since the last call.
-    pub(crate) fn take_thawed(&self) -> bool {
+    pub(crate) fn take_resumed_after_freeze(&self) -> bool {
         let mut state = lock(&self.state);
         state.note_running();
-        std::mem::take(&mut state.has_thawed)
+        std::mem::take(&mut state.has_resumed_after_freeze)
     }
 
     /// Updates the keep-alives to match the member's current state. Call this before work that may take long.
@@ -263,8 +264,8 @@ mod tests {
     #[test]
     fn a_freeze_is_reported_once_although_a_thread_has_run_since() {
         let keep_alive = keep_alive(60);
-        *lock(&keep_alive.state) = State { has_peers: true, has_thawed: true, ..State::default() };
+        *lock(&keep_alive.state) = State { has_peers: true, has_resumed_after_freeze: true, ..State::default() };
         lock(&keep_alive.state).note_running();
-        assert_eq!([keep_alive.take_thawed(), keep_alive.take_thawed()], [true, false]);
+        assert_eq!([keep_alive.take_resumed_after_freeze(), keep_alive.take_resumed_after_freeze()], [true, false]);
     }
 }

@@ -128,7 +128,7 @@ fn a_distant_follower_gets_megabytes_in_each_round_trip() {
 }
 
 /// Connects a client for each list of requests to a follower. Then freezes that, and lets it miss so many writes that it
-/// needs a snapshot. The first ones are `missed`. The follower thaws within three seconds.
+/// needs a snapshot. The first ones are `missed`. The follower resumes within three seconds.
 fn skip_entries<const N: usize>(requests: [&[&str]; N], missed: &[&str]) -> (World, [ConnectionId; N]) {
     let mut world = World::new(1, &Plan { has_faults: false, has_changes: true, ..Plan::default() });
     world.cluster.options = Options { log_bytes: 0, ..Options::default() };

@@ -24,7 +24,7 @@ fn send_old(mut client: Client, key: &str) -> Client {
     client
 }
 
-/// Sets `keys` at the member `other`, and thaws the `frozen` members after a long time. Checks that the new values stay,
+/// Sets `keys` at the member `other`, and resumes the `frozen` members after a long time. Checks that the new values stay,
 /// and that the `old` connections are closed without a reply.
 fn check_thaw(cluster: &Cluster, frozen: &[usize], other: usize, keys: &[&str], old: Vec<Client>) {
     let mut client = cluster.standalone_client(other);

@@ -8,26 +8,26 @@ use leasekv::id::Id;
 
 /// The most waiting requests of one member. A further request replaces the latest one, whose reads then wait for the
 /// response to the new request.
-const MAX_QUESTIONS: usize = 16;
+const MAX_READ_INDEX_REQUESTS: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
-struct Question {
+struct ReadIndexRequest {
     serial: u64,
     arrived_at: Time,
 }
 
 /// The unanswered ReadIndex requests of one term. Each member's requests are in the order of their arrival.
 #[derive(Debug, Default)]
-pub(super) struct Questions(BTreeMap<Id, VecDeque<Question>>);
+pub(super) struct ReadIndexRequests(BTreeMap<Id, VecDeque<ReadIndexRequest>>);
 
-impl Questions {
+impl ReadIndexRequests {
     /// Adds a request. A repetition of the latest request is ignored, so that it keeps its original arrival time.
     /// Earlier requests keep theirs too; otherwise a steady stream of requests could delay the response forever.
     pub(super) fn add(&mut self, from: Id, serial: u64, arrived_at: Time) {
         let waiting = self.0.entry(from).or_default();
         if waiting.back().is_none_or(|latest| latest.serial != serial) {
-            waiting.truncate(MAX_QUESTIONS - 1);
-            waiting.push_back(Question { serial, arrived_at });
+            waiting.truncate(MAX_READ_INDEX_REQUESTS - 1);
+            waiting.push_back(ReadIndexRequest { serial, arrived_at });
         }
     }
 
@@ -36,7 +36,7 @@ impl Questions {
     pub(super) fn take_answerable(&mut self, is_confirmed: impl Fn(Time) -> bool) -> Vec<(Id, u64)> {
         let mut answerable = Vec::new();
         self.0.retain(|member, waiting| {
-            let count = waiting.partition_point(|question| is_confirmed(question.arrived_at));
+            let count = waiting.partition_point(|request| is_confirmed(request.arrived_at));
             answerable.extend(waiting.drain(..count).next_back().map(|latest| (*member, latest.serial)));
             !waiting.is_empty()
         });
@@ -59,23 +59,23 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_round_answers_a_question_and_repetitions_do_not_delay_it() {
-        let mut questions = Questions::default();
+    fn only_a_later_round_answers_a_request_and_repetitions_do_not_delay_it() {
+        let mut requests = ReadIndexRequests::default();
         for (serial, ms) in [(10, 5), (11, 5), (11, 6), (12, 6), (13, 7)] {
-            questions.add(Id(2), serial, at(ms));
+            requests.add(Id(2), serial, at(ms));
         }
-        assert_eq!(questions.take_answerable(|arrived_at| arrived_at < at(5)), []);
-        assert_eq!(questions.take_answerable(|arrived_at| arrived_at < at(6)), [(Id(2), 11)]);
-        assert_eq!(questions.latest_arrival(), Some(at(7)));
-        assert_eq!(questions.take_answerable(|_| true), [(Id(2), 13)]);
-        assert_eq!(questions.latest_arrival(), None);
+        assert_eq!(requests.take_answerable(|arrived_at| arrived_at < at(5)), []);
+        assert_eq!(requests.take_answerable(|arrived_at| arrived_at < at(6)), [(Id(2), 11)]);
+        assert_eq!(requests.latest_arrival(), Some(at(7)));
+        assert_eq!(requests.take_answerable(|_| true), [(Id(2), 13)]);
+        assert_eq!(requests.latest_arrival(), None);
     }
 
     #[test]
-    fn a_question_beyond_the_limit_replaces_the_latest_and_keeps_its_own_time() {
-        let mut questions = Questions::default();
-        (1..=100).for_each(|number| questions.add(Id(2), number, at(number)));
-        assert_eq!(questions.take_answerable(|arrived_at| arrived_at < at(100)), [(Id(2), 15)]);
-        assert_eq!(questions.take_answerable(|_| true), [(Id(2), 100)]);
+    fn a_request_beyond_the_limit_replaces_the_latest_and_keeps_its_own_time() {
+        let mut requests = ReadIndexRequests::default();
+        (1..=100).for_each(|number| requests.add(Id(2), number, at(number)));
+        assert_eq!(requests.take_answerable(|arrived_at| arrived_at < at(100)), [(Id(2), 15)]);
+        assert_eq!(requests.take_answerable(|_| true), [(Id(2), 100)]);
     }
 }
