@@ -165,7 +165,7 @@ impl Member {
     fn awaits_trial(&self) -> bool {
         let Member { core, requests, forwarding: Forwarding { inbox, .. }, .. } = self;
         let (.., forwarded) = inbox.plan(0, core.options.entry_bytes);
-        forwarded.is_costly || requests.gathered().front().is_some_and(|next| next.is_costly)
+        forwarded.is_expensive || requests.gathered().front().is_some_and(|next| next.is_expensive)
     }
 
     fn handle_timeouts(&mut self) {

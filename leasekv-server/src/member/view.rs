@@ -275,7 +275,7 @@ impl Member {
             .requests
             .gathered()
             .iter()
-            .filter(|proposal| proposal.is_costly)
+            .filter(|proposal| proposal.is_expensive)
             .flat_map(|proposal| &proposal.requests);
         requests.filter(|request| request.spec.op == Op::Exec).map(|request| request.connection)
     }

@@ -19,11 +19,11 @@ use super::version::LogVersion;
 
 pub use super::released::Command;
 
-/// A SETBIT or BITFIELD that writes beyond this many bytes is [costly](Spec::is_costly).
+/// A SETBIT or BITFIELD that writes beyond this many bytes is [expensive](Spec::is_costly).
 pub(super) const MAX_UNTRIED_PADDING: usize = 4096;
-/// A PFADD with more words than this is costly.
+/// A PFADD with more words than this is expensive.
 pub(super) const MAX_UNTRIED_WORDS: usize = 1024;
-/// A transaction of more reads than this is costly, even if none of them is.
+/// A transaction of more reads than this is expensive, even if none of them is.
 const MAX_CHEAP_READS: usize = 64;
 
 /// A command's class, which decides where in the server the command is handled.
@@ -58,8 +58,8 @@ pub struct Spec {
     pub(super) handler: Handler,
     /// The command's position in [`all`], under which its statistics are kept. Out of range for the server's own requests.
     pub number: u16,
-    /// Whether the command is [costly](Self::is_costly), whatever its arguments.
-    pub(super) is_always_costly: bool,
+    /// Whether the command is [expensive](Self::is_costly), whatever its arguments.
+    pub(super) is_always_expensive: bool,
     /// What the texts below say. Code decides by this, and only shows the texts.
     pub(crate) properties: Properties,
     /// The first version of the [log format](super::keyspace::clock) that supports the command.
@@ -330,7 +330,7 @@ impl Spec {
             // Only a trial can shorten such a time.
             Op::Set | Op::Getex | Op::Expireat | Op::Pexpireat => FarExpiry::of(spec, args).is_some(),
             Op::Hgetex => field_ttls::may_repeat_values(args),
-            _ => spec.is_always_costly,
+            _ => spec.is_always_expensive,
         }
     }
 
@@ -494,9 +494,9 @@ mod tests {
 
     #[test]
     fn the_requests_that_the_manual_lists_get_a_dry_run() {
-        let is_costly = |line: &str| look_up(split_prefix(&args(line)).1).expect("a command").is_costly(&args(line));
+        let is_expensive = |line: &str| look_up(split_prefix(&args(line)).1).expect("a command").is_costly(&args(line));
         let pfadd = |count| format!("pfadd k{}", " a".repeat(count));
-        for (cheap, costly) in [
+        for (cheap, expensive) in [
             ("setbit k 32767 1", "setbit k 32768 1"),
             ("bitfield k set u8 #4095 1 get u8 #4096", "#3 bitfield k incrby u8 #4096 1"),
             (&pfadd(1_022), &pfadd(1_023)),
@@ -505,7 +505,7 @@ mod tests {
             ("publish c text", "once t publish c text"),
             ("once t incr n", "#3 once t evalsha x 0"),
         ] {
-            assert_eq!([cheap, costly].map(is_costly), [false, true], "{cheap:.40}");
+            assert_eq!([cheap, expensive].map(is_expensive), [false, true], "{cheap:.40}");
         }
         let names = "eval evalsha fcall sunionstore sinterstore sdiffstore zunionstore zinterstore zdiffstore zrangestore \
                  linsert lrem xreadgroup xclaim xautoclaim copy sort bitop pfmerge function|load";
@@ -516,12 +516,12 @@ mod tests {
 
     #[test]
     fn a_transaction_of_up_to_64_cheap_reads_is_cheap() {
-        for (line, count, is_costly) in [("get k", 64, false), ("get k", 65, true), ("keys *", 1, true)] {
+        for (line, count, is_expensive) in [("get k", 64, false), ("get k", 65, true), ("keys *", 1, true)] {
             let mut packed = Vec::new();
             (0..count).for_each(|_| crate::redis::pack(&args(line), &mut packed));
             assert_eq!(
                 crate::redis::transaction::EXEC_READS.is_costly(&[b"exec", &packed]),
-                is_costly,
+                is_expensive,
                 "{count} of {line}"
             );
         }

@@ -97,7 +97,7 @@ impl LogVersion {
         self >= Self::SCRIPT_FIXES
     }
 
-    /// Whether the leader runs scripts, transactions and costly commands first, and logs only their writes.
+    /// Whether the leader runs scripts, transactions and expensive commands first, and logs only their writes.
     pub(crate) fn has_trials(self) -> bool {
         self >= Self::OUTCOMES
     }

@@ -23,7 +23,7 @@ pub(crate) struct Load {
     pub bytes: usize,
     /// As in [`Proposal::growth`].
     pub growth: usize,
-    pub is_costly: bool,
+    pub is_expensive: bool,
 }
 
 impl Load {
@@ -33,7 +33,7 @@ impl Load {
     }
 
     pub(crate) fn of_padded_write(spec: &Spec, args: &[&[u8]], bytes: usize) -> Load {
-        Load { bytes, growth: bytes + args.len() * BYTES_PER_WORD, is_costly: spec.is_costly(args) }
+        Load { bytes, growth: bytes + args.len() * BYTES_PER_WORD, is_expensive: spec.is_costly(args) }
     }
 }
 
@@ -41,8 +41,8 @@ impl std::ops::Add for Load {
     type Output = Load;
 
     fn add(self, other: Load) -> Load {
-        let is_costly = self.is_costly || other.is_costly;
-        Load { bytes: self.bytes + other.bytes, growth: self.growth + other.growth, is_costly }
+        let is_expensive = self.is_expensive || other.is_expensive;
+        Load { bytes: self.bytes + other.bytes, growth: self.growth + other.growth, is_expensive }
     }
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct Proposal {
     /// request, such as a script, is unknown until its trial, and so is not included before that.
     pub growth: usize,
     /// Whether any of the requests is [expensive](crate::redis::Spec::is_costly).
-    pub is_costly: bool,
+    pub is_expensive: bool,
     /// The replies, if the requests have run in a trial. They are sent once the trial's writes are committed and
     /// applied.
     pub tried: Option<TriedReplies>,
@@ -90,7 +90,7 @@ impl Proposal {
     }
 
     pub(crate) fn load(&self) -> Load {
-        Load { bytes: self.bytes(), growth: self.growth, is_costly: self.is_costly }
+        Load { bytes: self.bytes(), growth: self.growth, is_expensive: self.is_expensive }
     }
 
     pub(crate) fn add(&mut self, request: Submitted, args: &[&[u8]]) {
@@ -103,7 +103,7 @@ impl Proposal {
             }
             false => pack(args, &mut self.reads),
         }
-        self.is_costly |= request.spec.is_costly(args);
+        self.is_expensive |= request.spec.is_costly(args);
         self.requests.push(request);
     }
 
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn a_write_has_the_same_load_on_both_paths_and_a_read_adds_no_growth() {
-        let parts = |load: Load| (load.bytes, load.growth, load.is_costly);
+        let parts = |load: Load| (load.bytes, load.growth, load.is_expensive);
         let (mut lines, mut sum) = (Vec::new(), Load::default());
         for (line, bytes, expected) in [
             ("set k v", 9, (9, 9 + 3 * 128, false)),

@@ -333,10 +333,10 @@ impl Forwarding {
         let keyspace = core.keyspace();
         self.origin.run_reads(core.applied(), keyspace, clients);
         if let Some(connection) = self.turn_filled_by.take() {
-            self.origin.postpone_costly_reads(connection);
+            self.origin.postpone_expensive_reads(connection);
         } else {
-            while let Some(connection) = self.origin.next_costly_reader().filter(|_| reads.has_time()) {
-                reads.timed(true, keyspace, || self.origin.run_costly_read(keyspace, clients));
+            while let Some(connection) = self.origin.next_expensive_reader().filter(|_| reads.has_time()) {
+                reads.timed(true, keyspace, || self.origin.run_expensive_read(keyspace, clients));
                 self.turn_filled_by = (!reads.has_time()).then_some(connection);
             }
         }
@@ -525,7 +525,7 @@ impl Forwarding {
     /// When forwarding needs the next turn at the latest.
     pub(super) fn deadline(&self, core: &Core, clients: &Clients) -> Option<Time> {
         let Forwarding { origin, probe_at, .. } = self;
-        if origin.next_costly_reader().is_some() {
+        if origin.next_expensive_reader().is_some() {
             return Some(core.now());
         }
         (self.is_in_use(clients) && core.version().has_forwarding()).then_some(*probe_at)

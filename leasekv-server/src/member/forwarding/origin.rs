@@ -123,7 +123,7 @@ pub(crate) struct Origin {
     stream_reads: VecDeque<(u64, Option<u64>)>,
     /// The expensive reads that are ready to run. They do not run while an entry is applied, because the work for one
     /// entry must be bounded.
-    costly: VecDeque<Pending>,
+    expensive: VecDeque<Pending>,
     /// The keys from which woken requests in the queue will pop, each with the last such request's serial number.
     popping: BTreeMap<KeyId, u64>,
     bytes: usize,
@@ -159,7 +159,7 @@ impl Origin {
             run: None,
             reads: VecDeque::new(),
             stream_reads: VecDeque::new(),
-            costly: VecDeque::new(),
+            expensive: VecDeque::new(),
             popping: BTreeMap::new(),
             bytes: 0,
             spare: Vec::new(),
@@ -176,12 +176,15 @@ impl Origin {
 
     /// The number of unanswered requests, without blocked ones.
     pub(crate) fn len(&self) -> usize {
-        self.queue.len() + self.reads.len() + self.costly.len()
+        self.queue.len() + self.reads.len() + self.expensive.len()
     }
 
     /// When the oldest request at the front of the three queues arrived.
     pub(super) fn first_arrival(&self) -> Option<Time> {
-        [&self.queue, &self.reads, &self.costly].into_iter().filter_map(|it| Some(it.front()?.request.arrived_at)).min()
+        [&self.queue, &self.reads, &self.expensive]
+            .into_iter()
+            .filter_map(|it| Some(it.front()?.request.arrived_at))
+            .min()
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -462,26 +465,26 @@ impl Origin {
     }
 
     /// The connection whose expensive read runs next.
-    pub(super) fn next_costly_reader(&self) -> Option<ConnectionId> {
-        self.costly.front().map(|read| read.request.connection)
+    pub(super) fn next_expensive_reader(&self) -> Option<ConnectionId> {
+        self.expensive.front().map(|read| read.request.connection)
     }
 
     /// Runs the next expensive read, if there is one.
-    pub(super) fn run_costly_read(&mut self, keyspace: &Keyspace, clients: &mut Clients) {
-        if let Some(read) = self.costly.pop_front() {
+    pub(super) fn run_expensive_read(&mut self, keyspace: &Keyspace, clients: &mut Clients) {
+        if let Some(read) = self.expensive.pop_front() {
             self.read(&read, keyspace, clients);
         }
     }
 
     /// Moves a connection's expensive reads behind those of the other connections.
-    pub(super) fn postpone_costly_reads(&mut self, connection: ConnectionId) {
-        self.costly.make_contiguous().sort_by_key(|read| read.request.connection == connection);
+    pub(super) fn postpone_expensive_reads(&mut self, connection: ConnectionId) {
+        self.expensive.make_contiguous().sort_by_key(|read| read.request.connection == connection);
     }
 
     fn read_or_defer(&mut self, read: Pending, keyspace: &Keyspace, clients: &mut Clients) {
-        let is_costly = read.request.spec.is_costly(&read.args());
-        match is_costly {
-            true => self.costly.push_back(read),
+        let is_expensive = read.request.spec.is_costly(&read.args());
+        match is_expensive {
+            true => self.expensive.push_back(read),
             false => {
                 self.read(&read, keyspace, clients);
                 self.recycle(read);
@@ -626,13 +629,13 @@ impl Origin {
 
     /// The connections that have unanswered requests.
     pub(super) fn busy(&self) -> impl Iterator<Item = ConnectionId> {
-        self.queue.iter().chain(&self.reads).chain(&self.costly).map(|it| it.request.connection)
+        self.queue.iter().chain(&self.reads).chain(&self.expensive).map(|it| it.request.connection)
     }
 
     /// Drops the requests of connections that are being closed. The other requests go on in a new run.
     pub(super) fn forget(&mut self, connections: &BTreeSet<ConnectionId>) {
         self.bytes = 0;
-        for queue in [&mut self.queue, &mut self.reads, &mut self.costly] {
+        for queue in [&mut self.queue, &mut self.reads, &mut self.expensive] {
             queue.retain(|pending| !connections.contains(&pending.request.connection));
             self.bytes += queue.iter().map(Pending::bytes).sum::<usize>();
         }

@@ -50,9 +50,9 @@ impl Reads {
     }
 
     /// Calls `read`. If it is expensive, charges its duration to this turn's time budget.
-    pub(crate) fn timed(&mut self, is_costly: bool, keyspace: &Keyspace, read: impl FnOnce()) {
+    pub(crate) fn timed(&mut self, is_expensive: bool, keyspace: &Keyspace, read: impl FnOnce()) {
         let stopwatch = &keyspace.limits().stopwatch;
-        let started = is_costly.then(|| stopwatch.read());
+        let started = is_expensive.then(|| stopwatch.read());
         read();
         self.time += started.map_or(Duration::ZERO, |at| stopwatch.read().saturating_sub(at));
     }
@@ -99,12 +99,12 @@ mod tests {
     use crate::redis::{RequestLimits, Stopwatch};
 
     #[test]
-    fn costly_reads_may_take_50_ms_of_each_turn() {
+    fn expensive_reads_may_take_50_ms_of_each_turn() {
         let (mut keyspace, mut reads, ms) = (Keyspace::latest(1), Reads::default(), AtomicU64::new(0));
         let stopwatch = Stopwatch::new(move || Duration::from_millis(ms.fetch_add(1, Relaxed)));
         keyspace.set_limits(RequestLimits { stopwatch, ..RequestLimits::default() });
-        for (count, is_costly, has_time) in [(49, true, true), (50, true, false), (50, false, true)] {
-            (0..count).for_each(|_| reads.timed(is_costly, &keyspace, || ()));
+        for (count, is_expensive, has_time) in [(49, true, true), (50, true, false), (50, false, true)] {
+            (0..count).for_each(|_| reads.timed(is_expensive, &keyspace, || ()));
             assert_eq!((reads.has_time(), reads.begin_turn()), (has_time, !has_time), "{count} ms");
         }
     }

@@ -47,7 +47,7 @@ impl Space {
                 || !self.disk_room(keyspace).is_ample_for(growth)
                 || keyspace.limits().max_memory.is_some_and(|max| keyspace.used_memory() + growth > max)
         };
-        core.has_trials() && (load.is_costly || load.growth > 0 && may_lack_space())
+        core.has_trials() && (load.is_expensive || load.growth > 0 && may_lack_space())
     }
 
     /// Returns an error if the request can be refused without a trial, because it may add data and the disks are full.

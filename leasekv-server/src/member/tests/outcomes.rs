@@ -280,7 +280,7 @@ fn untried_additions_to_sketches_fill_an_entry_long_before_their_bytes_do() {
     let request = words(&format!("pfadd sketch{}", " a".repeat(1_000)));
     let args: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
     let load = Load::of_write(look_up(&args).expect("a command"), &args, packed(std::slice::from_ref(&request)).len());
-    assert!(!load.is_costly && load.bytes > 50_000, "{load:?}");
+    assert!(!load.is_expensive && load.bytes > 50_000, "{load:?}");
 }
 
 #[test]

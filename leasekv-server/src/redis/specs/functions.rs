@@ -29,7 +29,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec { name: "function|kill", arity: 2, flags: "noscript allow_busy",
         categories: "slow scripting", tips: "request_policy:all_shards response_policy:one_succeeded",
         summary: "An error: functions end by themselves, before the next request is read", ..new(ScriptKill, Connection) },
-    Spec { name: "function|list", is_always_costly: true, arity: -2, flags: "noscript",
+    Spec { name: "function|list", is_always_expensive: true, arity: -2, flags: "noscript",
         categories: "slow scripting", tips: "nondeterministic_output_order", syntax: "[LIBRARYNAME pattern] [WITHCODE]",
         summary: "The libraries and their functions", ..new(FunctionList, Read) },
     Spec { name: "function|load", arity: -3, flags: "write denyoom noscript",

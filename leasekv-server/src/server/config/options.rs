@@ -53,7 +53,7 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("cluster", "HEX", "The cluster's ID, up to 32 hexadecimal digits [default: derived from the members' IDs]"),
     option("max-clients", "N", "The maximum number of connected clients [default: 10000]"),
     option("max-request", "BYTES", "The maximum size of a request [default: 16777216]"),
-    option("max-request-time", "SECONDS", "The time limit for one script, transaction or costly command; beyond it, the request fails and changes nothing [default: 20]"),
+    option("max-request-time", "SECONDS", "The time limit for one script, transaction or expensive command; beyond it, the request fails and changes nothing [default: 20]"),
     option("max-outcome", "BYTES", "The most that one script or transaction may write to the log; beyond it, the request fails and changes nothing [default: 512mb]"),
     option("refuse-flush", "", "Refuse FLUSHALL and FLUSHDB, also in transactions and scripts; give it to all members"),
     option("max-buffers", "BYTES", "The memory for unfinished requests of all clients, and as much again for unread replies [default: 268435456, or with --max-memory a sixth of the process's memory limit if that is less]"),

@@ -44,7 +44,7 @@ const MAX_WAITING: Budget = Budget { usual: 8_192, least: 2 };
 /// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
 const MAX_EXPECTED_BYTES: Budget = Budget { usual: 16 << 20, least: 256 };
 /// While a client waits for an expensive read, it may have at most this many unanswered reads.
-const MAX_COSTLY_READS: Budget = Budget { usual: 32, least: 2 };
+const MAX_EXPENSIVE_READS: Budget = Budget { usual: 32, least: 2 };
 /// If a client's reply buffer is full and the client stalls for this long, the server refuses its further requests.
 ///
 /// This breaks a deadlock: the server waits for the client to read replies, while the client wants to finish sending
@@ -208,8 +208,8 @@ pub(super) fn decide<'a>(
     }
     // Expensive reads wait in a separate queue of the member, and any other request would overtake them. So only a
     // limited number of further expensive reads may follow before the replies arrive.
-    if client.awaits_costly_read()
-        && (client.waiting_reads() >= MAX_COSTLY_READS.get() || !submitting::is_costly_read(spec, request.args))
+    if client.awaits_expensive_read()
+        && (client.waiting_reads() >= MAX_EXPENSIVE_READS.get() || !submitting::is_expensive_read(spec, request.args))
     {
         return Decision::Hold(Hold::EarlierReplies);
     }

@@ -179,7 +179,7 @@ fn hold(caller: &mut Caller<'_>, request: &Request<'_>, reason: Hold, shared: &m
         Hold::Start => caller.client.awaits_start = true,
         Hold::Switch => caller.client.awaits_switch = true,
         // The catch-up read would overtake the client's queued expensive read, so wait for that reply first.
-        Hold::CatchUp if caller.client.awaits_costly_read() => caller.client.must_drain = true,
+        Hold::CatchUp if caller.client.awaits_expensive_read() => caller.client.must_drain = true,
         Hold::CatchUp => {
             submitting::catch_up(caller, shared, now);
             caller.client.must_drain = true;

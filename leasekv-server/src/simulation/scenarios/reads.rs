@@ -256,8 +256,8 @@ fn short_transactions_of_cheap_reads_pass_through_a_pipeline() {
     let mut time_for = |lines: &[&str]| time_of(&mut world, follower, &lines.repeat(300), 300 * lines.len());
     let plain = time_for(&["PTTL k", "GET k"]);
     let cheap = time_for(&["MULTI", "PTTL k", "GET k", "EXEC"]);
-    let costly = time_for(&["MULTI", "KEYS *", "GET k", "EXEC"]);
-    assert!(cheap < 2 * plain && costly > 10 * plain, "{plain:?}, {cheap:?}, {costly:?}");
+    let expensive = time_for(&["MULTI", "KEYS *", "GET k", "EXEC"]);
+    assert!(cheap < 2 * plain && expensive > 10 * plain, "{plain:?}, {cheap:?}, {expensive:?}");
 }
 
 #[test]

@@ -117,7 +117,7 @@ fn a_pipeline_of_20_takes_as_long_as_its_slowest_request() {
             for (hops, client) in (0..).zip(clients) {
                 let alone = (vec![sample.clone(); 20], hops + u8::from(!is_read || has_quorum_reads));
                 let mixed = ((0..20).flat_map(|_| [write.clone(), sample.clone()]).collect(), hops + 1);
-                // A costly read lets no write pass.
+                // An expensive read lets no write pass.
                 let pipelines = [Some(alone), Some(mixed).filter(|_| !(is_read && spec.is_costly(&args)))];
                 for (requests, wanted) in pipelines.into_iter().flatten() {
                     // This renews the lease.

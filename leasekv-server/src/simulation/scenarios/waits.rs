@@ -110,7 +110,7 @@ fn the_only_voter_answers_paused_reads_before_it_ends() {
 }
 
 #[test]
-fn costly_reads_that_take_long_together_are_all_answered() {
+fn expensive_reads_that_take_long_together_are_all_answered() {
     let mut world = quiet_world(1, Plan { members: 1, ticks_us: &[250_000], ..Plan::default() });
     world.run_for(SECOND);
     let clients: Vec<ConnectionId> = (0..40).map(|_| world.connect_standalone(0)).collect();

@@ -3,8 +3,8 @@
 mod bitmaps_sort_and_copy;
 mod blocking;
 mod blocking_at_followers;
-mod costly_requests;
 mod databases;
+mod expensive_requests;
 mod functions;
 mod monitor;
 mod notifications;

@@ -152,7 +152,7 @@ fn a_leader_that_freezes_in_a_long_command_is_replaced() {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
-fn connections_take_turns_with_their_costly_reads() {
+fn connections_take_turns_with_their_expensive_reads() {
     const SLOW: &str = "for i = 1, ARGV[1] do end return redis.call('EXISTS', 'served')";
     let cluster = Cluster::start(3, &[STANDALONE]);
     let follower = (cluster.leader() + 1) % 3;

@@ -230,8 +230,8 @@ impl Trial<'_> {
     ) {
         self.requester = requester;
         let is_full = (self.keyspace.local.limits.max_memory).is_some_and(|max| self.keyspace.used_memory() > max);
-        let is_costly = spec.is_costly(args);
-        if !is_costly && spec.kind != Kind::Write {
+        let is_expensive = spec.is_costly(args);
+        if !is_expensive && spec.kind != Kind::Write {
             return self.keyspace.read_as(self.requester(), spec, args, self.keyspace.time_ms(), reply);
         }
         // A plain write may take the keys beyond the limit, as in Redis. Its own size bounds the excess.
@@ -241,7 +241,7 @@ impl Trial<'_> {
             !room.is_ample_for(bytes + super::padding_bytes(spec, args))
         };
         let may_lack_space = (is_full || self.lacks_disk) && spec.may_add(args) || is_full && spec.may_name_key(args);
-        if !(is_costly || may_lack_space || may_fill_disk()) {
+        if !(is_expensive || may_lack_space || may_fill_disk()) {
             return self.run(spec, args, reply);
         }
         self.usage = Usage {
@@ -274,8 +274,8 @@ impl Trial<'_> {
         }
         reply.truncate(start);
         reply.error(&match limit {
-            Limit::KeyMemory if !is_costly => Error::MEMORY_FULL,
-            Limit::Disk if !is_costly => Error::DISK_FULL,
+            Limit::KeyMemory if !is_expensive => Error::MEMORY_FULL,
+            Limit::Disk if !is_expensive => Error::DISK_FULL,
             _ => guard.limits().error(limit),
         });
     }

@@ -101,7 +101,8 @@ impl Keyspace {
         run_or_reply_error(check, reply);
     }
 
-    /// Whether a write that is not costly may give elements to a key that `is_awaited` selects, or remove its stream.
+    /// Whether a write that is not expensive may give elements to a key that `is_awaited` selects, or remove its
+    /// stream.
     pub(crate) fn may_fill(&self, spec: &Spec, prefixed: &[&[u8]], is_awaited: impl Fn(KeyId) -> bool) -> bool {
         let (database, args) = split_prefix(prefixed);
         let (spec, args) = spec.inner(args);

@@ -278,9 +278,9 @@ fn some_commands_follow_the_earlier_requests_of_their_pipeline() {
 }
 
 #[test]
-fn only_a_costly_read_follows_a_costly_read() {
+fn only_an_expensive_read_follows_an_expensive_read() {
     let (mut busy, server) = (client(|it| add_reads(it, 1)), Server::default());
-    busy.note_costly_read();
+    busy.note_expensive_read();
     assert_eq!(outcome(&busy, "keys *", &server), "Run");
     assert_eq!(outcome(&busy, "get a", &server), "EarlierReplies");
     add_reads(&mut busy, 30);

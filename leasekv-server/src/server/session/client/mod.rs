@@ -166,7 +166,7 @@ struct Backlog {
     /// How many of them are reads.
     reads: usize,
     /// Whether the newest unanswered request is an expensive read, which other requests could overtake.
-    ends_with_costly_read: bool,
+    ends_with_expensive_read: bool,
     /// The packed arguments of the newest unanswered request, if it is a blocking request from a named user. Otherwise
     /// empty. They are needed to check the request again if the user's permissions change.
     blocking_request: Vec<u8>,
@@ -216,7 +216,7 @@ impl Backlog {
         self.answered += 1;
         self.reads -= usize::from(!oldest.request.is_write);
         if self.pending.is_empty() {
-            (self.ends_with_costly_read, self.deliveries, self.blocking_request) = (false, 0, Vec::new());
+            (self.ends_with_expensive_read, self.deliveries, self.blocking_request) = (false, 0, Vec::new());
         }
         self.expected_bytes -= oldest.request.reply_bytes;
         self.longest_write.remove_first(self.pending.len());
@@ -427,12 +427,12 @@ impl Client {
 
     /// Whether the client is waiting for an expensive read. If so, it may submit only more expensive reads. Those wait
     /// in a separate queue, and any other request would overtake them.
-    pub(super) fn awaits_costly_read(&self) -> bool {
-        self.backlog.ends_with_costly_read
+    pub(super) fn awaits_expensive_read(&self) -> bool {
+        self.backlog.ends_with_expensive_read
     }
 
-    pub(super) fn note_costly_read(&mut self) {
-        self.backlog.ends_with_costly_read = true;
+    pub(super) fn note_expensive_read(&mut self) {
+        self.backlog.ends_with_expensive_read = true;
     }
 
     /// Counts the receivers of a message that the client has just published. At [`MAX_DELIVERIES`], the client must

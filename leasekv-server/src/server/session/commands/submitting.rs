@@ -163,8 +163,8 @@ fn pass_on(
     // After a change of `notify-keyspace-events`, hold later requests until the change is applied. Otherwise a
     // pipelined `CONFIG GET`, which the server answers at once, would return the old value.
     client.must_drain = spec.op == Op::SetEvents;
-    if client.is_standalone && is_costly_read(spec, args) && shared.member().has_waiting(request.connection) {
-        client.note_costly_read();
+    if client.is_standalone && is_expensive_read(spec, args) && shared.member().has_waiting(request.connection) {
+        client.note_expensive_read();
     }
     if let (Op::Publish | Op::Spublish, [.., channel, _]) = (spec.op, args) {
         client
@@ -173,6 +173,6 @@ fn pass_on(
 }
 
 /// Whether a request from the standalone port goes into the member's separate queue for expensive reads.
-pub(crate) fn is_costly_read(spec: &Spec, args: &[&[u8]]) -> bool {
+pub(crate) fn is_expensive_read(spec: &Spec, args: &[&[u8]]) -> bool {
     spec.kind == Kind::Read && spec.op != Op::Script && spec.is_costly(args)
 }
