@@ -8,7 +8,7 @@ use super::clients::{Clients, Proposal};
 use super::forwarding::Origin;
 use super::log::{Audience, Words, run_each};
 use crate::redis::keyspace::waiting::may_add_entries;
-use crate::redis::marks::{Mark, Place};
+use crate::redis::marks::{Mark, PositionMark};
 use crate::redis::{Keyspace, Spec};
 
 /// Limits the work for blocked `XREAD`s in one entry. A reader that waits for an ID far in the future is examined after
@@ -100,7 +100,8 @@ impl Audience for Answering<'_> {
         }
         self.readers.may_have_data |= may_add_entries(spec);
         if let Some(mark) = mark {
-            self.readers.is_between_requests = !matches!(Place::of(mark), Some(Place::Outcome(_) | Place::Boundary));
+            self.readers.is_between_requests =
+                !matches!(PositionMark::of(mark), Some(PositionMark::Outcome(_) | PositionMark::Boundary));
         }
         self.origin.intercept(keyspace, spec, args, self.clients)
     }

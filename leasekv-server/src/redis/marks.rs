@@ -21,7 +21,7 @@ impl Ticket {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark<'a> {
-    /// This is the place of a request. It is the first of so many whose replies the origin computes itself: the writes
+    /// The log position of a request. It is the first of so many whose replies the origin computes itself: the writes
     /// among them follow, and the reads are left out.
     Place(Ticket, u64),
     /// The encoded reply to a request whose outcome ends here.
@@ -60,7 +60,7 @@ impl<'a> Mark<'a> {
 ///
 /// Each kind stands between two requests, where any member may answer a blocked `XREAD`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum PositionMark {
     /// So many forwarded requests follow. Each write is a request by itself.
     Forwarded { first: Ticket, count: u64 },
     /// The same for the leader's direct requests.
@@ -71,23 +71,23 @@ pub(crate) enum Place {
     Boundary,
 }
 
-impl Place {
-    pub(crate) fn of(mark: Mark<'_>) -> Option<Place> {
+impl PositionMark {
+    pub(crate) fn of(mark: Mark<'_>) -> Option<PositionMark> {
         match mark {
-            Mark::Place(Ticket::NONE, 0) => Some(Place::Boundary),
-            Mark::Place(Ticket::NONE, count) => Some(Place::Direct { count }),
-            Mark::Place(ticket, 0) => Some(Place::Outcome(ticket)),
-            Mark::Place(first, count) => Some(Place::Forwarded { first, count }),
+            Mark::Place(Ticket::NONE, 0) => Some(PositionMark::Boundary),
+            Mark::Place(Ticket::NONE, count) => Some(PositionMark::Direct { count }),
+            Mark::Place(ticket, 0) => Some(PositionMark::Outcome(ticket)),
+            Mark::Place(first, count) => Some(PositionMark::Forwarded { first, count }),
             Mark::Reply(..) => None,
         }
     }
 
     pub(crate) fn mark(self) -> Mark<'static> {
         match self {
-            Place::Boundary => Mark::Place(Ticket::NONE, 0),
-            Place::Direct { count } => Mark::Place(Ticket::NONE, count),
-            Place::Outcome(ticket) => Mark::Place(ticket, 0),
-            Place::Forwarded { first, count } => Mark::Place(first, count),
+            PositionMark::Boundary => Mark::Place(Ticket::NONE, 0),
+            PositionMark::Direct { count } => Mark::Place(Ticket::NONE, count),
+            PositionMark::Outcome(ticket) => Mark::Place(ticket, 0),
+            PositionMark::Forwarded { first, count } => Mark::Place(first, count),
         }
     }
 }
@@ -113,13 +113,16 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_place_is_told_from_the_others() {
+    fn each_kind_of_position_mark_is_decoded_as_itself() {
         let first = Ticket { run: 9, number: 0 };
-        for place in
-            [Place::Boundary, Place::Direct { count: 1 }, Place::Outcome(first), Place::Forwarded { first, count: 1 }]
-        {
-            assert_eq!(Place::of(place.mark()), Some(place));
+        for position in [
+            PositionMark::Boundary,
+            PositionMark::Direct { count: 1 },
+            PositionMark::Outcome(first),
+            PositionMark::Forwarded { first, count: 1 },
+        ] {
+            assert_eq!(PositionMark::of(position.mark()), Some(position));
         }
-        assert_eq!(Place::of(Mark::Reply(first, b"")), None);
+        assert_eq!(PositionMark::of(Mark::Reply(first, b"")), None);
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::legible::legible;
 use super::variables;
 use crate::record::journal::Message;
-use crate::record::sight::{Place, Read, Replica, Sight};
+use crate::record::sight::{Read, Replica, Sight, SourceLocation};
 use crate::record::time::nanoseconds;
 use leasekv::id::Id;
 
@@ -68,8 +68,8 @@ impl Code<'_> {
 /// Returns the files with their lines. Those that occur in a call stack get their space first.
 fn sources(sight: &Sight) -> Vec<Value> {
     let mut uses = vec![0_usize; sight.sources.len()];
-    for place in sight.stacks.iter().flatten() {
-        uses.get_mut(place.source).into_iter().for_each(|count| *count += 1);
+    for location in sight.stacks.iter().flatten() {
+        uses.get_mut(location.source).into_iter().for_each(|count| *count += 1);
     }
     let mut by_use: Vec<usize> = (0..uses.len()).collect();
     by_use.sort_by_key(|at| std::cmp::Reverse(uses[*at]));
@@ -93,11 +93,11 @@ fn lines(text: &str) -> Vec<String> {
 }
 
 /// Returns each stack as a list of `[source, line, function]`. A last `null` stands for further callers.
-fn stacks(stacks: &[Vec<Place>]) -> Vec<Value> {
+fn stacks(stacks: &[Vec<SourceLocation>]) -> Vec<Value> {
     let depth = (MAX_PLACES / stacks.len().max(1)).clamp(1, MAX_DEPTH);
-    let place = |it: &Place| json!([it.source, it.line, legible(&it.function, MAX_NAME_CHARACTERS)]);
-    let stack = |places: &Vec<Place>| {
-        places.iter().take(depth).map(place).chain((places.len() > depth).then_some(Value::Null)).collect()
+    let location = |it: &SourceLocation| json!([it.source, it.line, legible(&it.function, MAX_NAME_CHARACTERS)]);
+    let stack = |locations: &Vec<SourceLocation>| {
+        locations.iter().take(depth).map(location).chain((locations.len() > depth).then_some(Value::Null)).collect()
     };
     stacks.iter().take(MAX_PLACES).map(stack).collect()
 }
@@ -122,8 +122,8 @@ mod tests {
     use super::*;
     use crate::record::sight::Source;
 
-    fn place(source: usize) -> Place {
-        Place { source, line: 1, function: "run".into() }
+    fn location(source: usize) -> SourceLocation {
+        SourceLocation { source, line: 1, function: "run".into() }
     }
 
     #[test]
@@ -139,16 +139,19 @@ mod tests {
             text: Some("x = 1 < 2\n".repeat(50_000)),
             statements: Vec::new(),
         };
-        let sight =
-            Sight { sources: vec![file("data.py"), file("raft.py")], stacks: vec![vec![place(1)]], ..Sight::default() };
+        let sight = Sight {
+            sources: vec![file("data.py"), file("raft.py")],
+            stacks: vec![vec![location(1)]],
+            ..Sight::default()
+        };
         let files = sources(&sight);
         assert_eq!(files[0], json!({"name": "data.py"}));
         assert_eq!(files[1]["lines"][49_999], "x = 1 < 2");
     }
 
     #[test]
-    fn the_stacks_of_a_recursion_keep_their_innermost_places() {
-        let all: Vec<Vec<Place>> = (1..=1_000).map(|depth| vec![place(0); depth]).collect();
+    fn the_stacks_of_a_recursion_keep_their_innermost_locations() {
+        let all: Vec<Vec<SourceLocation>> = (1..=1_000).map(|depth| vec![location(0); depth]).collect();
         let kept = stacks(&all);
         assert_eq!(kept[0], json!([[0, 1, "run"]]));
         let deepest = kept[999].as_array().unwrap();

@@ -3,11 +3,11 @@
 //! Only Python ends with the error's line. Most runtimes print a stack trace after it, and some a footer. So lines are
 //! read in order, and the last error counts, unless the program went on to print other things.
 
-mod place;
+mod location;
 
 use std::collections::VecDeque;
 
-pub(crate) use place::place;
+pub(crate) use location::location;
 
 /// The number of last lines that are kept.
 const LAST_LINES: usize = 60;

@@ -25,7 +25,7 @@ pub(crate) struct Sight {
     /// The program's own files, without libraries.
     pub sources: Vec<Source>,
     /// Each distinct call stack, the innermost place first. It is empty if no code of the program was running.
-    pub stacks: Vec<Vec<Place>>,
+    pub stacks: Vec<Vec<SourceLocation>>,
     /// By the replica's index.
     pub replicas: Vec<Replica>,
     /// Up to when the variables of all replicas are known; `None` without a watched replay.
@@ -48,7 +48,7 @@ pub(crate) struct Source {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Place {
+pub(crate) struct SourceLocation {
     /// An index into [`Sight::sources`].
     pub source: usize,
     /// From 1.
@@ -248,7 +248,7 @@ pub(crate) enum Value {
     Object(Arc<str>, Vec<(Arc<str>, Value)>),
 }
 
-impl Place {
+impl SourceLocation {
     /// Whether it is in a function or a module. Comprehensions and lambdas count as part of their statement.
     pub(crate) fn is_traced(&self) -> bool {
         &*self.function == "<module>" || !self.function.starts_with('<')

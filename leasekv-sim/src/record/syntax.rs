@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use super::sight::{Place, Span};
+use super::sight::{SourceLocation, Span};
 
 /// A simple statement, or the head of a compound one. Statements on one line count as one.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub(crate) struct Statement {
-    /// As in a [`Place`].
+    /// As in a [`SourceLocation`].
     #[serde(skip)]
     pub source: usize,
     pub line: u32,
@@ -73,8 +73,8 @@ pub(crate) enum Role {
 }
 
 impl Statement {
-    pub(crate) fn place(&self) -> Place {
-        Place { source: self.source, line: self.line, function: Arc::from(&*self.function) }
+    pub(crate) fn location(&self) -> SourceLocation {
+        SourceLocation { source: self.source, line: self.line, function: Arc::from(&*self.function) }
     }
 
     /// All of its lines.

@@ -188,7 +188,7 @@ impl Clients {
     }
 
     /// Records that the log has been applied up to the position of a forwarded request.
-    pub(crate) fn note_placed(&mut self, connection: ConnectionId) {
+    pub(crate) fn note_log_position_reached(&mut self, connection: ConnectionId) {
         if let Some(client) = self.table.standalone_mut(connection) {
             client.queued -= 1;
         }

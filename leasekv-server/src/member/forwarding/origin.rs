@@ -205,8 +205,9 @@ impl Origin {
     /// Adds a client's request to `queue` or `reads`.
     pub(crate) fn add(&mut self, request: Submitted, args: &[&[u8]], keyspace: &Keyspace, clients: &mut Clients) {
         let role = if needs_leader(&request) { Role::Write } else { Role::Read };
-        let needs_place = role == Role::Write || request.follows_poll() || self.awaits_pop(&request, args, keyspace);
-        let is_queued = clients.add_forwarded(request.connection, role == Role::Write, needs_place);
+        let needs_log_position =
+            role == Role::Write || request.follows_poll() || self.awaits_pop(&request, args, keyspace);
+        let is_queued = clients.add_forwarded(request.connection, role == Role::Write, needs_log_position);
         let mut packed = self.spare.pop().unwrap_or_default();
         packed.reserve_exact(args.iter().map(|arg| arg.len() + 2).sum::<usize>() + 4);
         pack(args, &mut packed);
@@ -613,7 +614,7 @@ impl Origin {
         let run = self.run.as_mut().expect("a mark has named the run");
         (run.first, run.sent, run.exposed) = (run.first + 1, run.sent.saturating_sub(1), run.exposed - 1);
         let first = self.queue.pop_front().expect("the exposed requests are in the queue");
-        clients.note_placed(first.request.connection);
+        clients.note_log_position_reached(first.request.connection);
         first
     }
 

@@ -13,7 +13,7 @@ use crate::member::options::WORK_PER_TURN;
 use crate::redis::Reply;
 use crate::redis::keyspace::can_redo;
 use crate::redis::keyspace::trial::Trial;
-use crate::redis::marks::Place;
+use crate::redis::marks::PositionMark;
 
 /// The most bytes of entries in flight that a trial may redo before it runs its own requests.
 const MAX_REDONE_BYTES: Budget = Budget { usual: 64 << 10, least: 1 << 10 };
@@ -103,7 +103,7 @@ pub(super) fn try_proposal(
                 });
             }
             if trial.take_has_added_entries() {
-                trial.mark(Place::Boundary.mark());
+                trial.mark(PositionMark::Boundary.mark());
             }
             serve(trial, &mut tried.observed);
             count += 1;

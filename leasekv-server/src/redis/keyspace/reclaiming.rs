@@ -53,7 +53,7 @@ impl Owner {
 
 /// How far defragmenting has come.
 #[derive(Clone, Copy, Debug, Default)]
-struct Place {
+struct Cursor {
     database: usize,
     hash: u64,
     row: usize,
@@ -68,7 +68,7 @@ pub(super) struct Reclaiming {
     /// The expected memory when the ratio was last tolerable, and the number of measurements since.
     last_expected: f64,
     high_count: usize,
-    next: Option<Place>,
+    next: Option<Cursor>,
 }
 
 impl Reclaiming {
@@ -87,7 +87,7 @@ impl Reclaiming {
                 return;
             }
             debug!("defragmenting: {resident_bytes} bytes are resident for {key_bytes} bytes of keys");
-            (self.lowest_ratio, self.next) = (ratio, Some(Place::default()));
+            (self.lowest_ratio, self.next) = (ratio, Some(Cursor::default()));
         }
         (self.last_expected, self.high_count) = (expected, 0);
     }
@@ -101,26 +101,26 @@ impl Reclaiming {
     pub(super) fn advance(&mut self, databases: &mut Databases) {
         let mut returned = lock(&self.returned);
         match returned.is_empty() {
-            true => self.next = self.next.and_then(|place| defragment(databases, place)),
+            true => self.next = self.next.and_then(|cursor| defragment(databases, cursor)),
             false => drop(returned.pop_if(|keys| !keys.free_some(LEAVES_FREED_PER_STEP))),
         }
     }
 }
 
-/// Moves some items from `place` on. Returns where to continue, or `None` at the end.
-fn defragment(databases: &mut Databases, mut place: Place) -> Option<Place> {
-    let (database, items) = databases.numbered_mut().find(|(number, _)| *number >= place.database)?;
+/// Moves some items from `cursor` on. Returns where to continue, or `None` at the end.
+fn defragment(databases: &mut Databases, mut cursor: Cursor) -> Option<Cursor> {
+    let (database, items) = databases.numbered_mut().find(|(number, _)| *number >= cursor.database)?;
     let mut moved_bytes = 0;
     while moved_bytes < STEP_BYTES {
-        let end = place.row + ROWS;
-        let Some((hash, item)) = items.relocate(place.hash, place.row..end) else {
-            return Some(Place { database: database + 1, ..Place::default() });
+        let end = cursor.row + ROWS;
+        let Some((hash, item)) = items.relocate(cursor.hash, cursor.row..end) else {
+            return Some(Cursor { database: database + 1, ..Cursor::default() });
         };
         let rows = item.collection().map_or(1, |it| it.row_count());
         moved_bytes += MIN_ITEM_BYTES.max(item.size().footprint / rows.div_ceil(ROWS).max(1));
         // The lowest bits of a hash are 0, so the sum cannot overflow.
-        place =
-            if end < rows { Place { database, hash, row: end } } else { Place { database, hash: hash + 1, row: 0 } };
+        cursor =
+            if end < rows { Cursor { database, hash, row: end } } else { Cursor { database, hash: hash + 1, row: 0 } };
     }
-    Some(place)
+    Some(cursor)
 }

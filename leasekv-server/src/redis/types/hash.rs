@@ -4,7 +4,7 @@
 //! missing, but stays stored until the keyspace removes it. All other fields are *living*.
 
 use super::block::{Draft, NewRow, put_number, take_number};
-use super::table::{Format, Name, Place};
+use super::table::{Format, Name, RowPosition};
 use super::{Slot, SortedSet, Table, Text};
 
 #[derive(Clone, Debug, Default)]
@@ -60,18 +60,18 @@ impl Hash {
 
     /// Sets a field's value, and returns whether the field is new.
     pub(crate) fn set_keeping_deadline(&mut self, name: &[u8], value: &[u8]) -> bool {
-        let (place, old) = self.fields.search(Name::new(name));
+        let (position, old) = self.fields.search(Name::new(name));
         let number = old.map(|old| old.number);
-        self.put(place, number.unwrap_or(self.next_number), name, value);
+        self.put(position, number.unwrap_or(self.next_number), name, value);
         self.next_number = self.next_number.saturating_add(number.is_none().into());
         number.is_none()
     }
 
-    fn put(&mut self, place: Place, number: u64, name: &[u8], value: &[u8]) {
+    fn put(&mut self, position: RowPosition, number: u64, name: &[u8], value: &[u8]) {
         let mut head = Draft::new();
         put_number(number, &mut head);
         put_number(name.len() as u64, &mut head);
-        self.fields.put(place, NewRow::Parts(&[&head, name, value]));
+        self.fields.put(position, NewRow::Parts(&[&head, name, value]));
     }
 
     /// Returns whether the field was stored.

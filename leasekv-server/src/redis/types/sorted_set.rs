@@ -190,11 +190,13 @@ impl SortedSet {
     pub(crate) fn update(&mut self, name: &[u8], change: impl FnOnce(Option<f64>) -> Option<f64>) -> bool {
         let found = (!self.is_small()).then(|| self.by_name.search(Name::new(name)));
         let old = found.map_or_else(|| self.get(name), |(_, old)| old).map(|it| it.score());
-        let (Some(score), place) = (change(old).filter(|new| old != Some(*new)), found.map(|(place, _)| place)) else {
+        let (Some(score), position) =
+            (change(old).filter(|new| old != Some(*new)), found.map(|(position, _)| position))
+        else {
             return false;
         };
         let (rank, old_rank) = (self.rank_for(score, name), old.map(|old| self.rank_for(old, name)));
-        with_row(name, score, place.is_some(), |row| {
+        with_row(name, score, position.is_some(), |row| {
             match old_rank {
                 Some(old) if rank == old || rank == old + 1 => self.ranked.replace(old, 0, row),
                 Some(old) => {
@@ -203,8 +205,8 @@ impl SortedSet {
                 }
                 None => self.ranked.insert(rank, 0, row),
             }
-            if let Some(place) = place {
-                self.by_name.put(place, row);
+            if let Some(position) = position {
+                self.by_name.put(position, row);
             }
         });
         if self.is_small() && !self.could_be_small(1) {
@@ -234,8 +236,8 @@ impl SortedSet {
     fn build_table(&mut self) {
         self.by_name = Table::default();
         for row in self.ranked.range(0..usize::MAX) {
-            let ((place, _), parts) = (self.by_name.search(Name::new(Scores::decode(row.bytes).name)), [row.bytes]);
-            self.by_name.put(place, row.shared.map_or(NewRow::Parts(&parts), NewRow::Shared));
+            let ((position, _), parts) = (self.by_name.search(Name::new(Scores::decode(row.bytes).name)), [row.bytes]);
+            self.by_name.put(position, row.shared.map_or(NewRow::Parts(&parts), NewRow::Shared));
         }
     }
 
@@ -252,8 +254,8 @@ impl SortedSet {
             let Some(row) = self.ranked.get(rank).and_then(|it| relocated(it.shared?)) else { continue };
             self.ranked.replace(rank, 0, NewRow::Shared(&row));
             if !self.is_small() {
-                let (place, _) = self.by_name.search(Name::new(Scores::decode(&row).name));
-                self.by_name.put(place, NewRow::Shared(&row));
+                let (position, _) = self.by_name.search(Name::new(Scores::decode(&row).name));
+                self.by_name.put(position, NewRow::Shared(&row));
             }
         }
         self.ranked.relocate(positions.clone());

@@ -106,7 +106,7 @@ impl<'a> Name<'a> {
 
 /// Where a name is in a table, or where it belongs.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct RowPosition {
     at: usize,
     tag: u32,
     is_occupied: bool,
@@ -130,7 +130,7 @@ impl<F: Format> Table<F> {
     }
 
     #[inline]
-    pub(super) fn search(&self, name: Name) -> (Place, Option<Slot<'_>>) {
+    pub(super) fn search(&self, name: Name) -> (RowPosition, Option<Slot<'_>>) {
         let order =
             |row: Row, tag| Name { bytes: F::decode(row.bytes).name, tag: row.tag }.compare(Name { tag, ..name });
         let by_tag = |tag: &u32| (*tag != name.tag).then_some(*tag < name.tag);
@@ -145,7 +145,7 @@ impl<F: Format> Table<F> {
             found = slot(at);
         }
         let is_narrow = block.is_narrow || block.len() == 0;
-        (Place { at: start + at, tag: name.tag, is_occupied: found.is_some(), is_narrow }, found)
+        (RowPosition { at: start + at, tag: name.tag, is_occupied: found.is_some(), is_narrow }, found)
     }
 
     #[inline]
@@ -158,13 +158,13 @@ impl<F: Format> Table<F> {
     }
 
     /// Adds or replaces the row of a name. The table must not have changed since the [search](Self::search).
-    pub(super) fn put(&mut self, place: Place, row: NewRow) {
-        match place.is_occupied {
-            true => self.0.replace(place.at, place.tag, row),
-            false if self.len() == 0 => self.0 = Sequence::narrow(place.tag, row),
-            false => self.0.insert(place.at, place.tag, row),
+    pub(super) fn put(&mut self, position: RowPosition, row: NewRow) {
+        match position.is_occupied {
+            true => self.0.replace(position.at, position.tag, row),
+            false if self.len() == 0 => self.0 = Sequence::narrow(position.tag, row),
+            false => self.0.insert(position.at, position.tag, row),
         }
-        if place.is_narrow && self.0.packed().is_none() {
+        if position.is_narrow && self.0.packed().is_none() {
             let narrow = std::mem::take(&mut self.0);
             for (at, row) in narrow.range(0..usize::MAX).enumerate() {
                 let (tag, parts) = (Name::new(F::decode(row.bytes).name).tag, [row.bytes]);
@@ -175,7 +175,7 @@ impl<F: Format> Table<F> {
 
     /// Returns the removed slot's [number](Slot::number).
     pub(crate) fn remove(&mut self, name: &[u8]) -> Option<u64> {
-        let (Place { at, .. }, found) = self.search(Name::new(name));
+        let (RowPosition { at, .. }, found) = self.search(Name::new(name));
         let number = found?.number;
         self.0.remove(at..at + 1);
         Some(number)
@@ -243,17 +243,17 @@ impl Set {
         let mut set = Set::default();
         for (at, Name { bytes, tag }) in names.enumerate() {
             let is_narrow = set.0.block_at(0).is_none_or(|(block, _)| block.is_narrow);
-            set.put(Place { at, tag, is_occupied: false, is_narrow }, NewRow::Parts(&[bytes]));
+            set.put(RowPosition { at, tag, is_occupied: false, is_narrow }, NewRow::Parts(&[bytes]));
         }
         set
     }
 
     /// Adds a member, and returns whether it is new.
     pub(crate) fn add(&mut self, name: Name) -> bool {
-        let (place, _) = self.search(name);
-        if !place.is_occupied {
-            self.put(place, NewRow::Parts(&[name.bytes]));
+        let (position, _) = self.search(name);
+        if !position.is_occupied {
+            self.put(position, NewRow::Parts(&[name.bytes]));
         }
-        !place.is_occupied
+        !position.is_occupied
     }
 }

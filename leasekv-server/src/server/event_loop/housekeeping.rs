@@ -9,7 +9,7 @@ use super::output::Output;
 use super::ports::Ports;
 use super::{clients, members};
 use crate::server::process::{bootstrap_risk, system};
-use crate::server::session::{Shared, places};
+use crate::server::session::{Shared, slots};
 use leasekv::consensus::Time;
 
 /// The time between two runs of the checks.
@@ -116,7 +116,7 @@ fn disconnect_late(now: Time, shared: &mut Shared) {
     }
     let is_stuck = |since: Time| now.since(since) > STALL_TIMEOUT;
     for index in
-        select(shared, |connection| connection.stuck_since.is_some_and(is_stuck) || places::is_overdue(connection, now))
+        select(shared, |connection| connection.stuck_since.is_some_and(is_stuck) || slots::is_overdue(connection, now))
     {
         if let Some(from) = shared.connections.get(index).filter(|it| it.stuck_since.is_some()).map(|it| it.from) {
             shared.connections.closings.log(from, &format!("it has read nothing for {} s", STALL_TIMEOUT.as_secs()));

@@ -1,6 +1,6 @@
 //! Listens on the server's ports, and accepts connections.
 //!
-//! Each accepted connection takes a slot of some kind (see [`places`]). Once `--max-clients` is reached, a few extra
+//! Each accepted connection takes a slot of some kind (see [`slots`]). Once `--max-clients` is reached, a few extra
 //! slots keep the server reachable for operators and other members. If those or the slots for HTTP are all taken, a new
 //! connection evicts one whose grace period is over. If there is none, it stays in the listen backlog, and accepting is
 //! retried shortly.
@@ -23,8 +23,8 @@ use crate::server::config::settings::Settings;
 use crate::server::process::stream::Stream;
 use crate::server::process::system::{self, Poll, TcpListener, TcpStream, Waker, bind, listen};
 use crate::server::process::tls::Tls;
-use crate::server::session::connections::{Connection, Connections, Place, Remote};
-use crate::server::session::{Shared, greeting, places};
+use crate::server::session::connections::{Connection, Connections, Remote, SlotKind};
+use crate::server::session::{Shared, greeting, slots};
 use leasekv::consensus::Time;
 
 /// The pause before accepting is retried, if all slots are taken and no connection can be evicted yet.
@@ -90,15 +90,15 @@ impl Ports {
     /// Accepts the connections that wait at one listener, until none is left or no slot is available.
     pub(super) fn accept(&mut self, listener: Token, shared: &mut Shared, lingering: &mut Lingering) {
         loop {
-            let place = match listener {
-                HTTP => Place::Http,
-                _ if Place::Client.is_free(shared) => Place::Client,
-                STANDALONE => Place::Surplus,
-                _ => Place::Operator,
+            let kind = match listener {
+                HTTP => SlotKind::Http,
+                _ if SlotKind::Client.is_free(shared) => SlotKind::Client,
+                STANDALONE => SlotKind::Surplus,
+                _ => SlotKind::Operator,
             };
             let mut evicted = None;
-            if place != Place::Surplus && !place.is_free(shared) {
-                evicted = find_evictable(place, shared);
+            if kind != SlotKind::Surplus && !kind.is_free(shared) {
+                evicted = find_evictable(kind, shared);
                 if evicted.is_none() {
                     self.retry_at.get_or_insert(shared.node.now() + RETRY_INTERVAL);
                     return;
@@ -115,7 +115,7 @@ impl Ports {
                         cut_off(index, shared);
                     }
                     lingering.limit(shared);
-                    if let Err(problem) = self.add_connection(socket, from, listener, place, shared) {
+                    if let Err(problem) = self.add_connection(socket, from, listener, kind, shared) {
                         warn!("refusing a connection from {from}: {problem}");
                     }
                 }
@@ -134,10 +134,10 @@ impl Ports {
         mut socket: TcpStream,
         from: SocketAddr,
         listener: Token,
-        place: Place,
+        kind: SlotKind,
         shared: &mut Shared,
     ) -> Result<(), String> {
-        let is_free = place.is_free(shared);
+        let is_free = kind.is_free(shared);
         let Shared { node, connections, .. } = shared;
         if !is_free || connections.count() >= Connections::MAX {
             // Write errors are ignored: the client may have disconnected.
@@ -159,24 +159,24 @@ impl Ports {
         registered.map_err(|error| error.to_string())?;
         let remote = match listener {
             HTTP => Remote::Http,
-            _ => Remote::Unknown { is_over_limit: place != Place::Client },
+            _ => Remote::Unknown { is_over_limit: kind != SlotKind::Client },
         };
         connections.add(from, stream, remote, node.now());
         let connection = connections.get_mut(index).expect("it was just added");
         connection.is_standalone = listener == STANDALONE;
         let id = connection.id;
-        connections.places.assign(id, place);
+        connections.slots.assign(id, kind);
         Ok(())
     }
 }
 
 /// Chooses a connection to evict from a slot of this kind, and returns its index. Of those whose grace period is over,
 /// it takes the one whose period ended first. Returns `None` if there is none.
-fn find_evictable(place: Place, shared: &mut Shared) -> Option<usize> {
+fn find_evictable(kind: SlotKind, shared: &mut Shared) -> Option<usize> {
     let (connections, now) = (&mut shared.connections, shared.node.now());
-    let indices = connections.places.of(place).iter().map(|id| Connections::index_of(*id));
+    let indices = connections.slots.of(kind).iter().map(|id| Connections::index_of(*id));
     let mut due: Vec<_> =
-        indices.filter_map(|index| Some((places::yields_at(connections.get(index)?), index))).collect();
+        indices.filter_map(|index| Some((slots::evictable_at(connections.get(index)?), index))).collect();
     due.retain(|(at, _)| *at <= now);
     due.sort_unstable();
     // Do not evict a new connection whose first bytes have arrived but are still unread. It only seems silent because

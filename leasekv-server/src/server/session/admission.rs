@@ -28,8 +28,8 @@ use super::commands::versions::Verdict;
 use super::commands::{channels, monitor, standalone, submitting, transactions};
 use super::connections::Connection;
 use super::facts::Facts;
-use super::places;
 use super::shared::Shared;
+use super::slots;
 use crate::budget::Budget;
 use crate::member::{ConnectionId, REPLY_BYTES_PER_TURN, SHORT_REPLY_BYTES};
 use crate::redis::database::with_prefix;
@@ -97,7 +97,7 @@ pub(super) enum Refusal<'a> {
     /// The unread replies take too much memory.
     NoRoom,
     /// The client occupies an operator slot and sent an application's command, but no client slot is free.
-    NoPlace,
+    NoSlot,
     /// The command is unknown, malformed or not available to this client. This also aborts the client's transaction.
     Invalid(Error),
     /// The client's user lacks the permission for this request. This also aborts the client's transaction.
@@ -150,8 +150,8 @@ pub(super) fn decide<'a>(
     if admission == Admission::Refuse {
         return Decision::Refuse(Refusal::NoRoom);
     }
-    if !client.is_counted && !places::is_for_operators(sent) {
-        return Decision::Refuse(Refusal::NoPlace);
+    if !client.is_counted && !slots::is_for_operators(sent) {
+        return Decision::Refuse(Refusal::NoSlot);
     }
     if let (Some(user), Ok(spec)) = (client.user(), &request.spec) {
         // Check the command that the client sent. `EVALSHA` may have been rewritten to `EVAL`, and the two have

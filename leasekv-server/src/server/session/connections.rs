@@ -83,7 +83,7 @@ pub enum Remote {
     /// The kind of connection is not known yet: no bytes have arrived, or only part of a member's handshake.
     Unknown {
         /// Whether the server was already at its client limit when it accepted the connection. If so, the connection is
-        /// kept only for a member or an operator, or if a place has become free.
+        /// kept only for a member or an operator, or if a slot has become free.
         is_over_limit: bool,
     },
     Client(Box<Client>),
@@ -149,7 +149,7 @@ impl Connection {
 
 /// The kind of connection slot that a connection occupies. Each kind has its own limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum SlotKind {
     /// One of the `--max-clients` slots, which `--listen` and the standalone port share.
     Client,
     /// An extra slot at `--listen`, so that members and operators can connect when all client slots are taken.
@@ -162,17 +162,17 @@ pub(crate) enum Place {
 
 /// The IDs of the connections that occupy each kind of slot.
 #[derive(Debug, Default)]
-pub(crate) struct Places([BTreeSet<u64>; 4]);
+pub(crate) struct SlotUsage([BTreeSet<u64>; 4]);
 
-impl Places {
-    pub(crate) fn of(&self, place: Place) -> &BTreeSet<u64> {
-        &self.0[place as usize]
+impl SlotUsage {
+    pub(crate) fn of(&self, kind: SlotKind) -> &BTreeSet<u64> {
+        &self.0[kind as usize]
     }
 
     /// Moves a connection to a slot of the given kind, and frees the slot that it had before.
-    pub(crate) fn assign(&mut self, id: u64, place: Place) {
+    pub(crate) fn assign(&mut self, id: u64, kind: SlotKind) {
         self.release(id);
-        self.0[place as usize].insert(id);
+        self.0[kind as usize].insert(id);
     }
 
     pub(crate) fn release(&mut self, id: u64) {
@@ -192,7 +192,7 @@ pub struct Connections {
     pub clients: usize,
     /// The serial number of the last connection.
     serial: u64,
-    pub(crate) places: Places,
+    pub(crate) slots: SlotUsage,
     pub(crate) closings: Closings,
     /// The users who may log in; `None` without `--users-file`.
     pub(crate) users: Option<Users>,
@@ -295,7 +295,7 @@ impl Connections {
     pub fn remove(&mut self, connection: &Connection) {
         self.buffer_usage.requests -= connection.measured_usage.requests;
         self.buffer_usage.replies -= connection.measured_usage.replies;
-        self.places.release(connection.id);
+        self.slots.release(connection.id);
         self.monitors.remove(connection.id, Self::index_of(connection.id));
         self.free.push(Self::index_of(connection.id));
     }

@@ -15,8 +15,8 @@ use log::{info, warn};
 
 use super::client::Client;
 use super::connections::{Connection, Remote};
-use super::places;
 use super::shared::Shared;
+use super::slots;
 use crate::member::ConnectionId;
 use crate::member::peers::handshake::{Handshake, Refusal};
 use crate::member::peers::{self, former};
@@ -58,7 +58,7 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
         return Ok(0);
     };
     if *first != frames::MAGIC[0] {
-        let is_counted = places::count_as_client(connection.id, shared);
+        let is_counted = slots::count_as_client(connection.id, shared);
         if !is_counted && connection.is_standalone {
             connection.output.buffer_mut().extend_from_slice(TOO_MANY);
             connection.is_closing = true;
@@ -140,7 +140,7 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
                 None => {
                     info!("member {from} has connected from {}", connection.from);
                     connection.remote = Remote::Member(from);
-                    shared.connections.places.release(connection.id);
+                    shared.connections.slots.release(connection.id);
                     return Ok(at);
                 }
                 Some(_) if is_overtaken => format!(

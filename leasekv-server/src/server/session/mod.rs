@@ -12,7 +12,7 @@
 //! | [`delays`] | the samples of the latency monitor (`LATENCY`) |
 //! | [`metrics`] | counters and durations |
 //! | `shared` | the state that all connections share |
-//! | `places` | limits the number of connections, and reserves connection slots for operators |
+//! | `slots` | limits the number of connections, and reserves connection slots for operators |
 //! | [`greeting`] | distinguishes clients from other members |
 //! | [`http`] | serves metrics and health checks |
 //! | [`commands`] | runs a request: answers it, or submits it to the member |
@@ -34,9 +34,9 @@ pub mod http;
 mod look_ahead;
 pub mod metrics;
 mod monitors;
-pub(crate) mod places;
 mod released;
 pub mod serving;
 mod shared;
+pub(crate) mod slots;
 
 pub use shared::Shared;

@@ -15,7 +15,7 @@ use super::commands::caller::Caller;
 use super::commands::{dispatch, scripts, standalone, submitting, transactions};
 use super::connections::{Connection, Remote};
 use super::shared::Shared;
-use super::{greeting, look_ahead, places};
+use super::{greeting, look_ahead, slots};
 use crate::member::ConnectionId;
 use crate::redis::op::Op;
 use crate::redis::{self, Error, Kind, Limits};
@@ -94,8 +94,8 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
         let request = Request { sent, args, spec, has_caught_up };
         // A client in an operator slot has sent an application's command. Move it to a client slot if one is free.
         // Otherwise `decide` refuses the request.
-        if !caller.client.is_counted && admission == Admission::Run && !places::is_for_operators(sent) {
-            caller.client.is_counted = places::count_as_client(caller.connection_id, shared);
+        if !caller.client.is_counted && admission == Admission::Run && !slots::is_for_operators(sent) {
+            caller.client.is_counted = slots::count_as_client(caller.connection_id, shared);
         }
 
         let decision = decide(caller.client, &request, admission, load, shared, now);
@@ -215,7 +215,7 @@ fn refuse(
             }
             return false;
         }
-        Refusal::NoPlace => {
+        Refusal::NoSlot => {
             caller.reply(|reply| reply.encoded(greeting::TOO_MANY));
             greeting::note_rejected(caller.from, shared);
             return true;

@@ -13,7 +13,7 @@ use crate::record::sight::{self, Expression, Value};
 use crate::record::syntax::Statement;
 
 /// A file's number, a line, and a function.
-pub(super) type Place = (usize, u32, String);
+pub(super) type RawLocation = (usize, u32, String);
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -22,7 +22,7 @@ pub(super) enum Note {
     Source(String, Option<String>),
     /// A file's number and its statements.
     Syntax(usize, Vec<Statement>),
-    Stack(Vec<Place>),
+    Stack(Vec<RawLocation>),
     /// The datagram's position in the turn, the stack that sent it, and the one that queued it.
     Send(usize, usize, usize),
     /// A time, the size passed to `recv`, and a stack.

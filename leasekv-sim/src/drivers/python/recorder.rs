@@ -9,7 +9,8 @@ use std::time::Duration;
 use super::notes::{self, Note};
 use crate::record::journal::MessageNumber;
 use crate::record::sight::{
-    Change, Edit, Exception, Gap, Order, Place, Probe, Read, Replica, Sent, Sight, Source, StackNumber, Variable, Wait,
+    Change, Edit, Exception, Gap, Order, Probe, Read, Replica, Sent, Sight, Source, SourceLocation, StackNumber,
+    Variable, Wait,
 };
 use leasekv::id::Id;
 
@@ -21,7 +22,7 @@ const NO_STACK: StackNumber = 0;
 #[derive(Debug)]
 pub(super) struct Recorder {
     pub sight: Sight,
-    stacks: HashMap<Vec<Place>, StackNumber>,
+    stacks: HashMap<Vec<SourceLocation>, StackNumber>,
     processes: Vec<Process>,
     message_bytes: usize,
     /// The processor time that all processes have reported.
@@ -173,8 +174,8 @@ impl Recorder {
         self.processes[index].stacks.get(number.checked_sub(1)?).copied()
     }
 
-    fn place(&self, index: usize, (source, line, function): notes::Place) -> Option<Place> {
-        Some(Place { source: *self.processes[index].sources.get(source)?, line, function: function.into() })
+    fn location(&self, index: usize, (source, line, function): notes::RawLocation) -> Option<SourceLocation> {
+        Some(SourceLocation { source: *self.processes[index].sources.get(source)?, line, function: function.into() })
     }
 
     fn add(&mut self, index: usize, start: Duration, note: Note) {
@@ -193,11 +194,12 @@ impl Recorder {
                     self.sight.sources[source].statements = statements;
                 }
             }
-            Note::Stack(places) => {
-                let places: Vec<Place> = places.into_iter().filter_map(|it| self.place(index, it)).collect();
+            Note::Stack(locations) => {
+                let locations: Vec<SourceLocation> =
+                    locations.into_iter().filter_map(|it| self.location(index, it)).collect();
                 let stacks = &mut self.sight.stacks;
-                let number = *self.stacks.entry(places).or_insert_with_key(|places| {
-                    stacks.push(places.clone());
+                let number = *self.stacks.entry(locations).or_insert_with_key(|locations| {
+                    stacks.push(locations.clone());
                     stacks.len() - 1
                 });
                 self.processes[index].stacks.push(number);

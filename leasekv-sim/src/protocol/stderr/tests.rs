@@ -54,21 +54,21 @@ fn without_a_known_error_the_last_line_counts() {
     assert_eq!(error_line(&kept("\n \n")), None);
 }
 
-fn place_in(text: &str) -> String {
-    place(&kept(text)).map_or_else(|| "-".to_owned(), |it| format!("{}:{}", it.file, it.line))
+fn location_in(text: &str) -> String {
+    location(&kept(text)).map_or_else(|| "-".to_owned(), |it| format!("{}:{}", it.file, it.line))
 }
 
 /// `-` is a case without a place in the program, or one whose error names it.
 #[test]
-fn the_place_is_found_in_the_output_of_each_runtime() {
+fn the_location_is_found_in_the_output_of_each_runtime() {
     let cases = include_str!("crashes.txt").split(">>> ").skip(1);
-    let places: Vec<String> = cases.map(|case| place_in(case.split_once('\n').unwrap().1)).collect();
+    let locations: Vec<String> = cases.map(|case| location_in(case.split_once('\n').unwrap().1)).collect();
     let expected = "a.js:1 - c.js:1 d.js:1 f.js:1 g.js:1 A.java:1 - - - - - - - - - - s.py:1 - - - raft.go:41 -";
-    assert_eq!(places.join(" "), expected);
+    assert_eq!(locations.join(" "), expected);
 }
 
 #[test]
-fn the_place_is_the_innermost_one_outside_of_libraries() {
+fn the_location_is_the_innermost_one_outside_of_libraries() {
     let python = r#"Traceback (most recent call last):
   File "/my app/3700kvstore", line 90, in <module>
     run()
@@ -76,12 +76,12 @@ fn the_place_is_the_innermost_one_outside_of_libraries() {
     return json.loads(data)
   File "/usr/lib/python3.11/json/__init__.py", line 346, in loads
 json.decoder.JSONDecodeError: Extra data: line 1 column 3 (char 2)"#;
-    assert_eq!(place_in(python), "net.py:14");
+    assert_eq!(location_in(python), "net.py:14");
     let go = "panic: bad\n\nencoding/json.f()\n\t/usr/local/go/src/encoding/json/a.go:7 +0x1\nmain.f()\n\t/app/raft.go:9 +0x1";
-    assert_eq!(place_in(go), "raft.go:9");
+    assert_eq!(location_in(go), "raft.go:9");
     let node = "Error: send to 127.0.0.1:80\n    at send (node:dgram:6:1)\n    at tick (/app/4730kvstore:12:5)";
-    assert_eq!(place_in(node), "4730kvstore:12");
-    assert_eq!(place_in("Unhandled exception. System.Exception: no\n   at R.F() in /app/R.cs:line 7"), "R.cs:7");
+    assert_eq!(location_in(node), "4730kvstore:12");
+    assert_eq!(location_in("Unhandled exception. System.Exception: no\n   at R.F() in /app/R.cs:line 7"), "R.cs:7");
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn any_lines_of_any_crashes_can_be_read_together() {
     for step in 1..300 {
         let mixed: Vec<String> = (0..12).map(|at| lines[(at * at + 7) * step % lines.len()].to_owned()).collect();
         error_line(&mixed);
-        assert!(place(&mixed).is_none_or(|it| mixed.iter().any(|line| line.contains(it.file))));
+        assert!(location(&mixed).is_none_or(|it| mixed.iter().any(|line| line.contains(it.file))));
     }
 }
 

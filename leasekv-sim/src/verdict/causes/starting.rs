@@ -207,7 +207,7 @@ fn last_output(death: &Death) -> &[String] {
 /// line of each stream.
 fn last_words(death: &Death) -> String {
     let (on_stderr, on_stdout) = stderr::split(last_output(death));
-    let place = |lines| stderr::place(lines).map(|it| format!("at line {} of {}", it.line, it.file));
+    let place = |lines| stderr::location(lines).map(|it| format!("at line {} of {}", it.line, it.file));
     let error = stderr::error_line(on_stderr).unwrap_or_else(|| "nothing on stderr".to_owned());
     let printed = stderr::error_line(on_stdout).map(|line| match place(on_stdout) {
         Some(place) => format!("; it printed on stdout an error {place}: {line}"),

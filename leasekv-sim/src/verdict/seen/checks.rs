@@ -11,7 +11,7 @@ use super::puts::{MIN_PUTS, Puts, is_named_log};
 use super::roles::{Reign, Roles};
 use super::view::{Header, Point, STEP, View, list, shown};
 use crate::record::exchange::Request;
-use crate::record::sight::{Edit, Place, Scope, Value};
+use crate::record::sight::{Edit, Scope, SourceLocation, Value};
 use crate::verdict::causes::{join_with_and, refuses, seconds};
 use leasekv::id::Id;
 
@@ -35,7 +35,7 @@ pub(super) struct Broken {
     pub point: Point,
     pub text: String,
     /// The call stack at which the rule was broken, innermost frame first.
-    pub places: Vec<Place>,
+    pub locations: Vec<SourceLocation>,
 }
 
 /// Checks that a replica had heard from a majority between the start of its election and becoming leader. Any message
@@ -69,7 +69,7 @@ pub(super) fn votes(view: &View<'_>, roles: &Roles<'_>, reign: &Reign) -> Option
             view.majority(),
             view.report.config.replicas,
         );
-        Broken { rule: Rule::Votes, point, text, places: view.changers(point).to_vec() }
+        Broken { rule: Rule::Votes, point, text, locations: view.changers(point).to_vec() }
     })
 }
 
@@ -191,8 +191,9 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> V
             Some(_) if roles.reign_at(point).is_some() || Header::of(&sent.text).kind == "put" => {}
             Some(at) => {
                 let entry = |slots: &[Option<&str>]| entry(view, slots.get(at).copied());
-                let places = step.iter().filter_map(|change| view.code.places(view.change(id, *change).stack?).first());
-                let mut lines: Vec<String> = places.map(|place| view.code.place(place)).collect();
+                let locations =
+                    step.iter().filter_map(|change| view.code.locations(view.change(id, *change).stack?).first());
+                let mut lines: Vec<String> = locations.map(|location| view.code.location(location)).collect();
                 lines.dedup();
                 lines.truncate(2);
                 let text = format!(
@@ -209,7 +210,7 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> V
                     entry(&other.slots),
                 );
                 let point = view.before_change(id, step[0]);
-                let broken = Broken { rule: Rule::Logs, point, text, places: view.changers(point).to_vec() };
+                let broken = Broken { rule: Rule::Logs, point, text, locations: view.changers(point).to_vec() };
                 let values = [own[at], other.slots.get(at).copied().flatten()];
                 open.insert(id, found.len());
                 found.push(Difference { broken, sender, until: Duration::MAX, values });
@@ -268,7 +269,7 @@ pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<
         let stack = view.change(point.id, point.changes).stack;
         Some((point, view.changers(point), format!("wrote {} to `{store}`", view.put_name(put)), view.code.at(stack)))
     };
-    let (point, places, what, at) = acknowledged.or_else(applied)?;
+    let (point, locations, what, at) = acknowledged.or_else(applied)?;
     let then = |id: Id| if id == point.id { point } else { view.after(id, point.time) };
     if !view.ids().all(|id| view.knows(then(id), log)) {
         return None;
@@ -291,11 +292,11 @@ pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<
         let has_come = view.handled(view.before_send(*id, sent)).is_some_and(|read| read.text.contains(value));
         has_come && !refuses(&sent.text) && puts.never_had(view, then(*id), log, put)
     });
-    let (point, places, text) = match reply {
+    let (point, locations, text) = match reply {
         Some((id, sent)) => {
             (view.before_send(id, sent), view.code.makers(sent), format!("{text}. {id} had replied without it"))
         }
-        None => (point, places, text),
+        None => (point, locations, text),
     };
-    Some(Broken { rule: Rule::Commits, point, text, places: places.to_vec() })
+    Some(Broken { rule: Rule::Commits, point, text, locations: locations.to_vec() })
 }

@@ -1,13 +1,13 @@
 //! Queries on the replica's Python source: formats source locations for the report, and finds related statements, such
 //! as the callers of a function or the conditions around a statement.
 //!
-//! A [`Place`] is a source location, and a list of them is a call stack, innermost first. A *hub* is a function that
-//! all kinds of messages pass through, such as the main loop. A hub says little about any one message, so the report
-//! prefers other functions.
+//! A [`SourceLocation`] is a source location, and a list of them is a call stack, innermost first. A *hub* is a
+//! function that all kinds of messages pass through, such as the main loop. A hub says little about any one message, so
+//! the report prefers other functions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use crate::record::sight::{Place, Sent, Sight, Span, StackNumber};
+use crate::record::sight::{Sent, Sight, SourceLocation, Span, StackNumber};
 use crate::record::syntax::{Kind, Part, Role, Statement};
 use leasekv::text::excerpt;
 
@@ -39,8 +39,8 @@ impl<'a> Code<'a> {
         let mut code = Code { sight, lines, senders, hubs: HashSet::new() };
         let mut types: HashMap<_, BTreeSet<&str>> = HashMap::new();
         for (&stack, kinds) in &code.senders {
-            for place in code.places(stack) {
-                types.entry((place.source, &*place.function)).or_default().extend(kinds);
+            for location in code.locations(stack) {
+                types.entry((location.source, &*location.function)).or_default().extend(kinds);
             }
         }
         let drains = sight
@@ -51,19 +51,21 @@ impl<'a> Code<'a> {
             .map(|sent| sent.stack);
         let readers: BTreeSet<_> =
             sight.replicas.iter().flat_map(|replica| &replica.reads).map(|read| read.stack).chain(drains).collect();
-        let readers =
-            readers.into_iter().flat_map(|stack| code.places(stack)).map(|place| (place.source, &*place.function));
+        let readers = readers
+            .into_iter()
+            .flat_map(|stack| code.locations(stack))
+            .map(|location| (location.source, &*location.function));
         code.hubs =
             types.into_iter().filter(|entry| entry.1.len() >= HUB_TYPES).map(|entry| entry.0).chain(readers).collect();
         code
     }
 
-    pub(super) fn places(&self, stack: StackNumber) -> &'a [Place] {
-        self.sight.stacks.get(stack).map_or(&[], |places| places)
+    pub(super) fn locations(&self, stack: StackNumber) -> &'a [SourceLocation] {
+        self.sight.stacks.get(stack).map_or(&[], |locations| locations)
     }
 
-    pub(super) fn is_hub(&self, place: &Place) -> bool {
-        self.hubs.contains(&(place.source, &*place.function))
+    pub(super) fn is_hub(&self, location: &SourceLocation) -> bool {
+        self.hubs.contains(&(location.source, &*location.function))
     }
 
     /// Whether the part `span` of a condition in a hub does nothing but test the type of a message.
@@ -75,7 +77,7 @@ impl<'a> Code<'a> {
         };
         let inside = |span: Span| test.parts.iter().filter(move |part| span.contains(part.span));
         let choices = test.parts(Role::Choice, span).filter(|choice| inside(choice.span).any(is_type));
-        self.is_hub(&test.place())
+        self.is_hub(&test.location())
             && choices.clone().next().is_some()
             && inside(span).all(|part| choices.clone().any(|choice| choice.span.contains(part.span)))
     }
@@ -87,22 +89,22 @@ impl<'a> Code<'a> {
         selects(&statement) || results.any(|result| statement.part(Role::Read, result).is_some())
     }
 
-    pub(super) fn file(&self, place: &Place) -> &'a str {
-        self.sight.sources.get(place.source).map_or("", |source| &source.name)
+    pub(super) fn file(&self, location: &SourceLocation) -> &'a str {
+        self.sight.sources.get(location.source).map_or("", |source| &source.name)
     }
 
     /// Formats a source location, such as "line 12 in `run`". The file is named if the program has several.
-    pub(super) fn place(&self, place: &Place) -> String {
-        let file = if self.sight.sources.len() > 1 { format!(" of {}", self.file(place)) } else { String::new() };
+    pub(super) fn location(&self, location: &SourceLocation) -> String {
+        let file = if self.sight.sources.len() > 1 { format!(" of {}", self.file(location)) } else { String::new() };
         let function =
-            if place.function.starts_with('<') { String::new() } else { format!(" in `{}`", place.function) };
-        format!("line {}{file}{function}", place.line)
+            if location.function.starts_with('<') { String::new() } else { format!(" in `{}`", location.function) };
+        format!("line {}{file}{function}", location.line)
     }
 
     /// Formats a call stack, such as " at line 12 in `apply`, called from line 40 in `run`". Empty if none of the
     /// program's own code was running.
     pub(super) fn at(&self, stack: impl Into<Option<StackNumber>>) -> String {
-        self.at_places(stack.into().map_or(&[], |number| self.places(number)))
+        self.at_locations(stack.into().map_or(&[], |number| self.locations(number)))
     }
 
     /// Like [`Code::at`], for the line that made a message, without the helpers that send every message.
@@ -117,42 +119,45 @@ impl<'a> Code<'a> {
 
     /// The call stack that created a message, without the inner frames of shared helpers such as `send(message)`. Inner
     /// frames count as shared if a different caller has sent other types of messages through the same frames.
-    pub(super) fn makers(&self, sent: &Sent) -> &'a [Place] {
-        let (places, kinds) = (self.places(origin(sent)), self.senders.get(&origin(sent)));
+    pub(super) fn makers(&self, sent: &Sent) -> &'a [SourceLocation] {
+        let (locations, kinds) = (self.locations(origin(sent)), self.senders.get(&origin(sent)));
         let is_helper = |&depth: &usize| {
             self.senders.iter().any(|(&other, other_kinds)| {
-                let other = self.places(other);
+                let other = self.locations(other);
                 Some(other_kinds) != kinds
-                    && other.get(..depth) == places.get(..depth)
-                    && other.get(depth).is_some_and(|caller| *caller != places[depth])
+                    && other.get(..depth) == locations.get(..depth)
+                    && other.get(depth).is_some_and(|caller| *caller != locations[depth])
             })
         };
         // A shared helper may itself call functions that have no other caller. Skip those frames too.
-        let depths = (1..places.len()).skip_while(|depth| !is_helper(depth));
-        &places[depths.take_while(is_helper).last().unwrap_or(0)..]
+        let depths = (1..locations.len()).skip_while(|depth| !is_helper(depth));
+        &locations[depths.take_while(is_helper).last().unwrap_or(0)..]
     }
 
     fn made_at(&self, sent: &Sent, is_brief: bool) -> String {
-        let places = self.makers(sent);
-        let is_enough = is_brief && places.get(1).is_some_and(|caller| self.is_hub(caller)) && !self.is_hub(&places[0]);
-        let at = self.at_places(if is_enough { &places[..1] } else { places });
+        let locations = self.makers(sent);
+        let is_enough =
+            is_brief && locations.get(1).is_some_and(|caller| self.is_hub(caller)) && !self.is_hub(&locations[0]);
+        let at = self.at_locations(if is_enough { &locations[..1] } else { locations });
         if sent.queued.is_some() && !at.is_empty() { format!(" through a queue,{at}") } else { at }
     }
 
-    fn at_places(&self, places: &[Place]) -> String {
-        let places = places.iter().filter(|place| place.is_traced());
+    fn at_locations(&self, locations: &[SourceLocation]) -> String {
+        let locations = locations.iter().filter(|location| location.is_traced());
         // Omit the frames that were already on the stack of a replica's first read, such as the call of `main`.
-        let is_start = |place: &Place| {
+        let is_start = |location: &SourceLocation| {
             let mut reads = self.sight.replicas.iter().filter_map(|replica| replica.reads.first());
-            reads.any(|read| self.places(read.stack).contains(place))
+            reads.any(|read| self.locations(read.stack).contains(location))
         };
-        let shown = places.enumerate().take(MAX_PLACES).take_while(|&(depth, place)| match depth {
+        let shown = locations.enumerate().take(MAX_PLACES).take_while(|&(depth, location)| match depth {
             0 => true,
-            1 => !is_start(place),
-            _ => !self.is_hub(place) && !is_start(place),
+            1 => !is_start(location),
+            _ => !self.is_hub(location) && !is_start(location),
         });
         shown
-            .map(|(depth, place)| format!("{}{}", [" at ", ", called from ", ", from "][depth], self.place(place)))
+            .map(|(depth, location)| {
+                format!("{}{}", [" at ", ", called from ", ", from "][depth], self.location(location))
+            })
             .collect()
     }
 
@@ -170,13 +175,13 @@ impl<'a> Code<'a> {
         all[..all.partition_point(|statement| statement.line <= line)].last().filter(|statement| line <= statement.end)
     }
 
-    pub(super) fn statement(&self, place: &Place) -> Option<&'a Statement> {
-        self.statement_in(place.source, place.line)
+    pub(super) fn statement(&self, location: &SourceLocation) -> Option<&'a Statement> {
+        self.statement_in(location.source, location.line)
     }
 
     /// Quotes the statement at a source location, such as "`if votes > 2`". `None` if the source is not known.
-    pub(super) fn quote(&self, place: &Place) -> Option<String> {
-        let text = self.statement(place)?.text.replace('\t', " ");
+    pub(super) fn quote(&self, location: &SourceLocation) -> Option<String> {
+        let text = self.statement(location)?.text.replace('\t', " ");
         Some(format!("`{}`", excerpt(text.trim_end_matches(':'), MAX_QUOTED)))
     }
 

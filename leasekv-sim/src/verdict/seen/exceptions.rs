@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::roles::has_any;
 use super::steps::{arrival, step};
 use super::view::{Point, View};
-use super::{Notes, Watched, excerpts, places};
+use super::{Notes, Watched, excerpts, locations};
 use crate::record::exchange::Request;
 use crate::record::sight::{Exception, Probe};
 use crate::verdict::causes::{plural, seconds};
@@ -53,8 +53,8 @@ pub(super) fn caught<'a>(view: &View<'a>, since: Duration) -> Vec<Caught<'a>> {
 impl<'a> Caught<'a> {
     /// The recorded occasions on which the replica `id` raised an exception at this source location.
     fn raises(self, view: &View<'a>, id: Id) -> impl Iterator<Item = &'a Probe> {
-        let place = view.code.places(self.exception.stack).iter().find(|place| place.is_traced());
-        view.replica(id).probes.iter().filter(move |probe| probe.is_raised && view.place_of(probe) == place)
+        let location = view.code.locations(self.exception.stack).iter().find(|location| location.is_traced());
+        view.replica(id).probes.iter().filter(move |probe| probe.is_raised && view.location_of(probe) == location)
     }
 
     /// Whether the exception may explain why a get missed `put`. That is so in two cases:
@@ -118,7 +118,7 @@ impl<'a> Caught<'a> {
             plural(exception.count, "exception"),
             if exception.count == 1 { "was" } else { "were" },
             view.code.at(exception.stack),
-            places::quoted(exception),
+            locations::quoted(exception),
         )
     }
 }

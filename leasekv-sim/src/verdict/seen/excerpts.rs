@@ -10,7 +10,7 @@ use super::code::{assigns, origin};
 use super::slice::{Link, Slice, Step, Weighted};
 use super::stalls::{Blocker, Stall};
 use super::view::{Point, STEP, View, shown};
-use crate::record::sight::{Edit, Exception, Place, Probe, Sent, Value};
+use crate::record::sight::{Edit, Exception, Probe, Sent, SourceLocation, Value};
 use crate::record::syntax::{Kind, Statement};
 use crate::record::time::nanoseconds;
 use crate::verdict::causes::{Excerpt, Mark, seconds};
@@ -31,9 +31,9 @@ const WHOLE_LINES: u32 = 3;
 /// Longer lines are cut.
 const MAX_LINE_BYTES: usize = 400;
 
-/// An excerpt that explains why the innermost statement of the call stack `places` ran as it did.
-pub(super) fn ran<'a>(view: &View<'a>, point: Point, places: &'a [Place]) -> Option<Excerpt> {
-    let start = Step::at(view, point, places)?;
+/// An excerpt that explains why the innermost statement of the call stack `locations` ran as it did.
+pub(super) fn ran<'a>(view: &View<'a>, point: Point, locations: &'a [SourceLocation]) -> Option<Excerpt> {
+    let start = Step::at(view, point, locations)?;
     let slice = Slice::of(view, &[start], None);
     let decided = slice
         .iter()
@@ -47,7 +47,8 @@ pub(super) fn ran<'a>(view: &View<'a>, point: Point, places: &'a [Place]) -> Opt
 /// An excerpt that shows where a field of a sent message came from. Shared helpers that send every message are searched
 /// last.
 pub(super) fn field(view: &View<'_>, point: Point, sent: &Sent, field: &str) -> Option<Excerpt> {
-    let sends = [view.code.makers(sent), view.code.places(origin(sent))].map(|places| Step::at(view, point, places));
+    let sends =
+        [view.code.makers(sent), view.code.locations(origin(sent))].map(|locations| Step::at(view, point, locations));
     let found =
         sends.into_iter().flatten().map(|send| Slice::of_field(view, send, field)).find(|steps| !steps.is_empty());
     // If no statement sets the field, show the statement that creates the message.
@@ -57,23 +58,28 @@ pub(super) fn field(view: &View<'_>, point: Point, sent: &Sent, field: &str) -> 
 
 /// An excerpt that explains why a get was answered, and why its value does not reflect the put that arrived at the
 /// start of `stall`.
-pub(super) fn answered<'a>(view: &View<'a>, point: Point, places: &'a [Place], stall: Stall) -> Option<Excerpt> {
-    let start = Step::at(view, point, places)?;
+pub(super) fn answered<'a>(
+    view: &View<'a>,
+    point: Point,
+    locations: &'a [SourceLocation],
+    stall: Stall,
+) -> Option<Excerpt> {
+    let start = Step::at(view, point, locations)?;
     draw(view, &[start], &Slice::of(view, &[start, start.narrowed("value")], Some(stall)), None)
 }
 
 /// An excerpt that explains the values in a recorded condition, or in a statement that raised an exception.
 pub(super) fn probed<'a>(view: &View<'a>, id: Id, probe: &'a Probe) -> Option<Excerpt> {
-    let start = Step::at(view, view.at_probe(id, probe), view.code.places(probe.stack))?.with(Some(probe));
+    let start = Step::at(view, view.at_probe(id, probe), view.code.locations(probe.stack))?.with(Some(probe));
     draw(view, &[start], &Slice::of(view, &[start], None), None)
 }
 
 pub(super) fn raised(view: &View<'_>, id: Id, exception: &Exception) -> Option<Excerpt> {
-    let (point, places) = (view.after(id, exception.time), view.code.places(exception.stack));
-    let place = places.iter().find(|place| place.is_traced());
+    let (point, locations) = (view.after(id, exception.time), view.code.locations(exception.stack));
+    let location = locations.iter().find(|location| location.is_traced());
     let mut recent = view.probes_before(point).take_while(|probe| point.time <= probe.time + STEP);
-    let start =
-        Step::at(view, point, places)?.with(recent.find(|probe| probe.is_raised && view.place_of(probe) == place));
+    let start = Step::at(view, point, locations)?
+        .with(recent.find(|probe| probe.is_raised && view.location_of(probe) == location));
     draw(view, &[start], &Slice::of(view, &[start], None), None)
 }
 
@@ -107,7 +113,7 @@ fn draw<'a>(view: &View<'a>, first: &[Step<'a>], slice: &[Weighted<'a>], stall: 
     }
     let mut files = BTreeMap::new();
     for (statement, point, mark) in marks.into_iter().take(MAX_MARKS) {
-        let excerpt = files.entry(statement.source).or_insert_with(|| empty(view, &statement.place(), point));
+        let excerpt = files.entry(statement.source).or_insert_with(|| empty(view, &statement.location(), point));
         add(view, excerpt, statement, mark);
     }
     files.retain(|_, excerpt| !excerpt.marks.is_empty());
@@ -115,13 +121,13 @@ fn draw<'a>(view: &View<'a>, first: &[Step<'a>], slice: &[Weighted<'a>], stall: 
     Some(Excerpt { elsewhere: files.into_values().collect(), ..excerpt })
 }
 
-fn empty(view: &View<'_>, place: &Place, point: Point) -> Excerpt {
+fn empty(view: &View<'_>, location: &SourceLocation, point: Point) -> Excerpt {
     Excerpt {
         replica: point.id,
         time_ns: nanoseconds(point.time),
-        file: view.code.file(place).to_owned(),
-        line: place.line,
-        function: place.function.to_string(),
+        file: view.code.file(location).to_owned(),
+        line: location.line,
+        function: location.function.to_string(),
         lines: BTreeMap::new(),
         marks: Vec::new(),
         caption: None,

@@ -18,7 +18,7 @@
 //! | `notes` | the findings about one cause |
 //! | `puts`, `roles` | which variables are the log, the store, the role and the term |
 //! | `checks` | three rules of Raft |
-//! | `places` | the source lines behind the messages and crashes that a cause names |
+//! | `locations` | the source lines behind the messages and crashes that a cause names |
 //! | `exceptions` | the exceptions that replicas caught, and whether they concern a failure |
 //! | `wrong_get` | what happened to a put whose value a get should have returned |
 //! | `standstill`, `silence` | what the replicas did while requests waited |
@@ -27,8 +27,8 @@ mod checks;
 mod code;
 mod exceptions;
 mod excerpts;
+mod locations;
 mod notes;
-mod places;
 mod puts;
 mod roles;
 mod silence;
@@ -73,7 +73,7 @@ pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &
         let mut notes = Notes::default();
         observe(&view, &watched, cause, is_main, &mut notes);
         if matches!(cause.kind, CauseKind::Crash | CauseKind::CrashAtStart)
-            && let Some(more) = places::ending(&view, cause)
+            && let Some(more) = locations::ending(&view, cause)
         {
             cause.add_fact(&printable(&more));
         }
@@ -99,13 +99,13 @@ pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &
 fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: bool, notes: &mut Notes) -> Option<()> {
     let since = cause.time_ns().map_or(Duration::ZERO, Duration::from_nanos);
     if is_main {
-        places::cut(view, notes);
+        locations::cut(view, notes);
     }
     match cause.kind {
         CauseKind::Crash | CauseKind::CrashAtStart | CauseKind::Hang => {
-            places::last_step(view, cause, notes);
+            locations::last_step(view, cause, notes);
             // A difference between the logs is relevant to the crash only if the statement that crashed uses the log.
-            let (id, log) = (places::subject(view, cause)?.0, watched.puts.log?);
+            let (id, log) = (locations::subject(view, cause)?.0, watched.puts.log?);
             let mut open = watched
                 .differences
                 .iter()
@@ -117,13 +117,13 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
             return Some(());
         }
         CauseKind::NoHello | CauseKind::NoSecondHello | CauseKind::LateHello => {
-            return places::start(view, cause, notes);
+            return locations::start(view, cause, notes);
         }
-        CauseKind::MisdirectedAnswer => return places::misdirected(view, notes),
+        CauseKind::MisdirectedAnswer => return locations::misdirected(view, notes),
         CauseKind::Incorrect | CauseKind::NotLinearizable if cause.is_story() => {
             return wrong_get::explain(view, watched, cause, notes);
         }
-        CauseKind::Incorrect => return places::incorrect(view, cause, notes),
+        CauseKind::Incorrect => return locations::incorrect(view, cause, notes),
         CauseKind::NotLinearizable => {
             return exceptions::caught(view, since).first().map(|caught| caught.show(view, notes));
         }
@@ -131,16 +131,16 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
             let put = view.requests().get(cause.evidence.first()?.request? as usize)?;
             let (id, sent) = view.ok_of(put)?;
             match checks::commit(view, &watched.puts, put) {
-                None => places::sent(view, id, sent, &format!("the `ok` for put #{}", put.number), notes),
+                None => locations::sent(view, id, sent, &format!("the `ok` for put #{}", put.number), notes),
                 broken => notes.add_broken(view, broken),
             }
             return Some(());
         }
-        CauseKind::MessageStorm => places::storm(view, notes),
+        CauseKind::MessageStorm => locations::storm(view, notes),
         CauseKind::RedirectsInACircle | CauseKind::RedirectsToTheDead => {
-            _ = places::refusals(view, cause, "redirect", notes)
+            _ = locations::refusals(view, cause, "redirect", notes)
         }
-        CauseKind::RepeatedFails => _ = places::refusals(view, cause, "fail", notes),
+        CauseKind::RepeatedFails => _ = locations::refusals(view, cause, "fail", notes),
         _ => {}
     }
     if is_main {
@@ -152,7 +152,7 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
 /// The replica and the time at which the debugger should stop: at a crash, or else at the read or the timer that began
 /// the work at `point`.
 fn stop(view: &View<'_>, cause: &Diagnosis, point: Option<Point>) -> Option<(Id, Duration)> {
-    let subject = places::subject(view, cause);
+    let subject = locations::subject(view, cause);
     let has_traceback =
         |id: Id| view.replica(id).exceptions.iter().any(|exception| exception.is_last && !exception.is_caught);
     match cause.kind {

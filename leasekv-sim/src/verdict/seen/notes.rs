@@ -4,7 +4,7 @@
 use super::checks::{Broken, Rule};
 use super::excerpts;
 use super::view::{Point, View};
-use crate::record::sight::Place;
+use crate::record::sight::SourceLocation;
 use crate::verdict::causes::{Claim, Excerpt, Finding};
 use leasekv::text::printable;
 
@@ -50,10 +50,10 @@ impl Notes {
         }
     }
 
-    /// Adds a sentence about the innermost statement of the call stack `places`, with an excerpt of the lines that
+    /// Adds a sentence about the innermost statement of the call stack `locations`, with an excerpt of the lines that
     /// explain why it ran.
-    pub(super) fn add_tested(&mut self, view: &View<'_>, point: Point, text: String, places: &[Place]) {
-        self.add_shown(point, text, excerpts::ran(view, point, places));
+    pub(super) fn add_tested(&mut self, view: &View<'_>, point: Point, text: String, locations: &[SourceLocation]) {
+        self.add_shown(point, text, excerpts::ran(view, point, locations));
     }
 
     /// Adds the values that `variables` have at `point` to the last finding.
@@ -71,9 +71,9 @@ impl Notes {
 
     /// Adds a finding for a broken rule of Raft, if there is one.
     pub(super) fn add_broken(&mut self, view: &View<'_>, broken: Option<Broken>) {
-        if let Some(Broken { rule, point, text, places }) = broken {
+        if let Some(Broken { rule, point, text, locations }) = broken {
             self.rules.push(rule);
-            self.add_tested(view, point, text, &places);
+            self.add_tested(view, point, text, &locations);
         }
     }
 }

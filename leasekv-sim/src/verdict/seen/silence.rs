@@ -76,7 +76,7 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
     let excerpt = wait.and_then(|wait| {
         // If the replica still reads, the wait is worth showing only if the excerpt also shows where its timeout came
         // from.
-        let excerpt = excerpts::ran(view, point, view.code.places(wait.stack))?;
+        let excerpt = excerpts::ran(view, point, view.code.locations(wait.stack))?;
         (late_read.is_none() || wait.has_timeout && excerpt.marks.len() > 1).then_some(excerpt)
     });
     notes.add_shown(point, text, excerpt);

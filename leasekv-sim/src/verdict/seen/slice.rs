@@ -31,7 +31,7 @@
 use super::code::{assigns, last_part};
 use super::stalls::{Blocker, Stall, is_role_or_type};
 use super::view::{Point, View};
-use crate::record::sight::{Expression, Place, Probe, Span};
+use crate::record::sight::{Expression, Probe, SourceLocation, Span};
 use crate::record::syntax::{Kind, Part, Role, Statement};
 
 /// `MIN_WEIGHT` and `MAX_DEPTH` limit the search. A step with less weight is not followed.
@@ -82,7 +82,7 @@ pub(super) struct Step<'a> {
     pub recorded: Option<&'a Expression>,
     pub link: Link<'a>,
     /// The calls that led to it, as far as they are known.
-    callers: &'a [Place],
+    callers: &'a [SourceLocation],
     /// The recorded values of the statements that this step depends on: the assignments of its locals, and the
     /// functions that it called.
     behind: &'a [Expression],
@@ -113,11 +113,11 @@ impl<'a> Step<'a> {
         Step { statement, span: statement.span(), point, recorded: None, link, callers: &[], behind: &[] }
     }
 
-    /// The step for the innermost traced frame of the call stack `places`.
-    pub(super) fn at(view: &View<'a>, point: Point, places: &'a [Place]) -> Option<Step<'a>> {
-        let depth = places.iter().position(Place::is_traced)?;
-        let step = Step::new(view.code.statement(&places[depth])?, point, Link::Action);
-        Some(Step { callers: &places[depth + 1..], ..step })
+    /// The step for the innermost traced frame of the call stack `locations`.
+    pub(super) fn at(view: &View<'a>, point: Point, locations: &'a [SourceLocation]) -> Option<Step<'a>> {
+        let depth = locations.iter().position(SourceLocation::is_traced)?;
+        let step = Step::new(view.code.statement(&locations[depth])?, point, Link::Action);
+        Some(Step { callers: &locations[depth + 1..], ..step })
     }
 
     pub(super) fn blocking(blocker: Blocker<'a>) -> Step<'a> {
@@ -364,7 +364,7 @@ impl<'v, 'a> Slice<'v, 'a> {
             .filter(|statement| binds(statement))
             .flat_map(|statement| statement.names(Role::Read));
         let is_passed = sources.all(|name| code.is_parameter(step.statement, name));
-        let may_be_message = !is_state && (is_passed || code.is_hub(&step.statement.place()));
+        let may_be_message = !is_state && (is_passed || code.is_hub(&step.statement.location()));
         match self.view.handled(step.point).filter(|read| may_be_message && read.text.contains(&format!("\"{field}\"")))
         {
             Some(_) if ["src", "dst", "MID"].contains(&field) => Vec::new(),

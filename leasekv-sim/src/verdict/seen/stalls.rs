@@ -65,9 +65,9 @@ impl Stall {
         let ids = view.ids().filter(|id| self.id.is_none_or(|only| only == *id));
         let sends = ids.flat_map(|id| &view.replica(id).sends).filter(|sent| !view.is_watched(sent.time));
         let stacks: HashSet<_> = sends.map(|sent| sent.stack).collect();
-        let places = stacks.into_iter().flat_map(|stack| view.code.places(stack));
+        let locations = stacks.into_iter().flat_map(|stack| view.code.locations(stack));
         // The statement need not be on the send's call stack. It also counts if the send comes later in the same block.
-        places.filter_map(|place| view.code.statement(place)).any(|sender| {
+        locations.filter_map(|location| view.code.statement(location)).any(|sender| {
             let mut guards = view.code.guards(sender).map(|(test, outcome)| Some((test.line, outcome)));
             let is_behind = sender.source == statement.source && sender.line > statement.line;
             sender.is(statement) || is_behind && guards.any(|guard| guard == statement.guard)

@@ -20,12 +20,12 @@ use super::roles::number;
 use super::stalls::{Stall, is_role_or_type};
 use super::steps::{add_handling, add_reaction, changed, kind, last_test, reading, step, tested};
 use super::view::{Header, Point, STEP, View, list};
-use super::{Notes, Watched, checks, exceptions, excerpts, places, silence};
+use super::{Notes, Watched, checks, exceptions, excerpts, locations, silence};
 use crate::protocol::message::Op;
 use crate::record::exchange::Request;
 use crate::record::journal::Fate;
 use crate::record::observed::Unanswered;
-use crate::record::sight::{Edit, Place, Read, Sent};
+use crate::record::sight::{Edit, Read, Sent, SourceLocation};
 use crate::record::syntax::{Kind, Role, Statement};
 use crate::verdict::causes::{CauseKind, Claim, Diagnosis, seconds};
 use leasekv::id::Id;
@@ -54,7 +54,8 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
 
 fn explain_since(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, since: Duration, notes: &mut Notes) {
     let roles = &watched.roles;
-    let suspect = places::subject(view, cause).map(|subject| subject.0).filter(|_| cause.kind == CauseKind::Unanswered);
+    let suspect =
+        locations::subject(view, cause).map(|subject| subject.0).filter(|_| cause.kind == CauseKind::Unanswered);
     let is_silent = silence::explain(view, roles, suspect, notes).is_some();
     let wants_round_trip = !(is_silent && suspect.is_some()) && cause.kind != CauseKind::MessageStorm;
     let Some(until) = view.watched_until.filter(|time| *time > since) else {
@@ -165,7 +166,7 @@ fn explain_ignored(
         // instead.
         (_, end) => {
             let branch = view.probes_before(end).take_while(|probe| probe.order > read.order).find(|probe| {
-                let test = view.place_of(probe).and_then(|place| view.code.statement(place));
+                let test = view.location_of(probe).and_then(|location| view.code.statement(location));
                 test.zip(probe.expressions.first())
                     .is_some_and(|(test, part)| part.outcome == Some(true) && test.part(Role::Word, op).is_some())
             });
@@ -184,7 +185,7 @@ fn explain_ignored(
     let drops = |test: &Statement| test.kind == Kind::Function || view.code.dispatches(test, test.span());
     // The test that drops the request may wait for a variable that never changes, such as the commit index.
     let guard = last_test(view, view.after_read(id, read), step(view, id, read).1);
-    let guard = guard.and_then(|(_, place)| view.code.statement(place)).filter(|test| !drops(test));
+    let guard = guard.and_then(|(_, location)| view.code.statement(location)).filter(|test| !drops(test));
     let tested = guard.iter().flat_map(|test| test.names(Role::Read)).filter(|name| !is_role_or_type(name));
     let awaited: Vec<_> = tested.flat_map(|name| view.code.writers(name)).collect();
     let skipped: Vec<_> = (blockers.iter())
@@ -197,12 +198,12 @@ fn explain_ignored(
 /// The statements that must run to reach a goal, such as becoming leader or sending `ok`. If the goal was reached
 /// before, `last` is the call stack of that time, and the result is its innermost statement that no longer runs.
 /// Otherwise the result is all statements that produce one of `words`.
-fn goal<'a>(view: &View<'a>, stall: Stall, last: Option<&[Place]>, words: &[&str]) -> Vec<&'a Statement> {
+fn goal<'a>(view: &View<'a>, stall: Stall, last: Option<&[SourceLocation]>, words: &[&str]) -> Vec<&'a Statement> {
     let is_goal = |word: &str| words.iter().any(|wanted_word| has_part(word, wanted_word));
-    let statements = |places: &[Place]| {
-        places
+    let statements = |locations: &[SourceLocation]| {
+        locations
             .iter()
-            .filter_map(|place| view.code.statement(place))
+            .filter_map(|location| view.code.statement(location))
             .find(|statement| !stall.runs(view, statement))
             .into_iter()
             .collect()
@@ -243,9 +244,9 @@ fn serves_gets(view: &View<'_>, statement: &Statement, depth: usize) -> bool {
 /// Reports the condition that keeps the `wanted` statements from running.
 fn stalled<'a>(view: &View<'a>, wanted: &[&'a Statement], stall: Stall, notes: &mut Notes) -> Option<()> {
     let (blocker, excerpt) = excerpts::stalled(view, wanted, stall)?;
-    let mut text = format!("{} {}", view.code.place(&blocker.skipped.place()), stall.remark(view, &blocker));
+    let mut text = format!("{} {}", view.code.location(&blocker.skipped.location()), stall.remark(view, &blocker));
     if blocker.probe.is_some() {
-        let test = tested(view, &blocker.test.place(), blocker.probe);
+        let test = tested(view, &blocker.test.location(), blocker.probe);
         text += &format!(", though {} {test} at {}", blocker.point.id, seconds(blocker.point.time));
     }
     notes.add_captioned(blocker.point, text, Some(excerpt));

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use super::code::last_part;
 use super::view::{Header, Point, STEP, View};
 use super::{Notes, excerpts};
-use crate::record::sight::{Change, Place, Probe, Read, Scope, Sent};
+use crate::record::sight::{Change, Probe, Read, Scope, Sent, SourceLocation};
 use crate::record::syntax::{Kind, Role};
 use crate::verdict::causes::{Excerpt, join_with_and, seconds};
 use leasekv::id::Id;
@@ -84,8 +84,8 @@ pub(super) fn changed(view: &View<'_>, start: Point, end: Point, sends: &[Sent])
 }
 
 /// Describes the test of a condition, such as "found `if granted` false".
-pub(super) fn tested(view: &View<'_>, place: &Place, probe: Option<&Probe>) -> String {
-    let condition = view.code.quote(place).unwrap_or_else(|| "a condition".to_owned());
+pub(super) fn tested(view: &View<'_>, location: &SourceLocation, probe: Option<&Probe>) -> String {
+    let condition = view.code.quote(location).unwrap_or_else(|| "a condition".to_owned());
     match probe.and_then(|probe| probe.expressions.first()?.outcome) {
         Some(outcome) => format!("found {condition} {outcome}"),
         None => format!("reached {condition}"),
@@ -95,11 +95,11 @@ pub(super) fn tested(view: &View<'_>, place: &Place, probe: Option<&Probe>) -> S
 /// The last condition that was tested from `start` to `end`. Conditions in a main loop or dispatcher say little about a
 /// particular message. One of those is chosen only if there is no other, and if it was true and read a field of the
 /// message.
-pub(super) fn last_test<'a>(view: &View<'a>, start: Point, end: Point) -> Option<(&'a Probe, &'a Place)> {
+pub(super) fn last_test<'a>(view: &View<'a>, start: Point, end: Point) -> Option<(&'a Probe, &'a SourceLocation)> {
     let probes = view.probes_before(end).take_while(|probe| probe.order >= start.order);
     let tests = probes
         .filter(|probe| !probe.is_raised && probe.time >= start.time)
-        .filter_map(|probe| Some((probe, view.place_of(probe)?)));
+        .filter_map(|probe| Some((probe, view.location_of(probe)?)));
     let tests = tests
         .filter_map(|probed| Some((probed, view.code.statement(probed.1).filter(|test| test.kind == Kind::Test)?)));
     let message = &view.reads_before(start).last()?.text;
@@ -127,11 +127,12 @@ pub(super) fn add_reaction(view: &View<'_>, id: Id, read: &Read, (start, is_need
     };
     let caption = Some(sentence(&parts));
     let is_handled = !parts.is_empty() && view.sender(read).is_some();
-    let passes_on =
-        |place| is_handled && view.code.statement(place).is_some_and(|test| view.code.dispatches(test, test.span()));
-    let test = last_test(view, point, end).filter(|(_, place)| sends.is_empty() && !passes_on(*place));
-    if let Some((probe, place)) = test {
-        parts.push(format!("{} at {}", tested(view, place, Some(probe)), view.code.place(place)));
+    let passes_on = |location| {
+        is_handled && view.code.statement(location).is_some_and(|test| view.code.dispatches(test, test.span()))
+    };
+    let test = last_test(view, point, end).filter(|(_, location)| sends.is_empty() && !passes_on(*location));
+    if let Some((probe, location)) = test {
+        parts.push(format!("{} at {}", tested(view, location, Some(probe)), view.code.location(location)));
     }
     if is_needed || !parts.is_empty() {
         let excerpt = match sends.first() {

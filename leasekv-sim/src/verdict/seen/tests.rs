@@ -9,7 +9,8 @@ use crate::config::tests::config;
 use crate::protocol::message::Op;
 use crate::record::exchange::{Exchange, Request};
 use crate::record::sight::{
-    Change, Edit, Exception, Expression, Place, Probe, Read, Replica, Scope, Sent, Source, Span, Value, Variable,
+    Change, Edit, Exception, Expression, Probe, Read, Replica, Scope, Sent, Source, SourceLocation, Span, Value,
+    Variable,
 };
 use crate::record::syntax::{Kind, Part, Role, Statement};
 use crate::verdict::causes::{CauseKind, Finding, Guess};
@@ -27,8 +28,8 @@ fn ms(time: u64) -> Duration {
     Duration::from_millis(time)
 }
 
-fn place(line: u32) -> Place {
-    Place { source: 0, line, function: "run".into() }
+fn location(line: u32) -> SourceLocation {
+    SourceLocation { source: 0, line, function: "run".into() }
 }
 
 fn statements() -> Vec<Statement> {
@@ -66,7 +67,7 @@ impl Scene {
                 text: Some(SOURCE.to_owned()),
                 statements: statements(),
             }],
-            stacks: (0..=5).map(|line| Vec::from_iter((line > 0).then(|| place(line)))).collect(),
+            stacks: (0..=5).map(|line| Vec::from_iter((line > 0).then(|| location(line)))).collect(),
             replicas: vec![Replica::default(); 3],
             watched_until: Some(report.duration),
             exchange: Some(Exchange::default()),
@@ -156,7 +157,7 @@ impl Scene {
     /// The labels of the excerpt of line 5, just before a change of replica 0.
     fn labels_before(&self, change: usize) -> Vec<String> {
         let view = self.view();
-        let excerpt = excerpts::ran(&view, view.before_change(Id(0), change), &[place(5)]).unwrap();
+        let excerpt = excerpts::ran(&view, view.before_change(Id(0), change), &[location(5)]).unwrap();
         excerpt.marks.iter().map(|it| it.label()).filter(|it| !it.is_empty()).collect()
     }
 }

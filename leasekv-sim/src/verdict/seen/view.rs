@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use super::code::{Code, last_part};
 use crate::record::exchange::Request;
-use crate::record::sight::{Change, Edit, Gap, Order, Place, Probe, Read, Replica, Sent, Sight, Value};
+use crate::record::sight::{Change, Edit, Gap, Order, Probe, Read, Replica, Sent, Sight, SourceLocation, Value};
 use crate::record::syntax::Statement;
 use crate::record::time::nanoseconds;
 use crate::verdict::causes::{State, join_with_and, plural, seconds};
@@ -107,8 +107,8 @@ impl<'a> View<'a> {
         let mut changes_by: HashMap<_, Vec<usize>> = HashMap::new();
         for (index, replica) in sight.replicas.iter().enumerate() {
             for (at, change) in replica.changes.iter().enumerate() {
-                if let Some(place) = change.stack.and_then(|stack| sight.stacks.get(stack)?.first()) {
-                    changes_by.entry((index, place.source, place.line)).or_default().push(at);
+                if let Some(location) = change.stack.and_then(|stack| sight.stacks.get(stack)?.first()) {
+                    changes_by.entry((index, location.source, location.line)).or_default().push(at);
                 }
             }
         }
@@ -211,15 +211,15 @@ impl<'a> View<'a> {
         probes[..end].iter().rev().filter(move |probe| probe.time <= point.time)
     }
 
-    pub(super) fn place_of(&self, probe: &Probe) -> Option<&'a Place> {
-        self.code.places(probe.stack).first()
+    pub(super) fn location_of(&self, probe: &Probe) -> Option<&'a SourceLocation> {
+        self.code.locations(probe.stack).first()
     }
 
     pub(super) fn is_probe_of(&self, probe: &Probe, statement: &Statement) -> bool {
         !probe.is_raised
             && self
-                .place_of(probe)
-                .is_some_and(|place| (place.source, place.line) == (statement.source, statement.line))
+                .location_of(probe)
+                .is_some_and(|location| (location.source, location.line) == (statement.source, statement.line))
     }
 
     /// The probes between the last read and `point`, the latest first. Probes just before that read are included if
@@ -233,8 +233,9 @@ impl<'a> View<'a> {
     }
 
     fn is_in_reader(&self, probe: &Probe, read: &Read) -> bool {
-        self.place_of(probe)
-            .is_some_and(|place| self.code.places(read.stack).iter().any(|frame| frame.function == place.function))
+        self.location_of(probe).is_some_and(|location| {
+            self.code.locations(read.stack).iter().any(|frame| frame.function == location.function)
+        })
     }
 
     /// Whether two points belong to the same replica, and it has neither read nor waited between them.
@@ -360,8 +361,8 @@ impl<'a> View<'a> {
     }
 
     /// The call stack of the change that directly follows `point`.
-    pub(super) fn changers(&self, point: Point) -> &'a [Place] {
-        self.change(point.id, point.changes).stack.map_or(&[], |stack| self.code.places(stack))
+    pub(super) fn changers(&self, point: Point) -> &'a [SourceLocation] {
+        self.change(point.id, point.changes).stack.map_or(&[], |stack| self.code.locations(stack))
     }
 
     /// The value of a variable at `point`. `None` if the variable does not exist then, or that time was not watched.
@@ -376,8 +377,8 @@ impl<'a> View<'a> {
 
     /// The source location of a change, as text such as ", line 12 in `f`". Empty if it is not known.
     pub(super) fn line_of(&self, change: &Change) -> String {
-        let place = change.stack.and_then(|stack| self.code.places(stack).first());
-        place.map_or_else(String::new, |place| format!(", {}", self.code.place(place)))
+        let location = change.stack.and_then(|stack| self.code.locations(stack).first());
+        location.map_or_else(String::new, |location| format!(", {}", self.code.location(location)))
     }
 
     /// Describes a variable for the report: its value at `point`, and when and where it got that value.

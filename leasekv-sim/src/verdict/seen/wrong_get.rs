@@ -97,8 +97,8 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
     }
     let mut holds = puts.of(id).kept(view, point, &returned);
     holds.retain(|hold| !is_early && hold.lasts_at(point) && puts.log != Some(view.name(id, hold.variable)));
-    if let Some(place) = whereabouts(view, point, &holds).pop() {
-        answer += &format!(". As for the value in it, {place}");
+    if let Some(location) = whereabouts(view, point, &holds).pop() {
+        answer += &format!(". As for the value in it, {location}");
     }
     let role = roles.role.filter(|_| roles.reign_at(point).is_none()).and_then(|role| view.variable(id, role.0));
     notes.extra_findings += 1;
@@ -202,8 +202,9 @@ fn trail(
         .filter(|hold| is_early && puts.store == Some(view.name(id, hold.variable)))
         .map(|hold| hold.gained);
     let turn = lost.chain(stored).next().map(|at| view.before_change(id, at));
-    let places = whereabouts(view, point, &holds).join("; ");
-    notes.add(turn.unwrap_or(point), format!("{} in {id} before that answer: {places}{lacking}", view.put_name(put)));
+    let locations = whereabouts(view, point, &holds).join("; ");
+    notes
+        .add(turn.unwrap_or(point), format!("{} in {id} before that answer: {locations}{lacking}", view.put_name(put)));
     if let Some(turn) = turn {
         let change = view.change(id, turn.changes);
         let read =

@@ -11,7 +11,7 @@ use crate::server::process::bootstrap_risk;
 use crate::server::process::machine;
 use crate::server::process::tls::Tls;
 use crate::server::session::client::Client;
-use crate::server::session::connections::Place;
+use crate::server::session::connections::SlotKind;
 use crate::server::session::metrics;
 use crate::server::session::shared::Shared;
 use leasekv::consensus::RoleName;
@@ -108,7 +108,7 @@ fn clients(is_counted: bool, shared: &Shared, to: &mut Lines) {
     };
     to.add("connected_clients", shared.connections.clients);
     to.add("maxclients", shared.settings.max_clients);
-    to.add("maxclients_reached", u8::from(!is_counted && !Place::Client.is_free(shared)));
+    to.add("maxclients_reached", u8::from(!is_counted && !SlotKind::Client.is_free(shared)));
     to.add("blocked_clients", numbers.blocked + count(|client| client.wait.is_some()));
     to.add("pubsub_clients", count(|client| client.subscriptions.count() > 0));
     to.add("watching_clients", count(|client| !client.watches.is_empty()));

@@ -59,7 +59,7 @@ pub(crate) struct Rewound {
 
 /// The log position to which a moment resolves.
 #[derive(Debug, Default)]
-pub(super) struct Position {
+pub(super) struct LogPosition {
     /// The last entry before the moment. `None` if the history does not cover the moment.
     pub last: Option<Index>,
     /// An entry that is not yet known to be committed, or that must be followed by another, before the result is final.
@@ -169,14 +169,16 @@ fn await_write(timeline: &Timeline, modified: Option<SystemTime>) -> bool {
 }
 
 /// Checks whether the keys after the entry `last` can be rebuilt, now or once that entry is known to be committed.
-pub(super) fn find_index(timeline: &Timeline, last: Index) -> Position {
-    let covered = || Position { last: Some(last), ..Position::default() };
+pub(super) fn find_index(timeline: &Timeline, last: Index) -> LogPosition {
+    let covered = || LogPosition { last: Some(last), ..LogPosition::default() };
     let position = timeline.walk(timeline.start(last), |event| match event {
         Event::Snapshot(index, _) if index == last => Break(covered()),
-        Event::Snapshot(index, _) if index > last => Break(Position::default()),
-        Event::Entry(step) if !step.is_reachable => Break(Position::default()),
+        Event::Snapshot(index, _) if index > last => Break(LogPosition::default()),
+        Event::Entry(step) if !step.is_reachable => Break(LogPosition::default()),
         Event::Entry(step) if step.index >= last && step.is_committed => Break(covered()),
-        Event::Entry(step) if step.index >= last => Break(Position { awaited: Some(last), ..Position::default() }),
+        Event::Entry(step) if step.index >= last => {
+            Break(LogPosition { awaited: Some(last), ..LogPosition::default() })
+        }
         _ => Continue(()),
     });
     position.unwrap_or_default()
@@ -207,7 +209,7 @@ fn check_crossings(timeline: &Timeline, time: Stamp) -> Result<(), String> {
 
 /// Finds the entry before the first one whose time is later than `time`. `is_complete` means that the files are the
 /// member's own directory and not a copy, so the member has no later entries.
-fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> Position {
+fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> LogPosition {
     // The last entry so far, if the keys after it can be rebuilt, and its time.
     let (mut last, mut stamp) = (None, Stamp::NONE);
     let mut in_future = None;
@@ -240,24 +242,24 @@ fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> Position {
         format!("warning: entry {index} is left out because its time, {at}, is in the future: a clock is or was wrong")
     }));
     match later {
-        Some(true) if is_committed => Position { last, awaited: None, remark },
-        Some(true) => Position { awaited: last, ..Position::default() },
-        None if time > Stamp::now() || stamp == Stamp::NONE => Position::default(),
+        Some(true) if is_committed => LogPosition { last, awaited: None, remark },
+        Some(true) => LogPosition { awaited: last, ..LogPosition::default() },
+        None if time > Stamp::now() || stamp == Stamp::NONE => LogPosition::default(),
         // A sole voter appends nothing while it is idle, so its last entry is still current. In a larger cluster, the
         // other members may have committed more, so wait for a later entry.
-        None if is_complete && is_sole_voter => Position { last, awaited: None, remark },
-        None => Position { awaited: last, ..Position::default() },
-        Some(false) => Position::default(),
+        None if is_complete && is_sole_voter => LogPosition { last, awaited: None, remark },
+        None => LogPosition { awaited: last, ..LogPosition::default() },
+        Some(false) => LogPosition::default(),
     }
 }
 
 /// Finds the last entry that is known to be committed, for `--until now`.
-fn find_end(timeline: &Timeline) -> Position {
-    let mut position = Position::default();
+fn find_end(timeline: &Timeline) -> LogPosition {
+    let mut position = LogPosition::default();
     timeline.walk(timeline.start(Index(u64::MAX)), |event| {
         match event {
             Event::Snapshot(index, _) => position.last = Some(index),
-            Event::Entry(step) if !step.is_reachable => position = Position::default(),
+            Event::Entry(step) if !step.is_reachable => position = LogPosition::default(),
             Event::Entry(step) if step.is_committed => position.last = Some(step.index),
             Event::Entry(step) if has_writes(&step) => position.awaited = Some(step.index),
             Event::Entry(_) => {}
@@ -361,7 +363,7 @@ mod tests {
     }
 
     /// The last entry before a moment, and the one that is awaited; 0 for none.
-    fn indexes(position: Position) -> [u64; 2] {
+    fn indexes(position: LogPosition) -> [u64; 2] {
         [position.last, position.awaited].map(|index| index.map_or(0, |it| it.0))
     }
 

@@ -34,7 +34,7 @@ use super::reading::Depth;
 use super::report::{counted, named};
 use super::source::{Source, total_keys};
 use super::tracking::{self, Names, Tracking};
-use super::verdict::{self, Facts, Place, Refusal, Retry, Verdict};
+use super::verdict::{self, Facts, Refusal, Retry, SourceKey, Verdict};
 use super::{comparing, copying};
 
 /// How often the import checks, between rounds, whether the operator wants to finish or the next round is due.
@@ -182,7 +182,7 @@ impl Follower<'_, '_> {
                 }
                 let Mirror { source, writer, .. } = &mut self.mirror;
                 for (name, _) in comparing::only_at_target(source, writer, (Some(number), into), names)? {
-                    bytes += name.len() + size_of::<Place>();
+                    bytes += name.len() + size_of::<SourceKey>();
                     surplus.push((into, name));
                 }
                 if bytes >= copying::MAX_SURPLUS_BYTES {
@@ -341,7 +341,7 @@ impl Follower<'_, '_> {
 
     /// Returns a key that has come to differ since the last round. The reported keys are compared, because a report
     /// alone does not prove a write: the key may have expired.
-    fn find_change(&mut self) -> Result<Option<Place>, Error> {
+    fn find_change(&mut self) -> Result<Option<SourceKey>, Error> {
         self.mirror.survey()?;
         let names = self.mirror.tracking.peek();
         for database in self.mirror.databases()? {
@@ -363,7 +363,7 @@ impl Follower<'_, '_> {
     ///
     /// Two ambiguous cases are skipped: a name that also exists in one of the unselected databases `others`, and a hash
     /// if any fields have expired since `before`.
-    fn find_rewritten(&mut self, others: &[usize], before: Activity) -> Result<Option<Place>, Error> {
+    fn find_rewritten(&mut self, others: &[usize], before: Activity) -> Result<Option<SourceKey>, Error> {
         let sent = self.mirror.tracking.peek();
         let may_have_expired = self.mirror.survey()?.expired_fields != before.expired_fields;
         let is_conclusive = |kind: &[u8]| !(may_have_expired && kind == b"hash");
@@ -493,14 +493,14 @@ mod tests {
     fn the_finish_sees_changed_keys_and_different_counts() {
         let text = follow(STRING, "database=1 into=2", |it, [source, target]| {
             it.mirror.tracking.add([b"k".to_vec()]);
-            let (before, place) = (it.mirror.survey()?, Some((1, b"k".to_vec())));
-            assert_eq!((it.find_change()?, it.find_rewritten(&[], before)?), (None, place.clone()));
+            let (before, source_key) = (it.mirror.survey()?, Some((1, b"k".to_vec())));
+            assert_eq!((it.find_change()?, it.find_rewritten(&[], before)?), (None, source_key.clone()));
             assert_eq!(it.find_rewritten(&[3], before)?, None);
             source.set("TYPE => hash; INFO => expired_subkeys:1");
             assert_eq!(it.find_rewritten(&[], before)?, None);
             for rules in ["TYPE => string; GETRANGE => w", "TYPE => none"] {
                 source.set(rules);
-                assert_eq!(it.find_change()?, place);
+                assert_eq!(it.find_change()?, source_key);
             }
             source.set("INFO => db1:keys=9,expires=4 db2:keys=1");
             // The target also has the marker.

@@ -27,7 +27,7 @@ use super::report::named;
 const MAX_UNEXPLAINED_DIFFERENCES: usize = 3;
 
 /// A key with the number of its database at the source.
-pub(super) type Place = (usize, Vec<u8>);
+pub(super) type SourceKey = (usize, Vec<u8>);
 
 /// What was observed during the last comparison. The default value means that both sides are equal.
 #[derive(Clone, Debug, Default)]
@@ -45,9 +45,9 @@ pub(super) struct Facts {
     /// Whether tracking may have missed names.
     pub has_gap: bool,
     /// A key that differs again after its copy.
-    pub changed: Option<Place>,
+    pub changed: Option<SourceKey>,
     /// A key that tracking has reported and that still exists, so that a write caused the report, and not an expiry.
-    pub rewritten: Option<Place>,
+    pub rewritten: Option<SourceKey>,
     /// Whether the two sides count different numbers of keys.
     pub counts_differ: bool,
     pub differing_library: Option<String>,
@@ -81,9 +81,9 @@ pub(super) enum Retry {
 pub(super) enum Refusal {
     LostReplica,
     /// Clients still write to the source, for example to this key.
-    Written(Option<Place>),
+    Written(Option<SourceKey>),
     /// This key differs again after each copy.
-    Unsteady(Place),
+    Unsteady(SourceKey),
     Library(String),
 }
 
@@ -169,7 +169,7 @@ mod tests {
         Facts { is_followed: true, counters, ..Facts::default() }
     }
 
-    fn key() -> Option<Place> {
+    fn key() -> Option<SourceKey> {
         Some((0, b"key".to_vec()))
     }
 

@@ -34,7 +34,7 @@ const FOREIGN: [&str; 27] = [
 ];
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Place<'a> {
+pub(crate) struct FileAndLine<'a> {
     /// The file's name, without its directory.
     pub file: &'a str,
     pub line: u32,
@@ -42,16 +42,16 @@ pub(crate) struct Place<'a> {
 
 /// Returns the innermost frame of the error in `lines` that is the program's own. Returns `None` if the error's line
 /// names such a place itself, as in Rust, Ruby and C.
-pub(crate) fn place(lines: &[String]) -> Option<Place<'_>> {
+pub(crate) fn location(lines: &[String]) -> Option<FileAndLine<'_>> {
     let (before, from_error) = lines.split_at(find_error(lines)?.position);
     let (error, after) = from_error.split_first()?;
     let has_extension =
-        |it: Place<'_>| it.file.rsplit_once('.').is_some_and(|it| it.1.chars().all(char::is_alphabetic));
+        |it: FileAndLine<'_>| it.file.rsplit_once('.').is_some_and(|it| it.1.chars().all(char::is_alphabetic));
     let is_python = before.iter().rev().take_while(is_indented).any(|line| python_frame(line).is_some());
     if is_python {
         return before.iter().rev().take_while(is_indented).filter(is_own).find_map(|line| python_frame(line));
     }
-    let first_of = |lines| -> Option<Place<'_>> {
+    let first_of = |lines| -> Option<FileAndLine<'_>> {
         <[String]>::iter(lines).filter(|line| is_frame(line)).filter(is_own).find_map(|line| file_and_line(line))
     };
     if is_own(&error)
@@ -79,13 +79,13 @@ fn is_own(line: &&String) -> bool {
 }
 
 /// Reads `File "/app/raft.py", line 14, in send`.
-fn python_frame(line: &str) -> Option<Place<'_>> {
+fn python_frame(line: &str) -> Option<FileAndLine<'_>> {
     let (path, rest) = line.trim_start_matches([' ', '|']).strip_prefix("File \"")?.split_once("\", line ")?;
     at(path, rest)
 }
 
 /// Reads the first word such as `/app/raft.go:41` or `(A.java:1)`, or C#'s `Raft.cs:line 7`.
-fn file_and_line(line: &str) -> Option<Place<'_>> {
+fn file_and_line(line: &str) -> Option<FileAndLine<'_>> {
     line.match_indices(':').find_map(|(colon, _)| {
         let (path, rest) = (line[..colon].rsplit([' ', '\t', '(']).next()?, &line[colon + 1..]);
         at(path, rest.strip_prefix("line ").unwrap_or(rest))
@@ -93,8 +93,8 @@ fn file_and_line(line: &str) -> Option<Place<'_>> {
 }
 
 /// The place in `path` whose line is the number with which `rest` begins.
-fn at<'a>(path: &'a str, rest: &str) -> Option<Place<'a>> {
+fn at<'a>(path: &'a str, rest: &str) -> Option<FileAndLine<'a>> {
     let line = rest.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok()?;
     let file = path.rsplit('/').next().filter(|file| file.contains(char::is_alphabetic))?;
-    Some(Place { file, line })
+    Some(FileAndLine { file, line })
 }

@@ -88,7 +88,7 @@ pub(super) fn start(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Op
         None => {
             let wait = view.replica(mute.id).wait?;
             let text = format!("in the end, {} waits{}", mute.id, view.code.at(wait.stack));
-            notes.add_tested(view, view.after(mute.id, wait.time), text, view.code.places(wait.stack));
+            notes.add_tested(view, view.after(mute.id, wait.time), text, view.code.locations(wait.stack));
         }
     }
     Some(())
@@ -206,7 +206,10 @@ pub(super) fn ending(view: &View<'_>, cause: &Diagnosis) -> Option<String> {
     let (id, _) = subject(view, cause)?;
     let replica = view.replica(id);
     let line = |stack| {
-        view.code.places(stack).first().map(|place| format!("line {} of {}", place.line, view.code.file(place)))
+        view.code
+            .locations(stack)
+            .first()
+            .map(|location| format!("line {} of {}", location.line, view.code.file(location)))
     };
     let exit = replica.exit.and_then(|(_, stack)| line(stack));
     match replica.exceptions.iter().rfind(|exception| exception.is_last) {
@@ -217,10 +220,10 @@ pub(super) fn ending(view: &View<'_>, cause: &Diagnosis) -> Option<String> {
             stored::seen(&quoted(exception)),
         )),
         Some(exception) => {
-            let number = view.code.places(exception.stack).first()?.line;
+            let number = view.code.locations(exception.stack).first()?.line;
             let printed: [_; 2] = stderr::split(&cause.quote).into();
             Some(format!("; it was raised at {}", line(exception.stack)?)).filter(|_| {
-                !printed.into_iter().any(|text| stderr::place(text).is_some_and(|place| place.line == number))
+                !printed.into_iter().any(|text| stderr::location(text).is_some_and(|location| location.line == number))
             })
         }
         None => exit.map(|location| format!("; it exited at {location}")),
@@ -242,10 +245,10 @@ pub(super) fn last_step(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -
     let ended = raised.map(|exception| (exception.time, exception.stack)).or(replica.exit);
     let last = if cause.kind == CauseKind::Hang { replica.hang.map(|stack| (time, stack)) } else { ended };
     let point = view.after(id, last.map_or(time, |last| last.0));
-    if let Some((stack, place)) = last.and_then(|(_, stack)| Some((stack, view.code.places(stack).first()?))) {
-        let statement = view.code.quote(place).map_or_else(|| "was".to_owned(), |quote| format!("ran {quote}"));
+    if let Some((stack, location)) = last.and_then(|(_, stack)| Some((stack, view.code.locations(stack).first()?))) {
+        let statement = view.code.quote(location).map_or_else(|| "was".to_owned(), |quote| format!("ran {quote}"));
         let excerpt = raised.map_or_else(
-            || excerpts::ran(view, point, view.code.places(stack)),
+            || excerpts::ran(view, point, view.code.locations(stack)),
             |exception| excerpts::raised(view, id, exception),
         );
         // After an uncaught exception, the traceback already shows the call stack. Otherwise the caption must show it.
@@ -280,6 +283,6 @@ pub(super) fn cut(view: &View<'_>, notes: &mut Notes) -> Option<()> {
         kind(&first.text),
         view.code.at(first.stack),
     );
-    notes.add_tested(view, view.after_read(id, first), text, view.code.places(first.stack));
+    notes.add_tested(view, view.after_read(id, first), text, view.code.locations(first.stack));
     Some(())
 }

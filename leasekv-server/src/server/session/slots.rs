@@ -1,8 +1,8 @@
 //! Limits the number of connections, in a way that still lets operators and other members connect when applications
 //! have used up `--max-clients`.
 //!
-//! Every incoming connection occupies a slot of one kind (see [`Place`]), and each kind has its own limit. A connection
-//! frees its slot when it closes, or when its handshake proves that it comes from another member.
+//! Every incoming connection occupies a slot of one kind (see [`SlotKind`]), and each kind has its own limit. A
+//! connection frees its slot when it closes, or when its handshake proves that it comes from another member.
 //!
 //! The server cannot know who opened a connection until it has read from it. So when all client slots are taken, every
 //! new connection at `--listen` gets one of the operator slots, which are in addition to `--max-clients`. Three rules
@@ -11,13 +11,13 @@
 //! - A connection that sends a command other than an operator's (see [`is_for_operators`]) needs a client slot. If none
 //!   is free, it gets an error and is closed.
 //! - When all operator slots are taken, a new connection evicts an old one whose grace period is over (see
-//!   [`yields_at`]). The same rule applies to the slots for HTTP.
+//!   [`evictable_at`]). The same rule applies to the slots for HTTP.
 //! - A connection in an operator slot is closed after [`IDLE_TIMEOUT`] without a command.
 
 use std::time::Duration;
 
 use super::client::Client;
-use super::connections::{Connection, Place, Remote};
+use super::connections::{Connection, Remote, SlotKind};
 use super::shared::Shared;
 use crate::redis;
 use crate::redis::op::Op;
@@ -32,31 +32,31 @@ const TOOL_GRACE: Duration = Duration::from_secs(1);
 /// An idle connection without a client slot is closed after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Place {
+impl SlotKind {
     /// The number of slots of this kind.
     fn limit(self, max_clients: usize) -> usize {
         match self {
-            Place::Client => max_clients,
-            Place::Operator => 48,
-            Place::Surplus | Place::Http => 16,
+            SlotKind::Client => max_clients,
+            SlotKind::Operator => 48,
+            SlotKind::Surplus | SlotKind::Http => 16,
         }
     }
 
     /// Whether a slot of this kind is free.
     pub(crate) fn is_free(self, shared: &Shared) -> bool {
-        shared.connections.places.of(self).len() < self.limit(shared.settings.max_clients)
+        shared.connections.slots.of(self).len() < self.limit(shared.settings.max_clients)
     }
 }
 
 /// Counts a connection as a client if it already has a client slot or can take a free one. Returns whether it was
 /// counted.
 pub(super) fn count_as_client(id: u64, shared: &mut Shared) -> bool {
-    let has_place = shared.connections.places.of(Place::Client).contains(&id) || Place::Client.is_free(shared);
-    if has_place {
-        shared.connections.places.assign(id, Place::Client);
+    let has_slot = shared.connections.slots.of(SlotKind::Client).contains(&id) || SlotKind::Client.is_free(shared);
+    if has_slot {
+        shared.connections.slots.assign(id, SlotKind::Client);
         shared.connections.clients += 1;
     }
-    has_place
+    has_slot
 }
 
 /// Whether a client in an operator slot may send this request. All other requests need a client slot.
@@ -83,7 +83,7 @@ fn is_served(client: &Client) -> bool {
 /// Returns the end of a connection's grace period, after which it may be evicted to free its slot for a new connection.
 /// A connection that is waiting for a reply is not evicted. This does not apply to client slots, which are never freed
 /// by eviction.
-pub(crate) fn yields_at(connection: &Connection) -> Time {
+pub(crate) fn evictable_at(connection: &Connection) -> Time {
     match &connection.remote {
         Remote::Client(client) if is_served(client) => Time::NEVER,
         Remote::Client(client) if client.is_authenticated && is_of_tool(client.last_command.0) => {
@@ -148,7 +148,7 @@ mod tests {
             connections.add(address, stream, remote, at(0));
             let connection = connections.get_mut(0).expect("it was added");
             connection.input = input.into();
-            assert_eq!(yields_at(connection), yields, "{connection:?}");
+            assert_eq!(evictable_at(connection), yields, "{connection:?}");
             let are_overdue = [5_000, 5_001].map(|ms| is_overdue(connection, at(idle_since_ms.unwrap_or(60_000) + ms)));
             assert_eq!(are_overdue, [false, idle_since_ms.is_some()], "{connection:?}");
         }
@@ -156,8 +156,8 @@ mod tests {
 
     #[test]
     fn operators_have_48_slots_for_the_commands_that_the_manual_lists() {
-        let places = [Place::Client, Place::Operator, Place::Surplus, Place::Http];
-        assert_eq!(places.map(|place| place.limit(7)), [7, 48, 16, 16]);
+        let kinds = [SlotKind::Client, SlotKind::Operator, SlotKind::Surplus, SlotKind::Http];
+        assert_eq!(kinds.map(|kind| kind.limit(7)), [7, 48, 16, 16]);
         let is_allowed = |line: &str| is_for_operators(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
         let listed = "auth a,ping,quit,info,dbsize,client list,client kill a,slowlog get,slowlog len,slowlog reset,\
                       latency latest,latency reset,sentinel failover a,shutdown,leasekv.member LIST";
