@@ -240,7 +240,7 @@ impl Member {
                 && !self.defers_pops(),
             next_entry_at,
             // If commits are fast, waiting for the entries in flight costs less than redoing them.
-            redo_at: next_entry_at.map(|_| self.proposer.rests_until),
+            redo_at: next_entry_at.map(|_| self.proposer.next_redo_at),
         }
     }
 

@@ -26,12 +26,11 @@
 //! | [`channels`] | the subscribers of channels |
 //! | [`keyspace`] | the keyspace, and the commands that read and write it |
 //! | `number`, [`glob`] | parses numbers and patterns |
-//! | `chance` | random numbers for reads and scripts |
+//! | `rng` | random numbers for reads and scripts |
 //! | `decimal` | adds decimal numbers |
 //! | `released` | what remains only because it was released |
 
 pub mod about;
-mod chance;
 pub mod channels;
 pub mod database;
 mod decimal;
@@ -49,6 +48,7 @@ mod released;
 pub mod reply;
 pub mod request_limits;
 pub(crate) mod rights;
+mod rng;
 pub mod script;
 mod sketch;
 pub mod slot;

@@ -394,7 +394,7 @@ fn the_time_requests_of_many_idle_followers_cause_no_entries() {
 }
 
 #[test]
-fn a_replaced_leader_that_still_tells_the_time_confirms_no_read() {
+fn a_replaced_leader_that_still_sends_the_time_confirms_no_read() {
     let mut world = quiet_world(1, Plan { members: 5, ..Plan::default() });
     let leader = world.cluster.leader();
     let [follower, other] = [1, 2].map(|offset| (leader + offset) % 5);

@@ -28,7 +28,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             repeated_slow_commits_have_an_alert_and_single_ones_have_none,
             a_changed_bit_and_a_narrow_link_have_alerts,
             limits_and_forgotten_options_have_alerts,
-            a_certificate_and_a_short_disk_have_alerts,
+            a_certificate_and_a_disk_low_on_space_have_alerts,
             members_with_different_users_have_an_alert,
             a_failed_reload_and_an_unread_log_have_alerts,
         ]
@@ -217,7 +217,7 @@ fn limits_and_forgotten_options_have_alerts() {
     assert_alerts(&rules().replace("6.4e9", "1e6"), &before, &watched.scrape(), &expected);
 }
 
-fn a_certificate_and_a_short_disk_have_alerts() {
+fn a_certificate_and_a_disk_low_on_space_have_alerts() {
     let (authority, directory) = (Authority::new(), tempfile::tempdir().expect("a directory"));
     let tomorrow = SystemTime::now() + Duration::from_secs(86_400);
     authority.issue_with(directory.path(), "127.0.0.1", |it| it.not_after = tomorrow.into());

@@ -229,13 +229,13 @@ def no_inodes(run: Run) -> None:
     expect_recovery(cluster, load)
 
 
-def disturb(run: Run, cluster: Supervised, load: Load, chance: random.Random) -> None:
+def disturb(run: Run, cluster: Supervised, load: Load, rng: random.Random) -> None:
     """Does one random thing. The numbers that it draws do not depend on the state of the cluster."""
-    servers = chance.sample(cluster.servers, chance.randint(1, len(cluster.servers)))
+    servers = rng.sample(cluster.servers, rng.randint(1, len(cluster.servers)))
     disks = [cluster.disk(server) for server in servers]
-    action = chance.choice(["add"] * 3 + ["fill", "keep filling", "free part", "free part", "remove", "kill", "kill"])
-    share = chance.uniform(0.3, 0.95)
-    writes = Writes(chance.choice([LARGE, SMALL]), chance.random() < 0.8, chance.random() < 0.3)
+    action = rng.choice(["add"] * 3 + ["fill", "keep filling", "free part", "free part", "remove", "kill", "kill"])
+    share = rng.uniform(0.3, 0.95)
+    writes = Writes(rng.choice([LARGE, SMALL]), rng.random() < 0.8, rng.random() < 0.3)
     run.say(f"{action} {share:.2f} at {[server.id for server in servers]}, then {writes}")
     for server, disk in zip(servers, disks):
         if action == "add":
@@ -249,7 +249,7 @@ def disturb(run: Run, cluster: Supervised, load: Load, chance: random.Random) ->
         elif action == "kill":
             cluster.crash(server)
     load.writes = writes
-    for _ in range(chance.randint(4, 24)):
+    for _ in range(rng.randint(4, 24)):
         for disk in disks if action == "keep filling" else []:
             disk.add_file(load.key_bytes // 8)
         cluster.sleep(0.05)
@@ -259,17 +259,17 @@ def disturb(run: Run, cluster: Supervised, load: Load, chance: random.Random) ->
 
 def play_random_faults(run: Run, program: Path, slacks: list[int]) -> tuple[Supervised, Load]:
     """Ends with the removal of all other files, from disks that have one of `slacks` more than the keys need."""
-    chance = random.Random(run.seed)
-    members, keys = chance.choice([1, 3, 3, 3]), chance.randint(14, 22) * MIB
-    size = 2 * keys + RESERVE + chance.choice(slacks)
+    rng = random.Random(run.seed)
+    members, keys = rng.choice([1, 3, 3, 3]), rng.randint(14, 22) * MIB
+    size = 2 * keys + RESERVE + rng.choice(slacks)
     run.say(f"{members} members, keys of {keys // MIB} MiB, disks of {size / MIB} MiB")
     cluster, load = run.start_with_keys(members, size + RESERVE // 2, keys, program=program)
     for disk in cluster.disks:
         disk.shrink(RESERVE // 2)
     with load.running():
         for _ in range(10):
-            disturb(run, cluster, load, chance)
-        for steps_left in range(chance.randint(1, 3), 1, -1):
+            disturb(run, cluster, load, rng)
+        for steps_left in range(rng.randint(1, 3), 1, -1):
             run.say(f"free 1/{steps_left} at all")
             for disk in cluster.disks:
                 disk.free_part(1 / steps_left)

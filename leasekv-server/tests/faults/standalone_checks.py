@@ -15,8 +15,8 @@ from periods import Periods, Span
 SILENCE_SECONDS = 3.5
 # A shorter freeze is only a pause.
 FREEZE_SECONDS = 4
-# The time in which a thawed member closes its port, on a busy machine.
-THAW_SECONDS = 1
+# The time in which a member closes its port after a freeze, on a busy machine.
+RESUME_SECONDS = 1
 
 
 @dataclass
@@ -53,8 +53,8 @@ class Loss:
 def excuse(loss: Loss, life: Life, network_faults: Periods) -> str | None:
     """Returns the exception that allows `loss`, if there is one."""
     causes = {"down": life.down, "unreachable": life.unreachable, "removed": life.leaving}
-    thaws = [end for start, end in life.frozen.spans if end - start >= FREEZE_SECONDS]
-    causes["frozen"] = Periods([(end, end + THAW_SECONDS) for end in thaws])
+    freeze_ends = [end for start, end in life.frozen.spans if end - start >= FREEZE_SECONDS]
+    causes["frozen"] = Periods([(end, end + RESUME_SECONDS) for end in freeze_ends])
     causes |= {} if loss.only_reads else {"snapshot": life.snapshots}
     for name, periods in causes.items():
         if periods.touch(loss.start, loss.end):

@@ -26,7 +26,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             a_flush_of_one_database_keeps_its_way_back,
             the_history_leaves_room_for_others_but_undoes_a_flush,
             the_log_names_a_saved_history_that_holds_the_space,
-            writes_that_add_no_data_never_fill_a_short_disk,
+            writes_that_add_no_data_never_fill_a_disk_low_on_space,
             the_followers_disks_do_not_fill_either,
             the_history_gives_way_to_data_and_to_other_files,
             data_from_short_requests_and_large_outcomes_leaves_room_for_snapshots,
@@ -151,7 +151,7 @@ fn assert_recovers(cluster: &mut Cluster, count: usize) {
     wait_until("there is room", || (cluster.submit_with_retries(&["SET", "a", "1"]) == Value::ok()).then_some(()));
 }
 
-fn writes_that_add_no_data_never_fill_a_short_disk() {
+fn writes_that_add_no_data_never_fill_a_disk_low_on_space() {
     let (_disks, mut cluster) = start(1);
     let text = "x".repeat(50_000);
     let count = fill(&cluster, "SET", &[&text]);

@@ -156,13 +156,13 @@ impl Scene {
         client
     }
 
-    fn take_news(&mut self) -> Vec<Option<Claim>> {
-        self.clients.blocked.claims.news.drain(..).map(|(_, claim)| claim).collect()
+    fn take_announcements(&mut self) -> Vec<Option<Claim>> {
+        self.clients.blocked.claims.announcements.drain(..).map(|(_, claim)| claim).collect()
     }
 
     /// Receives member 2's claim for a client that has sent this request.
     fn hear_claim(&mut self, line: &str) {
-        let claim = Scene::with_blocked(&[line]).take_news().remove(0).expect("a claim");
+        let claim = Scene::with_blocked(&[line]).take_announcements().remove(0).expect("a claim");
         self.clients.blocked.claims.add((Id(2), 1), claim);
     }
 }
@@ -374,7 +374,7 @@ mod claims {
 
     #[test]
     fn a_reader_is_not_claimed_and_a_claim_holds_only_for_its_database() {
-        assert_eq!(Scene::with_blocked(&["xread block 0 streams news $"]).take_news(), []);
+        assert_eq!(Scene::with_blocked(&["xread block 0 streams news $"]).take_announcements(), []);
         let mut scene = Scene::with_blocked(&[]);
         scene.hear_claim("#3 blpop jobs 0");
         scene.write("rpush jobs a");
@@ -398,30 +398,30 @@ mod claims {
     #[test]
     fn a_claim_is_repeated_when_its_key_changes_but_at_most_every_200_ms() {
         let mut scene = Scene::with_blocked(&["blpop jobs 0"]);
-        scene.take_news();
+        scene.take_announcements();
         for (ms, claims) in [(199, 0), (1, 1), (199, 0)] {
             scene.pass_ms(ms);
             ["rpush jobs a", "lpop jobs"].into_iter().for_each(|line| scene.write(line));
-            assert_eq!((scene.wake().len(), scene.take_news().len()), (0, claims));
+            assert_eq!((scene.wake().len(), scene.take_announcements().len()), (0, claims));
         }
     }
 
     #[test]
     fn a_pop_is_claimed_while_it_waits() {
         let mut scene = Scene::with_blocked(&["blpop jobs 0"]);
-        assert!(matches!(scene.take_news()[..], [Some(_)]));
+        assert!(matches!(scene.take_announcements()[..], [Some(_)]));
         scene.write("rpush jobs a");
         assert_eq!(scene.turn(), ["1: a"]);
-        assert_eq!(scene.take_news(), [None]);
+        assert_eq!(scene.take_announcements(), [None]);
     }
 
     #[test]
     fn a_pop_that_times_out_releases_its_claim() {
         let mut scene = Scene::with_blocked(&["blpop jobs 1"]);
-        assert!(matches!(scene.take_news()[..], [Some(_)]));
+        assert!(matches!(scene.take_announcements()[..], [Some(_)]));
         scene.pass_ms(1_000);
         assert_eq!(scene.turn(), ["1: null"]);
-        assert_eq!(scene.take_news(), [None]);
+        assert_eq!(scene.take_announcements(), [None]);
     }
 
     #[test]
@@ -432,7 +432,7 @@ mod claims {
         scene.dispatched.clear();
         scene.clients.blocked.note_not_run(ConnectionId(1));
         scene.block(1, "blpop other 0");
-        assert!(matches!(scene.take_news()[..], [Some(_), None, Some(_)]));
+        assert!(matches!(scene.take_announcements()[..], [Some(_), None, Some(_)]));
     }
 
     #[test]

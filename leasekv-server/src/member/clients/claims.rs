@@ -67,7 +67,7 @@ pub(crate) struct Claims {
     own: BTreeMap<u64, Time>,
     /// The updates that must be sent to all other members: a request's position with its claim, or with `None` to
     /// release the claim.
-    pub news: Vec<(u64, Option<Claim>)>,
+    pub announcements: Vec<(u64, Option<Claim>)>,
     others: BTreeMap<Claimant, StoredClaim>,
     by_key: BTreeSet<(KeyId, GroupId, Rival)>,
     /// The keys in which an element is being left for another member's client, with that client and the deadline.
@@ -92,14 +92,14 @@ impl Claims {
         if self.own.get(&position).is_none_or(|at| now.since(*at) >= YIELD_TIMEOUT) {
             self.own.insert(position, now);
             let claim = Claim { since, keys: wait.keys.clone(), group: wait.group.clone() };
-            self.news.push((position, Some(claim)));
+            self.announcements.push((position, Some(claim)));
         }
     }
 
     /// Withdraws the claim of a request that has ended, if it has one.
     pub(crate) fn release(&mut self, position: u64) {
         if self.own.remove(&position).is_some() {
-            self.news.push((position, None));
+            self.announcements.push((position, None));
         }
     }
 

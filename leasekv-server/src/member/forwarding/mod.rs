@@ -435,9 +435,9 @@ impl Forwarding {
         if inbox.announce(commit.index) && core.version().has_forwarding() {
             outbox.extend(core.consensus.members().peers().iter().map(|member| (*member, Message::Committed(commit))));
         }
-        for (position, claim) in clients.blocked.claims.news.drain(..) {
-            let news = claim.map_or(Message::Release { position }, |claim| Message::Claim { position, claim });
-            outbox.extend(core.consensus.members().peers().iter().map(|member| (*member, news.clone())));
+        for (position, claim) in clients.blocked.claims.announcements.drain(..) {
+            let announcement = claim.map_or(Message::Release { position }, |claim| Message::Claim { position, claim });
+            outbox.extend(core.consensus.members().peers().iter().map(|member| (*member, announcement.clone())));
         }
         self.update_health(core, freshness);
         self.update_availability(core, clients, requests, freshness, format);

@@ -58,7 +58,7 @@ pub(crate) struct Core {
 impl Core {
     /// `keyspace` must be the state as of the log's base, that is, with all compacted entries applied.
     pub(crate) fn new(consensus: Consensus<Batch>, mut keyspace: Keyspace, options: Options, seed: u64) -> Core {
-        keyspace.seed_chance(seed);
+        keyspace.seed_rng(seed);
         let store = Store::new(keyspace, consensus.log().base().index);
         let log_time = LogTime::new(&consensus, store.keyspace.clock(), seed);
         let (leadership, progress) = (Leadership::Leaderless, Progress::default());

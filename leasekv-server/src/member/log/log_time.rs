@@ -512,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_tells_the_time_as_an_entry_does() {
+    fn a_snapshot_gives_the_time_as_an_entry_does() {
         let consensus = Consensus::new(Id(1), &[Id(2)], Options::default(), 1, at(1_000));
         let mut time = LogTime { closest: Some((Term(0), reading(10_000, 0))), ..follower() };
         let mut clock = time.clock;

@@ -41,13 +41,13 @@ impl Peers {
     /// A peer that runs an old release sends no handshake. If it is accepted, it gets no answer.
     pub fn receive_handshake(&mut self, from: Id, handshake: Option<&Handshake>) -> Option<HandshakeResponse> {
         let refusal = self.refusal_reason(from, handshake);
-        let is_overtaken = handshake.is_some_and(|handshake| self.is_overtaken(from, handshake));
+        let is_stale_handshake = handshake.is_some_and(|handshake| self.is_stale_handshake(from, handshake));
         match (refusal, self.peers.get_mut(&from)) {
             (None, _) => self.accept(from, handshake),
             (Some(_), None) => {}
             // Do not record the rejection of a delayed handshake. The peer would count as rejected as soon as its
             // working connection ended.
-            (Some(_), Some(peer)) if is_overtaken && peer.is_connected => {}
+            (Some(_), Some(peer)) if is_stale_handshake && peer.is_connected => {}
             (Some(_), Some(peer)) => {
                 peer.rejected = refusal;
                 // The peer has turned out to belong to another cluster, so its earlier rejection of this member is
@@ -120,7 +120,7 @@ impl Peers {
     ///
     /// Usually the network has delayed such a handshake, and its sender has already abandoned the connection. It is
     /// rejected anyway, because a virtual machine that was rolled back together with its memory looks the same.
-    pub(crate) fn is_overtaken(&self, from: Id, handshake: &Handshake) -> bool {
+    pub(crate) fn is_stale_handshake(&self, from: Id, handshake: &Handshake) -> bool {
         let stamps = self.peers.get(&from).and_then(|peer| peer.directory.stamp).zip(handshake.history.stamp());
         stamps.is_some_and(|(known, sent)| known.is_of_same_start(&sent))
             && matches!(self.refusal_reason(from, Some(handshake)), Some(Refusal::OldCopy | Refusal::Emptied))

@@ -413,8 +413,8 @@ fn an_overtaken_handshake_is_refused_but_not_held_against_the_connected_member()
         if !is_connected {
             one.peers.note_disconnected(two.id);
         }
-        assert!(!one.peers.is_overtaken(two.id, &two.peers.handshake()));
-        assert_eq!(one.peers.is_overtaken(two.id, &handshake), is_same_process);
+        assert!(!one.peers.is_stale_handshake(two.id, &two.peers.handshake()));
+        assert_eq!(one.peers.is_stale_handshake(two.id, &handshake), is_same_process);
         let answer = one.peers.receive_handshake(two.id, Some(&handshake));
         assert_eq!(answer.and_then(|answer| answer.refusal), Some(Refusal::OldCopy));
 
@@ -663,7 +663,7 @@ fn a_change_of_the_disk_and_a_request_for_a_failover_are_each_reported_once() {
 }
 
 #[test]
-fn a_peers_count_of_the_time_outlasts_its_restart_and_only_an_empty_one_tells_its_wall_clock() {
+fn a_peers_count_of_the_time_outlasts_its_restart_and_only_an_empty_one_sends_its_wall_clock() {
     let [mut one, ..] = acquainted(10, None);
     let (count, day) = (TimeReport::Counted { term: 1, ms: 5 }, TimeReport::TimeOfDay { unix_ms: 7 });
     for (second, from, report) in [(1, 2, day), (2, 2, count), (3, 2, day), (4, 3, day)] {

@@ -39,7 +39,7 @@ const OLD_ENTRY_MS: u64 = 200;
 const SMALL_PER_FULL: usize = 4;
 /// After a trial that took the time `t`, no trial redoes the entries in flight for this many times `t`. So a busy
 /// leader spends only a part of its time on redoing entries, and rarely runs a slow command twice.
-const REST_PER_WORK: u32 = 2;
+const PAUSE_PER_TRIAL_TIME: u32 = 2;
 
 /// The inputs from the member's other components that decide whether and when the next entry is created.
 #[derive(Clone, Copy, Debug)]
@@ -146,8 +146,8 @@ pub(crate) struct Proposer {
     /// Whether entries with old timestamps may be sent now, because a link has opened or the leadership has changed
     /// since the last turn.
     may_send_old_entries: bool,
-    /// The earliest time at which a trial may redo entries again. See [`REST_PER_WORK`].
-    pub rests_until: Time,
+    /// The earliest time at which a trial may redo entries again. See [`PAUSE_PER_TRIAL_TIME`].
+    pub next_redo_at: Time,
 }
 
 impl Proposer {
@@ -250,7 +250,7 @@ impl Proposer {
             );
             core.set_clock(clock());
             core.progress.note(core.now());
-            self.rests_until = core.now() + REST_PER_WORK * core.now().since(now);
+            self.next_redo_at = core.now() + PAUSE_PER_TRIAL_TIME * core.now().since(now);
             entries
         } else {
             requests.put_back(proposal);

@@ -97,9 +97,9 @@ fn after_a_trial_the_next_one_waits_twice_as_long_and_the_leader_wakes_up_for_it
     let mut machines = upgraded_cluster(3);
     let start = leader(&mut machines).core.now();
     assert!(propose(&mut machines, USUAL, SCRIPT));
-    let rests_until = leader(&mut machines).proposer.rests_until;
-    assert_eq!(rests_until, start + 3 * TRIAL_TIME);
-    let resting = Agenda { redo_at: Some(rests_until), ..USUAL };
+    let next_redo_at = leader(&mut machines).proposer.next_redo_at;
+    assert_eq!(next_redo_at, start + 3 * TRIAL_TIME);
+    let resting = Agenda { redo_at: Some(next_redo_at), ..USUAL };
     assert!(!propose(&mut machines, resting, SCRIPT));
     let Member { core, requests, forwarding, .. } = leader(&mut machines);
     for (next_entry_ms, wakeup_ms) in [(10, 30), (11, 11), (31, 30)] {

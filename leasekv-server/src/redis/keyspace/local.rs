@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use super::moment::Ticks;
 use super::observing::{CallRecorder, Flush};
 use super::reclaiming::Reclaiming;
-use crate::redis::chance::Chance;
 use crate::redis::channels::Channels;
 use crate::redis::request_limits::RequestLimits;
+use crate::redis::rng::Rng;
 use crate::redis::script::cache::ScriptCache;
 use crate::redis::statistics::Statistics;
 use crate::rope::garbage::Garbage;
@@ -34,7 +34,7 @@ pub(super) struct Local {
     pub(super) refuses_flushes: bool,
     pub(super) ticks: Ticks,
     /// `None` unless a member has seeded it.
-    pub(super) chance: Option<Chance>,
+    pub(super) rng: Option<Rng>,
 }
 
 impl Local {
@@ -52,7 +52,7 @@ impl Local {
             flushes: _,
             refuses_flushes,
             ticks,
-            chance,
+            rng,
         } = self;
         swap(limits, &mut before.limits);
         swap(script_cache, &mut before.script_cache);
@@ -60,7 +60,7 @@ impl Local {
         swap(statistics, &mut before.statistics);
         swap(reclaiming, &mut before.reclaiming);
         swap(ticks, &mut before.ticks);
-        swap(chance, &mut before.chance);
+        swap(rng, &mut before.rng);
         *refuses_flushes = before.refuses_flushes;
         *expired_before = expired_keys;
         garbage.append(take(&mut before.garbage));

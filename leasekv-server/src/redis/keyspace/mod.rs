@@ -74,7 +74,7 @@ const FREED_AT_ONCE: usize = 64;
 
 /// The handler of a read command. It gets the selected database and the request, whose arity is already checked.
 pub(super) type ReadHandler = fn(&Items, &[&[u8]], &mut Reply) -> CommandResult;
-/// The handler of a read command whose reply depends on the time or on chance.
+/// The handler of a read command whose reply depends on the time or on random numbers.
 pub(super) type MomentaryHandler = fn(&Items, &[&[u8]], Moment, &mut Reply) -> CommandResult;
 /// The handler of a write command. Its changes must depend only on the database and the request. In particular, they
 /// must be the same for RESP2 and RESP3 clients.

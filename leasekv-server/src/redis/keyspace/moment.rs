@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::Keyspace;
 use super::storage::items::Items;
-use crate::redis::chance::Chance;
+use crate::redis::rng::Rng;
 
 /// A last time that is further ahead than this comes from a wrong estimate of the cluster's time, and is dropped.
 const MAX_LEAD_US: u64 = 1_000_000;
@@ -43,19 +43,19 @@ pub(crate) struct Moment<'k> {
     pub(super) now_ms: u64,
     /// `None` in the log versions whose entries have reads, which must draw the same on all members, and in a
     /// keyspace without a member.
-    pub(super) chance: Option<&'k Chance>,
+    pub(super) rng: Option<&'k Rng>,
 }
 
 impl Moment<'_> {
     /// A random number below `end`, which must not be 0.
     pub(super) fn random(self, items: &Items, end: usize) -> usize {
-        self.chance.map_or_else(|| items.random(end), |chance| (chance.next() % end as u64) as usize)
+        self.rng.map_or_else(|| items.random(end), |rng| (rng.next() % end as u64) as usize)
     }
 }
 
 impl Keyspace {
     pub(super) fn moment(&self, now_ms: u64) -> Moment<'_> {
-        Moment { now_ms, chance: self.local.chance.as_ref().filter(|_| self.clock().log_version().has_trials()) }
+        Moment { now_ms, rng: self.local.rng.as_ref().filter(|_| self.clock().log_version().has_trials()) }
     }
 
     pub(crate) fn ticks(&self) -> &Ticks {
@@ -63,8 +63,8 @@ impl Keyspace {
     }
 
     /// Seeds the random numbers of reads and scripts. Each process needs a seed of its own.
-    pub(crate) fn seed_chance(&mut self, seed: u64) {
-        self.local.chance = Some(Chance::new(seed));
+    pub(crate) fn seed_rng(&mut self, seed: u64) {
+        self.local.rng = Some(Rng::new(seed));
     }
 }
 
@@ -107,7 +107,7 @@ mod tests {
             run(&mut keyspace, &format!("sadd s {number}"));
             run(&mut keyspace, &format!("set {number} v"));
         }
-        keyspace.seed_chance(seed);
+        keyspace.seed_rng(seed);
         keyspace
     }
 

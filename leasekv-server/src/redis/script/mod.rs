@@ -42,10 +42,10 @@ use std::time::Duration;
 
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-use super::chance::Chance;
 use super::errors::Error;
 use super::number::{hex, integer};
 use super::reply::Reply;
+use super::rng::Rng;
 use super::table::Spec;
 use super::version::LogVersion;
 pub(super) use commands::Rules;
@@ -118,8 +118,8 @@ pub fn run(
     runner: &mut dyn Runner,
     reply: &mut Reply<'_>,
 ) -> Result<(), Failure> {
-    static CHANCE: Chance = Chance::new(0);
-    let rules = Rules { is_readonly, unix_us: unix_ms.saturating_mul(1_000), random_seed: CHANCE.next() };
+    static RNG: Rng = Rng::new(0);
+    let rules = Rules { is_readonly, unix_us: unix_ms.saturating_mul(1_000), random_seed: RNG.next() };
     run_under(script, args, rules, runner, reply)
 }
 

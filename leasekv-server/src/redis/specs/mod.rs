@@ -37,7 +37,7 @@ const fn read(function: ReadHandler) -> Spec {
     Spec { handler: Handler::Read(function), ..special(Plain, Read) }
 }
 
-/// Like [`read`], for a command whose reply depends on the time or on chance.
+/// Like [`read`], for a command whose reply depends on the time or on random numbers.
 const fn momentary(function: MomentaryHandler) -> Spec {
     Spec { handler: Handler::Momentary(function), ..special(Plain, Read) }
 }

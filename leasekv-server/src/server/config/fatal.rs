@@ -18,12 +18,12 @@ pub struct Fatal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     /// A permanent error: every start fails until somebody changes the options or the data directory.
-    Lasting,
+    Permanent,
     /// A permanent error: a file in the data directory is damaged.
     Damaged,
     /// A transient error: a later start may succeed. For example, a missing file or network address may appear, or
     /// another server may start to answer.
-    Passing,
+    Transient,
     /// A possibly transient error: an I/O operation has failed on this file in the data directory.
     File(PathBuf),
     /// The disk has failed while the server was running.
@@ -31,12 +31,12 @@ pub(crate) enum Cause {
 }
 
 impl Fatal {
-    pub(crate) fn passing(text: impl Display) -> Fatal {
-        Fatal { cause: Cause::Passing, text: text.to_string() }
+    pub(crate) fn transient(text: impl Display) -> Fatal {
+        Fatal { cause: Cause::Transient, text: text.to_string() }
     }
 
     pub(crate) fn no_thread(error: io::Error) -> Fatal {
-        Fatal::passing(format!(
+        Fatal::transient(format!(
             "cannot start a thread: {error}. Check the limits for tasks (ulimit -u, TasksMax) and memory"
         ))
     }
@@ -46,7 +46,7 @@ impl Fatal {
     /// The error counts as transient, except for a port that is in use. A server that kept retrying would take the port
     /// away from its rightful owner as soon as that process restarts.
     pub fn of_option(option: impl Display, error: &io::Error) -> Fatal {
-        let cause = if error.kind() == ErrorKind::AddrInUse { Cause::Lasting } else { Cause::Passing };
+        let cause = if error.kind() == ErrorKind::AddrInUse { Cause::Permanent } else { Cause::Transient };
         Fatal { cause, text: format!("{option}: {error}") }
     }
 }
@@ -62,7 +62,7 @@ impl std::error::Error for Fatal {}
 /// A plain message comes from one of the server's own checks, and counts as a permanent error.
 impl From<String> for Fatal {
     fn from(text: String) -> Fatal {
-        Fatal { cause: Cause::Lasting, text }
+        Fatal { cause: Cause::Permanent, text }
     }
 }
 
@@ -75,10 +75,10 @@ impl From<Fatal> for String {
 impl From<OpenError> for Fatal {
     fn from(error: OpenError) -> Fatal {
         let cause = match &error {
-            OpenError::InUse { .. } => Cause::Passing,
+            OpenError::InUse { .. } => Cause::Transient,
             OpenError::Io { path, .. } => Cause::File(path.into()),
-            OpenError::Foreign { .. } => Cause::Lasting,
-            OpenError::Damaged(damage) if damage.is_obsolete() => Cause::Lasting,
+            OpenError::Foreign { .. } => Cause::Permanent,
+            OpenError::Damaged(damage) if damage.is_obsolete() => Cause::Permanent,
             OpenError::Damaged(_) => Cause::Damaged,
         };
         Fatal { cause, text: error.to_string() }
@@ -101,6 +101,6 @@ mod tests {
     #[test]
     fn a_retry_may_find_a_missing_file_but_must_not_wait_for_a_port() {
         let causes = [ErrorKind::NotFound, ErrorKind::AddrInUse].map(|kind| Fatal::of_option("", &kind.into()).cause);
-        assert_eq!(causes, [Cause::Passing, Cause::Lasting]);
+        assert_eq!(causes, [Cause::Transient, Cause::Permanent]);
     }
 }

@@ -14,7 +14,7 @@ use crate::member::tracking::Invalidation;
 use crate::member::{ConnectionId, Delivery, Outgoing};
 use crate::redis::reply::Shape;
 use crate::server::process::system::Registry;
-use crate::server::session::commands::channels::{self, Allowance};
+use crate::server::session::commands::channels::{self, PushBudget};
 use crate::server::session::commands::{export, latency, monitor, tracking};
 use crate::server::session::connections::{Connection, Remote, mark_dirty};
 use crate::server::session::delays::Event;
@@ -57,7 +57,7 @@ impl Output {
         }
         let (statistics, applied) = (Arc::clone(node.member.keyspace().statistics()), node.member.stats().applied);
         let mut longest_write = Duration::ZERO;
-        let mut allowance = Allowance::new(connections, settings);
+        let mut budget = PushBudget::new(connections, settings);
         // The reason to log when a client is disconnected because too many replies are unread.
         let flooded = || {
             let limit = settings.max_unread_bytes();
@@ -73,7 +73,7 @@ impl Output {
                     return;
                 }
                 Delivery::Invalidation(keys) => {
-                    return tracking::deliver(to.0, &keys, connections, &mut allowance, &mut self.dirty);
+                    return tracking::deliver(to.0, &keys, connections, &mut budget, &mut self.dirty);
                 }
             };
             let Some(connection) = connections.by_id(to.0) else {
@@ -124,7 +124,7 @@ impl Output {
         }
         metrics.peak_bytes.set(metrics.peak_bytes.get().max(node.member.keyspace().used_memory()));
         latency::complete_slow_log(shared, None);
-        for index in allowance.slow.into_iter().chain(monitor::end_turn(shared, &mut self.dirty)) {
+        for index in budget.slow.into_iter().chain(monitor::end_turn(shared, &mut self.dirty)) {
             cut_off(index, shared);
         }
     }
@@ -138,11 +138,11 @@ impl Output {
 
     /// Sends an invalidation of all keys to every client that uses client-side caching.
     pub(super) fn invalidate_caches(&mut self, shared: &mut Shared) {
-        let mut allowance = Allowance::new(&shared.connections, &shared.settings);
+        let mut budget = PushBudget::new(&shared.connections, &shared.settings);
         for (tracker, _) in tracking::trackers(shared) {
-            tracking::deliver(tracker, &Invalidation::All, &mut shared.connections, &mut allowance, &mut self.dirty);
+            tracking::deliver(tracker, &Invalidation::All, &mut shared.connections, &mut budget, &mut self.dirty);
         }
-        allowance.slow.into_iter().for_each(|index| cut_off(index, shared));
+        budget.slow.into_iter().for_each(|index| cut_off(index, shared));
     }
 
     /// Sends the output of the dirty connections.

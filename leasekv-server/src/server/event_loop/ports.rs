@@ -47,8 +47,8 @@ impl Ports {
     /// Binds all addresses. If a port in `settings` is 0, replaces it by the one that the system has chosen. Only the
     /// HTTP port starts listening here; the others refuse connections for now.
     pub(crate) fn bind(settings: &mut Settings) -> Result<Ports, Fatal> {
-        let poll = Poll::new().map_err(Fatal::passing)?;
-        let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(Fatal::passing)?);
+        let poll = Poll::new().map_err(Fatal::transient)?;
+        let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(Fatal::transient)?);
         let listener =
             bind(settings.listen).map_err(|error| Fatal::of_option(format!("--listen {}", settings.listen), &error))?;
         let http = settings.http.map(|address| {
@@ -57,7 +57,7 @@ impl Ports {
         });
         let http = http.transpose()?;
         if settings.listen.port() == 0 {
-            settings.listen = listener.local_addr().map_err(Fatal::passing)?;
+            settings.listen = listener.local_addr().map_err(Fatal::transient)?;
         }
         let standalone = settings.listen_standalone.as_mut().map(Port::bind).transpose()?;
         Ok(Ports { poll, waker, listener, http, standalone, tls: None, retry_at: None })

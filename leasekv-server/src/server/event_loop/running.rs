@@ -49,7 +49,7 @@ pub fn run_server(settings: Settings, safeguards: Safeguards, users: Option<User
         .into());
     }
     users.iter().flat_map(|file| &file.warnings).for_each(|warning| warn!("{warning}"));
-    let signals = EarlySignals::catch().map_err(Fatal::passing)?;
+    let signals = EarlySignals::catch().map_err(Fatal::transient)?;
     settings.password_warnings().for_each(|warning| warn!("{warning}"));
     let data = settings.data.clone();
     let Some(mut server) =
@@ -115,16 +115,17 @@ fn start(
     if !settings.join.is_empty() && !has_joined {
         if let Some(tls) = &tls {
             let address = settings.advertise.clone();
-            tls.check_joiner(&address.unwrap_or_else(|| settings.listen.to_string())).map_err(Fatal::passing)?;
+            tls.check_joiner(&address.unwrap_or_else(|| settings.listen.to_string())).map_err(Fatal::transient)?;
         }
         waiting::wait_to_join(&settings, ports.http.as_ref(), early)?;
         if early.wants_stop() {
             return Ok(None);
         }
     }
-    let signals = Signals::listen(ports.poll.registry(), SIGNALS).map_err(Fatal::passing)?;
+    let signals = Signals::listen(ports.poll.registry(), SIGNALS).map_err(Fatal::transient)?;
     let disk_waker = Arc::clone(&ports.waker);
-    let check = |node: &Node| tls.iter().try_for_each(|tls| tls.check_member(&Usage::of(node))).map_err(Fatal::passing);
+    let check =
+        |node: &Node| tls.iter().try_for_each(|tls| tls.check_member(&Usage::of(node))).map_err(Fatal::transient);
     let node = Node::start_with(&settings, safeguards, check, move || {
         if let Err(error) = disk_waker.wake() {
             warn!("cannot wake the event loop: {error}");

@@ -88,7 +88,7 @@ impl Server {
         users: Option<UsersFile>,
         node: Node,
     ) -> Result<Server, Fatal> {
-        let registry = || ports.poll.registry().try_clone().map_err(Fatal::passing);
+        let registry = || ports.poll.registry().try_clone().map_err(Fatal::transient);
         let mut output = Output::new(registry()?);
         let mut links =
             Links::new(&settings, &node.identity, tls.clone(), registry()?, FIRST_LINK, Arc::clone(&ports.waker));

@@ -85,7 +85,7 @@ pub(super) fn read_tls(settings: &Settings, signals: &EarlySignals) -> Result<Op
         }
         std::thread::sleep(TICK);
     }
-    reader.join().expect("reading does not panic").map(Some).map_err(Fatal::passing)
+    reader.join().expect("reading does not panic").map(Some).map_err(Fatal::transient)
 }
 
 /// With `--members` and an empty directory, waits until the server has bootstrapped or joined a cluster, and then
@@ -114,7 +114,7 @@ pub(super) fn wait_for_identity(
         return Ok(());
     }
     if let (Some(tls), Some(address)) = (&tls, &settings.advertise) {
-        tls.check_joiner(address).map_err(Fatal::passing)?;
+        tls.check_joiner(address).map_err(Fatal::transient)?;
     }
     let reason = "this directory is empty, and this server asks the others in --members for their state";
     let mut wait_loop = WaitLoop::new(settings, tls, reason.to_owned())?;
@@ -163,9 +163,9 @@ pub(super) fn wait_to_join(
     let reason = format!("this server is new, and waits to join the cluster at {}", settings.join.join(", "));
     let mut wait_loop = WaitLoop::new(settings, None, reason)?;
     if let Some(http) = http {
-        wait_loop.listeners.push((HTTP, system::duplicate_listener(http).map_err(Fatal::passing)?));
+        wait_loop.listeners.push((HTTP, system::duplicate_listener(http).map_err(Fatal::transient)?));
     }
-    wait_loop.wait(signals, |own, _| asking::join(own))?.unwrap_or(Ok(())).map_err(Fatal::passing)
+    wait_loop.wait(signals, |own, _| asking::join(own))?.unwrap_or(Ok(())).map_err(Fatal::transient)
 }
 
 /// The state of the loop that runs until the server has an identity.
@@ -206,7 +206,7 @@ struct EarlyConnection {
 
 impl WaitLoop {
     fn new(settings: &Settings, tls: Option<Tls>, reason: String) -> Result<WaitLoop, Fatal> {
-        let poll = Poll::new().map_err(Fatal::passing)?;
+        let poll = Poll::new().map_err(Fatal::transient)?;
         let (listeners, connections) = (Vec::new(), BTreeMap::new());
         Ok(WaitLoop {
             settings: settings.clone(),
@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_server_tells_its_state_only_after_a_login() {
+    fn an_empty_server_reports_its_state_only_after_a_login() {
         for (input, start, stays) in [
             ("PING;", "-NOAUTH", true),
             ("LEASEKV.MEMBER STATE;", "-NOAUTH", true),

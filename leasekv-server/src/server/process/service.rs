@@ -34,8 +34,8 @@ pub(crate) fn report_ready() {
 pub fn exit_status(fatal: &Fatal) -> u8 {
     match fatal.cause {
         Cause::Failed => 1,
-        Cause::Lasting | Cause::Damaged => status(false),
-        Cause::Passing | Cause::File(_) => status(true),
+        Cause::Permanent | Cause::Damaged => status(false),
+        Cause::Transient | Cause::File(_) => status(true),
     }
 }
 

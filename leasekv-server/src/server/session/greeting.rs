@@ -116,7 +116,8 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
         }
         Ok((from, handshake)) => {
             let peers = &mut shared.node.peers;
-            let is_overtaken = handshake.as_ref().is_some_and(|handshake| peers.is_overtaken(from, handshake));
+            let is_stale_handshake =
+                handshake.as_ref().is_some_and(|handshake| peers.is_stale_handshake(from, handshake));
             let answer = peers.receive_handshake(from, handshake.as_ref());
             let has_lineage = handshake.as_ref().is_some_and(|sent| sent.lineage.is_some());
             match &answer {
@@ -143,7 +144,7 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
                     shared.connections.slots.release(connection.id);
                     return Ok(at);
                 }
-                Some(_) if is_overtaken => format!(
+                Some(_) if is_stale_handshake => format!(
                     "the handshake of member {from} is outdated. It was probably delayed in the network, unless \
                      that member's log reports a problem with its directory"
                 ),

@@ -159,7 +159,7 @@ impl Directory {
         let wake = Arc::new(Mutex::new(wake));
         let [wake, wake_for_watcher] = [Arc::clone(&wake), wake].map(|wake| move || lock(&wake)());
         let space = DiskSpace::watch_guarded(path, reserve, Some(Arc::clone(&guard)), wake_for_watcher);
-        let mut space = space.map_err(Fatal::passing)?;
+        let mut space = space.map_err(Fatal::transient)?;
         let mut logged_bytes = bytes;
         if let Some(recovered) = recovered.as_ref().filter(|_| has_run_out) {
             let freed = free_log(&mut opened, recovered, &mut space);
@@ -282,7 +282,7 @@ impl Directory {
         }
         let since = self.snapshot_at.map(|at| now.since(at));
         let early = head_start(keys, member.consensus().members(), self.is_low_on_space, since);
-        let would_end_low = is_replayed && self.space.would_snapshot_end_low(since);
+        let would_end_low = is_replayed && self.space.would_snapshot_end_low_space(since);
         if would_end_low {
             // A snapshot never frees the last segment, which a large write may have made very long. So first write
             // something harmless, the current commit index. If the segment is full, that write starts a new one, and

@@ -135,7 +135,7 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(60);
 const BUSY_EXCESS_BYTES: usize = 256 << 20;
 /// On a nearly full disk, a snapshot is due sooner: when the stored snapshot and log together exceed the keyspace's
 /// size by this many bytes, or by 12.5% if that is more.
-const SHORT_EXCESS_BYTES: usize = 4 << 20;
+const LOW_SPACE_EXCESS_BYTES: usize = 4 << 20;
 
 /// The disk space to keep free in addition to the next snapshot, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -654,7 +654,7 @@ impl DiskSpace {
     /// Whether to begin an extra snapshot, because the disk would have enough space if the log were freed. The usual
     /// triggers depend on the log growing, but the log does not grow while writes are refused. Without this rule, the
     /// disk could stay low on space forever.
-    pub(super) fn would_snapshot_end_low(&self, since_snapshot: Option<Duration>) -> bool {
+    pub(super) fn would_snapshot_end_low_space(&self, since_snapshot: Option<Duration>) -> bool {
         if !self.is_protected || !self.is_low_on_space() || self.settling_since.is_some() {
             return false;
         }
@@ -709,7 +709,7 @@ pub(super) fn head_start(
 fn allowed_excess(key_bytes: usize, is_low_on_space: bool, since_snapshot: Option<Duration>) -> usize {
     let is_busy = since_snapshot.is_some_and(|time| time < BUSY_INTERVAL);
     match (is_low_on_space, is_busy) {
-        (true, _) => SHORT_EXCESS_BYTES.max(key_bytes / 8),
+        (true, _) => LOW_SPACE_EXCESS_BYTES.max(key_bytes / 8),
         (false, true) => BUSY_EXCESS_BYTES.max(key_bytes / 4 * 3),
         (false, false) => MIN_EXCESS_BYTES.max(key_bytes / 4 * 3),
     }

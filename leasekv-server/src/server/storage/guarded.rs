@@ -327,7 +327,7 @@ impl Guard {
 
     /// The regular background pruning: enforces the history's limits, and keeps some disk space free for other
     /// programs.
-    pub(super) fn prune_for_others(&self) -> bool {
+    pub(super) fn prune_in_background(&self) -> bool {
         self.prune(|| self.space().map_or(0, Space::missing_bytes))
     }
 

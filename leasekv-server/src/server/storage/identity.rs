@@ -87,7 +87,7 @@ pub(crate) fn with_remedy(error: impl Into<Fatal>, data: &Path) -> Fatal {
         Cause::Damaged => rescue_advice(data)
             .map(|advice| format!(". But {advice}. For an empty start, move `{HISTORY}` away with all other files")),
         Cause::File(path) => denial_advice(path, data),
-        Cause::Lasting | Cause::Passing | Cause::Failed => None,
+        Cause::Permanent | Cause::Transient | Cause::Failed => None,
     };
     Fatal { cause, text: text + &remedy.unwrap_or_default() }
 }

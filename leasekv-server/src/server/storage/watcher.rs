@@ -145,7 +145,7 @@ impl Watcher {
             return measure(Extent::default());
         };
         guard.check();
-        guard.prune_for_others();
+        guard.prune_in_background();
         guard.with_extent(measure);
     }
 
@@ -154,7 +154,7 @@ impl Watcher {
     /// history was just pruned.
     fn examine_idle(&self, directory: &Path) -> bool {
         let Measurement { files, history, .. } = self.measurement();
-        let prunes = |guard: &Arc<Guard>| history.reclaimable_bytes > 0 && guard.prune_for_others();
+        let prunes = |guard: &Arc<Guard>| history.reclaimable_bytes > 0 && guard.prune_in_background();
         if files.transient_bytes > 0 || self.guard.as_ref().is_some_and(prunes) {
             return false;
         }

@@ -79,8 +79,8 @@ pub fn from_history(settings: &Settings, until: &str, to: impl Write) -> Result<
     expire(&mut keys, clock.ms());
     match expire(&mut keys, clock.to_log_ms(now.as_millis() as u64)) {
         0 => {}
-        1 => history::say("1 key has expired since, and will not be restored"),
-        count => history::say(&format!("{count} keys have expired since, and will not be restored")),
+        1 => history::print_message("1 key has expired since, and will not be restored"),
+        count => history::print_message(&format!("{count} keys have expired since, and will not be restored")),
     }
     Ok(())
 }

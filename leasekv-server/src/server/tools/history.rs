@@ -27,7 +27,7 @@ pub use listing::list_writes;
 pub(super) use rewinding::{Rewound, rewind};
 
 /// Prints a message to stderr.
-pub(super) fn say(text: &str) {
+pub(super) fn print_message(text: &str) {
     let lines: Vec<String> = text.lines().map(printable).collect();
     let _ = writeln!(io::stderr(), "leasekv-server: {}", lines.join("\n"));
 }

@@ -1,5 +1,5 @@
-//! Runs in which clients also send scripts: some depend on chance, and some reach a limit. In most of these runs, log
-//! entries are so small that an outcome takes several.
+//! Runs in which clients also send scripts: some depend on random numbers, and some reach a limit. In most of these
+//! runs, log entries are so small that an outcome takes several.
 //!
 //! What a script writes may differ between two runs with the same seed, but its length does not. So the events are the
 //! same.
@@ -18,7 +18,7 @@ use crate::redis::{Keyspace, LogVersion};
 use crate::simulation::coverage::{Case, Coverage};
 use crate::simulation::judge::read;
 
-/// Makes a mark from chance, appends copies of it to a list of its own, and returns it. It also moves a random element
+/// Makes a random mark, appends copies of it to a list of its own, and returns it. It also moves a random element
 /// from `pool` to `taken`. If the log's `SPOP` takes another element than the trial's, one is in both sets.
 ///
 /// A large string and a hash also count those elements. A trial undoes their changes one by one, and not as a whole.

@@ -66,7 +66,7 @@ fn both_ports_answer_the_commands_about_a_connection_as_redis_does() {
 }
 
 #[test]
-fn tracking_refuses_options_that_conflict_and_tells_its_state() {
+fn tracking_refuses_options_that_conflict_and_reports_its_state() {
     let mut world = quiet_world(1, Plan { members: 1, ..Plan::default() });
     let rows = [
         ("CLIENT TRACKING yes", "-ERR syntax error;"),
@@ -169,7 +169,7 @@ fn a_sentinel_knows_one_master_and_sends_clients_on_once_it_has_no_leader() {
 }
 
 #[test]
-fn only_the_cluster_port_tells_of_listed_servers_that_cannot_be_checked() {
+fn only_the_cluster_port_reports_listed_servers_that_cannot_be_checked() {
     let mut world = quiet_world(1, Plan { members: 1, ..Plan::default() });
     assert!(!last_reply(&mut world, 0, Port::Listen, "INFO replication").contains("split_brain_warning"));
     world

@@ -45,8 +45,8 @@ fn assert_ends(world: &mut World, end: Range<Duration>) -> usize {
     world.send(client, "PTTL key");
     world.run_for(SECOND * 2 / 5);
     let reply = world.replies(client).concat();
-    let told = reply.trim_start_matches(':').trim_end().parse().map(Duration::from_millis);
-    let is_right = told.is_ok_and(|told| (end.start - DRIFT..end.end).contains(&(asked_at + told)));
+    let reported = reply.trim_start_matches(':').trim_end().parse().map(Duration::from_millis);
+    let is_right = reported.is_ok_and(|reported| (end.start - DRIFT..end.end).contains(&(asked_at + reported)));
     assert!(is_right, "{reply:?} at {asked_at:?}, but the key must end in {end:?}");
     leader
 }

@@ -5,7 +5,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | this one | clocks, chance and threads |
+//! | this one | clocks, random numbers and threads |
 //! | `network` | TCP between the machines |
 //! | `defects` | its lasting faults |
 //! | `delays` | how long the members' messages have taken |

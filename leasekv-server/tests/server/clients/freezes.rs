@@ -26,7 +26,7 @@ fn send_old(mut client: Client, key: &str) -> Client {
 
 /// Sets `keys` at the member `other`, and resumes the `frozen` members after a long time. Checks that the new values stay,
 /// and that the `old` connections are closed without a reply.
-fn check_thaw(cluster: &Cluster, frozen: &[usize], other: usize, keys: &[&str], old: Vec<Client>) {
+fn check_resume(cluster: &Cluster, frozen: &[usize], other: usize, keys: &[&str], old: Vec<Client>) {
     let mut client = cluster.standalone_client(other);
     keys.iter().for_each(|key| assert_eq!(client.submit(&["SET", key, "new"]), Value::ok()));
     sleep(LONG_FREEZE);
@@ -56,7 +56,7 @@ fn a_frozen_leader_and_a_frozen_follower_run_no_unread_write(transport: Transpor
             Transport::Tls => before_handshake.push(unaccepted),
         }
     }
-    check_thaw(&cluster, &frozen, (leader + 2) % 5, &["left", "stayed", "unaccepted"], old);
+    check_resume(&cluster, &frozen, (leader + 2) % 5, &["left", "stayed", "unaccepted"], old);
     for mut client in before_handshake {
         // The alert `close_notify` may come first.
         let _ = client.stream().read_exact(&mut [0; 7]);
@@ -79,7 +79,7 @@ fn a_frozen_follower_does_not_send_its_queue_to_the_next_leader() {
     cluster.freeze(follower);
     cluster.restart(leader);
     cluster.restart(other);
-    check_thaw(&cluster, &[follower], other, &["key"], vec![client]);
+    check_resume(&cluster, &[follower], other, &["key"], vec![client]);
 }
 
 #[test]

@@ -87,10 +87,10 @@ fn the_log_of_a_clients_member_tells_when_writes_are_refused_for_memory_and_when
     }
 }
 
-/// Writes that need space must succeed while one of three members is short of disk space, and be refused while two are.
+/// Writes that need space must succeed while one of three members is low on disk space, and be refused while two are.
 /// To cause a shortage, the test restarts a member with an impossibly large `--disk-reserve`.
 #[test]
-fn writes_that_need_room_are_refused_once_most_disks_are_short() {
+fn writes_that_need_room_are_refused_once_most_disks_are_low_on_space() {
     const ENDLESS: &[&str] = &["--disk-reserve", "1000000gb"];
     let mut cluster = Cluster::start(3, &[]);
     for key in ["a", "b", "c"] {
@@ -102,7 +102,7 @@ fn writes_that_need_room_are_refused_once_most_disks_are_short() {
     let others = [(first + 1) % 3, (first + 2) % 3];
     cluster.terminate(others[0]);
     cluster.restart_with(others[0], ENDLESS);
-    wait_until("it is short", || cluster.log(others[0]).contains("low on space").then_some(()));
+    wait_until("it is low on space", || cluster.log(others[0]).contains("low on space").then_some(()));
     assert_eq!(cluster.submit_with_retries(&["SET", "d", "1"]), Value::ok());
 
     cluster.terminate(others[1]);

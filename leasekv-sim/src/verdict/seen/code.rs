@@ -1,9 +1,9 @@
 //! Queries on the replica's Python source: formats source locations for the report, and finds related statements, such
 //! as the callers of a function or the conditions around a statement.
 //!
-//! A [`SourceLocation`] is a source location, and a list of them is a call stack, innermost first. A *hub* is a
-//! function that all kinds of messages pass through, such as the main loop. A hub says little about any one message, so
-//! the report prefers other functions.
+//! A call stack is a list of [`SourceLocation`]s, innermost first. A *hub* is a function that all kinds of messages
+//! pass through, such as the main loop. A hub says little about any one message, so the report prefers
+//! other functions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 

@@ -189,7 +189,7 @@ fn an_earlier_test_has_its_time_and_one_of_an_earlier_step_is_left_out() {
 }
 
 #[test]
-fn nothing_is_told_of_a_time_that_was_not_watched() {
+fn nothing_is_reported_about_a_time_that_was_not_watched() {
     let mut scene = Scene::new();
     scene.test(500, "follower");
     scene.set(0, 501, "self.term", plain("1"));

@@ -7,7 +7,6 @@ use siphasher::sip::SipHasher13;
 
 use super::scripts::NO_SCRIPT;
 use super::{functions, transactions};
-use crate::redis::chance::Chance;
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
@@ -22,6 +21,7 @@ use crate::redis::op::{Op, handler_ops, internal_ops, mixed_ops, read_ops, serve
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::request_limits::Guard;
 use crate::redis::rights::Requester;
+use crate::redis::rng::Rng;
 use crate::redis::script::Library;
 use crate::redis::table::{Handler, Kind, Spec, look_up};
 use crate::redis::transaction::commands;
@@ -298,7 +298,7 @@ impl Keyspace {
                         let number = self.randomkey_counter.fetch_add(1, Ordering::Relaxed);
                         SipHasher13::new().hash([number, now_ms].map(u64::to_le_bytes).as_flattened())
                     };
-                    let random = self.moment(now_ms).chance.map_or_else(replayed, Chance::next);
+                    let random = self.moment(now_ms).rng.map_or_else(replayed, Rng::next);
                     scans::random_key(items, random, reply)
                 }
                 Op::Exec => transactions::run(args, &self.local.statistics, reply, |spec, args, reply| {

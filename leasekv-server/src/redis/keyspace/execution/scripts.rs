@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::redis::answer_command;
-use crate::redis::chance::Chance;
 use crate::redis::database::{self, with_prefix};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
@@ -16,6 +15,7 @@ use crate::redis::op::Op;
 use crate::redis::reply::Reply;
 use crate::redis::request_limits::{Guard, Limit};
 use crate::redis::rights::Requester;
+use crate::redis::rng::Rng;
 use crate::redis::script::{self, Failure, Library, Rules, Runner, Script};
 use crate::redis::table::{Spec, look_up};
 
@@ -164,7 +164,7 @@ pub(super) fn run_program(
 ) -> CommandResult {
     let keyspace = host.keyspace();
     let unix_us = keyspace.clock().to_unix_us(keyspace.ticks().take(host.now_ms().saturating_mul(1_000)));
-    let random_seed = keyspace.local.chance.as_ref().unwrap_or(&Chance::new(unix_us)).next();
+    let random_seed = keyspace.local.rng.as_ref().unwrap_or(&Rng::new(unix_us)).next();
     let rules = Rules { is_readonly, unix_us, random_seed };
     run_lua(host, database, reply, |runner, reply| match program {
         Program::Known(known) => {

@@ -75,7 +75,7 @@ local function strict(fields)
   return fields
 end
 
--- While it is loaded, a library has nothing that depends on the keys or on chance.
+-- While it is loaded, a library has nothing that depends on the keys or on random numbers.
 local shared = {
   "log", "LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING", "REDIS_VERSION", "REDIS_VERSION_NUM",
 }

@@ -147,7 +147,7 @@ fn long_strings_make_instructions_cost_more() {
 }
 
 #[test]
-fn numbers_of_chance_are_the_same_in_each_script() {
+fn random_numbers_are_the_same_in_each_script() {
     let text = "return string.format('%.17g', math.random())";
     assert_eq!(eval(text), "$19\r\n0.39646477363839039");
     assert_eq!(eval(text), eval(text));

@@ -14,7 +14,7 @@ pub(crate) struct Tracking {
     pub(crate) is_opt_in: bool,
     pub(crate) is_opt_out: bool,
     /// Whether `CLIENT CACHING` has overridden the default of `OPTIN` or `OPTOUT` for the next command or transaction.
-    pub(crate) has_exception: bool,
+    pub(crate) has_caching_override: bool,
 }
 
 impl Tracking {
@@ -30,6 +30,6 @@ impl Tracking {
     /// Clears the override of `CLIENT CACHING` once the command or transaction that it applies to is over. `name` is
     /// the command that was just processed. As in Redis, `CLIENT` commands do not use up the override.
     pub(crate) fn note_request(&mut self, name: &[u8], is_in_transaction: bool) {
-        self.has_exception &= is_in_transaction || name.eq_ignore_ascii_case(b"client");
+        self.has_caching_override &= is_in_transaction || name.eq_ignore_ascii_case(b"client");
     }
 }

@@ -101,7 +101,7 @@ pub(super) fn answer(
         Op::ClientNoevict | Op::ClientNotouch => return Err(Error::SYNTAX),
         Op::ClientReply => caller.client.reply_mode.set(args[2]).map(|()| ok(caller))?,
         Op::ClientTracking => tracking::switch(caller, args, shared).map(|()| ok(caller))?,
-        Op::ClientCaching => tracking::make_exception(caller.client, args[2]).map(|()| ok(caller))?,
+        Op::ClientCaching => tracking::set_caching_override(caller.client, args[2]).map(|()| ok(caller))?,
         Op::ClientTrackinginfo => tracking::info(caller),
         Op::ClientGetredir => {
             let redirect = tracking::redirect_number(caller.client);

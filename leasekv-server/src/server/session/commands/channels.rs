@@ -161,7 +161,7 @@ pub fn announce(before: Id, shared: &Shared) {
 /// receiver that reads too slowly is disconnected. That happens if its unread messages exceed [`MAX_UNREAD_BYTES`], or
 /// if all clients together exceed `--max-buffers` and this client uses more than its fair share.
 #[derive(Debug)]
-pub(crate) struct Allowance {
+pub(crate) struct PushBudget {
     /// The value of `--max-buffers`.
     room: usize,
     /// The memory that the output of all clients currently uses.
@@ -172,10 +172,10 @@ pub(crate) struct Allowance {
     pub(crate) slow: BTreeSet<usize>,
 }
 
-impl Allowance {
-    pub(crate) fn new(connections: &Connections, settings: &Settings) -> Allowance {
+impl PushBudget {
+    pub(crate) fn new(connections: &Connections, settings: &Settings) -> PushBudget {
         let (room, used) = (settings.max_buffer_bytes, connections.buffer_usage.replies);
-        Allowance { room, used, share: room / connections.clients.max(1), slow: BTreeSet::new() }
+        PushBudget { room, used, share: room / connections.clients.max(1), slow: BTreeSet::new() }
     }
 
     /// Calls `write` to add a message to a client's output. If the client's unread messages then exceed a limit, its
@@ -238,11 +238,11 @@ impl Allowance {
 /// missed one.
 pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     let (mut all, connections) = (shared.node.member.keyspace().channels(), &mut shared.connections);
-    let mut allowance = Allowance::new(connections, &shared.settings);
+    let mut budget = PushBudget::new(connections, &shared.settings);
     for (number, reason) in std::mem::take(&mut all.missed) {
         if let Some(client) = connections.by_id(number).and_then(Connection::client_mut) {
             client.closing_reason = Some(reason.to_string());
-            allowance.slow.insert(Connections::index_of(number));
+            budget.slow.insert(Connections::index_of(number));
         }
     }
     let published = all.messages.len().saturating_sub(std::mem::take(&mut all.announcements));
@@ -258,12 +258,12 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             references.resize(all.receivers_of(kind, &channel).count(), Arc::new(encoded));
         }
         // Count the whole payload as used now. In the loop, each receiver's part is subtracted again, because
-        // `Allowance::deliver` adds it as part of that receiver's output.
+        // `PushBudget::deliver` adds it as part of that receiver's output.
         let share = text.len().checked_div(references.len()).unwrap_or(0);
-        allowance.used += share * references.len();
+        budget.used += share * references.len();
         for (number, pattern) in all.receivers_of(kind, &channel) {
             let shared_text = references.pop();
-            allowance.used = allowance.used.saturating_sub(share);
+            budget.used = budget.used.saturating_sub(share);
             let Some(connection) = connections.by_id(number) else {
                 continue;
             };
@@ -282,7 +282,7 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
                 });
                 pattern.into_iter().chain([&*channel]).for_each(|word| reply.bulk(word));
             };
-            allowance.deliver(connection, |client, output| match shared_text {
+            budget.deliver(connection, |client, output| match shared_text {
                 Some(text) => client.push_long_message(output, write_start, text),
                 None => client.push_message(output, |reply| {
                     write_start(reply);
@@ -292,5 +292,5 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             mark_dirty(connection, dirty);
         }
     }
-    allowance.slow
+    budget.slow
 }

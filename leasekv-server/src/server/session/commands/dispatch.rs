@@ -30,7 +30,7 @@ pub(crate) fn run(
                 reject(caller, args, &error, shared);
             }
         }
-        if scripts::has_got_source(args, sent) {
+        if scripts::was_rewritten_to_eval(args, sent) {
             caller.client.transaction.iter_mut().for_each(|transaction| transaction.note_source());
         }
         return false;

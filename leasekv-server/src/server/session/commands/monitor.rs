@@ -15,7 +15,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use super::caller::Caller;
-use super::channels::Allowance;
+use super::channels::PushBudget;
 use crate::member::Viewers;
 use crate::redis::database::{parse_number, split_prefix};
 use crate::redis::op::Op;
@@ -152,18 +152,18 @@ fn release(shared: &mut Shared) {
 
 /// Writes lines to the monitors that may see them, except to their sender and the connection that is being served.
 fn send(lines: &Lines, shared: &mut Shared) {
-    let mut allowance = Allowance::new(&shared.connections, &shared.settings);
+    let mut budget = PushBudget::new(&shared.connections, &shared.settings);
     let mut monitors = std::mem::take(&mut shared.connections.monitors);
-    allowance.slow = monitors.slow;
+    budget.slow = monitors.slow;
     let receivers = monitors.ids.iter().filter(|id| Some(**id) != lines.sender);
     for (id, text) in receivers.flat_map(|id| lines.texts.iter().map(move |text| (id, text))) {
         if let Some(connection) = shared.connections.by_id(*id)
             && (lines.viewers == Viewers::All || connection.client().is_some_and(Client::is_operator))
         {
-            allowance.deliver(connection, |client, output| client.push_message(output, |reply| reply.encoded(text)));
+            budget.deliver(connection, |client, output| client.push_message(output, |reply| reply.encoded(text)));
         }
     }
-    monitors.slow = allowance.slow;
+    monitors.slow = budget.slow;
     shared.connections.monitors = monitors;
 }
 

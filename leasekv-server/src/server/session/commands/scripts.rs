@@ -66,7 +66,7 @@ pub fn with_source<'a>(args: &[&'a [u8]], text: &'a [u8]) -> Args<'a> {
 }
 
 /// Whether `args` is the result of rewriting the request `sent` with [`with_source`].
-pub(super) fn has_got_source(args: &[&[u8]], sent: &[&[u8]]) -> bool {
+pub(super) fn was_rewritten_to_eval(args: &[&[u8]], sent: &[&[u8]]) -> bool {
     !std::ptr::eq(args, sent) && args.get(name_position(args)) != sent.get(name_position(sent))
 }
 

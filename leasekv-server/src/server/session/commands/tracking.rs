@@ -2,7 +2,7 @@
 //! messages. The member decides which keys to invalidate.
 
 use super::caller::Caller;
-use super::channels::Allowance;
+use super::channels::PushBudget;
 use super::standalone;
 use crate::member::ConnectionId;
 use crate::member::tracking::{Interest, Invalidation, Key};
@@ -29,7 +29,7 @@ pub(crate) fn interest(client: &Client, shared: &Shared) -> Interest {
     // `BCAST` mode tracks prefixes instead of reads. Otherwise reads are tracked by default, except with `OPTIN`.
     // `CLIENT CACHING` reverses the default of `OPTIN` or `OPTOUT`.
     let tracks_reads = |options: &Tracking| {
-        !options.is_broadcast() && if options.has_exception { !options.is_opt_out } else { !options.is_opt_in }
+        !options.is_broadcast() && if options.has_caching_override { !options.is_opt_out } else { !options.is_opt_in }
     };
     Interest {
         is_of_tracker: client.tracking.is_some(),
@@ -116,7 +116,7 @@ pub(super) fn switch(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -
         new.mode.prefixes = with_prefixes(old.map_or(&[], |old| &old.mode.prefixes), &prefixes)?;
         new.bytes = new.mode.prefixes.iter().map(|prefix| prefix.len() + PREFIX_OVERHEAD_BYTES).sum();
     }
-    new.has_exception = old.is_some_and(|old| old.has_exception);
+    new.has_caching_override = old.is_some_and(|old| old.has_caching_override);
     (caller.client.tracking, caller.client.has_changed_tracking) = (Some(Box::new(new)), true);
     Ok(())
 }
@@ -160,7 +160,7 @@ fn with_prefixes(old: &[Key], added: &[&[u8]]) -> Result<Vec<Key>, Error> {
 }
 
 /// Runs `CLIENT CACHING YES` or `NO`.
-pub(super) fn make_exception(client: &mut Client, word: &[u8]) -> Result<(), Error> {
+pub(super) fn set_caching_override(client: &mut Client, word: &[u8]) -> Result<(), Error> {
     let tracking = client.tracking.as_mut().ok_or(Error::constant(
         "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
     ))?;
@@ -169,7 +169,7 @@ pub(super) fn make_exception(client: &mut Client, word: &[u8]) -> Result<(), Err
         b"no" => (tracking.is_opt_out, "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode."),
         _ => return Err(Error::SYNTAX),
     };
-    tracking.has_exception |= fits;
+    tracking.has_caching_override |= fits;
     fits.then_some(()).ok_or(Error::constant(problem))
 }
 
@@ -181,9 +181,9 @@ fn describe(tracking: Option<&Tracking>, redirect: i64, reply: &mut Reply<'_>) {
         (tracking.is_some(), "on"),
         (options.is_broadcast(), "bcast"),
         (options.is_opt_in, "optin"),
-        (options.is_opt_in && options.has_exception, "caching-yes"),
+        (options.is_opt_in && options.has_caching_override, "caching-yes"),
         (options.is_opt_out, "optout"),
-        (options.is_opt_out && options.has_exception, "caching-no"),
+        (options.is_opt_out && options.has_caching_override, "caching-no"),
         (options.mode.skips_own_writes, "noloop"),
         (options.is_redirect_broken, "broken_redirect"),
     ];
@@ -207,7 +207,7 @@ pub(crate) fn deliver(
     tracker: u64,
     invalidation: &Invalidation,
     connections: &mut Connections,
-    allowance: &mut Allowance,
+    budget: &mut PushBudget,
     dirty: &mut Vec<usize>,
 ) {
     let tracking = connections.by_id(tracker).and_then(|connection| connection.client()?.tracking.as_deref());
@@ -240,7 +240,7 @@ pub(crate) fn deliver(
         Protocol::Resp2 => &[b"message", CHANNEL],
         Protocol::Resp3 => &[b"invalidate"],
     };
-    allowance.deliver(connection, |client, output| {
+    budget.deliver(connection, |client, output| {
         let before = output.len();
         let mut reply = Reply::new(protocol, output.buffer_mut());
         reply.push(head.len() + 1);

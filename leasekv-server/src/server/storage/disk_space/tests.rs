@@ -146,7 +146,7 @@ fn the_reserve_is_128_mib_and_at_least_16_but_less_on_a_small_disk() {
 }
 
 #[test]
-fn a_disk_is_short_below_its_reserve_until_it_has_an_eighth_more() {
+fn a_disk_is_low_on_space_below_its_reserve_until_it_has_an_eighth_more() {
     let mut space = with_headroom(200 * MIB);
     let are_low = [128 * MIB, 128 * MIB - 1, 144 * MIB - 1, 144 * MIB, 128 * MIB].map(|headroom| {
         space.record(800 * MIB + headroom, 0, 800 * MIB);
@@ -310,7 +310,7 @@ fn a_disk_of_twice_the_keys_plus_the_reserve_does_not_stay_low() {
     for (missing, expected) in [(0, [true, true, false]), (1, [true; 3])] {
         let mut space = protected_with(0);
         space.turn(0, 878 * MIB - missing, 50 * MIB, KEY_BYTES);
-        let is_due = [24_999, 25_000].map(|ms| space.would_snapshot_end_low(Some(Duration::from_millis(ms))));
+        let is_due = [24_999, 25_000].map(|ms| space.would_snapshot_end_low_space(Some(Duration::from_millis(ms))));
         assert_eq!(is_due, [false, missing == 0]);
         // The snapshot has left the last segment.
         let are_low = [1_000, 2_999, 3_000].map(|ms| {
@@ -318,7 +318,7 @@ fn a_disk_of_twice_the_keys_plus_the_reserve_does_not_stay_low() {
             space.is_low_on_space()
         });
         assert_eq!(are_low, expected);
-        assert!(!space.would_snapshot_end_low(None));
+        assert!(!space.would_snapshot_end_low_space(None));
         space.turn(3_001, 896 * MIB - 1, 32 * MIB + 1, KEY_BYTES);
         assert!(space.is_low_on_space());
     }
@@ -334,7 +334,7 @@ fn neither_does_it_if_the_snapshot_is_smaller_than_the_keys() {
             space.turn(ms, (2_000 + 128 - 800 - 16) * MIB - missing, 16 * MIB, 1_000 << 20);
         }
         assert_eq!(space.is_low_on_space(), missing > 0);
-        assert!(!space.would_snapshot_end_low(None), "another snapshot would free nothing");
+        assert!(!space.would_snapshot_end_low_space(None), "another snapshot would free nothing");
     }
 }
 

@@ -17,7 +17,7 @@ use crate::server::backup::label::Format;
 use crate::server::config::settings::{Settings, read_address};
 use crate::server::session::commands::export::{COMMAND, directory_id};
 use crate::server::storage::identity::Identity;
-use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
+use crate::server::tools::members::asking::{MAX_ADDRESSES, explain_error};
 use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server, TlsFailures, own_address};
 use leasekv::text::printable;
 
@@ -185,10 +185,10 @@ fn search(
                     }
                 }
                 ErrorReply::NotReady | ErrorReply::TryAgain(_) | ErrorReply::OutOfDiskSpace | ErrorReply::LostFiles => {
-                    reason = explained(&error, &address)
+                    reason = explain_error(&error, &address)
                 }
                 ErrorReply::Refused(why) => return Err(format!("the server at {address} refuses: {why}")),
-                _ => return Err(explained(&error, &address)),
+                _ => return Err(explain_error(&error, &address)),
             },
         }
         // Ignore the timeout while a last copy is known: giving up could lose the only remaining copy of the keys.

@@ -12,7 +12,7 @@ use std::ops::ControlFlow::{Break, Continue};
 
 use super::coverage::{Coverage, gap};
 use super::moment::{Moment, Stamp};
-use super::say;
+use super::print_message;
 use super::timeline::{Event, Step, Timeline};
 use crate::member::batch::Record;
 use crate::redis::database::split_prefix;
@@ -40,7 +40,7 @@ pub fn list_writes(
 ) -> Result<(), String> {
     let range = Range::read(since, until)?;
     let timeline = Timeline::open(&settings.data)?;
-    timeline.flaws.iter().for_each(|flaw| say(&format!("warning: {flaw}")));
+    timeline.flaws.iter().for_each(|flaw| print_message(&format!("warning: {flaw}")));
     let start = timeline.start(Index(range.indexes.0.0 - 1));
     let mut listing = Listing::new(to, range, start);
     let ended = timeline.walk(start, |event| match listing.add(event) {
@@ -50,7 +50,7 @@ pub fn list_writes(
     match ended.unwrap_or(Ok(())).and_then(|()| listing.to.flush()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => return Err(format!("cannot write the list: {error}")),
         Ok(()) if listing.lines == 0 => {
-            say(&format!("the history has no writes in that range. It covers:{}", Coverage::of(&timeline)));
+            print_message(&format!("the history has no writes in that range. It covers:{}", Coverage::of(&timeline)));
         }
         _ => {}
     }
@@ -156,7 +156,7 @@ impl<W: Write> Listing<W> {
 
     /// Prints a message to stderr. The listing is flushed first, so that a terminal shows both in order.
     fn remark(&mut self, text: &str) -> io::Result<()> {
-        self.to.flush().map(|()| say(text))
+        self.to.flush().map(|()| print_message(text))
     }
 
     /// Prints the writes of an entry that is in the range. The writes of a split outcome are printed with its last

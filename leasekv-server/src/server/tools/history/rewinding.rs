@@ -24,7 +24,7 @@ use std::time::{Duration, Instant, SystemTime};
 use super::coverage::Coverage;
 use super::listing::count_writes;
 use super::moment::{Moment, Stamp};
-use super::say;
+use super::print_message;
 use super::timeline::{Event, Step, Timeline};
 use crate::member::run_without_replies;
 use crate::redis::Keyspace;
@@ -96,11 +96,11 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
         if let Some(index) = position.last
             && let Some((keys, dropped)) = rebuild(&timeline, index, &settings.skipped_entries, &mut flaws)?
         {
-            timeline.flaws.iter().chain(&flaws).for_each(|flaw| say(&format!("warning: {flaw}")));
-            dropped.iter().for_each(|text| say(text));
+            timeline.flaws.iter().chain(&flaws).for_each(|flaw| print_message(&format!("warning: {flaw}")));
+            dropped.iter().for_each(|text| print_message(text));
             warn_of_later_writes(&timeline, &settings.skipped_entries, index);
-            say(&summary(index, Stamp(keys.clock().unix_ms())));
-            position.remark.iter().for_each(|remark| say(remark));
+            print_message(&summary(index, Stamp(keys.clock().unix_ms())));
+            position.remark.iter().for_each(|remark| print_message(remark));
             return Ok(Rewound { keys, identity: timeline.identity, index });
         }
         restarts += 1;
@@ -116,7 +116,7 @@ fn warn_of_later_writes(timeline: &Timeline, skipped: &BTreeSet<Index>, last: In
     let between = skipped.iter().zip(ends).filter(|(entry, end)| *entry < end);
     let count: u64 = between.map(|(entry, end)| count_writes(timeline, *entry, end)).sum();
     if let Some(Index(first)) = skipped.first().filter(|_| count > 0) {
-        say(&format!(
+        print_message(&format!(
             "warning: {count} later {} ran on different data than the first time. A pop that originally found nothing may now \
              remove an element that no client has received. To undo a flush, use --until {first} without --skip-entry, and import \
              with --existing keep",

@@ -62,7 +62,7 @@ impl Activity {
 ///
 /// A hash with field TTLs can expire too. The reply counts such hashes, but does not say how many of them also have a
 /// TTL of their own, and so only a range is known.
-pub(super) fn lasting_keys(info: &Value, database: usize) -> RangeInclusive<u64> {
+pub(super) fn persistent_keys(info: &Value, database: usize) -> RangeInclusive<u64> {
     let line = info.info(&format!("db{database}")).unwrap_or_default();
     let count = |name: &str| line.split(',').find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok()).unwrap_or(0);
     let most = count("keys=").saturating_sub(count("expires="));
@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn keys_with_a_ttl_are_not_counted() {
         let lines = "# Keyspace;db0:keys=3,expires=1,avg_ttl=5;db2:keys=1,expires=1,avg_ttl=5;db11:keys=4,expires=0";
-        assert_eq!([0, 1, 2, 11].map(|it| lasting_keys(&info(lines), it)), [2..=2, 0..=0, 0..=0, 4..=4]);
-        assert_eq!(lasting_keys(&info("db0:keys=9,expires=2,avg_ttl=5,subexpiry=3"), 0), 4..=7);
+        assert_eq!([0, 1, 2, 11].map(|it| persistent_keys(&info(lines), it)), [2..=2, 0..=0, 0..=0, 4..=4]);
+        assert_eq!(persistent_keys(&info("db0:keys=9,expires=2,avg_ttl=5,subexpiry=3"), 0), 4..=7);
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn warn(source: &mut Source, destination: &Destination, report: &Repo
         None => setting(source, "maxmemory-policy")?,
     };
     if !matches!(&*policy, "" | "noeviction") {
-        report.say(&format!(
+        report.print_line(&format!(
             "warning: the source has maxmemory-policy {policy}, but the target never evicts: at its --max-memory, it \
              refuses writes. Set TTLs on cached keys, and give the target enough memory for all of them"
         ));
@@ -38,7 +38,7 @@ pub(super) fn warn(source: &mut Source, destination: &Destination, report: &Repo
         let reply = Target::to(destination, 0, report).ask_one(0, &[b"CONFIG", b"GET", SETTING_NAME.as_bytes()])?;
         let present = String::from_utf8_lossy(reply.field(SETTING_NAME).map_or(&[], Value::bytes));
         if let Some(both) = parse(&(letters + &present)).filter(|both| Some(*both) != parse(&present)) {
-            report.say(&format!(
+            report.print_line(&format!(
                 "warning: the source has {described}, which is not copied. For keyspace notifications, send the target: \
                  CONFIG SET {SETTING_NAME} '{both}'"
             ));
@@ -47,7 +47,7 @@ pub(super) fn warn(source: &mut Source, destination: &Destination, report: &Repo
     let mut missing = Vec::from_iter(info.info_lines().filter_map(missing_command).take(MAX_NAMED_COMMANDS));
     missing.sort_unstable();
     if !missing.is_empty() {
-        report.say(&format!(
+        report.print_line(&format!(
             "warning: the source has run commands that the target lacks: {}. Check that no application needs them",
             missing.join(", ")
         ));

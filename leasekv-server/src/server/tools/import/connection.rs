@@ -32,11 +32,11 @@ pub(super) fn now_ms() -> i64 {
 #[derive(Debug)]
 pub(super) enum Trouble {
     /// A transient error: a new connection may succeed. The text is only for messages; decisions use the [`Cause`].
-    Passing(Cause, String),
+    Transient(Cause, String),
     /// The server has redirected us to this address.
     Moved(String),
     /// A fatal error, which ends the import.
-    Lasting(Error),
+    Fatal(Error),
 }
 
 impl Trouble {
@@ -48,7 +48,7 @@ impl Trouble {
             ErrorReply::NotReady | ErrorReply::TooManyClients | ErrorReply::TryAgain(_) => Cause::NotReady,
             _ => return None,
         };
-        Some(Trouble::Passing(cause, error.to_owned()))
+        Some(Trouble::Transient(cause, error.to_owned()))
     }
 }
 
@@ -59,7 +59,7 @@ impl From<io::Error> for Trouble {
             ErrorKind::UnexpectedEof => "it has closed the connection".to_owned(),
             _ => RequestError::from(error).to_string(),
         };
-        Trouble::Passing(cause, reason)
+        Trouble::Transient(cause, reason)
     }
 }
 
@@ -227,7 +227,7 @@ mod tests {
         assert_eq!(cause(io::Error::other("refused: invalid peer certificate")), Cause::Connection);
         let untrusted = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
         assert_eq!(cause(io::Error::new(ErrorKind::InvalidData, untrusted)), Cause::Certificate);
-        assert!(matches!(receiving(b"-LOADING refused\r\n").reply(), Err(Trouble::Passing(Cause::NotReady, _))));
+        assert!(matches!(receiving(b"-LOADING refused\r\n").reply(), Err(Trouble::Transient(Cause::NotReady, _))));
     }
 
     #[test]
@@ -243,9 +243,9 @@ mod tests {
     #[test]
     fn only_an_error_about_the_server_is_trouble() {
         for error in ["LOADING", "TRYAGAIN later", "ERR max number of clients reached"] {
-            assert!(matches!(Trouble::of(error), Some(Trouble::Passing(Cause::NotReady, _))), "{error}");
+            assert!(matches!(Trouble::of(error), Some(Trouble::Transient(Cause::NotReady, _))), "{error}");
         }
-        assert!(matches!(Trouble::of("NOAUTH"), Some(Trouble::Passing(Cause::NeedsPassword, _))));
+        assert!(matches!(Trouble::of("NOAUTH"), Some(Trouble::Transient(Cause::NeedsPassword, _))));
         assert!(matches!(Trouble::of("MOVED 0 a:1"), Some(Trouble::Moved(address)) if address == "a:1"));
         assert!(["NOPERM", "OOM", "WRONGTYPE", "ERR no"].iter().all(|error| Trouble::of(error).is_none()));
     }

@@ -126,7 +126,7 @@ pub(super) fn copy_keys(
             false => Ok(()),
         },
         Event::Part(key, Query { step: Step::String(0), .. }, Part::String(text))
-            if key.end_ms.is_none() && writer.is_ordinary(database.into, &key.name, &text) =>
+            if key.end_ms.is_none() && writer.fits_mset(database.into, &key.name, &text) =>
         {
             strings.extend([key.name.clone(), text]);
             Ok(())
@@ -172,7 +172,7 @@ fn copy(event: Event, database: usize, writer: &mut Writer) -> Result<(), Error>
             None => Ok(()),
         },
         Event::Failed { name, failure: Failure::Gone, .. } => writer.write(database, name, &[b"DEL", name]),
-        Event::Failed { name, failure: Failure::Unfit(reason), .. } => writer.give_up(database, name, &reason),
+        Event::Failed { name, failure: Failure::Unsupported(reason), .. } => writer.give_up(database, name, &reason),
     }
 }
 

@@ -22,11 +22,11 @@
 
 use std::time::{Duration, Instant};
 
-use super::activity::{Activity, lasting_keys};
+use super::activity::{Activity, persistent_keys};
 use super::error::Error;
 use super::libraries::Libraries;
 use super::link::{Dialer, Scan};
-use super::mirror::{Mirror, lasting, pages};
+use super::mirror::{Mirror, not_expiring, pages};
 use super::operator::Operator;
 use super::ownership::{self, Fingerprint};
 use super::pace::{Effort, LARGE_BYTES, Pace, QUIET};
@@ -76,13 +76,13 @@ pub(super) fn run<'b>(mirror: Mirror<'_, 'b>, libraries: &'b mut Libraries, oper
         // estimate the pause from.
         (0..2).try_for_each(|_| follower.round())?;
         let (report, tracking) = (follower.mirror.report, follower.mirror.tracking);
-        report.say(&format!("ready: {}. {}", follower.status(), Operator::prompt()));
+        report.print_line(&format!("ready: {}. {}", follower.status(), Operator::prompt()));
         let mut rests_since = Instant::now();
         while !tracking.has_gap() {
             if operator.wants_to_finish() {
                 let Some(refusal) = follower.finish()? else { return Ok(()) };
-                report.say(&format!("not finished: {refusal}. {}", Operator::prompt()));
-            } else if tracking.is_filling() || follower.pace.has_rested(rests_since.elapsed(), tracking.len()) {
+                report.print_line(&format!("not finished: {refusal}. {}", Operator::prompt()));
+            } else if tracking.is_filling() || follower.pace.is_round_due(rests_since.elapsed(), tracking.len()) {
                 follower.round()?;
                 rests_since = Instant::now();
             } else {
@@ -121,7 +121,7 @@ impl Follower<'_, '_> {
             self.mirror.tracking.sync()?;
             self.mirror.survey()?;
             let Some(reason) = self.mirror.tracking.take_gap() else { return Ok(()) };
-            self.mirror.report.say(&format!("comparing everything again: {reason}"));
+            self.mirror.report.print_line(&format!("comparing everything again: {reason}"));
             self.pass(false)?;
         }
     }
@@ -133,7 +133,7 @@ impl Follower<'_, '_> {
         let (databases, selection, report) =
             (self.mirror.databases()?, self.mirror.source.selection(), self.mirror.report);
         let total = total_keys(&databases).filter(|_| !selection.has_patterns());
-        report.forgive_all();
+        report.allow_retry_of_all();
         report.begin(if is_empty { "copied and compared" } else { "compared" }, total);
         for database in databases {
             let mut scan = Scan::new(database.number);
@@ -270,7 +270,7 @@ impl Follower<'_, '_> {
         for ((database, name), bytes) in std::mem::take(&mut self.mirror.sizes.large) {
             let took = (ended - start).mul_f64(bytes as f64 / total as f64);
             if !self.pace.is_large(&name) {
-                self.mirror.report.say(&format!(
+                self.mirror.report.print_line(&format!(
                     "large key: {} is copied in full whenever it changes. That takes {:.1} s, which is included in the \
                      expected pause",
                     named(database, &name),
@@ -285,7 +285,7 @@ impl Follower<'_, '_> {
 
     /// Tries to finish. Returns the reason if the import must go on.
     fn finish(&mut self) -> Result<Option<Refusal>, Error> {
-        self.mirror.report.say("finishing");
+        self.mirror.report.print_line("finishing");
         let mut retries = Vec::new();
         loop {
             match verdict::decide(self.gather_facts()?, &retries) {
@@ -346,7 +346,7 @@ impl Follower<'_, '_> {
         let names = self.mirror.tracking.peek();
         for database in self.mirror.databases()? {
             for page in pages(names.clone()) {
-                let differing = lasting(self.mirror.compare(database, page.clone(), Depth::Compare)?);
+                let differing = not_expiring(self.mirror.compare(database, page.clone(), Depth::Compare)?);
                 let Mirror { source, writer, .. } = &mut self.mirror;
                 let missing = comparing::only_at_target(source, writer, (Some(database.number), database.into), page)?;
                 let deleted = missing.into_iter().filter_map(|(name, is_expiring)| (!is_expiring).then_some(name));
@@ -390,8 +390,8 @@ impl Follower<'_, '_> {
         let at_target = self.mirror.writer.settled_target()?.ask_one(0, &request)?;
         Ok(selection.scope().all(|into| {
             let marker = u64::from(into == selection.marker_database());
-            let (least, most) = lasting_keys(&at_source, selection.database.unwrap_or(into)).into_inner();
-            let copied = lasting_keys(&at_target, into);
+            let (least, most) = persistent_keys(&at_source, selection.database.unwrap_or(into)).into_inner();
+            let copied = persistent_keys(&at_target, into);
             least.saturating_add(marker) <= *copied.end() && *copied.start() <= most.saturating_add(marker)
         }))
     }

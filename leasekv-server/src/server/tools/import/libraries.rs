@@ -50,14 +50,14 @@ impl Libraries {
         for (name, _) in self.copied.iter().filter(|(name, text)| wanted.get(*name) != Some(text)) {
             writer.settled_target()?.retry(|connection| connection.call(&[b"FUNCTION", b"DELETE", name]))?;
             let reason = if wanted.contains_key(name) { "it has changed" } else { "the source lacks it" };
-            report.say(&format!("removed from the target: the library {}: {reason}", name.escape_ascii()));
+            report.print_line(&format!("removed from the target: the library {}: {reason}", name.escape_ascii()));
         }
         for (name, text) in wanted.iter().filter(|(name, text)| self.copied.get(*name) != Some(text)) {
             // A library that was kept may have a function of the same name.
             let advice = if report.keeps_libraries() { KEPT_LIBRARIES } else { ONLY_KEYS };
             extras::restore(writer, &[b"FUNCTION", b"LOAD", b"REPLACE", text])
                 .map_err(|error| error.with_line(advice))?;
-            report.say(&format!("copied the library {}", name.escape_ascii()));
+            report.print_line(&format!("copied the library {}", name.escape_ascii()));
         }
         self.copied = wanted;
         Ok(())
@@ -138,15 +138,15 @@ pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report)
         false => Value::Error("it exceeds --max-request".to_owned()),
     };
     let Value::Error(error) = reply else {
-        report.say(&format!("restored {what}"));
+        report.print_line(&format!("restored {what}"));
         return Ok(());
     };
     match error.strip_prefix("ERR Library '").and_then(|rest| rest.strip_suffix("' already exists")) {
         Some(name) => match list(writer.settled_target()?, &[b"LIBRARYNAME", name.as_bytes()])? {
             Listed::All(present) if present.values().any(|it| it == text) => {}
-            _ => report.say(&format!("kept: the target's library {name}, which differs from the backup's")),
+            _ => report.print_line(&format!("kept: the target's library {name}, which differs from the backup's")),
         },
-        None => report.say(&format!("warning: {what} is left out, because the target refuses it: {error}")),
+        None => report.print_line(&format!("warning: {what} is left out, because the target refuses it: {error}")),
     }
     Ok(())
 }

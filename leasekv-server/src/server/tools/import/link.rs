@@ -82,9 +82,9 @@ impl<'a, D: Dialer> Link<'a, D> {
                 self.connection = Some(connection);
                 return Ok(Some(result));
             }
-            Err(Trouble::Lasting(problem)) => return Err(problem),
+            Err(Trouble::Fatal(problem)) => return Err(problem),
             Err(Trouble::Moved(address)) => self.dialer.redirect(address).map(|()| None)?,
-            Err(Trouble::Passing(_, reason)) => Some(reason),
+            Err(Trouble::Transient(_, reason)) => Some(reason),
         };
         let name = self.dialer.name();
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.timeout {
@@ -95,7 +95,7 @@ impl<'a, D: Dialer> Link<'a, D> {
         }
         if let Some(reason) = reason.filter(|it| self.reported.add(it) || self.reported_at.elapsed() >= REPORT_INTERVAL)
         {
-            self.report.say(&format!("waiting for {name}: {reason}"));
+            self.report.print_line(&format!("waiting for {name}: {reason}"));
             self.reported_at = Instant::now();
         }
         std::thread::sleep(PAUSE);
@@ -145,10 +145,10 @@ impl<'a, D: Dialer> Link<'a, D> {
         let (first, name, mut is_cut) = (*next, self.dialer.name(), false);
         self.attempt(|connection| {
             if let Some(error) = connection.select(database)? {
-                return Err(Trouble::Lasting(format!("{name} refuses SELECT {database}: {error}").into()));
+                return Err(Trouble::Fatal(format!("{name} refuses SELECT {database}: {error}").into()));
             }
             let mut note_cut = |trouble: &Trouble| {
-                is_cut = matches!(trouble, Trouble::Passing(cause, _) if !cause.is_reply());
+                is_cut = matches!(trouble, Trouble::Transient(cause, _) if !cause.is_reply());
             };
             connection.send(requests.from(first)).inspect_err(&mut note_cut)?;
             let (mut first_ms, clock_offset_ms) = (None, connection.clock_offset_ms.unwrap_or(0));
@@ -157,7 +157,7 @@ impl<'a, D: Dialer> Link<'a, D> {
                 let read_at_ms = now_ms();
                 let at_ms = *first_ms.get_or_insert(read_at_ms);
                 let arrival = Arrival { at_ms, read_at_ms, clock_offset_ms, bytes: connection.reply_bytes() };
-                take(*next, reply, arrival).map_err(Trouble::Lasting)?;
+                take(*next, reply, arrival).map_err(Trouble::Fatal)?;
                 *next += 1;
             }
             Ok(())

@@ -91,7 +91,7 @@ impl<'a, 'b> Mirror<'a, 'b> {
 
     /// Copies these keys, or deletes them if the source lacks them, and compares the copies.
     pub(super) fn refresh(&mut self, database: Database, names: Vec<Vec<u8>>) -> Result<(), Error> {
-        names.iter().for_each(|name| self.report.forgive(database.into, name));
+        names.iter().for_each(|name| self.report.allow_retry(database.into, name));
         let [old, new] = comparing::split_by_target(self.writer, database.into, names)?;
         let (mut gone, mut copied) = (Names::from_iter(old.iter().cloned()), Vec::new());
         for (names, is_old) in [(new, false), (old, true)] {
@@ -116,7 +116,7 @@ impl<'a, 'b> Mirror<'a, 'b> {
         self.give_up_refused()?;
         self.given_up.extend(copied.iter().filter(|name| self.report.is_lost(database.into, name)).cloned());
         let differing = self.compare(database, copied, Depth::Compare)?;
-        self.tracking.add(lasting(differing));
+        self.tracking.add(not_expiring(differing));
         Ok(())
     }
 
@@ -173,7 +173,7 @@ impl<'a, 'b> Mirror<'a, 'b> {
             let streams = self.streams.get(&database.number).into_iter().flatten();
             let names = streams.filter(|(_, has_groups)| needs_all || **has_groups).map(|(name, _)| name.clone());
             for page in pages(names.collect()) {
-                let differing = Vec::from_iter(lasting(self.compare(database, page, Depth::Groups)?));
+                let differing = Vec::from_iter(not_expiring(self.compare(database, page, Depth::Groups)?));
                 example = example.or(differing.first().map(|name| (database.number, name.clone())));
                 self.tracking.add(differing);
             }
@@ -183,7 +183,7 @@ impl<'a, 'b> Mirror<'a, 'b> {
 }
 
 /// The names of the differing keys, without those that may just have expired on one side only.
-pub(super) fn lasting(differences: Differences) -> impl Iterator<Item = Vec<u8>> {
+pub(super) fn not_expiring(differences: Differences) -> impl Iterator<Item = Vec<u8>> {
     differences.into_iter().filter_map(|(name, difference)| (!difference.is_expiring()).then_some(name))
 }
 

@@ -191,7 +191,7 @@ fn transfer<'a>(
             .iter()
             .for_each(|pattern| report.leave_out(&format!("the keys that match --exclude {pattern:?}")));
         if let Some(doubt @ (Doubt::Evicted | Doubt::Interrupted)) = source.eviction.doubt {
-            report.say(&format!(
+            report.print_line(&format!(
                 "warning: {}; keys that were lost before they were copied are missing on both sides",
                 doubt.reason()
             ));

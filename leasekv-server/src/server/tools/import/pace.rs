@@ -65,7 +65,7 @@ impl Pace {
     }
 
     /// Whether the next round is due, after a rest of `rested` and with `backlog` keys waiting.
-    pub(super) fn has_rested(&self, rested: Duration, backlog: usize) -> bool {
+    pub(super) fn is_round_due(&self, rested: Duration, backlog: usize) -> bool {
         let rest =
             (REST_FACTOR * self.round).min(Duration::from_secs_f64(self.round_bytes as f64 / BYTES_PER_SECOND_OF_REST));
         rested >= MIN_REST && (rested >= rest || backlog / BACKLOG_PER_SECOND > self.round.as_secs() as usize)
@@ -103,7 +103,7 @@ mod tests {
         let rest_ms = |round_ms, bytes, backlog| {
             let mut pace = Pace::default();
             pace.note_round(Duration::from_millis(round_ms), Duration::ZERO, bytes);
-            (0..).find(|ms| pace.has_rested(Duration::from_millis(*ms), backlog))
+            (0..).find(|ms| pace.is_round_due(Duration::from_millis(*ms), backlog))
         };
         assert_eq!(rest_ms(1, 100, 10), Some(100));
         assert_eq!(rest_ms(500, 8 << 20, 10), Some(2_000));

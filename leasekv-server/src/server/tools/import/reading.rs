@@ -218,7 +218,7 @@ pub(super) enum Failure {
     /// It has expired, or a client has deleted or replaced it.
     Gone,
     /// It cannot be carried over, for this reason.
-    Unfit(String),
+    Unsupported(String),
 }
 
 impl Failure {
@@ -233,12 +233,12 @@ impl Failure {
                 Failure::Gone
             }
             Value::LongText(_) | Value::LongReply => Failure::unfit("it has an element of more than 16 MiB"),
-            _ => Failure::Unfit(format!("it cannot be read from the source: {}", reply.problem())),
+            _ => Failure::Unsupported(format!("it cannot be read from the source: {}", reply.problem())),
         }
     }
 
     fn unfit(reason: &str) -> Failure {
-        Failure::Unfit(reason.to_owned())
+        Failure::Unsupported(reason.to_owned())
     }
 }
 
@@ -657,7 +657,7 @@ mod tests {
             requests(&key(Kind::String, None), replies.map(|it| (it, 1)).into())
         };
         assert_eq!(read(16 << 20), ["GETRANGE k 0 999", "STRLEN k", "GETRANGE k 1000 1999"]);
-        assert_eq!(read((16 << 20) + 1)[2], "Unfit(\"its value has more than 16 MiB\")");
+        assert_eq!(read((16 << 20) + 1)[2], "Unsupported(\"its value has more than 16 MiB\")");
     }
 
     #[test]

@@ -94,7 +94,7 @@ impl Report {
     }
 
     /// Prints a permanent line, which progress updates do not overwrite.
-    pub(super) fn say(&self, line: &str) {
+    pub(super) fn print_line(&self, line: &str) {
         self.state.borrow_mut().has_open_line = false;
         // Always erase the line: the tracking thread has its own `Report`, so a progress line may not be ours.
         print(&format!("{}{}\n", if self.is_terminal { ERASE_LINE } else { "" }, printable(line)));
@@ -103,7 +103,7 @@ impl Report {
     /// Prints a line, unless one was already printed for this `topic`.
     pub(super) fn say_once(&self, topic: &'static str, line: impl FnOnce() -> String) {
         if self.state.borrow_mut().said.insert(topic) {
-            self.say(&line());
+            self.print_line(&line());
         }
     }
 
@@ -155,7 +155,7 @@ impl Report {
     pub(super) fn end(&self) {
         let phase = self.state.borrow_mut().phase.take();
         if let Some(phase) = phase {
-            self.say(&phase.line(true));
+            self.print_line(&phase.line(true));
         }
     }
 
@@ -171,13 +171,13 @@ impl Report {
         let hash = self.hasher.hash_one((database, key));
         let is_new = self.state.borrow_mut().lost.insert(hash);
         if is_new && !self.state.borrow_mut().forgiven.remove(&hash) {
-            self.say(&format!("not carried over: {}: {reason}", named(database, key)));
+            self.print_line(&format!("not carried over: {}: {reason}", named(database, key)));
         }
         Ok(is_new)
     }
 
     /// Stops counting a key as lost, so that it is copied again. If the copy fails again, the key is not printed twice.
-    pub(super) fn forgive(&self, database: usize, key: &[u8]) {
+    pub(super) fn allow_retry(&self, database: usize, key: &[u8]) {
         let State { lost, forgiven, .. } = &mut *self.state.borrow_mut();
         if !lost.is_empty()
             && let Some(hash) = lost.take(&self.hasher.hash_one((database, key)))
@@ -188,7 +188,7 @@ impl Report {
     }
 
     /// Stops counting any key as lost. Keys whose copy fails again are printed again.
-    pub(super) fn forgive_all(&self) {
+    pub(super) fn allow_retry_of_all(&self) {
         let State { lost, forgiven, .. } = &mut *self.state.borrow_mut();
         lost.clear();
         forgiven.clear();
@@ -225,7 +225,7 @@ impl Report {
 
     pub(super) fn kept_library(&self, name: &[u8]) {
         self.state.borrow_mut().keeps_libraries = true;
-        self.say(&format!("differs: the library {}: only the target has it", name.escape_ascii()));
+        self.print_line(&format!("differs: the library {}: only the target has it", name.escape_ascii()));
     }
 
     pub(super) fn keeps_libraries(&self) -> bool {
@@ -236,7 +236,7 @@ impl Report {
         let unlisted = self.state.borrow().unlisted.saturating_add(keys - listed);
         self.state.borrow_mut().unlisted = unlisted;
         let (keys, listed) = (counted(keys, "key"), grouped(listed));
-        self.say(&format!("the source counts {keys} in database {database}, but its SCAN lists {listed}"));
+        self.print_line(&format!("the source counts {keys} in database {database}, but its SCAN lists {listed}"));
     }
 
     pub(super) fn removed(&self, database: usize, key: &[u8], is_excluded: bool) {
@@ -247,14 +247,14 @@ impl Report {
     }
 
     pub(super) fn foreign(&self, database: usize, key: &[u8]) {
-        self.say(&format!("not written by the import: {}", named(database, key)));
+        self.print_line(&format!("not written by the import: {}", named(database, key)));
     }
 
     fn say_first(&self, count: u64, line: impl FnOnce() -> String) {
         if count <= MAX_NAMED {
-            self.say(&line());
+            self.print_line(&line());
         } else if count == MAX_NAMED + 1 {
-            self.say("more keys are affected, but they are not listed");
+            self.print_line("more keys are affected, but they are not listed");
         }
     }
 
@@ -351,11 +351,11 @@ mod tests {
     fn a_lost_key_is_named_once_and_counts_until_it_gets_another_try() {
         let report = Report::new();
         assert_eq!([0, 0, 1].map(|database| report.lose(database, b"k", "why")), [Ok(true), Ok(false), Ok(true)]);
-        report.forgive(0, b"k");
+        report.allow_retry(0, b"k");
         assert_eq!(([0, 1].map(|database| report.is_lost(database, b"k")), report.losses()), ([false, true], 1));
         assert_eq!((report.lose(0, b"k", "why"), printed().lines().count()), (Ok(true), 2));
         assert_eq!((report.check_target().is_ok(), report.verdict().is_ok()), (true, false));
-        report.forgive_all();
+        report.allow_retry_of_all();
         assert_eq!(report.verdict(), Ok(()));
     }
 

@@ -175,17 +175,17 @@ impl<'a> Backup<'a> {
             return Err(format!("{shown}: {flaw}. Nothing was imported").into());
         }
         if !contents.is_sealed {
-            report.say(&format!("warning: {shown}: {}", Flaw::Unsealed { keys: contents.keys }));
+            report.print_line(&format!("warning: {shown}: {}", Flaw::Unsealed { keys: contents.keys }));
         }
         for (database, keys) in left_out.into_iter().enumerate().filter(|(_, keys)| *keys > 0) {
-            report.say(&format!("left out: {} of database {database}", counted(keys, "key")));
+            report.print_line(&format!("left out: {} of database {database}", counted(keys, "key")));
         }
         if has_extras && !selection.is_default() {
             let libraries = if selection.takes_all_keys() { "" } else { ", and any libraries" };
-            report.say(&format!("left out: the backup's scripts and settings{libraries}"));
+            report.print_line(&format!("left out: the backup's scripts and settings{libraries}"));
         }
         if selected == 0 && contents.keys > 0 {
-            report.say("warning: none of the backup's keys is selected");
+            report.print_line("warning: none of the backup's keys is selected");
         }
         Ok(Backup { file, shown, contents, selection, selected, has_field_ttls })
     }

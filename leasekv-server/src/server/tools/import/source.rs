@@ -95,8 +95,8 @@ impl<'a> SourceDialer<'a> {
 
     fn open(&self) -> Result<Client, Trouble> {
         let address = &self.origin.url.address;
-        let unknown = |problem| Trouble::Passing(Cause::UnknownHost, problem);
-        let failed = |error| Trouble::Passing(Cause::of(&error), error.to_string());
+        let unknown = |problem| Trouble::Transient(Cause::UnknownHost, problem);
+        let failed = |error| Trouble::Transient(Cause::of(&error), error.to_string());
         let mut socket = Err(unknown("the host name does not resolve".to_owned()));
         for resolved in remote::resolve(address).map_err(unknown)? {
             socket = socket.or_else(|_| open_socket(resolved, self.timeout).map_err(failed));
@@ -104,7 +104,7 @@ impl<'a> SourceDialer<'a> {
         Ok(match &self.origin.tls {
             Some(config) => {
                 let stream = tls::connect_with(Arc::clone(config), socket?, address);
-                Client::new(stream.map_err(|problem| Trouble::Passing(Cause::Connection, problem))?)
+                Client::new(stream.map_err(|problem| Trouble::Transient(Cause::Connection, problem))?)
             }
             None => Client::new(socket?),
         })
@@ -119,7 +119,7 @@ impl<'a> SourceDialer<'a> {
             (user, password) => connection.call(&[b"AUTH", user, password.as_deref().unwrap_or_default()]),
         };
         let problem = match reply {
-            Err(Trouble::Passing(Cause::NeedsPassword, _)) => format!(
+            Err(Trouble::Transient(Cause::NeedsPassword, _)) => format!(
                 "needs a password: give it in the URL, with --source-password-file FILE, or in {PASSWORD_VARIABLE}"
             ),
             Ok(Value::Error(error)) if ErrorReply::parse(&error) == ErrorReply::NeedsNoPassword => {
@@ -132,7 +132,7 @@ impl<'a> SourceDialer<'a> {
             Ok(Value::Error(_)) if password.is_some() || !user.is_empty() => {
                 "does not accept the user name and the password".to_owned()
             }
-            Err(trouble @ Trouble::Passing(Cause::NotReady, _)) => {
+            Err(trouble @ Trouble::Transient(Cause::NotReady, _)) => {
                 self.has_replied = true;
                 return Err(trouble);
             }
@@ -145,7 +145,7 @@ impl<'a> SourceDialer<'a> {
     /// offset.
     fn inspect(&mut self, connection: &mut Connection) -> Result<(), Trouble> {
         let info = connection.call(&[b"INFO"])?;
-        self.check_role(&info).map_err(Trouble::Lasting)?;
+        self.check_role(&info).map_err(Trouble::Fatal)?;
         let mode = match info.info("redis_mode").or(info.info("server_mode")) {
             Some(mode) => mode.as_bytes().to_vec(),
             None => connection.call(&[b"HELLO", b"2"])?.field("mode").map_or(&[][..], Value::bytes).to_vec(),
@@ -168,7 +168,7 @@ impl<'a> SourceDialer<'a> {
             }
         }
         if info.info("loading") == Some("1") || info.info("master_sync_in_progress") == Some("1") {
-            return Err(Trouble::Passing(Cause::NotReady, "it is loading its keys".to_owned()));
+            return Err(Trouble::Transient(Cause::NotReady, "it is loading its keys".to_owned()));
         }
         if info.info("master_link_status") == Some("down") {
             return Err(self.fatal(
@@ -180,7 +180,7 @@ impl<'a> SourceDialer<'a> {
             && self.run_id.get_or_insert_with(|| id.to_owned()) != id
         {
             let problem = format!("{} was restarted or replaced during the import", self.name());
-            return Err(Trouble::Lasting(NextStep::StartOver.after(problem)));
+            return Err(Trouble::Fatal(NextStep::StartOver.after(problem)));
         }
         connection.compare_clocks()
     }
@@ -197,7 +197,7 @@ impl<'a> SourceDialer<'a> {
     }
 
     fn fatal(&self, problem: &str) -> Trouble {
-        Trouble::Lasting(format!("{} {problem}", self.name()).into())
+        Trouble::Fatal(format!("{} {problem}", self.name()).into())
     }
 }
 
@@ -213,7 +213,7 @@ impl Dialer for SourceDialer<'_> {
 
     fn dial(&mut self) -> Result<Connection, Trouble> {
         let mut connection = match self.log_in() {
-            Err(Trouble::Passing(cause, reason)) if !self.has_replied => {
+            Err(Trouble::Transient(cause, reason)) if !self.has_replied => {
                 let hint = match (&self.origin.tls, cause) {
                     (_, Cause::Refused | Cause::UnknownHost) => "",
                     (None, _) => ". If it uses TLS, the URL must begin with rediss://",
@@ -226,7 +226,7 @@ impl Dialer for SourceDialer<'_> {
                 let problem = format!("cannot be reached: {reason}{hint}");
                 return Err(match cause {
                     Cause::Certificate | Cause::OldCertificate => self.fatal(&problem),
-                    _ => Trouble::Passing(cause, format!("it {problem}")),
+                    _ => Trouble::Transient(cause, format!("it {problem}")),
                 });
             }
             connection => connection?,
@@ -365,7 +365,7 @@ fn subscriber_bytes(link: &mut Link<SourceDialer>, report: &Report) -> Result<us
     let limits = String::from_utf8_lossy(reply.field(SETTING).map_or(&[], Value::bytes));
     let bytes = limits.split(' ').skip_while(|word| *word != "pubsub").nth(1).and_then(|word| word.parse().ok());
     if bytes == Some(0) {
-        report.say(&format!(
+        report.print_line(&format!(
             "warning: the source has no output buffer limit for subscribers, so an import that stalls can fill its \
              memory. It may then evict keys or refuse writes. To rule that out, send it \
              CONFIG SET {SETTING} 'pubsub 32mb 8mb 60'"
@@ -384,7 +384,7 @@ impl<'a> Source<'a> {
         let info = link.ask_one(0, &[b"INFO"])?;
         let eviction = Eviction::new(&info, &link.ask_one(0, &[b"INFO", b"stats"])?);
         if info.info("maxmemory").is_none() {
-            report.say("warning: the source's INFO does not report its maxmemory. If it is nearly full, it may evict keys or refuse writes");
+            report.print_line("warning: the source's INFO does not report its maxmemory. If it is nearly full, it may evict keys or refuse writes");
         }
         let name_bytes = origin.is_followed.then(|| subscriber_bytes(&mut link, report)).transpose()?;
         let has_expiry_times = link.retry(|connection| {
@@ -397,12 +397,13 @@ impl<'a> Source<'a> {
             return Err(format!("{} does not list its keys with SCAN: {error}", link.dialer.name()).into());
         }
         if info.info("role") == Some("slave") {
-            report.say("the source is a replica: it may lack its master's last writes");
+            report.print_line("the source is a replica: it may lack its master's last writes");
         }
         if info.info("role").is_none() && origin.selection.database.is_none() {
             let refusal = link.retry(|connection| connection.select(1))?;
             if refusal.as_ref().is_some_and(|error| matches!(ErrorReply::parse(error), ErrorReply::UnknownCommand)) {
-                report.say("warning: the source allows neither INFO nor SELECT, so only its database 0 is copied");
+                report
+                    .print_line("warning: the source allows neither INFO nor SELECT, so only its database 0 is copied");
                 report.leave_out("any databases other than 0");
             } else if let Some(error) = refusal.filter(|error| ErrorReply::parse(error) == ErrorReply::NoPermission) {
                 return Err(format!(
@@ -434,7 +435,7 @@ impl<'a> Source<'a> {
         if let (Some(named), None) = (origin.url.database, origin.selection.database)
             && databases.iter().any(|it| it.number != named && it.keys != Some(0))
         {
-            report.say(&format!(
+            report.print_line(&format!(
                 "all databases are copied, not only the one in the URL; --database {named} copies only that"
             ));
         }
@@ -549,7 +550,7 @@ impl<'a> Source<'a> {
             && let (Some(before), Some(now)) = (self.keys_at_start, total_keys(&self.databases()?))
             && now < before
         {
-            self.report.say(&format!(
+            self.report.print_line(&format!(
                 "warning: the source has lost {} during the import, and does not report whether they expired or \
                  were evicted",
                 counted(before - now, "key")
@@ -575,7 +576,7 @@ impl<'a> Source<'a> {
             missing if missing <= after.expiring_keys.min(scan.max_hidden) => {
                 let keys = format!("{} in database {}", counted(missing, "key"), before.number);
                 let doubt = "that its SCAN does not list, and that seem to have expired";
-                self.report.say(&format!("warning: the source counts {keys} {doubt}"));
+                self.report.print_line(&format!("warning: the source counts {keys} {doubt}"));
                 self.report.leave_out(&format!("keys of the source {doubt}"));
             }
             _ => self.report.unlisted(before.number, scan.listed, keys),
@@ -769,7 +770,8 @@ impl<'a> Source<'a> {
         })?;
         if let Some(error) = refusal {
             self.has_sizes = false;
-            self.report.say(&format!("collections are read slowly, because the source refuses MEMORY USAGE: {error}"));
+            self.report
+                .print_line(&format!("collections are read slowly, because the source refuses MEMORY USAGE: {error}"));
         }
         self.measure_whole(database, &mut asked)?;
         asked.extend(others);
@@ -809,7 +811,9 @@ impl<'a> Source<'a> {
                     continue;
                 }
                 (_, Some(_), None) => Failure::of(&ttl),
-                (Value::Text(kind), ..) => Failure::Unfit(format!("its type {} is not supported", kind.escape_ascii())),
+                (Value::Text(kind), ..) => {
+                    Failure::Unsupported(format!("its type {} is not supported", kind.escape_ascii()))
+                }
                 _ => Failure::of(&kind),
             };
             visit(Event::Failed { name: &name, end_ms, failure })?;

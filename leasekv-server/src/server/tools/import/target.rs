@@ -11,7 +11,7 @@ use super::report::Report;
 use crate::redis::LogVersion;
 use crate::server::config::settings::{Settings, read_address};
 use crate::server::session::commands::members::COMMAND;
-use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
+use crate::server::tools::members::asking::{MAX_ADDRESSES, explain_error};
 use crate::server::tools::remote::{ErrorReply, RequestError, Server, TlsFailures};
 
 /// The longest wait for a connection or a reply, after which another member is tried.
@@ -66,7 +66,7 @@ pub(super) fn no_permission(error: &str) -> String {
 pub(super) fn permitted(reply: Value) -> Result<Value, Trouble> {
     match reply {
         Value::Error(error) if ErrorReply::parse(&error) == ErrorReply::NoPermission => {
-            Err(Trouble::Lasting(no_permission(&error).into()))
+            Err(Trouble::Fatal(no_permission(&error).into()))
         }
         reply => Ok(reply),
     }
@@ -83,16 +83,16 @@ impl TargetDialer<'_> {
         match Server::resolve_and_connect(address, settings, TIMEOUT.min(*timeout)) {
             Ok(server) => Ok(Connection::new(server.client)),
             Err(RequestError::Reply(error)) => Err(Trouble::of(&error)
-                .filter(|trouble| !matches!(trouble, Trouble::Passing(Cause::NeedsPassword, _)))
-                .unwrap_or_else(|| Trouble::Lasting(explained(&error, address).into()))),
+                .filter(|trouble| !matches!(trouble, Trouble::Transient(Cause::NeedsPassword, _)))
+                .unwrap_or_else(|| Trouble::Fatal(explain_error(&error, address).into()))),
             Err(error) => {
                 let problem = format!("the server at {address} cannot be reached: {error}");
                 // A TLS error means wrong options only if no leader has ever replied, and all addresses fail in this
                 // way. Otherwise a certificate may just be being renewed.
                 let is_wrong = matches!(error, RequestError::Tls(_)) && self.version.is_none();
                 Err(match is_wrong && self.tls_failures.add(address, &self.addresses) {
-                    true => Trouble::Lasting(problem.into()),
-                    false => Trouble::Passing(Cause::Connection, problem),
+                    true => Trouble::Fatal(problem.into()),
+                    false => Trouble::Transient(Cause::Connection, problem),
                 })
             }
         }
@@ -104,7 +104,7 @@ impl TargetDialer<'_> {
         permitted(connection.call(&[b"DBSIZE"])?)?;
         let info = permitted(connection.call(&[b"INFO"])?)?;
         if info.info("leasekv_version").is_none() {
-            return Err(Trouble::Lasting(format!(
+            return Err(Trouble::Fatal(format!(
                 "the target at {address} is not a leasekv-server, or runs an older release. Name a member with --at HOST:PORT"
             ).into()));
         }
@@ -112,8 +112,8 @@ impl TargetDialer<'_> {
         if !self.version.is_some_and(LogVersion::has_trials) {
             let problem = "it has not switched to the current data format: start all members, without --hold-version";
             return Err(match self.held_since.get_or_insert_with(Instant::now).elapsed() < SWITCH_TIMEOUT {
-                true => Trouble::Passing(Cause::NotReady, problem.to_owned()),
-                false => Trouble::Lasting(format!("the target cannot be used: {problem}").into()),
+                true => Trouble::Transient(Cause::NotReady, problem.to_owned()),
+                false => Trouble::Fatal(format!("the target cannot be used: {problem}").into()),
             });
         }
         // Learn the other members' addresses, for a failover. The standalone port refuses this request, which is
@@ -146,7 +146,7 @@ impl Dialer for TargetDialer<'_> {
         match connection {
             // If this connection fails later, the leader may be frozen. So the next attempt starts with another member.
             Ok(_) if self.addresses.len() > 1 => self.addresses.swap(0, 1),
-            Err(Trouble::Passing(..)) => self.addresses.rotate_left(1),
+            Err(Trouble::Transient(..)) => self.addresses.rotate_left(1),
             _ => {}
         }
         connection
@@ -214,13 +214,13 @@ mod tests {
                 clock_offset_ms: 0,
                 marker_database: 0,
             };
-            assert_eq!(at.map(|address| matches!(dialer.connect(&address), Err(Trouble::Lasting(_)))), expected);
+            assert_eq!(at.map(|address| matches!(dialer.connect(&address), Err(Trouble::Fatal(_)))), expected);
         }
     }
 
     #[test]
     fn only_a_missing_permission_ends_the_import() {
         let replies = [Value::Error("NOPERM no".into()), Value::Error("ERR no".into()), Value::Text("NOPERM".into())];
-        assert_eq!(replies.map(|reply| matches!(permitted(reply), Err(Trouble::Lasting(_)))), [true, false, false]);
+        assert_eq!(replies.map(|reply| matches!(permitted(reply), Err(Trouble::Fatal(_)))), [true, false, false]);
     }
 }

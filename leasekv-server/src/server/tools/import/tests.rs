@@ -106,8 +106,8 @@ fn each_difference_is_found() {
 #[test]
 fn the_clocks_of_the_two_sides_need_not_agree() {
     const HOUR_MS: i64 = 3_600_000;
-    let told = |hours: i64| format!("PEXPIRETIME k => :{}", 4_000_000_000_000 + hours * HOUR_MS);
-    let sides = sides(STRING, &format!("TIME => {HOUR_MS}; {}", told(0)), &format!("TIME => {}", 3 * HOUR_MS));
+    let reported = |hours: i64| format!("PEXPIRETIME k => :{}", 4_000_000_000_000 + hours * HOUR_MS);
+    let sides = sides(STRING, &format!("TIME => {HOUR_MS}; {}", reported(0)), &format!("TIME => {}", 3 * HOUR_MS));
     import(&sides, "");
     let write = sides[1].take("PEXPIREAT").remove(0);
     let end_ms: i64 = write.rsplit(' ').next().and_then(|it| it.parse().ok()).expect("a time");

@@ -288,7 +288,7 @@ impl TrackingDialer<'_> {
             Value::Error(error) => format!("{} no longer allows {request}: {error}", self.name()),
             reply => return Ok(reply),
         };
-        Err(Trouble::Lasting(problem.into()))
+        Err(Trouble::Fatal(problem.into()))
     }
 
     /// Kills the previous connection at the source, which may not have noticed that it is dead and still buffer
@@ -299,7 +299,7 @@ impl TrackingDialer<'_> {
         if self.source.run_id.is_none()
             || connection.call(&[b"CLIENT", b"KILL", b"ID", id.as_bytes()])?.integer().is_none()
         {
-            self.report.say(&format!(
+            self.report.print_line(&format!(
                 "warning: the lost connection may still use memory at the source, which may then evict keys or refuse \
                  writes. To close it, send the source: CLIENT KILL ID {id}"
             ));

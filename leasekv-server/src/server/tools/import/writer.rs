@@ -150,7 +150,7 @@ impl Batch {
         match connection.reply()? {
             Value::List(replies) => Ok(replies),
             Value::Null => {
-                Err(Trouble::Passing(Cause::NotReady, format!("another client has changed the key {MARKER}")))
+                Err(Trouble::Transient(Cause::NotReady, format!("another client has changed the key {MARKER}")))
             }
             reply => Err(refusal(&reply.problem())),
         }
@@ -161,7 +161,7 @@ impl Batch {
 fn refusal(error: &str) -> Trouble {
     let error = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
     Trouble::of(error).unwrap_or_else(|| {
-        Trouble::Lasting(Error::from(match ErrorReply::parse(error) {
+        Trouble::Fatal(Error::from(match ErrorReply::parse(error) {
             ErrorReply::OutOfMemory => {
                 format!("the target is out of memory; raise --max-memory on all members: {error}")
             }
@@ -227,7 +227,7 @@ impl Marks {
                 "another import has taken over, or a client has changed the key {MARKER} in the target{}",
                 if found == Value::Null { ". That key is gone, as after a flush" } else { "" }
             );
-            return Err(Trouble::Lasting(problem.into()));
+            return Err(Trouble::Fatal(problem.into()));
         }
         connection.send(&batch.encode(connection.clock_offset_ms.unwrap_or(0))).map(|()| true)
     }
@@ -285,7 +285,10 @@ impl<'a> Writer<'a> {
         if is_continuing && staging.is_none() {
             ownership::check(&mut target, selection.scope(), listing, report)?;
         }
-        report.say(&format!("{} from {source}", if is_continuing { "continuing the import" } else { "importing" }));
+        report.print_line(&format!(
+            "{} from {source}",
+            if is_continuing { "continuing the import" } else { "importing" }
+        ));
         let mut writer = Writer {
             target,
             marks: Marks { run: rand::random(), source, number: 0 },
@@ -464,7 +467,7 @@ impl<'a> Writer<'a> {
 
     /// Whether a string may be written with [`set_all`](Self::set_all). It must be short and certain to be accepted,
     /// because an error from `MSET` could not be attributed to one key.
-    pub(super) fn is_ordinary(&self, database: usize, key: &[u8], text: &[u8]) -> bool {
+    pub(super) fn fits_mset(&self, database: usize, key: &[u8], text: &[u8]) -> bool {
         database < DATABASES
             && key != MARKER.as_bytes()
             && key.len() + text.len() <= self.room(b"").min(MAX_MSET_PAIR_BYTES)

@@ -90,7 +90,7 @@ pub fn announce(settings: &Settings, node: &Node) -> std::io::Result<()> {
     let id = node.identity.id.to_string();
     let expected = format!("{:032x}", node.identity.cluster);
     let announce = move || {
-        let mut cluster = Cluster::patient(settings.join.clone(), &settings, Instant::now() + ANNOUNCE_TIMEOUT);
+        let mut cluster = Cluster::for_server(settings.join.clone(), &settings, Instant::now() + ANNOUNCE_TIMEOUT);
         let request = ["MOVE", &id, &address, &expected];
         let report = |reason: &str| info!("waiting to join: {}", printable(reason));
         if let Err(problem) = cluster.submit_with_retries(&request, report) {
@@ -115,7 +115,7 @@ pub fn join(settings: &Settings) -> Result<(), String> {
     if others.is_empty() {
         return Err(format!("--join {address}: expected the address of another member"));
     }
-    let mut cluster = Cluster::patient(others, settings, Instant::now() + JOIN_TIMEOUT);
+    let mut cluster = Cluster::for_server(others, settings, Instant::now() + JOIN_TIMEOUT);
     let owner = cluster.join(rand::random(), |reason| info!("waiting to join: {}", printable(reason)));
     let owner = owner.map_err(|problem| format!("--join: {problem}"))?;
     create_directory(files, owner)?;
@@ -162,13 +162,13 @@ pub(super) struct Cluster<'s> {
 
 impl<'s> Cluster<'s> {
     /// Creates a client that retries until the deadline `until`, even while no member is reachable. Servers use this.
-    pub(super) fn patient(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
+    pub(super) fn for_server(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
         Cluster { addresses: at.into(), settings, until, connection_errors: Reported::default(), tls_failures: None }
     }
 
-    /// Like [`patient`](Self::patient), but fails at once if TLS fails at every address.
+    /// Like [`for_server`](Self::for_server), but fails at once if TLS fails at every address.
     pub(super) fn for_operator(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
-        Cluster { tls_failures: Some(TlsFailures::default()), ..Cluster::patient(at, settings, until) }
+        Cluster { tls_failures: Some(TlsFailures::default()), ..Cluster::for_server(at, settings, until) }
     }
 
     /// Adds this server to the cluster as a learner, and returns its identity. `ticket` is a random number by which the
@@ -226,7 +226,7 @@ impl<'s> Cluster<'s> {
                             }
                             waiting.clone_into(&mut reason);
                         }
-                        _ => return Err(explained(&error, &address)),
+                        _ => return Err(explain_error(&error, &address)),
                     }
                 }
             }
@@ -250,7 +250,7 @@ impl<'s> Cluster<'s> {
 }
 
 /// Turns a server's error into a message for the operator.
-pub(crate) fn explained(error: &str, address: &str) -> String {
+pub(crate) fn explain_error(error: &str, address: &str) -> String {
     match ErrorReply::parse(error) {
         ErrorReply::UnknownCommand => {
             format!("the server at {address} runs an older release, or is not a leasekv-server")
@@ -277,7 +277,7 @@ mod tests {
     #[test]
     fn the_latest_leader_is_asked_first_among_at_most_64_addresses() {
         let settings = Settings::with("", None);
-        let mut cluster = Cluster::patient(["a", "b", "c"].map(str::to_owned).into(), &settings, Instant::now());
+        let mut cluster = Cluster::for_server(["a", "b", "c"].map(str::to_owned).into(), &settings, Instant::now());
         cluster.prefer("b");
         assert_eq!(cluster.addresses, ["b", "a", "c"]);
         (0..100).for_each(|number| cluster.prefer(&number.to_string()));
@@ -294,9 +294,9 @@ mod tests {
             ("NOPERM", "--users-file"),
             ("OOM", "the server at a:1: OOM"),
         ] {
-            assert!(explained(error, "a:1").contains(part), "{error}");
+            assert!(explain_error(error, "a:1").contains(part), "{error}");
         }
-        assert_eq!(explained("ERR there is no member 7", "a:1"), "there is no member 7");
+        assert_eq!(explain_error("ERR there is no member 7", "a:1"), "there is no member 7");
     }
 
     #[test]
@@ -307,6 +307,10 @@ mod tests {
         let address = Server::scripted(&[Server::TLS_ALERT, DONE, Server::TLS_ALERT, DONE]);
         let mut operator = Cluster::for_operator(vec![address], &settings, until);
         assert_eq!([(); 3].map(|()| succeeds(&mut operator)), [false, true, true]);
-        assert!(succeeds(&mut Cluster::patient(vec![Server::scripted(&[Server::TLS_ALERT, DONE])], &settings, until)));
+        assert!(succeeds(&mut Cluster::for_server(
+            vec![Server::scripted(&[Server::TLS_ALERT, DONE])],
+            &settings,
+            until
+        )));
     }
 }

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use log::info;
 
-use super::asking::{Cluster, TIMED_OUT, TIMEOUT, explained};
+use super::asking::{Cluster, TIMED_OUT, TIMEOUT, explain_error};
 use crate::member::peers::split_brain::HAS_STOPPED;
 use crate::redis::number::hex;
 use crate::redis::{Kind, Spec, find};
@@ -113,7 +113,7 @@ fn round(settings: &Settings, refusal: Option<&str>, joiners: &Joiners, ticket: 
         return Ok(owner);
     }
     let (at, is_minority) = (members.join(", "), 2 * members.len() <= settings.members.len());
-    let mut cluster = Cluster::patient(members, settings, Instant::now() + ROUND);
+    let mut cluster = Cluster::for_server(members, settings, Instant::now() + ROUND);
     let owner = cluster.join(ticket, |_| ()).map_err(|problem| {
         let problem = problem.trim_start_matches(TIMED_OUT);
         let mut reason = format!("this server waits to join the cluster at {at}: {problem}");
@@ -262,7 +262,7 @@ fn ask(address: &str, settings: &Settings) -> Result<(State, Option<String>), St
         }
         Err(RequestError::Reply(error)) => Err(match ErrorReply::parse(&error) {
             ErrorReply::Moved(_) => format!("the server at {address} runs an older release"),
-            _ => explained(&error, address),
+            _ => explain_error(&error, address),
         }),
     }
 }
@@ -315,7 +315,7 @@ pub(crate) fn claim_vote(settings: &Settings, node: &Node) -> io::Result<()> {
             }
             // An unresponsive member uses up the time of a whole round, so start each round with a different member.
             members.rotate_left(1);
-            let mut leader = Cluster::patient(members.clone(), &settings, Instant::now() + ROUND);
+            let mut leader = Cluster::for_server(members.clone(), &settings, Instant::now() + ROUND);
             match leader.submit_with_retries(&["CLAIM", &id, &address, &cluster], |_| ()) {
                 Ok(_) if is_voter => return,
                 Ok(text) => return info!("{}", printable(text.trim_end())),

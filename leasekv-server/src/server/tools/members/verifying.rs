@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::time::{Duration, Instant};
 
-use super::asking::{Cluster, explained};
+use super::asking::{Cluster, explain_error};
 use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
 use crate::server::process::digest::MAX_LISTED;
@@ -177,7 +177,7 @@ impl Round<'_> {
                 }
                 Err(RequestError::Reply(error)) => match ErrorReply::parse(&error) {
                     ErrorReply::TryAgain(problem) => Some(problem.to_owned()),
-                    _ => return Err(Unanswered::Failed(explained(&error, address))),
+                    _ => return Err(Unanswered::Failed(explain_error(&error, address))),
                 },
             };
             if Instant::now() >= until {

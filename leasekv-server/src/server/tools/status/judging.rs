@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_of_an_earlier_release_tell_that_their_leader_is_busy() {
+    fn followers_of_an_earlier_release_report_that_their_leader_is_busy() {
         let mut answers = answers([""; 3]);
         answers.insert("a:1".to_owned(), Err(Failure::Silent));
         let report = judge(&answers);

@@ -14,7 +14,7 @@ use super::answer::{Answer, Answers, Failure};
 use super::{Report, Verdict, judging};
 use crate::server::config::settings::Settings;
 use crate::server::session::commands::members::COMMAND;
-use crate::server::tools::members::asking::{MAX_ADDRESSES, TIMEOUT, explained};
+use crate::server::tools::members::asking::{MAX_ADDRESSES, TIMEOUT, explain_error};
 use crate::server::tools::remote::{ErrorReply, NO_REPLY, RequestError, Server};
 
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -136,7 +136,7 @@ fn failure(error: RequestError, address: &str) -> Failure {
             ErrorReply::NoPermission => {
                 Failure::Refused(format!("the server at {address}: {error}. `status` needs +info +leasekv.member"))
             }
-            _ => Failure::Refused(explained(&error, address)),
+            _ => Failure::Refused(explain_error(&error, address)),
         },
     }
 }

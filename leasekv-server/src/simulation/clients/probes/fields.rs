@@ -111,7 +111,7 @@ struct Step {
     /// The number of replies that are due.
     awaited: usize,
     /// The strings, numbers and nulls in the others.
-    told: Vec<String>,
+    reported: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -206,10 +206,10 @@ impl Step {
     }
 
     /// Checks the reply to [`TIMES`], and returns its numbers.
-    fn check_times(&self, hash: &mut Hash, told: &[String], cluster: &mut Cluster) -> Result<Vec<i64>, String> {
-        let times: Vec<i64> = told.iter().filter_map(|it| number(it)).collect();
+    fn check_times(&self, hash: &mut Hash, reported: &[String], cluster: &mut Cluster) -> Result<Vec<i64>, String> {
+        let times: Vec<i64> = reported.iter().filter_map(|it| number(it)).collect();
         if times.len() != NAMES.len() {
-            return Err(format!("{told:?} are not TTLs"));
+            return Err(format!("{reported:?} are not TTLs"));
         }
         for (field, ms) in hash.iter_mut().zip(&times) {
             self.check_existence(field, *ms != MISSING, cluster)?;
@@ -225,12 +225,12 @@ impl Step {
     }
 
     fn check_read(&self, shape: Shape, hash: &mut Hash, cluster: &mut Cluster) -> Result<(), String> {
-        let at = |position: usize| self.told.get(position).and_then(|it| number(it));
+        let at = |position: usize| self.reported.get(position).and_then(|it| number(it));
         match shape {
-            Shape::Times => self.check_times(hash, &self.told, cluster).map(drop),
+            Shape::Times => self.check_times(hash, &self.reported, cluster).map(drop),
             Shape::Value => self.check_value(&mut hash[self.field], at(0), cluster),
             Shape::Values | Shape::Pairs => (0..NAMES.len()).try_for_each(|field| {
-                let named = self.told.iter().position(|it| it == NAMES[field]).map(|position| position + 1);
+                let named = self.reported.iter().position(|it| it == NAMES[field]).map(|position| position + 1);
                 let position = if shape == Shape::Values { Some(field) } else { named };
                 self.check_value(&mut hash[field], position.and_then(at), cluster)
             }),
@@ -240,24 +240,27 @@ impl Step {
                 let most =
                     hash.iter().flatten().filter(|it| !is_late(it, self.sent_at, Duration::ZERO, cluster)).count();
                 let is_right = at(0).is_some_and(|count| (least..=most.min(cap)).contains(&(count as usize)));
-                is_right.then_some(()).ok_or_else(|| format!("{shape:?} is {:?} for {hash:?}", self.told))
+                is_right.then_some(()).ok_or_else(|| format!("{shape:?} is {:?} for {hash:?}", self.reported))
             }
         }
     }
 
     fn check_transaction(&self, change: Change, hash: &mut Hash, cluster: &mut Cluster) -> Result<(), String> {
-        let first = self.told.get(..NAMES.len()).unwrap_or_default();
+        let first = self.reported.get(..NAMES.len()).unwrap_or_default();
         let mut times = self.check_times(hash, first, cluster)?;
         hash[self.field] = self.apply(change, hash[self.field], &mut times[self.field], cluster.now);
         let expected = Vec::from_iter(times.into_iter().map(Some).chain(hash.map(|field| field.map(|it| it.value))));
-        let told = Vec::from_iter(self.told.iter().map(|it| number(it)));
-        told.ends_with(&expected).then_some(()).ok_or_else(|| format!("{told:?} does not end with {expected:?}"))
+        let reported = Vec::from_iter(self.reported.iter().map(|it| number(it)));
+        reported
+            .ends_with(&expected)
+            .then_some(())
+            .ok_or_else(|| format!("{reported:?} does not end with {expected:?}"))
     }
 
     /// The transaction reads the TTLs, and so does the request after it.
     fn check_watch(&self, watch: &Watch, hash: &mut Hash, cluster: &mut Cluster) -> Result<(), String> {
-        let is_aborted = self.told[0] == "_";
-        let (inside, after) = self.told.split_at(if is_aborted { 1 } else { NAMES.len() + 1 });
+        let is_aborted = self.reported[0] == "_";
+        let (inside, after) = self.reported.split_at(if is_aborted { 1 } else { NAMES.len() + 1 });
         if !is_aborted {
             self.check_times(hash, &inside[..NAMES.len()], cluster)?;
             if hash.iter().flatten().count() < watch.left {
@@ -325,7 +328,7 @@ impl Fields {
             Action::Transaction(change) => step.check_transaction(change, &mut self.hash, cluster)?,
             Action::Watch => {
                 let before = self.hash;
-                step.check_times(&mut self.hash, &step.told, cluster)?;
+                step.check_times(&mut self.hash, &step.reported, cluster)?;
                 self.watch =
                     Some(Watch { connection: step.connection, before, left: self.hash.iter().flatten().count() });
             }
@@ -381,8 +384,16 @@ impl Probe for Fields {
         let lines = Vec::from_iter(lines.split("; ").map(|it| it.replace('@', &key).replace('^', &channel)));
         send(cluster, connection, &lines);
         let (length, sent_at) = (Duration::from_millis(ms), cluster.now);
-        self.step =
-            Some(Step { action, connection, field, value, length, sent_at, awaited: lines.len(), told: Vec::new() });
+        self.step = Some(Step {
+            action,
+            connection,
+            field,
+            value,
+            length,
+            sent_at,
+            awaited: lines.len(),
+            reported: Vec::new(),
+        });
         Ok(())
     }
 
@@ -398,7 +409,7 @@ impl Probe for Fields {
             };
             let Some(step) = self.step.as_mut().filter(|it| it.connection == id) else { continue };
             let lines = reply.lines().filter(|line| !reply.starts_with('>') && !line.starts_with(['+', '*', '$', '%']));
-            step.told.extend(lines.map(str::to_owned));
+            step.reported.extend(lines.map(str::to_owned));
             step.awaited -= 1;
             if let Some(step) = self.step.take_if(|it| it.awaited == 0) {
                 self.finish(&step, cluster).map_err(|what| (id, what))?;

@@ -111,9 +111,9 @@ impl Key {
     }
 
     /// Takes the integers in the reply to a transaction.
-    fn change(&mut self, change: Change, told: &[i64], sent_at: Duration, now: Duration) -> Result<(), String> {
+    fn change(&mut self, change: Change, reported: &[i64], sent_at: Duration, now: Duration) -> Result<(), String> {
         let (before, is_new) =
-            (told[0], told[0] == MISSING || matches!(change, Change::Replace(_) | Change::Overwrite));
+            (reported[0], reported[0] == MISSING || matches!(change, Change::Replace(_) | Change::Overwrite));
         self.size = if is_new { 2 } else { self.size + 2 };
         let left;
         (self.ttl, left) = match change {
@@ -121,8 +121,10 @@ impl Key {
             Change::Nothing | Change::Rename if !is_new => (self.ttl, before),
             _ => (None, ENDLESS),
         };
-        let is_right = told.ends_with(&[left, self.size]);
-        is_right.then_some(()).ok_or(format!("{told:?} does not end with the TTL {left} and the size {}", self.size))
+        let is_right = reported.ends_with(&[left, self.size]);
+        is_right
+            .then_some(())
+            .ok_or(format!("{reported:?} does not end with the TTL {left} and the size {}", self.size))
     }
 }
 
@@ -167,13 +169,13 @@ impl Probe for Ttls {
                 (self.connection, self.key) = (None, self.key.filter(|_| !has_lost_write));
                 break;
             };
-            let told = integers(&reply);
-            match (self.pending, &mut self.key, told.first()) {
+            let reported = integers(&reply);
+            match (self.pending, &mut self.key, reported.first()) {
                 _ if reply.starts_with('+') => {}
                 (Some((sent_at, change)), Some(key), Some(left)) => {
                     self.pending = None;
                     let checked = key.check_time_left(*left, sent_at, cluster);
-                    let changed = change.map_or(Ok(()), |change| key.change(change, &told, sent_at, cluster.now));
+                    let changed = change.map_or(Ok(()), |change| key.change(change, &reported, sent_at, cluster.now));
                     checked.and(changed).map_err(|what| (id, what))?;
                     self.key.take_if(|_| *left == MISSING && change.is_none());
                 }

@@ -6,14 +6,14 @@ use siphasher::sip::SipHasher13;
 
 /// A generator for reads and scripts. What the log replays must not use it.
 #[derive(Debug)]
-pub(super) struct Chance {
+pub(super) struct Rng {
     seed: u64,
     draws: AtomicU64,
 }
 
-impl Chance {
-    pub(super) const fn new(seed: u64) -> Chance {
-        Chance { seed, draws: AtomicU64::new(0) }
+impl Rng {
+    pub(super) const fn new(seed: u64) -> Rng {
+        Rng { seed, draws: AtomicU64::new(0) }
     }
 
     pub(super) fn next(&self) -> u64 {
