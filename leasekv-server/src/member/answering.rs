@@ -1,29 +1,47 @@
 //! Serves this member's clients while a log entry is applied: produces their replies, the invalidations for their
 //! client-side caches, and the data for their blocked requests.
+//!
+//! A command produces its reply while it runs, and the state machine discards that reply. So [`Answering`] takes over
+//! the writes of this member's own clients, runs them, and keeps the replies. There are three cases:
+//!
+//! 1. Direct requests without a trial are at the start of the entry. They run in [`ApplyHooks::run_direct_requests`].
+//! 2. Direct requests with a trial already have their replies. These are sent in [`ApplyHooks::end_entry`], after the
+//!    outcome has been applied.
+//! 3. Forwarded requests follow a mark that identifies them. [`ApplyHooks::intercept`] shows each write to the
+//!    [`Origin`], which recognizes the requests of this member and answers them.
+//!
+//! Terms:
+//!
+//! - A *direct* request comes from a client of the leader's own cluster port (`--listen`). A *forwarded* request is
+//!   [passed on](crate::member::forwarding) to the leader by the member to which its client is connected.
+//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
+//!   and undoes them. It logs the recorded writes, the *outcome*, in place of the requests.
+//! - A [*mark*](crate::redis::marks) is a pseudo-command between the writes of an entry. It changes no data, and shows
+//!   where a request begins or ends.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use super::clients::{Clients, Proposal};
 use super::forwarding::Origin;
-use super::log::{Audience, Words, run_each};
+use super::log::{ApplyHooks, Words, run_each};
 use crate::redis::keyspace::waiting::may_add_entries;
 use crate::redis::marks::{Mark, PositionMark};
 use crate::redis::{Keyspace, Spec};
 
-/// Limits the work for blocked `XREAD`s in one entry. A reader that waits for an ID far in the future is examined after
-/// each write to its stream, without result. After this many such examinations, all readers wait for the end of the
-/// entry.
+/// Limits the work for blocked `XREAD`s in one entry. A *reader* is a client that is blocked in `XREAD`. If it waits
+/// for an ID far in the future, it is examined after each write to its stream, without result. After this many such
+/// examinations, all readers wait for the end of the entry.
 const MAX_EXAMINED_IN_VAIN: usize = 1_000;
 
 /// This member's clients, while one entry is applied.
 pub(super) struct Answering<'m> {
     pub clients: &'m mut Clients,
-    /// The forwarded requests. Marks in the entry show their positions.
+    /// The unanswered requests that this member has forwarded to the leader.
     pub origin: &'m mut Origin,
     /// The direct requests that wait for the entry, if this member has proposed it.
     pub proposal: Option<Proposal>,
-    /// The log's current time, from which the direct reads compute remaining TTLs.
+    /// The current time of the clock by which keys expire, from which the direct reads compute remaining TTLs.
     pub now_ms: u64,
     /// Whether this member has caught up with a leader since its start.
     pub has_caught_up: bool,
@@ -34,7 +52,8 @@ pub(super) struct Answering<'m> {
 /// and never in the middle of a transaction or a script.
 #[derive(Default)]
 pub(super) struct Readers {
-    /// Whether the marks so far show that the next write is a request by itself, and no part of a transaction or a script.
+    /// Whether each write after the last mark is a whole request. If not, the writes may be an outcome, in which
+    /// several writes can belong to one transaction or script. Readers are then served only at the next mark.
     is_between_requests: bool,
     /// Whether a write may have added to a stream since the readers were last examined.
     may_have_data: bool,
@@ -50,17 +69,20 @@ impl Readers {
     }
 }
 
-impl Audience for Answering<'_> {
+impl ApplyHooks for Answering<'_> {
     fn begin_entry(&mut self) {
         if let Some(tried) = self.proposal.as_mut().and_then(|proposal| proposal.tried.as_mut()) {
             self.clients.tracking.begin_outcome(std::mem::take(&mut tried.observed));
         }
     }
 
-    /// Runs and answers the direct requests, unless a trial has done that: their writes, and the reads between them.
-    fn run_first<'r>(&'r mut self, keyspace: &mut Keyspace, writes: &'r [u8]) -> usize {
-        // Handle expired elements first. A pop that starts to wait during this entry arrived after they expired, and
-        // must not be affected by them.
+    /// Runs and answers the direct requests, both writes and reads, in the order of their arrival. Returns how many
+    /// bytes at the start of `writes` it has handled. That is 0 if another member proposed the entry, or if the
+    /// requests already ran in a trial.
+    fn run_direct_requests<'r>(&'r mut self, keyspace: &mut Keyspace, writes: &'r [u8]) -> usize {
+        // The entry's timestamp may have expired a list or sorted set whose elements were due to blocked pops, such as
+        // `BLPOP`. Time out those pops before running the requests. Otherwise a pop that only begins to wait in this
+        // entry could be timed out with them.
         self.clients.note_expired(keyspace);
         let Some(proposal) = self.proposal.as_ref().filter(|proposal| proposal.tried.is_none()) else {
             return 0;
@@ -77,7 +99,8 @@ impl Audience for Answering<'_> {
         let mut number = 0;
         run_each(keyspace, next, |keyspace, spec, args, request| {
             number += 1;
-            // A read cannot be paused if its connection has a later write in this entry, which would overtake it.
+            // If too many replies are unsent, the read is paused, and runs in a later iteration of the event loop. That
+            // is not allowed if its connection has a later write in this entry, because the write would run first.
             if self.clients.must_pause(request, args) && last_writes.get(&request.connection) < Some(&number) {
                 return self.clients.paused.push((*request).clone(), args);
             }
@@ -99,6 +122,8 @@ impl Audience for Answering<'_> {
             self.readers.serve(self.clients, keyspace);
         }
         self.readers.may_have_data |= may_add_entries(spec);
+        // `Outcome` begins an outcome, and `Boundary` ends one that may be followed by another. After any other mark,
+        // each write is a whole request.
         if let Some(mark) = mark {
             self.readers.is_between_requests =
                 !matches!(PositionMark::of(mark), Some(PositionMark::Outcome(_) | PositionMark::Boundary));
@@ -109,9 +134,9 @@ impl Audience for Answering<'_> {
     fn end_entry(&mut self, keyspace: &mut Keyspace) {
         match self.proposal.take() {
             Some(proposal) => proposal.tried.into_iter().for_each(|tried| self.clients.answer_tried(tried)),
-            // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their messages, which
-            // may predate the current subscriptions. Do not count the expired keys either, because the previous process
-            // has already counted them.
+            // While catching up after a restart, this member replays old `PUBLISH` commands. Drop the published
+            // messages, which may predate the current subscriptions. Do not count the expired keys either, because the
+            // previous process has already counted them.
             None if !self.has_caught_up => {
                 keyspace.channels().drop_old_messages();
                 keyspace.forget_expired_keys();

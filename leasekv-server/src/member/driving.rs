@@ -1,5 +1,9 @@
-//! The methods by which the driver connects a member to the network and the disk. It passes in messages and events
-//! before each turn, and takes out messages and disk writes after it.
+//! The methods that connect a member to the network and the disk. The *driver*, which is the server's event loop,
+//! passes in messages and events before each *turn* (one iteration of that loop). After the turn, it takes out messages
+//! and disk writes.
+//!
+//! Two members have two connections between them. Each sends on the connection that it has opened, its *link*, and
+//! receives on the other one.
 
 use log::info;
 
@@ -16,13 +20,18 @@ impl Member {
     /// Handles a Raft message from a peer. Read the clock for `now` only after the message has arrived. A new leader
     /// waits out the old leader's lease, counting from the arrival of the last entry; with an earlier time, it would
     /// stop waiting too soon.
+    ///
+    /// Once a leader's log is found to [contradict](divergence) this member's committed entries, all Raft messages are
+    /// dropped, so that those entries are not overwritten.
     pub fn receive(&mut self, now: Time, from: Id, message: Message<Batch>) {
         let found = divergence::find(&message, &self.core.consensus, self.highest_commit());
         self.divergence = self.divergence.or(found.map(|index| (from, index)));
         if self.divergence.is_some() {
             return;
         }
-        // A lower bound for when the message was sent. Without probes, assume that it had no delay.
+        // Find a lower bound for when the message was sent. A follower sends the leader probes, which the leader
+        // echoes. Messages arrive in order, so this one was sent after the last echoed probe. Old log versions have no
+        // probes; there, assume that the message had no delay.
         let echoed =
             if forwarding::has_probes(&self.core) { self.forwarding.health.echoed(message.term) } else { Some(now) };
         self.freshness.note_message(now, &message, echoed, &self.core.consensus);
@@ -37,11 +46,13 @@ impl Member {
         }
     }
 
-    /// Handles a message about forwarded requests.
+    /// Handles any message from a peer that is not Raft's: a forwarded request, a ReadIndex request, a health report,
+    /// and so on.
     pub fn receive_forwarded(&mut self, now: Time, from: Id, message: forwarding::Message) {
         self.core.set_clock(now);
-        // Use the time only if the leader has committed an entry in its own term. Otherwise `commit` names an earlier
-        // term, and the time would be attributed to that term's leader.
+        // A ReadIndex response has the leader's clock for key expiry, `at_ms`. Record that value only if the leader has
+        // committed an entry in its own term. Otherwise `commit` names an earlier term, and `at_ms` would be attributed
+        // to the wrong leader.
         if let forwarding::Message::Answer { commit, at_ms, .. } = message
             && commit.term == self.core.consensus.term()
             && self.core.consensus.leader() == Some(from)
@@ -50,8 +61,8 @@ impl Member {
         }
         // A sole voter that is shutting down takes no more forwarded requests, or a busy learner could keep it from
         // ever finishing. The learner resends its requests after the restart.
-        let serves_origins = !self.succession.is_stopping_alone(&self.core);
-        self.forwarding.receive(from, message, serves_origins, &self.core, &mut self.clients);
+        let accepts_requests = !self.succession.is_stopping_alone(&self.core);
+        self.forwarding.receive(from, message, accepts_requests, &self.core, &mut self.clients);
     }
 
     /// Records that another member is busy with a long command, which may delay commits.
@@ -59,8 +70,9 @@ impl Member {
         self.core.progress.note_peer_busy();
     }
 
-    /// Records that all input which had arrived by `time` is passed in before the next [turn](Self::advance_timed).
-    /// Later input may still be unread, so silence after `time` does not count against a peer.
+    /// Records that the driver has polled its sockets at `time`. The driver must pass in everything that this poll
+    /// found before the next [turn](Self::advance_timed). Later input may still be unread, so silence after `time` does
+    /// not count against a peer.
     pub fn note_input_read(&mut self, time: Time) {
         self.freshness.note_reading(time);
         self.core.consensus.note_input_read(time);
@@ -92,12 +104,14 @@ impl Member {
     /// Records that `peer` has begun to use a new connection.
     pub(crate) fn note_peer_connected(&mut self, peer: Id) {
         self.forwarding.note_peer_connected(peer, &self.core);
-        // This connection carries the peer's acknowledgements, so old entries may have been waiting for it too.
+        // Replication to the peer may have stalled for lack of its acknowledgements, so entries with old timestamps may
+        // be sent now. The proposer then appends an entry with the current time.
         self.proposer.note_link_opened();
     }
 
-    /// Records that the connection from `peer` has broken. Losing the leader's connection makes this member start an
-    /// election sooner, unless its own link to the leader stays open or opens again.
+    /// Records that the connection from `peer` has broken. If `peer` is the leader, it may have crashed. This member
+    /// then checks the connection in the other direction, its own link. Unless that link is open or reopens quickly,
+    /// the member starts an election without waiting for the election timeout.
     pub fn note_peer_disconnected(&mut self, now: Time, peer: Id) {
         self.core.set_clock(now);
         self.core.log_time.note_disconnect(&self.core.consensus, peer);
@@ -152,19 +166,19 @@ impl Member {
         self.forwarding.ask_for_copies(&self.core);
     }
 
-    /// Takes the messages to send, in order. Any of them may be lost.
+    /// Takes the Raft messages to send, in order. Any of them may be lost.
     pub fn take_messages(&mut self) -> std::vec::Drain<'_, Envelope<Batch>> {
         self.core.consensus.drain_outbox()
     }
 
-    /// Takes the messages about forwarded requests, with their receivers. Send them after those of
-    /// [`take_messages`](Self::take_messages). Any of them may be lost.
+    /// Takes all messages that are not Raft's, such as forwarded requests and health reports, with their receivers.
+    /// Send them after those of [`take_messages`](Self::take_messages). Any of them may be lost.
     pub fn take_forwarded(&mut self) -> std::vec::Drain<'_, (Id, forwarding::Message)> {
         self.forwarding.take_messages()
     }
 
-    /// Whether a snapshot has made this member skip entries since the last call. Its subscribers may then have missed
-    /// published messages.
+    /// Returns whether an installed snapshot has made this member skip entries since the last call. Pub/Sub subscribers
+    /// may then have missed published messages.
     pub fn take_skipped(&mut self) -> bool {
         self.forwarding.take_skipped()
     }
@@ -188,7 +202,7 @@ impl Member {
         self.core.consensus.snapshot_to_store()
     }
 
-    /// Takes a snapshot of the keyspace, for the caller to store alongside the log. Returns `None` if the caller
+    /// Creates a snapshot of the keyspace, for the caller to store alongside the log. Returns `None` if the caller
     /// already got a snapshot that covers all applied entries.
     pub fn take_snapshot(&mut self) -> Option<Snapshot> {
         self.core.take_snapshot();

@@ -1,5 +1,14 @@
 //! The messages that members exchange in addition to Raft's, mainly for [forwarding](super::forwarding) requests to the
 //! leader. They are sent only from log version 5 on.
+//!
+//! Terms:
+//!
+//! - A *run* is a sequence of forwarded requests that one member numbers from 0. It has a random ID, and is valid in
+//!   one term.
+//! - A *parcel* is a message with a batch of [forwarded](crate::member::forwarding) requests.
+//! - A *link* is the connection that a member opens to a peer, and on which it sends its messages.
+//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
+//!   and undoes them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +27,7 @@ use leasekv::id::Id;
 /// The size of a padded probe or echo. It exceeds a jumbo frame, so it needs full-size packets with any usual MTU.
 const PADDING_BYTES: usize = 16 << 10;
 
-/// A message about forwarded requests. Any of them may be lost, but a link does not reorder them.
+/// A message between members that is not part of Raft. Any message may be lost, but a link does not reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     /// To the leader: requests for the log. A parcel without requests carries one of several other messages, such as a
@@ -28,28 +37,32 @@ pub enum Message {
     Probe { run: u64, sent: u64 },
     /// From the leader, after a probe: the requests of this run from number `from` on have not arrived.
     Resend { run: u64, from: u64 },
-    /// To the leader: a ReadIndex request for all the sender's reads that have a lower serial number.
+    /// To the leader: a ReadIndex request. The sender numbers its reads and its ReadIndex requests from one counter, so
+    /// this request covers all reads whose number is below `serial`.
     Question { serial: u64 },
     /// From the leader: the ReadIndex response, sent once it has confirmed that it still led when the request arrived.
     /// Contains its commit index, and its current time for key expiry.
     Answer { serial: u64, commit: LogId, at_ms: u64 },
     /// From the leader: this entry is committed.
     Committed(LogId),
-    /// To all members: a client of the sender is blocked in a pop.
+    /// To all members: a client of the sender is blocked in a pop, such as `BLPOP`. The receivers leave an element for
+    /// that client before they serve their own later ones. `position` identifies the pop among the sender's blocked
+    /// requests; it is not a log position.
     Claim { position: u64, claim: Claim },
-    /// To all members: the client of the claim at `position` is no longer blocked.
+    /// To all members: withdraws the `Claim` with this `position`, because its client is no longer blocked.
     Release { position: u64 },
-    /// To all members: the sender's subscriber counts. With `is_whole`, they replace all its earlier counts.
+    /// To all members: the sender's Pub/Sub subscriber counts. With `is_whole`, they replace all its earlier counts.
     Subscribers { is_whole: bool, counts: Vec<(usize, Topic)> },
-    /// From the leader: how long requests took in their trials. Each is identified by its run and its number.
+    /// From the leader: how long requests took when the leader ran them in a trial, for the receiver's slow log and
+    /// statistics. Each item has a request's run ID, its number, and the duration.
     Durations(Vec<(u64, u64, Duration)>),
-    /// To the leader: asks how much of the log each member has stored.
+    /// To the leader: asks how much of the log each member has stored. The response is `Copies`.
     Survey,
-    /// From the leader: the last committed entry that each member has on its disk.
+    /// From the leader: the response to `Survey`. For each member, the index of the last committed entry on its disk.
     Copies(Vec<(Id, Index)>),
 }
 
-/// Consecutive requests of one run.
+/// Forwarded requests with consecutive numbers. The sender counts from 0 in each *run*, and `run` is that run's ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parcel {
     /// The only term in which these requests may enter the log.
@@ -66,11 +79,11 @@ pub struct Parcel {
     pub(crate) appendix: Option<Appendix>,
 }
 
-/// The decoded meaning of a [`Parcel`].
+/// The message that a [`Parcel`] carries. In effect, these are further variants of [`Message`].
 ///
 /// [`Message`] is a public enum, so adding a variant would be a breaking change. Newer messages are therefore encoded
 /// as parcels without requests, which earlier releases ignore. In such a parcel, `first` selects the kind of message,
-/// and `run` holds its value.
+/// and `run` holds its value. The exception is `Accesses`, which is recognized by its appendix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
     /// To the leader: requests for the log.
@@ -84,8 +97,9 @@ pub(super) enum Meaning {
     PaddedProbe { number: u64 },
     /// From the leader: the echo of such a probe, with the same padding.
     PaddedEcho { number: u64 },
-    /// On a new link: the log time that the leader of the parcel's term would have now, if that term had not ended. See
-    /// `forwarding/freezes.rs`.
+    /// To any peer, as the first message on a new link: the sender's estimate of the clock by which keys expire,
+    /// extrapolated from an earlier term (the parcel's `term`). An election can set that clock back. A peer that was
+    /// frozen during the election needs this value to measure its freeze. See `forwarding/freezes.rs`.
     FormerTime { ms: u64 },
 }
 
@@ -168,7 +182,8 @@ impl Restrictions {
 /// A request in a parcel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Item {
-    /// A request that only needs a position in the log, such as a read. Its arguments are not sent.
+    /// A placeholder for a request that only needs a position in the log, such as a read that follows a write. Its
+    /// arguments are not sent.
     Place,
     Resp2Write,
     Resp3Write,

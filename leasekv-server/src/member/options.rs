@@ -19,8 +19,9 @@ pub(super) const APPLIED_AT_ONCE: Budget = Budget { usual: 1 << 20, least: 1 };
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {
     pub consensus: consensus::Options,
-    /// The shortest lease duration that the leader may choose. A shorter lease speeds up failover, but needs more
-    /// renewals, and each renewal costs a disk sync.
+    /// The shortest lease duration that the leader may choose. During its lease, the leader serves reads without
+    /// contacting the followers, and a successor must wait for the lease to end. A shorter lease speeds up failover,
+    /// but needs more renewals, and each renewal costs a disk sync.
     pub shortest_lease: Duration,
     /// The maximum time that a request waits for a leader. Most clients time out after 5 seconds; they should get an
     /// error before that.
@@ -31,10 +32,11 @@ pub struct Options {
     /// The maximum number of log entries that are proposed but not yet applied. At the limit, new requests wait and are
     /// then batched into one entry. This batching saves messages and disk syncs.
     pub max_in_flight: usize,
-    /// The size at which an entry takes no further requests, and the size of the parts of an outcome.
+    /// The size at which an entry takes no further requests, in bytes. If the writes of one request, such as a script,
+    /// exceed this size, they are split over several entries.
     pub entry_bytes: usize,
-    /// The higher limit for entries in flight that applies if the next entry is full or has waited long enough. If the
-    /// entries are small, up to four times as many may be in flight.
+    /// A higher limit that replaces `max_in_flight` if the next entry is full, or its requests have waited long enough.
+    /// If the unapplied entries are small, up to four times this number is allowed.
     pub max_full_in_flight: usize,
     /// The limit on buffered bytes: requests queued for the next log entry, plus pending replies. While it is exceeded,
     /// [`has_room`](super::Member::has_room) returns `false`, and the server does not read from clients.
@@ -82,14 +84,15 @@ fn consensus_options() -> consensus::Options {
             heartbeat_interval: Duration::from_millis(100),
             // This timeout detects a leader that hangs with its connections still open. 600 ms keeps failover under a
             // second. Do not go lower: the timeout should span three heartbeats, and during an upgrade the leader may
-            // run an old release (commit 3f83848) that sends one only every 200 ms.
+            // run an early 0.1.0, which sends one only every 200 ms.
             election_timeout: Duration::from_millis(600),
             first_election_timeout: Duration::from_millis(300),
             leaderless_patience: Duration::from_millis(100),
             leader_stickiness: Duration::from_millis(500),
             suspected_stickiness: Duration::from_millis(20),
             suspicion_patience: Duration::from_millis(20),
-            // A failed leader never responds, so this wait is part of every failover.
+            // A candidate waits this long for responses that may reveal a live leader. A failed leader never responds,
+            // so this wait is part of every failover.
             objection_time: Duration::from_millis(5),
             // Retry soon, because a voter ignores vote requests while it is writing its vote to disk.
             campaign_retry_max: Duration::from_millis(250),

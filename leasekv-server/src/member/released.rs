@@ -39,7 +39,7 @@ impl Member {
         self.drain_outgoing(|to, outgoing| give(to, outgoing.as_answer()));
     }
 
-    /// The error for a request that finds no room in memory or on the disks, if that is known before its trial.
+    /// Returns an error if it is known, without running the request, that memory or the disks have no room for it.
     #[deprecated(note = "use `submit`: from log version 5 on, its reply has the error")]
     pub fn refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
         self.refusal_at(Port::Listen, spec, args)

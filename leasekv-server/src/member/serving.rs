@@ -1,8 +1,18 @@
 //! Accepts the clients' requests, routes each one, and returns the replies to the driver.
 //!
-//! A request takes one of two *paths*. On the *direct* path, only the leader serves it, and a follower redirects the
-//! client. On the *forwarded* path, which the standalone port uses, the client's member passes it to the leader.
+//! A request takes one of two *paths*, depending on the port to which its client is connected. The cluster port
+//! (`--listen`) uses the *direct* path: only the leader serves the request, and a follower redirects the client. The
+//! *standalone* port uses the *forwarded* path: the client's member passes the request to the leader.
 //! [`Member::decide`] has the routing rules, including those that make reads linearizable.
+//!
+//! Terms:
+//!
+//! - The *driver* is the event loop that calls the member and does all its I/O.
+//! - A *turn* is one iteration of the server's event loop.
+//! - The leader's *lease* is a period after a commit in which no other leader can commit, so that reads need no
+//!   messages.
+//! - A *round* is a heartbeat to all followers. A quorum of responses confirms the leadership, as in Raft's ReadIndex.
+//! - A *pop* is a blocking request that consumes data, such as `BLPOP` or `XREADGROUP`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,8 +52,9 @@ enum Way {
     /// Wait until the leadership is confirmed for this request, or for an earlier read of its connection, normally by a
     /// round of heartbeats. Then route the request again.
     AwaitRound,
-    /// Run the request with the next log entry. With `needs_later_time`, that entry is proposed even if it has no
-    /// writes.
+    /// Run the request when the next log entry is applied. `needs_later_time` means that the request is a read that
+    /// needs a newer timestamp in the log, for example to see that a key has expired. The entry is then proposed even
+    /// if it has no writes.
     JoinEntry { needs_later_time: bool },
     /// Redirect the client to this leader.
     Redirect(Id),
@@ -58,7 +69,8 @@ impl Member {
         self.submit_with(request, Interest::default(), None, args);
     }
 
-    /// Like [`submit`](Self::submit), for a request that may be tracked, monitored or restricted.
+    /// Like [`submit`](Self::submit), with more details. `interest` says whether `CLIENT TRACKING` or `MONITOR`
+    /// concerns the request. `requester` is its user, whose rights also limit the commands that a script calls.
     pub(crate) fn submit_with(
         &mut self,
         request: Request,
@@ -85,8 +97,9 @@ impl Member {
         self.dispatch(request, args, true);
     }
 
-    /// Decides whether a new blocking pop runs as a write at once, or first [only checks](Submitted::only_checks) its
-    /// arguments and keys, and then queues behind older pops.
+    /// Decides how a new pop begins. It either runs as a write at once, or first runs as a read that [only
+    /// checks](Submitted::only_checks) its arguments and keys. After such a check, it queues behind older pops, and
+    /// runs as a write when it is woken. The check keeps a pop that finds no data out of the log.
     fn admit_pop(&mut self, request: &mut Submitted, args: &[&[u8]]) {
         let (keyspace, version) = (self.core.keyspace(), self.core.version());
         let Some(wait) = keyspace.blocking_pop(request.spec, args).filter(|_| version.has_trials()) else {
@@ -96,8 +109,9 @@ impl Member {
             // Checking first costs a second round trip. If the client gives up during that one, the element is lost.
             SkipCheck::Always
         } else if self.clients.has_waiting(request.connection) || self.defers_pops() {
-            // The pop may be pipelined after a push from the same client. Or this member is deferring pops because its
-            // link is slow, and would not wake this one even if the check found elements.
+            // In two cases, a pop with no older pop ahead of it skips the check. It may be pipelined after a push from
+            // the same client, so that it will find data. Or this member's connection to the leader is slow, and the
+            // member currently wakes no pops.
             SkipCheck::IfOldest
         } else {
             SkipCheck::Never
@@ -107,7 +121,8 @@ impl Member {
         }
         let (path, _) = self.clients.path(request, version);
         (request.only_checks, request.is_readonly) = (true, false);
-        // An `XREADGROUP` must create its consumer even if it only checks, so submit a write that does just that.
+        // An `XREADGROUP` must create its consumer even if it only checks, so submit a write that does just that. The
+        // write has a placeholder connection, because no client waits for its reply.
         if let Some(poll) = empty_poll(request.spec, args).filter(|_| version.has_polling_consumers()) {
             let connection = if path == RequestPath::Forwarded { NOBODY } else { NOBODY_DIRECT };
             let Submitted { protocol, spec, arrived_at, .. } = *request;
@@ -115,13 +130,14 @@ impl Member {
         }
     }
 
-    /// Records that the read which was just submitted had reached its socket `delay` before `now`.
+    /// Records that the read which was just submitted had reached its socket `delay` before `now`. An `XREAD` with `$`
+    /// needs this, so that it does not miss the stream entries that were added while it was unread.
     pub(crate) fn note_read_late(&mut self, connection: ConnectionId, delay: Duration, now: Time) {
         let now_ms = self.core.log_time.us_at(now) / 1_000;
         self.forwarding.origin.note_read_late(connection, delay, now_ms);
     }
 
-    /// Dispatches a request that has waited.
+    /// Routes a request again after it has waited.
     pub(super) fn serve(&mut self, request: Submitted, args: &[&[u8]]) {
         self.dispatch(request, args, false);
     }
@@ -171,7 +187,8 @@ impl Member {
         }
         let core = &self.core;
         let (path, is_next_read) = self.clients.path(request, core.version());
-        // A leader passes `SCRIPT` on to the other members by a log entry.
+        // `is_next_read` means that the request is a read, and no earlier request of its connection waits. `SCRIPT`
+        // needs a log entry even then, because the log carries its changes to the other members.
         let is_logged = request.spec.op == Op::Script && core.has_trials();
         let as_leader = if !is_next_read || is_logged || request.follows_poll() {
             Way::JoinEntry { needs_later_time: false }
@@ -213,8 +230,7 @@ impl Member {
         });
     }
 
-    /// Routes the requests that wait for a confirmation of the leadership again, once the first of them need not wait
-    /// any longer.
+    /// Once the leadership is confirmed for the oldest request that waits for a round, routes all such requests again.
     pub(super) fn resume_confirmed(&mut self) {
         if self.requests.has_confirmed(&self.core) {
             let (all, departed) = self.requests.take_unconfirmed(&mut self.clients);
@@ -226,7 +242,8 @@ impl Member {
         }
     }
 
-    /// Allows a read to be paused while too many replies are unsent. The driver must then [`resume`](Self::resume) it.
+    /// Enables pausing: while too many replies are unsent, a read is postponed, so that replies cannot fill the memory.
+    /// The driver must then [`resume`](Self::resume) it.
     pub(crate) fn allow_pauses(&mut self) {
         let options = &self.core.options;
         self.clients.paused.max_turn_bytes = Some((options.max_reply_bytes / 2).min(4 * REPLY_BYTES_PER_TURN.get()));
@@ -247,6 +264,7 @@ impl Member {
         self.clients.paused.set_full(connection, is_full);
     }
 
+    /// The connections whose unanswered requests are all paused.
     pub(crate) fn resumable(&self) -> impl Iterator<Item = ConnectionId> {
         self.clients.resumable()
     }
@@ -306,8 +324,8 @@ impl Member {
         self.requests.sort_held();
     }
 
-    /// Makes this member serve `connection` itself, whichever member leads, until its client
-    /// [disconnects](Self::note_client_disconnected).
+    /// Registers `connection` as a client of the standalone port. This member serves it, whichever member leads, until
+    /// its client [disconnects](Self::note_client_disconnected).
     ///
     /// The driver must [submit](Self::submit) requests only while the member is
     /// [`Open`](super::forwarding::Availability::Open). After an [expensive](crate::redis::Spec::is_costly) read, it

@@ -35,18 +35,31 @@ pub fn initial_members(id: Id, addresses: &BTreeMap<Id, String>) -> Members {
 /// [`deadline`](Self::deadline).
 #[derive(Debug)]
 pub struct Member {
+    /// Raft, the keyspace, and who leads.
     pub(super) core: Core,
+    /// The clients' replies, blocked requests and caches.
     pub(super) clients: Clients,
+    /// The requests of those clients that a follower would redirect to the leader.
     pub(super) requests: Requests,
+    /// The requests that this member passes on to the leader, or as the leader receives from other members.
     pub(super) forwarding: Forwarding,
+    /// The time spent on reads, and how frequent they are.
     pub(super) reads: Reads,
+    /// Creates the leader's log entries.
     pub(super) proposer: Proposer,
+    /// The disk space that writes may use.
     pub(super) space: Space,
+    /// Upgrades the log format.
     pub(super) format: Format,
+    /// Changes the membership.
     pub(super) configurator: Configurator,
+    /// Hands over the leadership.
     pub(super) succession: Succession,
+    /// How stale this member's data may be.
     pub(super) freshness: Freshness,
+    /// Limits the time that the leader spends on sending snapshots.
     pub(super) pacing: Pacing,
+    /// Set if the connection from the leader has broken, until it is known whether the leader has failed.
     pub(super) lost_leader: Option<LostLeader>,
     /// The commit index that was stored in the data directory at startup. Raft's own commit index restarts at the
     /// snapshot, so it can be lower.
@@ -141,6 +154,7 @@ impl Member {
         self.core.keyspace_mut().note_resident_bytes(resident_bytes);
     }
 
+    /// Sets whether a quorum must confirm the leadership for each read, even while the leader holds a lease.
     pub(crate) fn set_quorum_reads(&mut self, is_on: bool) {
         self.core.has_quorum_reads = is_on;
     }

@@ -1,4 +1,11 @@
 //! The operator's commands to a member: membership changes, leadership transfers, shutdown, and checkpoints.
+//!
+//! A membership change or a transfer takes several steps. The caller repeats its call until the result is `Ok` or a
+//! refusal. A *checkpoint* is a copy of each member's keys at one log index, which `member verify` compares.
+//!
+//! A leader has a *backlog* if its commits take longer than disk syncs can explain. A successor may then never catch
+//! up, so a normal transfer can fail. In that case the leader *withdraws*: it steps down and disconnects, and the other
+//! members elect a leader among themselves.
 
 use std::time::Duration;
 
@@ -68,17 +75,18 @@ impl Member {
         Err(GoalError::Waiting(format!("the leader hands over to member {to}")))
     }
 
+    /// The number of slow commits that this member has measured as the leader, for the metrics.
     pub(crate) fn slow_commits(&self) -> u64 {
         self.configurator.slow_commits()
     }
 
-    /// See [`commit_wait`].
+    /// The age of this leader's oldest uncommitted entry. See [`commit_wait`].
     pub(crate) fn commit_wait(&self, now: Time) -> Duration {
         commit_wait(&self.core, now)
     }
 
-    /// Whether this member has stepped down because of a backlog. The driver must then keep its links closed, so that
-    /// the other members elect a new leader among themselves.
+    /// Whether this member has stepped down because of a backlog. The driver must then keep its outgoing connections
+    /// closed, so that the other members elect a new leader among themselves.
     pub(crate) fn is_withdrawn(&self) -> bool {
         self.succession.is_withdrawn()
     }

@@ -3,6 +3,18 @@
 //!
 //! [`Member::advance_timed`] lists the phases, and the reasons for their order. [`Member::deadline`] computes when the
 //! next turn is needed if no input arrives.
+//!
+//! Terms:
+//!
+//! - The *driver* is the event loop that calls the member and does all its I/O.
+//! - A *direct* request comes from a client of the leader's own cluster port (`--listen`). A *forwarded* request is
+//!   [passed on](crate::member::forwarding) to the leader by the member to which its client is connected.
+//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
+//!   and undoes them. It logs the recorded writes, the *outcome*, in place of the requests.
+//! - A *round* is a heartbeat to all followers. A quorum of responses confirms the leadership, as in Raft's ReadIndex.
+//! - The leader's *lease* is a period after a commit in which no other leader can commit, so that reads need no
+//!   messages.
+//! - A *pop* is a blocking request that consumes data, such as `BLPOP` or `XREADGROUP`.
 
 use std::time::Duration;
 
@@ -50,7 +62,7 @@ impl Member {
 
     /// Installs a received snapshot, and applies committed entries. Returns whether the applied index has advanced.
     fn catch_up(&mut self, clock: &impl Fn() -> Time) -> bool {
-        // The driver may have assigned to the public field.
+        // `max_memory` is a public field, so the driver may have changed it without calling `set_limits`.
         if self.max_memory != self.keyspace().limits().max_memory {
             self.set_limits(RequestLimits { max_memory: self.max_memory, ..self.keyspace().limits().clone() });
         }
@@ -64,8 +76,9 @@ impl Member {
         // A deposed leader gives up its proposals before it applies the entries that may have replaced them.
         self.update_leadership();
         self.forwarding.begin_turn(has_skipped, &mut self.core, &mut self.clients);
-        // If a long read used up the last turn, no client requests were admitted for this one. A follower then applies
-        // nothing, because an unread `XREAD` with `$` must be admitted before later entries are applied.
+        // If a long read used up the last turn, the driver has read no client requests since. A follower then applies
+        // nothing in this turn. An `XREAD` with `$` may be waiting in a socket, and would miss the stream entries that
+        // are applied before it is read.
         if self.core.consensus.is_leader() || !self.forwarding.has_filled_last_turn() {
             self.apply_committed(clock);
         }
@@ -93,8 +106,9 @@ impl Member {
         }
     }
 
-    /// Does the leader's work. A hand-over must begin before entries are proposed, because it needs one last entry. The
-    /// successor is asked to take over after that, because it must have the whole log.
+    /// Does the leader's work. The order matters for a leadership transfer. The transfer begins before entries are
+    /// proposed, because it needs one last entry with the current time. The successor is asked to take over after the
+    /// proposing, because it must have the whole log.
     fn lead(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
         self.succession.continue_failover(self.configurator.handover_timeout(&self.core), &self.core);
         self.configurator.maintain(&mut self.core);
@@ -105,13 +119,14 @@ impl Member {
         self.configurator.measure_commits(&self.core);
     }
 
-    /// Prepares what the driver sends: Raft's messages, those about forwarded requests, and the last invalidations.
+    /// Prepares what the driver sends: Raft's messages, those about forwarded requests, and the remaining invalidations
+    /// for client-side caches.
     fn flush(&mut self, clock: &impl Fn() -> Time) {
         if let Some(arrived_at) = self.requests.latest_unconfirmed() {
             self.core.consensus.request_round(arrived_at);
         }
-        // A round confirms only reads that arrived strictly before it. A read, or this member's own ReadIndex request,
-        // may carry this turn's time, so read the clock again.
+        // A round confirms only the reads that arrived strictly before it was sent. A waiting read may have the same
+        // arrival time as this turn, so read the clock again to give the round a later time.
         if self.awaits_round() {
             self.core.set_clock(clock());
         }
@@ -132,8 +147,9 @@ impl Member {
         let (mut bytes, mut work, mut has_undone_pops) = (0, Duration::ZERO, false);
         while core.is_behind() && bytes < APPLIED_AT_ONCE.get() && work < WORK_PER_TURN {
             let (entry, version, now_ms) = (core.next_to_apply(), core.version(), core.log_ms());
-            // `has_caught_up` means that the entry is not a replay. That always holds for a leader's entries of its own
-            // term, even in the turn of its first commit, before `freshness` is updated.
+            // `has_caught_up` means that the entry is new, and is not being replayed after a restart. A leader's
+            // entries of its own term are always new, even in the turn of its first commit, before `freshness` is
+            // updated.
             let has_caught_up = has_caught_up || core.leadership.term() == Some(entry.term);
             let (proposal, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
             origin.fix_stream_starts(core);
@@ -149,8 +165,9 @@ impl Member {
             // The followers apply the same entries after the leader, and may be slower. Postpone the commit timeouts.
             core.progress.note(core.now() + 2 * work);
         }
-        // Pops that this member served in a trial were not committed, so they are blocked again. Route those of the
-        // cluster port again, because their clients must now wait at the new leader.
+        // As the leader, this member had run blocked pops in a trial, but another leader's entry has replaced the
+        // outcome. So those pops are blocked again. Route the direct ones again, because their clients must be
+        // redirected to the new leader.
         if has_undone_pops {
             let direct = self.clients.take_blocked_direct(self.core.version());
             self.wake(direct);
@@ -161,7 +178,7 @@ impl Member {
         self.requests.latest_unconfirmed().is_some() || self.forwarding.inbox.has_read_index_requests()
     }
 
-    /// Whether the next entry has an expensive request.
+    /// Whether the next entry has an expensive request, such as a script, and so needs a trial.
     fn awaits_trial(&self) -> bool {
         let Member { core, requests, forwarding: Forwarding { inbox, .. }, .. } = self;
         let (.., forwarded) = inbox.plan(0, core.options.entry_bytes);
@@ -184,7 +201,8 @@ impl Member {
     /// Creates log entries from the queued requests, until too many entries are in flight. An entry may also be created
     /// without requests: to renew the lease, to log the current time, or to upgrade the log format.
     ///
-    /// `has_applied` means that this turn has applied entries. Their replies must be sent before a slow trial begins.
+    /// `has_applied` means that this turn has applied entries. The replies for those entries must be sent before a slow
+    /// trial begins.
     fn propose(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
         let last = self.core.last_index();
         loop {
@@ -194,9 +212,9 @@ impl Member {
             } = self;
             let is_slow = inbox.is_slow_turn(!requests.gathered().is_empty());
             agenda.may_try &= !(has_applied && is_slow);
-            // Do not run a trial on top of the entries in flight in two cases. If it is known to be slow, their replies
-            // should be sent first. If this turn has created entries, those should be sent first, because any trial may
-            // turn out to be slow.
+            // A trial can start before the earlier entries are applied, by redoing their writes first. Forbid that in
+            // two cases. First, the trial is known to be slow, and would delay the replies for those entries. Second,
+            // this turn has created entries: any trial may turn out to be slow, and would delay sending them.
             agenda.redo_at.take_if(|_| is_slow || core.last_index() > last);
             match proposer.next_step(agenda, core, requests, inbox, space) {
                 Step::AppendPart => requests.propose_part(|it| core.propose(it)),
@@ -233,13 +251,15 @@ impl Member {
             must_renew: self.reads.must_renew(core) || self.freshness.must_renew(&core.consensus),
             may_read: self.reads.may_run(core),
             may_try: self.clients.replies.bytes() < core.options.max_gathered_bytes,
-            // Without a majority, the entry may commit long after the served client has gone.
+            // Run blocked pops in a trial only while connected to a majority. Otherwise the entry may commit long after
+            // the client has gone, and the popped element would be lost.
             may_serve: core.version().has_trials()
                 && self.clients.blocked.has_pops()
                 && self.forwarding.is_linked
                 && !self.defers_pops(),
             next_entry_at,
-            // If commits are fast, waiting for the entries in flight costs less than redoing them.
+            // `next_entry_at` is `None` if commits are fast. A trial then waits until the earlier entries are applied,
+            // which costs less than redoing them.
             redo_at: next_entry_at.map(|_| self.proposer.next_redo_at),
         }
     }

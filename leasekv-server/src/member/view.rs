@@ -1,4 +1,16 @@
 //! Read-only queries of a member's state, for the driver.
+//!
+//! Terms:
+//!
+//! - The *driver* is the event loop that calls the member and does all its I/O.
+//! - A *direct* request arrives on the cluster port (`--listen`), where a follower redirects the client to the leader.
+//!   A *forwarded* request arrives on the *standalone port*, where any member passes requests on to the leader.
+//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
+//!   and undoes them.
+//! - A *round* is a heartbeat to all followers. A quorum of responses confirms the leadership, as in Raft's ReadIndex.
+//! - The *log version* is the format version of the entries. The leader raises it once all members support a later one.
+//! - A leader *doubts its quorum* if a majority has not responded for some time.
+//! - A *pop* is a blocking request that consumes data, such as `BLPOP` or `XREADGROUP`.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -19,6 +31,7 @@ use crate::redis::{Error, Keyspace, LogVersion, Spec, slot};
 use leasekv::consensus::{Configuration, Consensus, Index, Members, Term, Time};
 use leasekv::id::Id;
 
+/// A member's progress, and its numbers of unanswered requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemberStats {
     /// The index of the last applied entry.
@@ -36,7 +49,7 @@ impl Member {
         self.core.id()
     }
 
-    /// The whole Raft state, for status reports. The common queries have their own methods.
+    /// The whole Raft state, for status reports.
     pub fn consensus(&self) -> &Consensus<Batch> {
         &self.core.consensus
     }
@@ -99,7 +112,8 @@ impl Member {
         self.consensus().log().durable_index()
     }
 
-    /// Whether a read is answered while it is submitted, unless an earlier request of its connection waits.
+    /// Whether a new read could run at once: the leadership is confirmed, all committed entries are applied, and this
+    /// iteration of the event loop has time left.
     pub(crate) fn reads_at_once(&self) -> bool {
         is_confirmed(self.core.now(), &self.core) && self.reads.may_run(&self.core)
     }
@@ -118,7 +132,7 @@ impl Member {
         }
     }
 
-    /// The number of requests on both paths that wait for an entry to be applied, or for a round.
+    /// The number of direct and forwarded requests that wait for an entry to be applied, or for a round.
     pub(super) fn waiting_for_log(&self) -> usize {
         self.requests.waiting_for_log() + self.forwarding.origin.len() + self.clients.served.len()
     }
@@ -153,7 +167,8 @@ impl Member {
     /// shutdown.
     pub(crate) fn can_resume(&self) -> bool {
         // Pending replies count towards the limit too, because a short request may have a long reply. If the leader
-        // fails, all waiting requests may have to be held, so their number stays well below `max_held_requests`.
+        // fails, all waiting requests may have to be held until there is a new one. So their number is kept well below
+        // `max_held_requests`.
         let Member { core: Core { options, .. }, clients, requests, forwarding, .. } = self;
         self.waiting_for_log() + requests.held() < options.max_held_requests / 4 * 3
             && requests.bytes() + forwarding.origin.bytes() + clients.replies.bytes() + clients.served.bytes()
@@ -186,6 +201,7 @@ impl Member {
         self.is_leader() && self.succession.is_resigning()
     }
 
+    /// Whether the standalone port is open.
     pub fn availability(&self) -> Availability {
         self.forwarding.availability()
     }
@@ -264,7 +280,8 @@ impl Member {
         self.clients.blocked.is_queued(connection)
     }
 
-    /// The connections whose blocked pop was served in the trial of a push, and waits for that entry to commit.
+    /// The connections whose blocked pop has got its element in a trial, together with a push. Their replies wait until
+    /// that entry commits.
     pub(crate) fn served_connections(&self) -> BTreeSet<ConnectionId> {
         self.clients.served.connections()
     }
@@ -299,14 +316,14 @@ impl Member {
         self.forwarding.health.degraded_link()
     }
 
-    /// Whether a round trip to the leader takes so long that a client with this blocking `timeout` might give up during
-    /// a second round trip.
+    /// Whether a round trip to the leader is slow compared with a pop's `timeout`. The pop should then be sent as a
+    /// write at once, because its client might give up during an additional round trip.
     pub(crate) fn has_slow_link(&self, timeout: Duration) -> bool {
         !timeout.is_zero() && self.forwarding.health.is_slow(timeout / 2, self.term(), self.core.now())
     }
 
-    /// Whether blocked pops must not be woken, because this member may soon be degraded. If it closed its port before
-    /// their replies were sent, the popped elements would be lost.
+    /// Whether blocked pops must not be woken, because this member may soon be degraded. A degraded member closes its
+    /// standalone connections. A pop that is still waiting for its reply at that moment loses its element.
     pub(crate) fn defers_pops(&self) -> bool {
         self.forwarding.health.is_late(self.term(), self.core.now()) && !makes(Mistake::WakesWhileLate)
     }
@@ -326,7 +343,8 @@ impl Member {
         self.core.take_unix_us(now)
     }
 
-    /// This member's report of the log's time, by which keys expire. It is sent to a peer that connects.
+    /// This member's estimate of the cluster-wide clock by which keys expire. It is sent in the handshake with a peer,
+    /// which may have lost that time in a restart.
     pub(crate) fn time_report(&self, now: Time) -> TimeReport {
         self.core.log_time.report(now, &self.core.consensus, self.core.applied(), self.keyspace().clock())
     }
@@ -373,8 +391,9 @@ impl Member {
         self.configurator.health(id, peers, &self.core)
     }
 
-    /// The number of other members that are known to have the committed entry `index` on their disks. The copies that a
-    /// commit implies always count. Further members count only if they are `reachable`.
+    /// The number of other members that are known to have the committed entry `index` on their disks. A committed entry
+    /// is on a quorum of disks, so that many copies, less this member's own, count without a report. Further members
+    /// count only if they are `reachable`.
     pub fn copies_elsewhere(&self, index: Index, reachable: impl Fn(Id) -> bool) -> usize {
         self.forwarding.copies.elsewhere(index, reachable, &self.core)
     }

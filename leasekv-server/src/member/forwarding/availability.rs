@@ -1,24 +1,28 @@
-//! Decides whether a member's standalone port accepts clients, and when it closes their connections.
+//! Decides whether a member's standalone port accepts clients, and when it closes their connections. The *standalone
+//! port* serves clients that do not follow redirects: the member [forwards](super) their requests to the leader.
 //!
 //! A short outage, such as an election, should be invisible to clients, so their requests just wait. In a long outage,
 //! they are better off at another member, and a closed connection makes them or their load balancer move there. So the
 //! port closes:
 //!
 //! - after five seconds in a row in which the member has no leader or cannot serve;
-//! - at once, if the member is [degraded](crate::member::health) or has resumed after a long [freeze](super::freezes);
-//! - if the member is a follower and the log version is too old for forwarding.
+//! - at once, if the member is [degraded](crate::member::health), which means that its connection to the leader is too
+//!   poor;
+//! - at once, if the member resumes after a long [freeze](super::freezes) of its process or machine;
+//! - if the member is a follower, and the log's format version is below 5, which forwarding needs.
 //!
-//! A closed port opens again only when none of this holds, and the member's data is fresh. If the member has a leader
-//! but a request waits too long for a commit, only the connections with unanswered requests are closed.
+//! A closed port opens again only when none of this holds, and the member's data is at most five seconds behind the
+//! leader's. If the member has a leader but a request waits too long for a commit, only the connections with unanswered
+//! requests are closed.
 //!
 //! A leader counts as having no leader while it is not connected to a majority in both directions, or has committed
 //! nothing since its restart. A member whose disk hangs cannot serve once its keys are five seconds behind the
 //! leader's, so its port closes after about ten seconds. Time in which the member itself was frozen does not count
 //! towards the five seconds.
 //!
-//! A single server and a newly bootstrapped cluster accept connections at once, and let their requests wait. But while
-//! some member of a new cluster has never started, the log version is too old for forwarding, so a leader closes its
-//! connections when it stops leading.
+//! A single server and a newly bootstrapped cluster accept connections at once, and let their requests wait. The log's
+//! version is raised only when all members are known to support it. So while some member of a new cluster has never
+//! started, there is no forwarding, and a leader closes its connections when it stops leading.
 
 use std::time::Duration;
 
@@ -41,10 +45,10 @@ pub enum Availability {
     Closed,
 }
 
-/// The facts about this member that decide the port's state in one turn.
+/// The facts about this member that decide the port's state in one *turn*, an iteration of the event loop.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Situation {
-    /// The member leads and reaches a majority, or is linked to its leader.
+    /// The member leads and reaches a majority, or is connected to its leader.
     pub has_leader: bool,
     /// The member's data is recent enough to open a closed port.
     pub is_fresh: bool,
@@ -74,8 +78,9 @@ pub(crate) struct PortState {
     last_turn: Time,
     /// For how long in a row the member has had no leader, or has been unable to serve.
     unable_for: Duration,
-    /// For how long in a row this follower has waited for log version 5. `None` once the port has been open or closed.
-    /// The cluster is then not new, and the switch may be a long way off, so clients do not wait for it.
+    /// For how long in a row this follower has waited for log version 5. `None` once the port has left the state
+    /// `Starting`. Clients wait for the version only in a new cluster, because in an older one the upgrade may be a
+    /// long way off.
     held_back_for: Option<Duration>,
 }
 

@@ -11,7 +11,8 @@ pub(crate) struct Copies(pub(super) Vec<(Id, Index)>);
 
 impl Copies {
     /// The number of other members that are known to have the committed entry `index` on their disks. This is the
-    /// number of `reachable` members that are reported to have it, but at least the number that its commit implies.
+    /// number of `reachable` members that are reported to have it. A committed entry is on a quorum of disks, so the
+    /// result is at least a quorum, less this member.
     pub(crate) fn elsewhere(&self, index: Index, reachable: impl Fn(Id) -> bool, core: &Core) -> usize {
         let (members, log) = (core.consensus.members(), core.consensus.log());
         let counts = |(id, stored): &(Id, Index)| *stored >= index && members.is_peer(*id) && reachable(*id);

@@ -1,5 +1,13 @@
 //! Detects that this member was *frozen* for several seconds: its process was stopped, or its virtual machine paused.
 //!
+//! Terms:
+//!
+//! - The *standalone port* serves clients that do not follow redirects: the member
+//!   [forwards](crate::member::forwarding) their requests to the leader.
+//! - The *log time* is the cluster-wide clock by which keys expire. The leader writes it into each entry.
+//! - A *link* is the connection that a member opens to a peer, and on which it sends its messages.
+//! - The *driver* is the event loop that calls the member and does all its I/O.
+//!
 //! # Problem
 //!
 //! A client sends `SET k 1` to a frozen member, times out, and then writes `SET k 2` through another member. When the
@@ -25,8 +33,9 @@
 //! at `R` = 51 s proves an offset of at least 106 s. So our clock has lost 6 s.
 //!
 //! An election can set the log time back, which would hide that much of a freeze from a member that missed the
-//! election. So each member also keeps its last estimate from the previous term. Its first message on a new link is the
-//! time that the previous leader would have now.
+//! election. So each member also keeps its last estimate from the previous term. On each new link, a member first sends
+//! the log time that follows from that older estimate. The frozen member can compare this value with its own estimate,
+//! which is from the same term.
 //!
 //! # Why it is correct
 //!
@@ -39,18 +48,20 @@
 //! - The other members close a silent link after four seconds at most, so the resumed member needs new links.
 //! - A follower forwards no request on a new link until the leader has answered a request for the time that was made
 //!   after the link opened.
-//! - A former leader cannot commit its entries without being elected again, and it receives its peers' [`TimeReport`]s
-//!   before their votes.
+//! - A former leader cannot commit its entries without being elected again, and each new connection begins with a
+//!   handshake. So it receives a peer's log time, in a [`TimeReport`], before that peer's vote.
 //!
 //! # Limits
 //!
-//! - Members that pause together may close their connections too, and so may a learner that is paused along with its
-//!   application. A pop that was committed just before the freeze loses its element.
+//! - Members that are paused at the same time may close their connections too. The same holds for a learner that is
+//!   paused along with its application.
+//! - If a pop, such as `BLPOP`, was committed just before the freeze, its client gets no reply, and the element is
+//!   lost.
 //! - If the leader begins a long script or command in the first three seconds of the pause, it keeps the member's old
-//!   link until a second after that ends. If the member resumes by then, old writes can run.
+//!   link until a second after the command ends. If the member resumes by then, old writes can run.
 //! - The leader cannot count time during which its own clock was paused, or which it has lost in a restart.
 //! - A restarted leader and the members of a new cluster begin with their wall clocks. If those differ by over four
-//!   seconds, members may miss a pause, or close their connections once without one.
+//!   seconds, members may miss a pause, or close their connections once although there was no pause.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -102,7 +113,7 @@ struct Estimate {
 
 #[derive(Debug, Default)]
 pub(super) struct Freezes {
-    /// Whether a long freeze was detected since the end of the last turn.
+    /// Whether a long freeze was detected since the last *turn* (iteration of the event loop) ended.
     pub has_detected_freeze: bool,
     estimate: Option<Estimate>,
     /// Whether `estimate` is based on the time of an established leader. Until then, it is at best a guess from wall
@@ -151,14 +162,14 @@ impl Freezes {
         self.ask_at = Time::ZERO;
     }
 
-    /// Whether client requests may be forwarded to `leader`, because they cannot be left over from before a long
-    /// freeze.
+    /// Whether client requests may be forwarded to `leader`. They may not while they could be left over from before a
+    /// long freeze: after one was detected, or while a new link is still unchecked.
     pub(super) fn may_send_to(&self, leader: Id, core: &Core) -> bool {
         !self.must_close(core) && !self.new_links.contains_key(&leader)
     }
 
-    /// The last earlier term for which this member has an estimate, and the log time that its leader would have at
-    /// `now`.
+    /// Returns the latest term before the current one for which this member has an estimate, and the log time at `now`
+    /// according to that estimate.
     pub(super) fn former_time(&self, now: Time) -> Option<(Term, u64)> {
         let former = self.former?;
         Some((former.term, former.offset.log_ms(now)?))
@@ -174,8 +185,9 @@ impl Freezes {
         }
     }
 
-    /// Raises a new cluster's initial guess to match a peer's wall clock. The log's time starts at the wall clock of
-    /// the first leader, which may be any peer without a log. A guess that is too low would look like a freeze.
+    /// In a new cluster, raises this member's initial guess of the offset to match the wall clock of a peer without a
+    /// log. The log's time starts at the wall clock of the first leader, which may be any peer without a log. A guess
+    /// that is too low would look like a freeze.
     fn note_founder(&mut self, unix_ms: u64, at: Time) {
         if let Some(Estimate { offset, term: Term(0), .. }) = &mut self.estimate {
             *offset = Offset::between(unix_ms, at).max(*offset);

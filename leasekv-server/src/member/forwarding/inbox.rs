@@ -1,18 +1,31 @@
 //! The leader's side of [forwarding](super): queues the origins' parcels, and chooses those for the next log entry.
 //!
+//! Terms:
+//!
+//! - The *origin* of a forwarded request is the member to which its client is connected.
+//! - A *parcel* is a message with a batch of [forwarded](crate::member::forwarding) requests.
+//! - A *run* is a sequence of forwarded requests that one member numbers from 0. It has a random ID, and is valid in
+//!   one term.
+//! - A *ticket* identifies a forwarded request by its run and its number.
+//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
+//!   and undoes them. It logs the recorded writes, the *outcome*, in place of the requests.
+//! - A [*mark*](crate::redis::marks) is a pseudo-command between the writes of an entry. It changes no data, and shows
+//!   where a request begins or ends.
+//!
 //! The choice must be fair, so that one member's clients cannot starve the others. Each origin has its own queue, and
-//! the queues are served round-robin. The leader also has *direct* requests, from the clients of its cluster port. If
-//! an entry has no room for both direct requests and parcels, the two alternate.
+//! the queues are served round-robin. The leader also has *direct* requests, from the clients of its own cluster port
+//! (`--listen`), which are not forwarded. If an entry has no room for both direct requests and parcels, the two
+//! alternate.
 //!
 //! Round-robin alone is not enough with long scripts, because a quick request would wait for one script from each
 //! origin. So an origin counts as *slow* once its requests have taken [`WORK_PER_TURN`] in one trial, and until they
-//! next take less. The direct requests are classified in the same way. Slow and quick sources never share an entry, and
-//! entries alternate between the two classes. A quick request therefore waits for one long script, however many are
-//! queued.
+//! take less in a later trial. The direct requests are classified in the same way. Slow and quick sources never share
+//! an entry, and entries alternate between the two classes. A quick request therefore waits for one long script,
+//! however many are queued.
 //!
-//! When an origin fails, the leader drops those of its requests that have not begun. It notices a killed process at
-//! once, and a silent one after three seconds, but only between two scripts. If only a client disconnects, its request
-//! still runs.
+//! When an origin fails, the leader drops that origin's requests that have not begun. The leader notices a killed
+//! process at once, and a silent one after three seconds, but only between two scripts. If only a client disconnects,
+//! its request still runs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -44,7 +57,8 @@ use leasekv::id::Id;
 
 /// While the waiting parcels have more bytes than this, further ones are dropped. Their origins send them again.
 const MAX_BYTES: Budget = Budget { usual: 128 << 20, least: 4 << 10 };
-/// The most bytes of [`Accesses`] that are reported to the origins after one trial.
+/// The most bytes of [`Accesses`] that are reported to the origins after one trial. These list the keys that a script
+/// has used, which the origin needs for client-side caching.
 const MAX_ACCESS_BYTES: Budget = Budget { usual: 4 << 20, least: 64 };
 
 /// An accepted parcel, or the part of it that is not in the log yet.
@@ -56,9 +70,10 @@ struct Accepted {
     writes: Vec<u8>,
     /// How many bytes at the start of `writes` are already in the log.
     logged: usize,
-    /// The load of the whole parcel.
+    /// The size of the whole parcel, the memory that it may add, and whether it has an expensive request such as a
+    /// script.
     load: Load,
-    /// As in [`Appendix::Tracked`].
+    /// The numbers of the requests whose replies a client may cache. See [`Appendix::Tracked`].
     tracked: Vec<u64>,
     /// The users with restricted rights who have sent scripts, by the numbers of their requests.
     requesters: BTreeMap<u64, Requester>,
@@ -71,7 +86,7 @@ struct Queue {
     parcels: VecDeque<Accepted>,
 }
 
-/// What a leader keeps for one term.
+/// The forwarded requests and ReadIndex requests that wait at the leader. They are dropped when its term ends.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     /// The term in which this member leads; `None` if it does not.
@@ -83,7 +98,7 @@ pub(crate) struct Inbox {
     bytes: usize,
     /// The slow origins.
     slow: BTreeSet<Id>,
-    /// Whether the leader's requests on the direct path are slow.
+    /// Whether the direct requests count as slow.
     is_direct_slow: bool,
     /// Whether the last entry had slow requests.
     was_slow: bool,
@@ -92,7 +107,8 @@ pub(crate) struct Inbox {
     announced: Index,
     /// Whether the last entry contained parcels. If so, the direct requests go first when there is no room for both.
     had_turn: bool,
-    /// Whether a slow origin has been served since the last entry with slow direct requests.
+    /// Whether a slow origin has been served since the last entry with slow direct requests. If so, slow direct
+    /// requests go next.
     had_slow_turn: bool,
     /// The contents of the next [`Message::Durations`](crate::member::message::Message::Durations) for each member.
     pub(super) durations: BTreeMap<Id, Vec<(u64, u64, Duration)>>,
@@ -100,9 +116,11 @@ pub(crate) struct Inbox {
     pub(super) accesses: BTreeMap<Id, Vec<(u64, u64, Accesses)>>,
     /// The size of the accesses that the current trial has added to `accesses`.
     access_bytes: usize,
-    /// This member's ID, while its own origin needs a record of the commands that scripts call.
+    /// This member's ID, while one of its own forwarded requests needs a record of the commands that scripts call, for
+    /// `MONITOR` or client-side caching. The leader is the origin for its own clients.
     pub(super) observed: Option<Id>,
-    /// The commands that were recorded for this member's origin. They are passed to it at the end of the turn.
+    /// The commands that were recorded because of `observed`. They are passed to this member's `Origin` at the end of
+    /// the iteration of the event loop.
     pub(super) calls: Vec<(Ticket, Calls)>,
 }
 
@@ -155,7 +173,8 @@ impl Inbox {
     }
 
     /// Drops the requests that are not in the log yet, for each origin that may have crashed. They count as lost in
-    /// transit, so an origin that is still alive is asked to resend them after its next probe.
+    /// transit, so an origin that is still alive is asked to resend them when it next reports how many requests it has
+    /// sent.
     pub(crate) fn drop_parcels(&mut self, may_have_ended: impl Fn(Id) -> bool) {
         for queue in self.queues.iter().filter(|queue| may_have_ended(queue.from)) {
             for parcel in queue.parcels.iter().rev() {
@@ -172,8 +191,8 @@ impl Inbox {
         self.term.is_some() && std::mem::replace(&mut self.announced, commit) < commit
     }
 
-    /// Whether the next entry is for slow requests. It is if some are waiting, unless the last entry was slow too and
-    /// quick requests are waiting. `has_own` means that direct requests are waiting.
+    /// Whether the next entry is for slow requests. If both slow and quick requests are waiting, the two classes
+    /// alternate. `has_own` means that direct requests are waiting.
     pub(crate) fn is_slow_turn(&self, has_own: bool) -> bool {
         let is_waiting =
             |is_slow| self.queues_of(is_slow).next().is_some() || has_own && self.is_direct_slow == is_slow;
@@ -192,7 +211,8 @@ impl Inbox {
     pub(crate) fn plan(&self, own_bytes: usize, entry_bytes: usize) -> (bool, usize, Load) {
         let is_slow = self.is_slow_turn(own_bytes > 0);
         let mut parcels = self.queues_of(is_slow).flat_map(|queue| &queue.parcels).peekable();
-        // Whether the direct requests may go now: no parcel waits, the parcels went last, or both fit and are quick.
+        // The direct requests may go now in three cases: no parcel of this class waits, the parcels had the last entry,
+        // or the class is quick and both fit into the entry.
         let is_due = parcels.peek().is_none_or(|next| match is_slow {
             true => self.had_slow_turn,
             false => self.had_turn || own_bytes + next.load.bytes <= entry_bytes,
@@ -245,7 +265,8 @@ impl Inbox {
     pub(crate) fn pack(&mut self, mut count: usize, to: &mut Vec<u8>) {
         let is_slow = self.has_slow_parcels_next();
         // An entry without parcels holds only direct requests. They needed no trial, so they no longer count as slow.
-        // The exception is an empty entry right after a slow one, which says nothing about them.
+        // The exception is an entry without writes right after a slow one, which does not show that the direct requests
+        // have become quick.
         self.is_direct_slow &= count > 0 || self.was_slow && to.is_empty();
         self.note_entry(count, is_slow);
         while count > 0 {
@@ -272,6 +293,7 @@ impl Inbox {
     /// - `own_work`: the time that direct requests have taken in this trial; `None` if it has none. If they have used
     ///   up the time, no parcel is run.
     /// - `work`: returns the time since this call began.
+    /// - `after_each`: is called after each request, to serve the blocked clients for which the request has added data.
     pub(crate) fn try_parcels(
         &mut self,
         mut count: usize,

@@ -1,6 +1,10 @@
 //! Lets any member serve clients, by forwarding their requests to the leader. A change of the leader is hidden from the
 //! clients.
 //!
+//! Forwarding applies to the *standalone port*, which is for clients that do not follow redirects. On the cluster port
+//! (`--listen`), a follower replies with `MOVED` instead. Below, a *link* is the connection that a member opens to a
+//! peer, and a *turn* is one iteration of the event loop.
+//!
 //! The difficulty is that a forwarded write must run exactly once, although messages can be lost and the leader can
 //! fail before it responds.
 //!
@@ -8,9 +12,10 @@
 //!
 //! The member to which the client is connected is the request's *origin*. It numbers its writes, and sends them to the
 //! leader in batches called *parcels*. A *run* is a sequence of such numbers, which has a random ID and belongs to one
-//! term. The leader logs the writes after [marks](crate::redis::marks) that name their run and number. The origin
-//! recognizes its writes by these marks when it applies the log, and replies then. So the reply does not depend on the
-//! leader staying alive. The leader is itself the origin for the clients of its standalone port.
+//! term. Before the writes, the leader logs [*marks*](crate::redis::marks): pseudo-commands that change no data, and
+//! name the run and the number. The origin recognizes its writes by these marks when it applies the log, and replies
+//! then. So the reply does not depend on the leader staying alive. The leader is itself the origin for the clients of
+//! its standalone port.
 //!
 //! A write is never logged twice, for two reasons:
 //!
@@ -77,7 +82,8 @@ pub(crate) use mistakes::MISTAKE;
 pub(crate) use mistakes::{Mistake, makes};
 pub(super) use origin::Origin;
 
-/// How often an origin sends a probe to detect lost parcels, and repeats an unanswered ReadIndex request.
+/// How often an origin sends a *probe*, and repeats an unanswered ReadIndex request. A probe says how many requests the
+/// origin has sent, so that the leader can ask for lost parcels again.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// A flag in the serial number of a ReadIndex request that only asks for the leader's time. No read waits for the
 /// response, so the leader need not confirm its leadership first. Releases up to 0.9.0 ignore the flag, and confirm it
@@ -89,6 +95,7 @@ pub(super) fn has_probes(core: &Core) -> bool {
     core.version().has_forwarding() && !makes(Mistake::TrustsSignsOfLife)
 }
 
+/// A member's state for forwarding, both as an origin and as the leader.
 #[derive(Debug)]
 pub(super) struct Forwarding {
     pub origin: Origin,
@@ -107,10 +114,11 @@ pub(super) struct Forwarding {
     probe_at: Time,
     /// Whether this member is connected well enough to serve clients: to its leader, or as the leader to a majority.
     pub is_linked: bool,
-    /// Whether a snapshot has been installed since the driver last asked.
+    /// Whether a snapshot has been installed since the last call of `take_skipped`.
     has_skipped: bool,
-    /// The connection whose expensive read used up the time budget of the last turn. No new request is admitted after
-    /// such a turn. So the next turn runs no expensive reads, which lets other clients in.
+    /// The connection whose expensive read, such as `KEYS`, used up the time budget of the last turn. The event loop
+    /// reads no new requests after such a turn. So the next turn runs no expensive reads, and other clients' requests
+    /// can be read.
     turn_filled_by: Option<ConnectionId>,
     pub copies: Copies,
 }
@@ -168,7 +176,8 @@ impl Forwarding {
         core.keyspace().channels().elsewhere.remove(&peer.0);
     }
 
-    /// Drops the health report, requests, claims and subscriber counts of `peer`, which may have crashed.
+    /// Drops what was received from `peer`, which may have crashed: its health report, its requests, its subscriber
+    /// counts, and its *claims* (the announcements of its blocked pops).
     pub(super) fn note_peer_disconnected(&mut self, peer: Id, core: &Core, clients: &mut Clients) {
         self.health.forget_report(peer);
         clients.blocked.claims.remove_all(|member| member == peer);
@@ -203,21 +212,21 @@ impl Forwarding {
     }
 
     /// Handles a message from the member `from`. Requests from origins are ignored unless this member leads, and
-    /// `serves_origins` is set.
+    /// `accepts_requests` is set.
     pub(super) fn receive(
         &mut self,
         from: Id,
         message: Message,
-        serves_origins: bool,
+        accepts_requests: bool,
         core: &Core,
         clients: &mut Clients,
     ) {
         self.update_inbox(core);
         let Forwarding { origin, inbox, health, reported, .. } = self;
-        let serves_origins = serves_origins && inbox.term.is_some();
+        let accepts_requests = accepts_requests && inbox.term.is_some();
         match message {
             Message::Parcel(parcel @ Parcel { term, .. }) => match Meaning::of(parcel) {
-                Meaning::Requests(_) | Meaning::PaddedProbe { .. } if !serves_origins => {}
+                Meaning::Requests(_) | Meaning::PaddedProbe { .. } if !accepts_requests => {}
                 Meaning::Requests(parcel) => inbox.accept(from, parcel),
                 Meaning::Accesses(all) => origin.note_accesses(all),
                 Meaning::HealthReport { has_queue } => health.note_report(from, term, has_queue, core.now()),
@@ -227,7 +236,7 @@ impl Forwarding {
                 Meaning::PaddedEcho { number } => health.note_echo(from, number, core.now()),
                 Meaning::FormerTime { ms } => self.freezes.note_time(term, ms, core.now()),
             },
-            Message::Probe { .. } | Message::Question { .. } if !serves_origins => {}
+            Message::Probe { .. } | Message::Question { .. } if !accepts_requests => {}
             Message::Probe { run, sent } => {
                 let expected = inbox.expected(run);
                 if expected < sent {
@@ -323,7 +332,7 @@ impl Forwarding {
     /// The part of a turn between applying and proposing.
     pub(super) fn advance(&mut self, core: &mut Core, clients: &mut Clients, reads: &mut Reads) {
         // Send subscriber counts first. If a client subscribes and then publishes, the leader must count that
-        // subscription when it runs the publishing request in a trial.
+        // subscription in the reply that it computes for the publishing script or transaction.
         let peers = if core.version().has_forwarding() { core.consensus.members().peers() } else { &[] };
         self.informed.inform(core.now(), peers, &mut core.keyspace().channels(), &mut self.outbox);
         self.update_inbox(core);
@@ -340,7 +349,8 @@ impl Forwarding {
                 self.turn_filled_by = (!reads.has_time()).then_some(connection);
             }
         }
-        // A read that found an expired key may have queued a barrier, which must be sent too.
+        // A read that found an expired key may have queued a *barrier*: an empty request that makes the leader log a
+        // new timestamp. Send that too.
         self.send_requests(core, clients);
         self.ask_for_time(core);
         self.origin.end_turn();
@@ -425,8 +435,8 @@ impl Forwarding {
         for (member, durations) in std::mem::take(&mut self.inbox.durations) {
             self.send(member, Message::Durations(durations), core, clients);
         }
-        // Send the accessed keys before `Message::Committed`, so that the origin has them when it applies their entry,
-        // unless they are lost.
+        // Send the keys that scripts have used before `Message::Committed`. The origin needs them for client-side
+        // caching when it applies the scripts' entry.
         for (member, accesses) in std::mem::take(&mut self.inbox.accesses) {
             self.send(member, Meaning::Accesses(accesses).encode(core.consensus.term()), core, clients);
         }
@@ -481,7 +491,7 @@ impl Forwarding {
         let awaits_time = has_switched && !core.consensus.is_leader() && !self.freezes.knows_time;
         let seen = Situation {
             has_leader: self.is_linked,
-            // A member that is elected after its start has missed nothing.
+            // A leader has all committed entries, so it counts as fresh even before its first commit since startup.
             is_fresh: is_fresh && !awaits_time || core.consensus.is_leader() && !has_caught_up,
             is_able: match has_switched {
                 true => has_caught_up && !is_left_behind,
@@ -514,7 +524,7 @@ impl Forwarding {
             }
         }
         // Skip the clients whose blocked pop is already in an uncommitted entry, or their elements could be lost. The
-        // driver closes those connections after their replies.
+        // event loop closes those connections after their replies.
         let served = clients.served.connections();
         let others = clients.standalone().filter(|it| closing == Closing::All && !served.contains(it));
         let connections = self.origin.busy().chain(others).collect();

@@ -1,13 +1,31 @@
 //! The origin's side of [forwarding](super): holds the requests of this member's standalone clients until they are
 //! answered.
 //!
+//! Terms:
+//!
+//! - The *origin* of a forwarded request is the member to which its client is connected.
+//! - The *standalone port* serves clients that do not follow redirects: the member
+//!   [forwards](crate::member::forwarding) their requests to the leader.
+//! - A *parcel* is a message with a batch of [forwarded](crate::member::forwarding) requests.
+//! - A *run* is a sequence of forwarded requests that one member numbers from 0. It has a random ID, and is valid in
+//!   one term.
+//! - A [*mark*](crate::redis::marks) is a pseudo-command between the writes of an entry. It changes no data, and shows
+//!   where a request begins or ends.
+//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
+//!   and undoes them. It logs the recorded writes, the *outcome*, in place of the requests.
+//! - An [*expensive*](crate::redis::Spec::is_costly) request, such as a script, can take far more time or memory than
+//!   its size suggests.
+//! - The *log time* is the cluster-wide clock by which keys expire. The leader writes it into each entry.
+//! - A *turn* is one iteration of the server's event loop.
+//!
 //! A request waits in one of three queues:
 //!
 //! - `queue` has the requests that need a position in the log: writes, and reads that must run after a pending write.
 //!   They are sent to the leader in order, and the log contains them in the same order. So each mark of the current run
 //!   refers to the front of this queue, and [`Origin::intercept`] answers the request when it applies the mark.
-//! - `reads` has the other reads. Each waits for a *read index* from the leader, and runs once that index is applied.
-//! - The third queue has expensive reads that are ready to run. They run between entries, within a time budget.
+//! - `reads` has the other reads. Each waits for a *read index*, which is the leader's commit index in its response to
+//!   a ReadIndex request, and runs once that index is applied.
+//! - `expensive` has the expensive reads that are ready to run. They run between entries, within a time budget.
 //!
 //! For example, a client pipelines `GET a`, `SET a 1` and `GET a`. The first `GET` goes into `reads`, and the other two
 //! requests go into `queue`. If the `SET` is about to be applied before the read index has arrived, the first `GET`
@@ -42,11 +60,12 @@ use leasekv::id::Id;
 /// The most buffers of answered requests that are kept for new ones, and the largest capacity of each.
 const MAX_SPARE_BUFFERS: usize = 4_096;
 const MAX_SPARE_BYTES: usize = 512;
-/// While the requests take more bytes than this, the [`Accesses`] that the leader reports are dropped.
+/// While the requests take more bytes than this, the [`Accesses`] that the leader reports are dropped. These list the
+/// keys that a script has used, for client-side caching.
 const MAX_BYTES_WITH_ACCESSES: Budget = Budget { usual: 64 << 20, least: 64 };
 
-/// How much later than estimated a request may have arrived. The kernel measures the delay in coarse ticks, and a
-/// follower's estimate of the log's time lags behind the leader's.
+/// The margin of error for the time that an `XREAD` has waited in its socket. The kernel measures the delay in coarse
+/// ticks, and a follower's estimate of the log's time lags behind the leader's.
 const ARRIVAL_MARGIN: Duration = Duration::from_millis(50);
 
 /// What the origin does when it reaches a request's position in the log.
@@ -105,7 +124,7 @@ struct Run {
     /// How many requests at the front of the queue count as sent. It decreases if the leader reports a lost parcel.
     sent: usize,
     /// How many requests in the queue have ever been sent, and so may be in the log.
-    exposed: usize,
+    ever_sent: usize,
 }
 
 #[derive(Debug)]
@@ -124,10 +143,12 @@ pub(crate) struct Origin {
     /// The expensive reads that are ready to run. They do not run while an entry is applied, because the work for one
     /// entry must be bounded.
     expensive: VecDeque<Pending>,
-    /// The keys from which woken requests in the queue will pop, each with the last such request's serial number.
+    /// The keys from which a woken pop in `queue`, such as a `BLPOP`, will take an element. The value is the serial
+    /// number of the last such pop.
     popping: BTreeMap<KeyId, u64>,
     bytes: usize,
-    /// Empty buffers for the words of requests. The allocator is slow if a thousand small ones are freed together.
+    /// Empty buffers that are reused for the arguments of requests. The allocator is slow if a thousand small ones are
+    /// freed together.
     spare: Vec<Vec<u8>>,
     /// The first serial number of this process. It is random, so that a ReadIndex response meant for an earlier process
     /// is not mistaken for a current one.
@@ -137,8 +158,8 @@ pub(crate) struct Origin {
     asked: u64,
     /// The requests with a lower serial number have been queued for more than one turn.
     old_below: u64,
-    /// Only requests with a lower serial number may need a record of the commands that their scripts call, for
-    /// `MONITOR` or client-side caching.
+    /// One more than the serial number of the last request that needs a record of the commands that their scripts call,
+    /// for `MONITOR` or client-side caching.
     observed_below: u64,
     /// Generates the IDs of runs.
     random: SipHasher13,
@@ -231,10 +252,10 @@ impl Origin {
     }
 
     /// Begins a new run if there is none, or if `term` is later than the run's and none of the run's requests can still
-    /// commit. They cannot if none was sent, or once an entry of a later term has been applied, because terms never
-    /// decrease along the log.
+    /// commit. No request can commit if none was sent, or once an entry of a later term has been applied, because terms
+    /// never decrease along the log.
     pub(super) fn follow_term(&mut self, term: Term, applied_term: Term) {
-        self.run.take_if(|run| run.term < term && (run.exposed == 0 || run.term < applied_term));
+        self.run.take_if(|run| run.term < term && (run.ever_sent == 0 || run.term < applied_term));
         if self.run.is_none() {
             // The requests will get a new trial, so drop what was recorded in the last one.
             for pending in &mut self.queue {
@@ -242,7 +263,7 @@ impl Origin {
                 pending.scripts = None;
             }
             self.random.write_u8(1);
-            self.run = Some(Run { id: self.random.finish(), term, first: 0, sent: 0, exposed: 0 });
+            self.run = Some(Run { id: self.random.finish(), term, first: 0, sent: 0, ever_sent: 0 });
         }
     }
 
@@ -260,10 +281,11 @@ impl Origin {
         let (mut tracked, mut restrictions) = (Vec::new(), Restrictions::default());
         for pending in self.queue.range_mut(run.sent..) {
             let request = &pending.request;
-            // A blocking request is abandoned only if it has waited for more than a turn and was never sent. A client
-            // may close its sending side right after the request, and still expect the reply. And a request that was
-            // sent before may already be in the log.
-            let is_late = pending.serial < self.old_below && run.sent >= run.exposed;
+            // A blocking request whose client has disconnected is abandoned, so that it pops no element. There are two
+            // exceptions. A request from this turn is sent anyway, because a client may close its sending side right
+            // after the request and still expect the reply. A request that was sent before is sent again, because it
+            // may already be in the log.
+            let is_late = pending.serial < self.old_below && run.sent >= run.ever_sent;
             let is_abandoned = || may_wait(request.spec, &pending.args()) && !is_waiting(request.connection);
             if pending.role == Role::Write && is_late && is_abandoned() {
                 pending.role = Role::Abandoned;
@@ -287,7 +309,7 @@ impl Origin {
                 break;
             }
         }
-        run.exposed = run.exposed.max(run.sent);
+        run.ever_sent = run.ever_sent.max(run.sent);
         let appendix = Appendix::for_leader(tracked, restrictions);
         Some(Parcel { term, run: run.id, first, items, writes, appendix })
     }
@@ -313,7 +335,7 @@ impl Origin {
         while self.stream_reads.pop_front_if(|(serial, _)| *serial < oldest).is_some() {}
     }
 
-    /// The message that lets the leader of `term` notice a lost parcel.
+    /// Returns a probe, which says how many requests were sent. It lets the leader of `term` notice a lost parcel.
     pub(super) fn probe(&self, term: Term) -> Message {
         match self.run.filter(|run| run.term == term) {
             Some(run) => Message::Probe { run: run.id, sent: run.first + run.sent as u64 },
@@ -410,9 +432,10 @@ impl Origin {
 
     /// Resolves `$` to the stream's last ID in waiting `XREAD`s. Call this before applying each entry.
     ///
-    /// A request is resolved once its read index is applied, or if the next entry was certainly created after the
-    /// request arrived. If `$` were resolved only when the read runs, a member that applies many entries at once would
-    /// skip the stream entries that they add.
+    /// `$` stands for the last ID at the time of the request. If it were resolved only when the read runs, a member
+    /// that applies many log entries at once would skip the stream entries that they add. So `$` is resolved as soon as
+    /// the request's read index is applied. It is resolved earlier if the next log entry was certainly created after
+    /// the request arrived.
     pub(crate) fn fix_stream_starts(&mut self, core: &Core) {
         while let Some(&(serial, limit_ms)) = self.stream_reads.front() {
             if let Ok(position) = self.reads.binary_search_by_key(&serial, |read| read.serial) {
@@ -585,13 +608,14 @@ impl Origin {
         true
     }
 
-    /// Whether `ticket` belongs to the first request in the queue. Any other ticket of the current run means that the
-    /// leader has a bug. The connections with writes that may be in the log are then closed.
+    /// Whether `ticket`, the run and number in a mark, belongs to the first request in the queue. Any other ticket of
+    /// the current run means that the leader has a bug. The connections with writes that may be in the log are then
+    /// closed.
     fn is_next(&mut self, ticket: Ticket, count: u64, clients: &mut Clients) -> bool {
         let Some(run) = self.run.filter(|run| run.id == ticket.run) else {
             return false;
         };
-        let is_next = ticket.number == run.first && count.max(1) <= run.exposed as u64;
+        let is_next = ticket.number == run.first && count.max(1) <= run.ever_sent as u64;
         if !is_next {
             error!("the log contains this member's request {}, but request {} was expected", ticket.number, run.first);
             self.close_writers(clients);
@@ -599,9 +623,9 @@ impl Origin {
         is_next
     }
 
-    /// Runs the reads that arrived before the first request in the queue, even if they have no read index yet. That
-    /// request was logged after they arrived, so they see all writes that were acknowledged before them. They cannot
-    /// wait any longer, because they must not see the effect of the request itself.
+    /// Runs the reads that arrived before the first request in the queue, even if they have no read index yet. The
+    /// queued request was logged after the reads arrived, so the reads see all writes that were acknowledged before
+    /// their arrival. The reads cannot wait any longer, because they must not see the effect of the queued request.
     fn run_earlier_reads(&mut self, keyspace: &Keyspace, clients: &mut Clients) {
         let serial = self.queue.front().map_or(0, |first| first.serial);
         while let Some(read) = self.reads.pop_front_if(|read| read.serial < serial) {
@@ -612,8 +636,8 @@ impl Origin {
     fn take_first(&mut self, keyspace: &Keyspace, clients: &mut Clients) -> Pending {
         self.run_earlier_reads(keyspace, clients);
         let run = self.run.as_mut().expect("a mark has named the run");
-        (run.first, run.sent, run.exposed) = (run.first + 1, run.sent.saturating_sub(1), run.exposed - 1);
-        let first = self.queue.pop_front().expect("the exposed requests are in the queue");
+        (run.first, run.sent, run.ever_sent) = (run.first + 1, run.sent.saturating_sub(1), run.ever_sent - 1);
+        let first = self.queue.pop_front().expect("the sent requests are in the queue");
         clients.note_log_position_reached(first.request.connection);
         first
     }
@@ -621,8 +645,8 @@ impl Origin {
     /// Closes the connections with a write that may be in the log, but whose reply can no longer be determined, as
     /// after a snapshot has replaced the log. The other requests continue in a new run.
     pub(super) fn close_writers(&mut self, clients: &mut Clients) {
-        let exposed = self.queue.iter().take(self.run.map_or(0, |run| run.exposed));
-        let writers = exposed.filter(|pending| pending.role == Role::Write).map(|write| write.request.connection);
+        let ever_sent = self.queue.iter().take(self.run.map_or(0, |run| run.ever_sent));
+        let writers = ever_sent.filter(|pending| pending.role == Role::Write).map(|write| write.request.connection);
         let writers = writers.collect();
         self.forget(&writers);
         writers.into_iter().for_each(|connection| clients.close(connection));
@@ -662,7 +686,8 @@ fn run_write(keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]], reply: &mut R
     }
 }
 
-/// Whether only the leader can run a request. It has to log what `SCRIPT` changes, and its scripts decide `EVALSHA`.
+/// Whether only the leader can run a request. Besides writes, this applies to `SCRIPT`: the leader must log its
+/// changes, and `EVALSHA` uses the leader's script cache.
 fn needs_leader(request: &Submitted) -> bool {
     request.is_write() || request.spec.op == Op::Script
 }

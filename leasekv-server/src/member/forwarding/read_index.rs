@@ -1,5 +1,5 @@
-//! The origins' ReadIndex requests, which wait at the leader until its leadership is
-//! [confirmed](crate::member::log::is_confirmed) for the time of their arrival.
+//! Queues the ReadIndex requests that members send to the leader for their clients' reads. A request waits until it is
+//! [confirmed](crate::member::log::is_confirmed) that this member still led when the request arrived.
 
 use std::collections::{BTreeMap, VecDeque};
 

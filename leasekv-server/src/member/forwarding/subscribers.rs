@@ -1,9 +1,11 @@
-//! Sends this member's Pub/Sub subscriber counts to the other members. Their standalone ports need them to count the
-//! subscribers of the whole cluster, for example in the reply to `PUBLISH`.
+//! Sends this member's Pub/Sub subscriber counts to the other members. The standalone port, which presents the cluster
+//! as one Redis server, needs these counts to report the subscribers of the whole cluster, for example in the reply to
+//! `PUBLISH`.
 //!
 //! The counts are not in the log. Instead, each peer gets a full list once, and then each change as it happens, so
 //! unchanged subscriptions cause no traffic. A change contains the new count of a *topic* (a channel or a pattern). A
-//! peer gets a new full list when it may have missed a change, because its link is new or a message was dropped.
+//! peer gets a new full list when it may have missed a change, because the connection to it is new or a message was
+//! dropped.
 //!
 //! Lists and changes are limited in size, so that subscribers can neither saturate the links nor fill the peers'
 //! memory. If there are too many changes, they are not sent, and a *review*, which runs once a second, sends a new list
@@ -21,13 +23,13 @@ use leasekv::id::Id;
 /// The most bytes of a list, and of the changes between two reviews. Further changes are dropped, and the next review
 /// sends a new list.
 const MAX_BYTES: usize = 4 << 20;
-/// If one turn has more changes than this, and the full list is shorter than the changes, the list is sent instead.
-/// That happens after a mass unsubscribe.
+/// If one iteration of the event loop has more changes than this, and the full list is shorter than the changes, the
+/// list is sent instead. That happens after a mass unsubscribe.
 const FEW_CHANGES: usize = 500;
 /// The memory that a topic takes in addition to its name.
 const OVERHEAD_BYTES: usize = 64;
-// `Channels` records at most `MAX_CHANGED` changes. A set that was cut off there must exceed `MAX_BYTES`, so that a
-// full list replaces it.
+// `Channels` records at most `MAX_CHANGED` changes, and drops the rest. That many changes must exceed `MAX_BYTES`, so
+// that the next review sends a full list.
 const _: () = assert!(MAX_CHANGED * OVERHEAD_BYTES > MAX_BYTES);
 /// How often a member checks which peers need a new list.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,7 +37,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// What this member has sent to its peers.
 #[derive(Debug, Default)]
 pub(super) struct Informed {
-    /// The peers that have been sent a list on their current link.
+    /// The peers that have been sent a list on the current connection.
     members: BTreeSet<Id>,
     /// The peers that have missed a message since their list.
     outdated: BTreeSet<Id>,

@@ -1,5 +1,13 @@
 //! Detects that a voting follower's link to the leader is too poor to serve clients. Such a follower is *degraded*: it
-//! closes its standalone port and fails `/ready`, so that its clients move to another member.
+//! closes its standalone port and fails `/ready`, so that its clients move to another member. In this module, *link*
+//! means the connections to the leader in both directions.
+//!
+//! Terms:
+//!
+//! - The *standalone port* serves clients that do not follow redirects: the member
+//!   [forwards](crate::member::forwarding) their requests to the leader.
+//! - A member's data is *fresh* if it was up to date with the leader's within the last five seconds.
+//! - A *turn* is one iteration of the server's event loop.
 //!
 //! # Problem
 //!
@@ -18,15 +26,17 @@
 //! overdue  =  age of the oldest unanswered probe  >=  5 s + allowance(requests queued ahead of that probe)
 //! ```
 //!
-//! 1. A healthy follower becomes *suspect* when an echo is overdue. It is healthy again as soon as none is overdue, or
-//!    when the bytes received since it became suspect amount to an allowance of 5 s.
+//! 1. A healthy follower becomes *suspect* when an echo is overdue. It is healthy again as soon as no echo is overdue.
+//!    It is also healthy again once it has received 5 s worth of load (415 kB) since it became suspect, because the
+//!    link is then busy and not faulty.
 //! 2. A suspect follower becomes degraded after another 5 s. That timer runs only while the follower is connected to
-//!    the leader, and the leader and the healthy peers form a majority. Peers that report queueing delay themselves do
-//!    not count here, because the leader's own link may be saturated.
+//!    the leader, and the leader and the healthy peers form a majority. Peers whose own probes are delayed by a queue
+//!    do not count here, because the leader's own link may be saturated.
 //! 3. After five reconnects without an echo, load no longer explains anything: the allowance is zero, and peers with
 //!    queueing delay count too. A saturated link stays connected, whereas a stall of 2 s causes a reconnect.
 //! 4. With a wrong MTU, small probes get through although requests do not. So a follower that is degraded, or has
-//!    reconnected after a stall and had no echo since, sends only one probe a second, padded to 16 KiB.
+//!    reconnected after a stall and had no echo since, probes only once a second, and adds a probe that is padded to 16
+//!    KiB. The padded probe goes first, so a wrong MTU blocks both.
 //! 5. A degraded follower recovers after 5 s in which its data was fresh and its last echoed probe was under 3 s old.
 //!    It also recovers when the cluster needs it: when it is elected, or when the majority of step 2 has been missing
 //!    for 20 s.
@@ -37,19 +47,21 @@
 //! # Why it is safe
 //!
 //! A follower becomes degraded only while a majority without it is serving clients, so its clients have somewhere to
-//! go. A fault that delays all members, such as a stalled leader, stops the health reports. They expire within 1.5 s +
-//! 3 s, which is before any echo is overdue, so such a fault degrades no member.
+//! go. A fault that delays all members, such as a stalled leader, stops the health reports. A follower stops reporting
+//! 1.5 s after its last echoed probe, and a report is valid for 3 s. So all reports expire before any echo is overdue,
+//! and such a fault degrades no member.
 //!
 //! # Limits
 //!
 //! A steady fault is detected early enough for HAProxy to send new clients elsewhere within 30 s. Others take longer,
 //! and the port may flap:
 //!
-//! - With packet loss, each echo that gets through restarts the detection, and five good seconds open the port. With
-//!   light traffic, the port can stay open for over a minute even at 30 % loss. Loss can also delay the detection of a
-//!   wrong MTU.
+//! - With packet loss, each echo that gets through restarts the detection, and five seconds of prompt echoes reopen the
+//!   port. With light traffic, the port can stay open for over a minute even at 30 % loss. Loss can also delay the
+//!   detection of a wrong MTU.
 //! - A fault is noticed only when traffic suffers from it, which takes long if the bandwidth is only slightly too low.
-//!   If it is too low only for the requests of this member's own clients, the port opens again once they have left.
+//!   If the bandwidth is too low only for the requests of this member's own clients, the port opens again once those
+//!   clients have left.
 //!
 //! A slow disk and long commands do not make a member degraded. Nor does a network partition: when it heals, the port
 //! opens as soon as the member has caught up. A learner is never degraded, because its clients may have no other
@@ -78,8 +90,8 @@ const DEGRADED_AFTER: Duration = Duration::from_secs(5);
 /// The allowance per byte of load, which equals 83 kB/s. A link that is at least this fast counts as busy and not as
 /// faulty, however long its queue is.
 const TIME_PER_BYTE: Duration = Duration::from_micros(12);
-/// After this many reconnects without an echo, there is no allowance for load. Resetting both connections twice gives
-/// only four.
+/// After this many reconnects without an echo, there is no allowance for load. Each direction counts separately, so two
+/// resets of both connections count as four, and stay below this limit.
 const MAX_RECONNECTS: u8 = 5;
 /// How long a degraded follower must meet the conditions for recovery without interruption.
 const RECOVERY_TIME: Duration = Duration::from_secs(5);
@@ -129,8 +141,8 @@ enum State {
     /// An echo is overdue. `overdue_for` is the time counted towards degradation so far. `bytes_before` is the link's
     /// `received_bytes` at the moment when this state began.
     Suspect { overdue_for: Duration, bytes_before: u64 },
-    /// The follower is degraded. `failed_at` is the last time at which it did not meet the conditions for recovery. The
-    /// other field is the last time at which the leader and the healthy peers formed a majority.
+    /// The follower is degraded. `failed_at` is the last time at which it did not meet the conditions for recovery.
+    /// `had_healthy_peers_at` is the last time at which the leader and the healthy peers formed a majority.
     Degraded { failed_at: Time, had_healthy_peers_at: Time },
 }
 
@@ -171,8 +183,9 @@ impl State {
             {
                 State::Healthy
             }
-            // Pause the timer: the clients may have no better member, or this is a partition. A partition closes the
-            // port anyway, and the port should open again as soon as the partition heals.
+            // Pause the timer in two cases. With too few healthy peers, the clients may have no better member. With no
+            // connection to the leader, this is a partition. A partition closes the port anyway, and the port should
+            // reopen as soon as the partition heals, without a time for recovery.
             State::Suspect { .. } if healthy_peers != HealthyPeers::Enough || !link.is_open => self,
             State::Suspect { overdue_for, bytes_before } if overdue_for + step < DEGRADED_AFTER => {
                 State::Suspect { overdue_for: overdue_for + step, bytes_before }
@@ -237,8 +250,8 @@ impl Health {
     }
 
     /// Whether this voter may soon be degraded: it has enough healthy peers, and an echo is late by more than load
-    /// explains. The member then wakes no blocked pop, because the popped element would be lost if the connection were
-    /// closed before the reply.
+    /// explains. The member then wakes no blocked pop, such as `BLPOP`, because the popped element would be lost if the
+    /// connection were closed before the reply.
     pub(crate) fn is_late(&self, term: Term, now: Time) -> bool {
         let (well_at, bytes_before) = self.last_well;
         self.link_in(term).is_some_and(|link| {
@@ -248,10 +261,10 @@ impl Health {
         })
     }
 
-    /// When this member sent the last probe that the leader of `term` has echoed; `None` before the first echo. Links
-    /// preserve order, so the leader has sent all messages that are still to arrive after that time.
+    /// When this member sent the last probe that the leader of `term` has echoed; `None` before the first echo.
+    /// Messages arrive in order, so any message that arrives from now on was sent after that time.
     pub(crate) fn echoed(&self, term: Term) -> Option<Time> {
-        self.link_in(term)?.echoed
+        self.link_in(term)?.echoed_sent_at
     }
 
     /// Records that this member is the leader, which is never degraded.

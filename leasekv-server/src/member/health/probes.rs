@@ -1,4 +1,5 @@
-//! Measures a follower's link to its leader. The [`health`](super) module decides what the measurements mean.
+//! Measures a follower's *link* to its leader, which here means the connections in both directions. The
+//! [`health`](super) module decides what the measurements mean.
 //!
 //! The follower sends numbered probes, and the leader echoes them. Probes and echoes share the connections with
 //! requests and log entries, so they see the same queueing delay. They do not wait for a disk or a quorum, so a slow
@@ -13,8 +14,9 @@ use leasekv::consensus::{Term, Time};
 use leasekv::id::Id;
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// The interval after a padded probe. No small probes are sent during it, because their echoes would hide that the
-/// padded probes are being lost.
+/// The interval after a padded probe, which is large enough to need full-size packets. One small probe follows right
+/// behind the padded one on the same connection, so it cannot arrive unless the padded one does. Further small probes
+/// wait for this interval.
 const PADDED_INTERVAL: Duration = Duration::from_secs(1);
 /// The most unanswered probes that are remembered. Further probes are still sent.
 const MAX_UNANSWERED: usize = 1_024;
@@ -36,7 +38,7 @@ pub(super) struct Link {
     /// Whether there is a connection in each direction.
     pub is_open: bool,
     /// When the last echoed probe was sent.
-    pub echoed: Option<Time>,
+    pub echoed_sent_at: Option<Time>,
     /// The round-trip time of the last echo.
     pub round_trip: Duration,
     /// The queueing delay: a moving average of how much the round trips exceed the shortest one.
@@ -60,7 +62,7 @@ impl Link {
             leader,
             term,
             is_open: true,
-            echoed: None,
+            echoed_sent_at: None,
             round_trip: Duration::ZERO,
             queue_time: Duration::ZERO,
             reconnects: 0,
@@ -81,7 +83,7 @@ impl Link {
 
     /// Whether a probe that is younger than `age` has been echoed.
     pub(super) fn has_echo_within(&self, age: Duration, now: Time) -> bool {
-        self.echoed.is_some_and(|at| now.since(at) < age)
+        self.echoed_sent_at.is_some_and(|at| now.since(at) < age)
     }
 
     /// Records that the receive buffer holds `bytes`. The last `partial` bytes are an incomplete frame. They stay in
@@ -93,7 +95,7 @@ impl Link {
     pub(super) fn note_echo(&mut self, number: u64, now: Time) {
         let sent = Duration::from_millis(number.wrapping_sub(self.seed));
         if sent <= now.since_epoch() {
-            (self.echoed, self.reconnects) = (self.echoed.max(Some(Time::from_epoch(sent))), 0);
+            (self.echoed_sent_at, self.reconnects) = (self.echoed_sent_at.max(Some(Time::from_epoch(sent))), 0);
             self.unanswered.retain(|probe| probe.sent_at.since_epoch().as_millis() > sent.as_millis());
             self.round_trip = now.since(Time::from_epoch(sent)).min(MAX_ROUND_TRIP);
             self.shortest_round_trip = self.shortest_round_trip.min(self.round_trip);
@@ -101,7 +103,8 @@ impl Link {
         }
     }
 
-    /// Sends a probe if one is due.
+    /// Sends a probe if one is due. With `is_padded`, a padded probe goes before the small one. `bytes_ahead` is the
+    /// size of the forwarded requests that may be queued ahead of the probe.
     pub(super) fn probe(&mut self, is_padded: bool, bytes_ahead: u64, now: Time, outbox: &mut Vec<(Id, Message)>) {
         if now < self.probe_at {
             return;
@@ -118,8 +121,9 @@ impl Link {
             self.probe_at = now + PADDED_INTERVAL;
             outbox.push((self.leader, Meaning::PaddedProbe { number }.encode(self.term)));
         }
-        // This message serves as the small probe. It claims that one request was sent in a run that the leader does not
-        // know. Every release answers that with `Resend` for the same run, which serves as the echo.
+        // The small probe reuses a message that detects lost forwarded requests. That message names a *run* (a numbered
+        // sequence of requests), and says how many of them were sent. Here it claims one request in a run that does not
+        // exist. Every release responds with `Resend` for the same run, and that response serves as the echo.
         outbox.push((self.leader, Message::Probe { run: number, sent: 1 }));
     }
 }

@@ -340,9 +340,9 @@ fn a_link_ignores_an_echo_for_another_process_and_counts_each_byte_once() {
     let mut link = probed(0);
     link.reconnects = 3;
     link.note_echo(9_001, at(9_000));
-    assert_eq!((link.echoed, link.reconnects), (None, 3));
+    assert_eq!((link.echoed_sent_at, link.reconnects), (None, 3));
     link.note_echo(0, at(9_000));
-    assert_eq!((link.echoed, link.reconnects, link.round_trip), (Some(at(0)), 0, Duration::from_millis(1_500)));
+    assert_eq!((link.echoed_sent_at, link.reconnects, link.round_trip), (Some(at(0)), 0, Duration::from_millis(1_500)));
     [(100, 30), (50, 50), (80, 0)].into_iter().for_each(|(bytes, partial)| link.note_bytes(bytes, partial));
     assert_eq!(link.received_bytes, 150);
 }
@@ -360,7 +360,7 @@ fn a_healthy_peer_serves_its_clients_and_reports_a_queue_of_over_50_ms() {
         (Turn { is_serving: false, ..aged(0) }, 0, None),
     ] {
         let (mut link, mut outbox) = (probed(0), Vec::new());
-        (link.echoed, link.queue_time) = (Some(at(0)), Duration::from_millis(queue_ms));
+        (link.echoed_sent_at, link.queue_time) = (Some(at(0)), Duration::from_millis(queue_ms));
         Health { link: Some(link), ..Health::new(0) }.update(turn, &mut outbox);
         let expected = has_queue.map(|has_queue| (PEER, Meaning::HealthReport { has_queue }.encode(Term(1))));
         assert_eq!(outbox.into_iter().find(|(to, _)| *to != LEADER), expected, "{turn:?}");

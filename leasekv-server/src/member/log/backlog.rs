@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use leasekv::consensus::{Term, Time};
 
-/// A gap in reading that is longer than this counts as an absence; heartbeats arrive more often. Messages that are read
-/// within the same time after the gap are assumed to have waited.
+/// A gap in reading that is longer than this counts as an absence. Heartbeats arrive more often, so a running member
+/// has no such gaps. For this long after an absence, the messages that are read are assumed to have waited.
 const ABSENCE: Duration = Duration::from_millis(250);
 
 /// A leader's term, and the time by its clock at which it sent a message.
@@ -50,7 +50,8 @@ impl Backlog {
     /// unread.
     pub(super) fn date(&mut self, now: Time, stamp: Option<Stamp>) -> Option<Time> {
         self.note_reading(now);
-        // A busy leader repeats a keep-alive with its old stamp. Such a message must not become the reference, `first`.
+        // While a leader runs a long command, it repeats a keep-alive message with an old stamp. Such a message must
+        // not be stored in `first`, from which later messages are dated.
         let is_new = stamp > self.last;
         self.last = self.last.max(stamp);
         let Absence { began, first, .. } = self.absence.as_mut()?;

@@ -4,7 +4,9 @@
 //! - metadata *records*, at the start of the batch
 //! - requests for [databases](crate::redis::database) other than 0
 //!
-//! From log format 5 on, a batch may instead contain one part of an [outcome](crate::redis::keyspace::outcome).
+//! From log format 5 on, a batch may instead contain one *part* of an [*outcome*](crate::redis::keyspace::outcome). The
+//! leader runs some requests, such as scripts, before it logs them. The outcome is the writes that they have made, and
+//! is logged in their place. A large outcome is split into parts, one per entry.
 //!
 //! A release that knows only format 1 sees an unknown command, so it rejects such a batch instead of misreading it.
 
@@ -198,7 +200,8 @@ impl Batch {
         batches.collect()
     }
 
-    /// Returns the packed requests without the metadata records that precede them. A part of an outcome has none.
+    /// Returns the packed requests without the metadata records that precede them. For a part of an outcome, the result
+    /// is empty, because a part may begin or end in the middle of a request.
     ///
     /// # Panics
     ///
@@ -210,7 +213,8 @@ impl Batch {
         }
     }
 
-    /// Returns the unpacked requests in order, without [marks](crate::redis::marks).
+    /// Returns the unpacked requests in order, without [marks](crate::redis::marks), the pseudo-commands that show
+    /// where a client's request begins or ends.
     ///
     /// # Panics
     ///

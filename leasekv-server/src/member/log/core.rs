@@ -1,10 +1,13 @@
 //! The state that all components of a member share: the Raft log, the keyspace, and who leads.
+//!
+//! In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
+//! and undoes them. An entry is *in flight* from its creation until it is applied.
 
 use super::batch::Batch;
 use super::log_time::LogTime;
 use super::observer::ApplyObserver;
 use super::progress::Progress;
-use super::store::{Audience, Store};
+use super::store::{ApplyHooks, Store};
 use crate::member::options::Options;
 use crate::member::peers::handshake::DiskState;
 use crate::redis::{Keyspace, LogVersion};
@@ -38,13 +41,17 @@ pub(crate) struct Core {
     pub consensus: Consensus<Batch>,
     pub leadership: Leadership,
     pub store: Store,
+    /// The estimate of the cluster-wide clock by which keys expire.
     pub log_time: LogTime,
+    /// When the log last made progress. Commit timeouts count from then.
     pub progress: Progress,
     /// The term of the last [`hurry_election`](Self::hurry_election).
     pub hurried_in: Term,
     pub options: Options,
+    /// Whether this member's disk works.
     pub disk: DiskState,
-    /// Whether reads ignore the lease. A new leader still waits out its predecessor's, which may have used it.
+    /// Whether a quorum must confirm the leadership for each read, even during the leader's lease. A new leader still
+    /// waits for its predecessor's lease to end, because the predecessor may have served reads under that lease.
     pub has_quorum_reads: bool,
     /// For tests: the entries in flight that come from a trial, each with a snapshot of the keyspace at the end of that
     /// trial.
@@ -83,7 +90,7 @@ impl Core {
         self.consensus.members().own_id()
     }
 
-    /// The latest monotonic time that the driver has passed in.
+    /// The latest monotonic time that the event loop has passed in.
     pub(crate) fn now(&self) -> Time {
         self.consensus.now()
     }
@@ -128,7 +135,8 @@ impl Core {
         self.log_time.ms_at(self.consensus.now())
     }
 
-    /// The reply to `TIME` at `now`, as Unix time in microseconds. Later scripts at this member get later times.
+    /// The reply to `TIME` at `now`, as Unix time in microseconds. The value is reserved: any later `TIME` at this
+    /// member, also in a script, gets a higher one.
     pub(crate) fn take_unix_us(&self, now: Time) -> u64 {
         let (ticks, now_us) = (self.keyspace().ticks(), self.log_time.us_at(now));
         ticks.follow(now_us);
@@ -149,9 +157,9 @@ impl Core {
         log.id_at(log.commit_index()).expect("the log begins at a committed entry")
     }
 
-    /// Shortens the election timeout, because a client is waiting for a leader. It stays unchanged if this member has
-    /// voted for another candidate and has no entry of this term yet: that candidate may be far away, and still about
-    /// to win.
+    /// Shortens the election timeout, because a client is waiting for a leader. The timeout stays unchanged if this
+    /// member has voted for another candidate and has no entry of this term yet: that candidate may be far away, and
+    /// still about to win.
     pub(crate) fn hurry_election(&mut self) {
         self.hurried_in = self.consensus.term();
         let has_voted = self.consensus.voted_for().is_some_and(|id| id != self.id());
@@ -172,14 +180,14 @@ impl Core {
     /// Applies the [next](Self::next_to_apply) entry, and returns the size of its requests.
     pub(crate) fn apply(
         &mut self,
-        audience: &mut impl Audience,
+        hooks: &mut impl ApplyHooks,
         observer: &mut Option<Box<dyn ApplyObserver>>,
     ) -> usize {
         let id = self.next_to_apply();
         let batch = self.consensus.log().entry(id.index).and_then(|entry| entry.command());
         if let Some(batch) = batch {
             observer.iter_mut().for_each(|it| it.before(id.index, batch));
-            self.store.apply(batch, audience);
+            self.store.apply(batch, hooks);
             observer.iter_mut().for_each(|it| it.after(id.index));
             self.log_time.note_applied(&self.consensus, id, self.store.keyspace.clock());
         }

@@ -1,15 +1,17 @@
 //! Detects that a leader's log contradicts entries that this member knows to be committed.
 //!
 //! Raft rules that out, unless a voter has lost acknowledged entries, as when an older copy of its directory goes
-//! unnoticed. This member may then have the last copy of those entries, so it must not overwrite them.
+//! unnoticed. This member may then have the last copy of those entries, so it must not overwrite them, and stops
+//! instead.
 //!
 //! The check has two gaps:
 //!
 //! - A member records on disk that a write is committed only with the next write. So after a restart, its very last
 //!   writes can still be overwritten.
-//! - Both sides may use the same term, whether one member was stopped for the copy or all. The member with the newer
-//!   data then stops only if the leader sends it a different write for one of its committed entries. Otherwise the
-//!   members keep different data, `status` says healthy, and only `member verify` reports it.
+//! - After a directory is restored from an older copy, two different entries can have the same index and term. That can
+//!   happen whether one member or the whole cluster was stopped to make the copy. The member with the newer data then
+//!   notices the conflict only if the leader sends it a different write for one of its committed entries. Otherwise the
+//!   members keep different data, `status` says healthy, and only `member verify` reports the difference.
 
 use super::batch::Batch;
 use leasekv::consensus::{Body, Consensus, Index, LogId, Message};

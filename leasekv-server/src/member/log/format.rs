@@ -28,7 +28,8 @@ pub(crate) struct Format {
     required: LogVersion,
     /// The highest log format version among the entries that are on disk or on their way there.
     stored: LogVersion,
-    /// The last cluster ID among those entries. It may not be committed.
+    /// The last cluster ID in the entries that are on disk or on their way there. It may not be committed. This random
+    /// ID distinguishes clusters whose members have the same IDs.
     stored_cluster_id: Option<u64>,
     /// Whether the member started without a log. If so, no earlier release has used this data directory.
     is_new: bool,
@@ -65,7 +66,7 @@ impl Format {
         }
     }
 
-    /// The highest version in the log and the keys. The switch to it may not be committed yet.
+    /// The highest version in the stored entries and in the applied state. The switch to it may not be committed yet.
     pub(crate) fn stored(&self, core: &Core) -> LogVersion {
         self.stored.max(core.version())
     }

@@ -1,5 +1,8 @@
 //! Tracks staleness: how far, in time, this member's data may lag behind the leader's.
 //!
+//! The leader's *lease* is a period after a commit in which no other leader can commit, so that reads need no messages.
+//! A leader *doubts its quorum* if a majority has not responded for some time.
+//!
 //! A follower serves `READONLY` clients from its own data, and must stop when that data is too old. Raft has no such
 //! measure: a follower that is cut off looks the same as one whose leader is idle.
 //!
@@ -31,8 +34,8 @@ pub(crate) struct Freshness {
     /// The last time at which this member's keys were known to be up to date with the leader's.
     fresh_at: Option<Time>,
     /// The last commit index at which the data was up to date, and the value of `fresh_at` when that index was first
-    /// reached. Only a new commit proves that the leader has a quorum: an idle leader keeps sending heartbeats for
-    /// seconds after it has been cut off.
+    /// reached. It is the fallback for `fresh_at` if the leader turns out to be cut off. Only a new commit proves that
+    /// the leader has a quorum: an idle leader keeps sending heartbeats for seconds after it has been cut off.
     proven: Option<(Index, Time)>,
     /// Whether the last message of a leader has said that it doubts its quorum.
     is_leader_in_doubt: bool,
@@ -50,7 +53,8 @@ pub(crate) struct Freshness {
 }
 
 impl Freshness {
-    /// Records a message. Call this before passing it to Raft. The message is known to have been sent after `echoed`.
+    /// Records a message. Call this before passing it to Raft. `echoed` is a lower bound for when the message was sent:
+    /// the time of this member's last probe that the leader has echoed.
     pub(crate) fn note_message(
         &mut self,
         now: Time,
@@ -87,7 +91,8 @@ impl Freshness {
         self.backlog.note_reading(now);
     }
 
-    /// Stops trusting the heartbeats since the last commit, if this member seems to be cut off together with its leader.
+    /// Resets `fresh_at` to the time of the last commit if this member seems to be cut off together with its leader.
+    /// The heartbeats since that commit prove nothing, because the majority may have elected another leader.
     pub(crate) fn note_links(&mut self, reaches_majority: bool) {
         if self.is_leader_in_doubt && !reaches_majority {
             self.fresh_at = self.proven.map(|(_, at)| at);
@@ -126,8 +131,8 @@ impl Freshness {
     /// Whether an idle leader is due to renew its lease. The renewal shows whether this member still leads.
     pub(crate) fn must_renew(&self, consensus: &Consensus<Batch>) -> bool {
         let is_old = |at: Time| consensus.now().since(at) >= IDLE_RENEWAL;
-        // Check the last entry's age too. `fresh_at` is updated only at the end of a turn, so it may not reflect a
-        // renewal that has just committed.
+        // Check the last entry's age too. `fresh_at` is updated only at the end of an iteration of the event loop, so
+        // it may not reflect a renewal that has just committed.
         !consensus.members().is_sole_voter()
             && self.fresh_at.is_some_and(is_old)
             && consensus.log().held_since(consensus.log().last_index()).is_none_or(is_old)
@@ -138,7 +143,7 @@ impl Freshness {
         self.fresh_at.is_some()
     }
 
-    /// Whether `READONLY` clients and caches may use the keys.
+    /// Whether `READONLY` clients and client-side caches may use the keys.
     pub(crate) fn is_readable(&self, consensus: &Consensus<Batch>, now: Time) -> bool {
         self.age(consensus, now).is_some_and(|age| age <= MAX_AGE)
     }

@@ -16,9 +16,9 @@
 //! estimate = the anchor's timestamp + the monotonic time since the anchor arrived
 //! ```
 //!
-//! A new leader continues from this estimate, with the last entry in its log as the anchor. If its predecessor sent a
-//! ReadIndex response after that entry, it makes the same calculation for the time in the response, and takes the
-//! higher result.
+//! A new leader continues from this estimate, with the last entry in its log as the anchor. The leader's ReadIndex
+//! responses, which followers request regularly, also contain the log time. If one arrived after the anchor, the new
+//! leader extrapolates from that response too, and takes the higher result.
 //!
 //! For example, an entry with the timestamp 10,000 ms takes 30 ms to arrive, and the follower is elected 700 ms later.
 //! It continues from 10,700 ms, while the old leader's time would be 10,730 ms. Existing keys expire 30 ms late.
@@ -31,10 +31,10 @@
 //!
 //! # Special cases
 //!
-//! - After a restart, a member does not know how old its entries are. Until it gets a new entry, it takes the lowest of
-//!   its own wall clock and its peers' [reports](TimeReport), but no less than the formula gives for an anchor that
-//!   arrived at startup. So the downtime counts, but one fast wall clock cannot expire keys early if a peer reports a
-//!   correct time.
+//! - After a restart, a member does not know how old its entries are. Its peers send their own estimates in their
+//!   handshakes, as [*reports*](TimeReport). Until the member gets a new entry, it takes the lowest of these reports
+//!   and its own wall clock. The result is never less than the anchor's timestamp plus the time since startup. So the
+//!   downtime counts, but one fast wall clock cannot expire keys early if a peer reports a correct time.
 //! - The reply to `TIME` expires no key, so a follower uses a [more accurate estimate](LogTime::us_at) for it.
 //! - In log version 1, the log time is simply the wall clock.
 //!
@@ -42,12 +42,13 @@
 //!
 //! - If the new leader kept running, keys are late by the delay of its predecessor's last timestamp. That is usually
 //!   milliseconds, but seconds if the connection had just stalled, or the member was just frozen.
-//! - If it has restarted and got no entry since, they are late by the same delay at the peer that reports the time,
-//!   plus the delay of the report, plus 0.2 % of the time since the last entry.
-//! - If that peer lacks the old leader's entries, or a member's wall clock is behind, they are late by at most the time
-//!   from the last entry to the restart. An idle cluster logs an entry every five seconds.
+//! - If the new leader has restarted and got no entry since, it relies on a peer's report. Keys are then late by the
+//!   sum of three terms: the delay of the last timestamp on its way to that peer, the delay of the report, and 0.2 % of
+//!   the time since the last entry.
+//! - If the reporting peer lacks the old leader's entries, or a member's wall clock is behind, keys are late by at most
+//!   the time from the last entry to the restart. An idle cluster logs an entry every five seconds.
 //!
-//! Until the next commit, a follower's `READONLY` reads can see expired keys for as long.
+//! Until the next commit, a follower's `READONLY` reads can see a key after its expiry, by the same amounts.
 //!
 //! # The accuracy of `TIME`
 //!
@@ -56,8 +57,8 @@
 //! leader's wall clock below [`JUMP_MS`] shows only after the next write. A member that has restarted and reaches no
 //! other shows its own wall clock.
 //!
-//! The reply needs neither the disk nor a leader. Scripts that share a log entry may run ahead of it by a microsecond
-//! each, because each script gets a later time than the one before.
+//! The reply needs neither the disk nor a leader. Scripts that share a log entry may run ahead of `TIME` by a
+//! microsecond each, because each script gets a later time than the one before.
 
 use std::collections::BTreeMap;
 
@@ -136,12 +137,13 @@ pub(crate) struct LogTime {
     leading: Option<(Term, Reading)>,
     /// This machine's wall-clock time.
     wall_clock: Reading,
-    /// Whether the last turn's reading of the wall clock was ignored as too low.
+    /// Whether the previous reading of the wall clock was ignored as too low.
     doubts_wall_clock: bool,
     /// The recent reading of a leader's time that had the least delay, and that leader's term. It comes from an entry
     /// or from a peer's report, and is used only for [`us_at`](Self::us_at).
     closest: Option<(Term, Reading)>,
-    /// The peers' reports, and when they arrived. They are kept up to date only while `anchor` is restored.
+    /// The peers' reports, and when they arrived. They are updated only while `anchor` is an entry that was read from
+    /// disk.
     reports: Vec<(TimeReport, Time)>,
     /// The last log entry that this member restored from disk at startup.
     restored: LogId,
@@ -190,13 +192,14 @@ impl LogTime {
         }
     }
 
-    /// Converts a result of [`us_at`](Self::us_at) to Unix time, as the next entry will.
+    /// Converts a result of [`us_at`](Self::us_at) to Unix time, using the wall-clock reading in the log.
     pub(crate) fn to_unix_us(&self, us: u64) -> u64 {
         self.clock.to_unix_us(us)
     }
 
-    /// Records a reading of the time of the leader of `term`, which is a lower bound for that time. Within a term, it
-    /// replaces the previous reading unless it is lower than clock drift can explain, which means that it was delayed.
+    /// Records a reading of the time of the leader of `term`, which is a lower bound for that time. The reading with
+    /// the least delay is kept. So within a term, a new reading is ignored if it is lower than the previous one by more
+    /// than clock drift can explain.
     fn note_reading(&mut self, term: Term, new: Reading) {
         let is_closer = |(old_term, old): (Term, Reading)| {
             let old_us = old.us_at(new.at);

@@ -38,5 +38,5 @@ pub use observer::ApplyObserver;
 pub(super) use pacing::Pacing;
 pub(super) use progress::{LONGEST_STEP, Progress};
 pub(super) use reads::{Reads, is_confirmed};
-pub(super) use store::{Audience, Words, run_each};
+pub(super) use store::{ApplyHooks, Words, run_each};
 pub use store::{Checkpoint, run_without_replies};

@@ -1,4 +1,4 @@
-//! Lets the driver follow which entry is being applied.
+//! Lets the member's caller follow which entry is being applied.
 
 use std::fmt::Debug;
 

@@ -1,8 +1,8 @@
 //! Divides a leader's time between serving its clients and sending snapshots.
 //!
 //! A snapshot is sent in small parts, and each flush of Raft's messages encodes one part for a follower. That keeps an
-//! idle leader's turns short. But a busy leader has few, long turns. At one part per turn, it would compact its log
-//! before the snapshot had arrived, and the follower would never catch up.
+//! idle leader's *turns* (iterations of the event loop) short. But a busy leader has few, long turns. At one part per
+//! turn, the leader would compact its log before the snapshot had arrived, and the follower would never catch up.
 //!
 //! So while more parts are due, a turn keeps sending them for half as long as the leader has spent on other work since
 //! it last sent any. For example, 40 ms of requests are followed by 20 ms of parts. Snapshots thus get a third of a
@@ -16,8 +16,8 @@ const WORK_PER_TRANSFER: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Pacing {
-    /// When the last turn stopped sending parts although more were due. The driver does not sleep in that case, so all
-    /// the time since then was spent on other work.
+    /// When the last turn stopped sending parts although more were due. The event loop does not sleep in that case, so
+    /// all the time since then was spent on other work.
     paused_at: Option<Time>,
 }
 

@@ -1,4 +1,5 @@
-//! Decides when a request that waits for a commit has timed out. This applies to direct and forwarded requests.
+//! Decides when a request that waits for a commit has timed out. This applies both at the leader and at a member that
+//! has forwarded the request.
 //!
 //! A timeout leaves the client unsure whether its write took effect, so it should happen only if the cluster is really
 //! stuck. A request must not time out while the log makes progress, while members are busy with a long command, or
@@ -8,8 +9,9 @@
 //! deadline = max(the request's arrival, the last progress) + timeout
 //! ```
 //!
-//! Applying an entry, or learning that a peer is busy, counts as progress. A gap between two turns counts as at most
-//! one second of waiting: the time of the last progress is moved forward by the remainder.
+//! Applying an entry, or learning that a peer is busy, counts as progress. A gap between two *turns* (iterations of the
+//! event loop) counts as at most one second of waiting: the time of the last progress is moved forward by the
+//! remainder.
 
 use std::mem::{replace, take};
 use std::time::Duration;

@@ -1,12 +1,16 @@
 //! Decides when the leader may serve a read, and when reads are frequent enough to renew the lease.
 //!
 //! A read must see everything that was committed before it arrived. So the leader has to be sure that no newer leader
-//! had committed anything by then. A valid lease proves that. Without a lease, the leader sends a *round* of empty
-//! appends, as in Raft's ReadIndex, and a quorum's responses prove it. A direct read waits for that round itself. For a
-//! forwarded read, the leader holds back its ReadIndex response.
+//! had committed anything by then. A valid *lease* proves that: for some time after a commit, no other leader can
+//! commit. Without a lease, the leader sends a *round* of empty appends, as in Raft's ReadIndex, and a quorum's
+//! responses prove it. A read from the leader's own client waits for that round. If a follower has sent a ReadIndex
+//! request for its clients' reads, the leader's response waits for the round.
 //!
 //! A round costs a round trip, but no disk sync. A lease costs a log entry and a sync, but then makes reads free for
 //! its duration. So occasional reads use rounds, and the leader renews its lease only while reads are frequent.
+//!
+//! A *turn* is one iteration of the server's event loop. An [*expensive*](crate::redis::Spec::is_costly) request, such
+//! as a script, can take far more time or memory than its size suggests.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,9 +32,9 @@ pub(crate) fn is_confirmed(arrived_at: Time, core: &Core) -> bool {
 pub(crate) struct Reads {
     /// Whether a read was answered in this turn.
     pub has_readers: bool,
-    /// The times of the last turns that served reads since an entry was proposed, oldest first. Time that reads spend
-    /// waiting for a round is added to each. A client cannot send its next read while it waits, so slow rounds would
-    /// otherwise make its reads look infrequent.
+    /// The times of the last turns that served reads since an entry was proposed, oldest first. These times are moved
+    /// forward by the time that reads spend waiting for a round. A client cannot send its next read while it waits, so
+    /// slow rounds would otherwise make its reads look infrequent.
     turns: VecDeque<Time>,
     /// The time of the last turn, if a read was still waiting for a round at its end.
     waiting_since: Option<Time>,

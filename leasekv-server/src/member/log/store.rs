@@ -1,6 +1,9 @@
 //! The member's state machine: applies log entries to the keyspace, and takes snapshots to compact the log.
 //!
 //! A snapshot is a copy-on-write clone of the keyspace, held in memory. This module does not write it to disk.
+//!
+//! An *outcome* is the writes that the leader has recorded by running requests, such as scripts, before logging them. A
+//! large outcome is split into *parts*, one per entry. A *turn* is one iteration of the server's event loop.
 
 use std::sync::Arc;
 
@@ -20,8 +23,8 @@ use leasekv::consensus::{Compactor, Consensus, Index};
 use leasekv::stored::codec;
 use leasekv::stored::opening::Recoverable;
 
-/// The divisor for the size of the in-memory log: it may always grow to 1/16 of the keyspace's size. The larger
-/// a snapshot is, the further a follower may thus fall behind before it needs one.
+/// The divisor for the size of the in-memory log: it may always grow to 1/16 of the keyspace's size. A large snapshot
+/// takes long to send, so with a larger keyspace, a follower may fall further behind before it needs one.
 const SHARE_OF_KEYS: usize = 16;
 /// As long as the keyspace has never exceeded this size, its snapshots are too small to be worth freeing early.
 const SMALL_KEYSPACE_BYTES: Budget = Budget { usual: 128 << 10, least: 1 << 10 };
@@ -37,12 +40,12 @@ pub struct Checkpoint {
 
 /// Hooks that are called while an entry is applied, so that this member's clients can be answered. A command produces
 /// its reply while it runs, so the hooks run the requests of those clients themselves.
-pub(crate) trait Audience {
+pub(crate) trait ApplyHooks {
     fn begin_entry(&mut self) {}
 
-    /// May run some requests at the beginning of an entry's `writes`. Returns how many bytes of `writes` it has
-    /// handled.
-    fn run_first<'r>(&'r mut self, _: &mut Keyspace, _writes: &'r [u8]) -> usize {
+    /// Runs the requests of the leader's own clients, which are at the beginning of an entry's `writes`. Returns how
+    /// many bytes of `writes` it has handled.
+    fn run_direct_requests<'r>(&'r mut self, _: &mut Keyspace, _writes: &'r [u8]) -> usize {
         0
     }
 
@@ -55,7 +58,7 @@ pub(crate) trait Audience {
     fn end_entry(&mut self, _: &mut Keyspace) {}
 }
 
-impl Audience for () {}
+impl ApplyHooks for () {}
 
 /// The Raft state machine: the keyspace and its snapshots.
 #[derive(Debug)]
@@ -63,7 +66,7 @@ pub(crate) struct Store {
     pub keyspace: Keyspace,
     /// The index of the last entry that was applied to the keyspace.
     pub applied: Index,
-    /// The last checkpoint that was applied, until the driver takes it.
+    /// The last checkpoint that was applied, until the event loop takes it.
     pub checkpoint: Option<Checkpoint>,
     compactor: Compactor<Keyspace>,
     /// Whether the keyspace has ever exceeded [`SMALL_KEYSPACE_BYTES`].
@@ -88,11 +91,11 @@ impl Store {
     }
 
     /// Applies the batch of the next entry.
-    pub(crate) fn apply(&mut self, batch: &Batch, audience: &mut impl Audience) {
+    pub(crate) fn apply(&mut self, batch: &Batch, hooks: &mut impl ApplyHooks) {
         let index = self.applied.next();
-        audience.begin_entry();
-        run_batch(&mut self.keyspace, batch, audience);
-        audience.end_entry(&mut self.keyspace);
+        hooks.begin_entry();
+        run_batch(&mut self.keyspace, batch, hooks);
+        hooks.end_entry(&mut self.keyspace);
         self.log_flushes(index);
         if let Some(id) = batch.checkpoint() {
             self.checkpoint = Some(Checkpoint { id, index, keys: self.keyspace.lend() });
@@ -111,7 +114,8 @@ impl Store {
     }
 
     /// Keeps the in-memory log short: frees a little of the old entries, old snapshots and deleted collections. Takes a
-    /// snapshot only if a follower needs one, because writes must copy the data that they share with it.
+    /// snapshot only if a follower needs one. While a snapshot exists, each write must first copy the data that it
+    /// changes.
     ///
     /// `log_bytes` is the size to which the log is trimmed. With a large keyspace, more is kept: see `SHARE_OF_KEYS`.
     /// A single server keeps less, because nobody can fall behind it.
@@ -123,7 +127,8 @@ impl Store {
         if self.compactor.is_needed(consensus) {
             self.take_snapshot(consensus);
         }
-        // Removing the parts of an unfinished outcome would free nothing, and a follower may still need them.
+        // Keep the entries with the parts of an unfinished outcome. The keyspace shares their memory, so removing them
+        // would free nothing, and a follower may still need them.
         let parts = self.keyspace.parts_mut().len() as u64;
         let through = Index(self.applied.0.saturating_sub(parts));
         let (used_memory, max_bytes) = (self.keyspace.used_memory(), self.max_log_bytes(log_bytes));
@@ -139,7 +144,8 @@ impl Store {
     /// The most bytes of log that are kept for a follower that is receiving a snapshot.
     ///
     /// With `--max-memory`, the log must fit into the process memory that the manual recommends for that setting.
-    /// Without it, the limit grows with the keyspace's nominal size, which approximates the size of a snapshot.
+    /// Without that option, the limit grows with the size of the keys and values, which approximates the size of a
+    /// snapshot.
     fn max_log_bytes(&self, log_bytes: usize) -> usize {
         match self.keyspace.limits().max_memory {
             Some(max_memory) => (max_memory / 3 * 2).saturating_add(log_bytes.saturating_mul(3)),
@@ -174,20 +180,20 @@ impl Store {
 
 /// Runs the requests of a batch without sending replies.
 ///
-/// The parts of an outcome are collected, and run with the last one. A leader appends nothing between its parts. So any
-/// other batch is a later leader's, and discards the parts so far.
+/// The parts of an outcome are collected, and run with the last one. A leader appends nothing between its parts. So if
+/// any other batch follows a part, it comes from a later leader, and the collected parts are discarded.
 pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
     run_batch(keyspace, batch, &mut ());
 }
 
-fn run_batch(keyspace: &mut Keyspace, batch: &Batch, audience: &mut impl Audience) {
+fn run_batch(keyspace: &mut Keyspace, batch: &Batch, hooks: &mut impl ApplyHooks) {
     set_clock(keyspace, batch);
     let mut parts = std::mem::take(keyspace.parts_mut());
     match batch.part() {
         None => {
             let writes = batch.writes();
-            let done = audience.run_first(keyspace, writes);
-            run_writes(keyspace, &writes[done..], audience);
+            let done = hooks.run_direct_requests(keyspace, writes);
+            run_writes(keyspace, &writes[done..], hooks);
         }
         Some((Record::Part(0), first)) => keyspace.parts_mut().push(first),
         Some((Record::Part(earlier), part)) if earlier == parts.len() as u64 => {
@@ -196,25 +202,25 @@ fn run_batch(keyspace: &mut Keyspace, batch: &Batch, audience: &mut impl Audienc
         }
         Some((Record::LastPart(earlier), last)) if earlier == parts.len() as u64 => {
             parts.push(last);
-            run_parts(keyspace, parts, audience);
+            run_parts(keyspace, parts, hooks);
         }
         // An earlier part is missing because an operator has dropped its entry. Ignore the rest of the outcome.
         Some(_) => {}
     }
 }
 
-fn run_parts(keyspace: &mut Keyspace, parts: Vec<Part>, audience: &mut impl Audience) {
+fn run_parts(keyspace: &mut Keyspace, parts: Vec<Part>, hooks: &mut impl ApplyHooks) {
     // The bytes that are not run yet: a command can span any number of parts.
     let mut pending = Vec::new();
     for part in parts {
         pending.extend_from_slice(part.bytes());
-        let used = run_writes(keyspace, &pending, audience);
+        let used = run_writes(keyspace, &pending, hooks);
         pending.drain(..used);
     }
 }
 
 /// Runs the complete requests at the beginning of `writes`, and returns their length.
-fn run_writes<'r>(keyspace: &mut Keyspace, writes: &'r [u8], audience: &mut impl Audience) -> usize {
+fn run_writes<'r>(keyspace: &mut Keyspace, writes: &'r [u8], hooks: &mut impl ApplyHooks) -> usize {
     let mut rest = writes;
     let next = |words: &mut Words<'r>| {
         let start = words.len();
@@ -228,7 +234,7 @@ fn run_writes<'r>(keyspace: &mut Keyspace, writes: &'r [u8], audience: &mut impl
     };
     let mut discarded = Vec::new();
     run_each(keyspace, next, |keyspace, spec, args, ()| {
-        if !audience.intercept(keyspace, spec, args) {
+        if !hooks.intercept(keyspace, spec, args) {
             discarded.clear();
             keyspace.write(spec, args, &mut Reply::new(Protocol::Resp2, &mut discarded));
         }

@@ -6,6 +6,11 @@
 //! | `serving` | serves blocked clients right after the write that makes their key ready |
 //! | `trying` | runs scripts and other expensive requests in a trial before they are logged |
 //! | `proposer` | decides when the leader creates a log entry, and what it holds |
+//!
+//! A *direct* request comes from a client of the leader's own cluster port (`--listen`). A *forwarded* request is
+//! [passed on](crate::member::forwarding) to the leader by the member to which its client is connected. In a
+//! [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes, and
+//! undoes them.
 
 mod proposer;
 mod serving;

@@ -9,9 +9,20 @@
 //! and undoes them: expensive requests such as scripts, writes that may exceed a memory or disk limit, and writes that
 //! may wake a blocked pop. The log then gets the recorded writes, the *outcome*. A large outcome is split into *parts*,
 //! one per entry. A trial must see all earlier writes, so it either waits until the entries in flight are applied, or
-//! *redoes* them first.
+//! *redoes* them: it runs their writes before its own requests.
 //!
 //! The leader also creates entries without requests: to renew its lease, to expire keys, and to log the current time.
+//!
+//! Terms:
+//!
+//! - A *direct* request comes from a client of the leader's own cluster port (`--listen`). A *forwarded* request is
+//!   [passed on](crate::member::forwarding) to the leader by the member to which its client is connected.
+//! - A *proposal* is a batch of direct requests that wait for the same log entry.
+//! - The *inbox* is the leader's queue of [forwarded](crate::member::forwarding) requests, which arrive in batches
+//!   called *parcels*.
+//! - The leader's *lease* is a period after a commit in which no other leader can commit, so that reads need no
+//!   messages.
+//! - A *turn* is one iteration of the server's event loop.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -37,27 +48,28 @@ const TIMESTAMP_INTERVAL_MS: u64 = 1_000;
 const OLD_ENTRY_MS: u64 = 200;
 /// How many small entries may be in flight in place of a full one.
 const SMALL_PER_FULL: usize = 4;
-/// After a trial that took the time `t`, no trial redoes the entries in flight for this many times `t`. So a busy
-/// leader spends only a part of its time on redoing entries, and rarely runs a slow command twice.
+/// After a trial that took the time `t`, no trial may redo entries for `PAUSE_PER_TRIAL_TIME * t`. So a busy leader
+/// spends only a part of its time on redoing entries, and rarely runs a slow command twice.
 const PAUSE_PER_TRIAL_TIME: u32 = 2;
 
 /// The inputs from the member's other components that decide whether and when the next entry is created.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Agenda {
+    /// Whether the log must switch to a later format version.
     pub upgrade: Upgrade,
-    /// Whether the next leader needs an entry with the current time.
+    /// Whether this leader is handing over, and must first log the current time, from which its successor continues.
     pub must_inform_successor: bool,
     /// Whether an entry is needed to renew the lease: for clients that are reading, or to check that an idle leader
     /// still has a quorum.
     pub must_renew: bool,
-    /// Whether confirmed reads may run without an entry.
+    /// Whether reads may run now, without an entry: all committed entries are applied, and the turn has time left.
     pub may_read: bool,
-    /// Whether a trial may run. It may not while too many bytes of replies wait for the driver, because it would add
-    /// more.
+    /// Whether a trial may run. A trial produces replies, so none runs while too many bytes of replies are unsent.
     pub may_try: bool,
-    /// Whether this member has blocked pops, and may [serve](super::serving) them.
+    /// Whether this member has blocked pops, such as `BLPOP`, and may [serve](super::serving) them.
     pub may_serve: bool,
-    /// The earliest time at which an entry need not wait for those in flight; `None` if it always has to.
+    /// The time from which a new entry may be created although `max_in_flight` entries are in flight. It spreads
+    /// entries evenly over a slow commit. `None` if only a full entry may exceed that limit.
     pub next_entry_at: Option<Time>,
     /// The earliest time at which a trial may redo the entries in flight; `None` if it must wait until they are
     /// applied.
@@ -65,8 +77,8 @@ pub(crate) struct Agenda {
 }
 
 impl Agenda {
-    /// Whether this member may create an entry now. A leader that doubts its quorum or is handing over may only log the
-    /// time for its successor. No entry may come between the parts of an outcome.
+    /// Whether this member may create an entry now. A leader that may have lost its quorum or is handing over may only
+    /// log the time for its successor. No entry may come between the parts of an outcome.
     fn may_propose(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
         let may_lead_on = match core.leadership {
             Leadership::Leading(_) => self.upgrade != Upgrade::Awaited,
@@ -76,8 +88,8 @@ impl Agenda {
         may_lead_on && requests.unfinished().is_none() && self.may_close_entry(core, requests, inbox)
     }
 
-    /// Whether the next entry may stop waiting for more requests. It may if few entries are in flight. Otherwise it
-    /// must be due or full, and there must be room for another entry in flight.
+    /// Whether the next entry may be created now, instead of gathering more requests. The answer is yes if few entries
+    /// are in flight. Otherwise the entry must be due or full, and [`has_room_after`] must allow it.
     fn may_close_entry(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
         let in_flight = requests.proposed().len();
         let is_full =
@@ -91,8 +103,8 @@ impl Agenda {
         self.may_try && (core.has_applied_all() || may_redo())
     }
 
-    /// Whether an idle leader has a reason to append an entry. One reason is to free the parts of an outcome that an
-    /// earlier leader has left unfinished.
+    /// Whether an idle leader has a reason to append an entry. One reason is an outcome that an earlier leader has left
+    /// unfinished: the members keep its parts in memory until another entry follows.
     fn needs_empty_entry(self, core: &Core) -> bool {
         self.must_renew || self.must_inform_successor || must_log_time(core) || core.keyspace().has_parts()
     }
@@ -141,10 +153,11 @@ pub(crate) struct Proposer {
     /// - A read has found an expired key, and only applying an entry can remove the key.
     /// - A membership change must know which followers are alive, and a new entry makes them respond.
     pub needs_entry: bool,
-    /// The number of a checkpoint that this leader has to log.
+    /// The ID of a checkpoint that this leader has to log. At a checkpoint, all members copy their keys for a
+    /// comparison.
     checkpoint_wanted: Option<u64>,
-    /// Whether entries with old timestamps may be sent now, because a link has opened or the leadership has changed
-    /// since the last turn.
+    /// Whether entries with old timestamps may be sent now, because a connection to a peer has opened or the leadership
+    /// has changed since the last turn.
     may_send_old_entries: bool,
     /// The earliest time at which a trial may redo entries again. See [`PAUSE_PER_TRIAL_TIME`].
     pub next_redo_at: Time,
@@ -175,6 +188,7 @@ impl Proposer {
         inbox: &Inbox,
         space: &Space,
     ) -> Step {
+        // Keep at most `max_full_in_flight` parts of a large outcome in flight.
         let window = core.options.max_full_in_flight as u64;
         if requests.unfinished().is_some_and(|last| last.index.0 < core.applied().0 + window) {
             return Step::AppendPart;
@@ -276,7 +290,7 @@ impl Proposer {
     }
 }
 
-/// Whether another entry may be created after the first `count` entries in flight.
+/// Whether another entry may be created, counting only the first `count` entries in flight.
 ///
 /// Up to `max_full_in_flight` entries of any size may be in flight. Up to [`SMALL_PER_FULL`] times as many are allowed
 /// while their total size is below that of `max_full_in_flight - 1` full entries, which leaves room for a full one.
@@ -296,11 +310,13 @@ pub(crate) fn has_queued(requests: &Requests, inbox: &Inbox) -> bool {
 }
 
 /// Whether the leader must append an entry with the current time, because its last entry has an old timestamp and some
-/// peer has yet to acknowledge it. That happens when entries have waited for a link, for a trial, or for earlier parts.
+/// peer has yet to acknowledge it. That happens when entries have waited for a connection, for a trial, or for earlier
+/// parts.
 ///
-/// A peer cannot tell how old an entry is, so its estimate of the time would be too low. If it were elected, keys would
-/// expire late. If it had been frozen along with its clock, it would underestimate the freeze. So the entry is appended
-/// even if this leader doubts its quorum.
+/// A peer cannot tell how old an entry is, so it takes the old timestamp for the current time. That has two effects. If
+/// the peer is elected, keys expire late. If the peer's machine was paused, the peer underestimates the pause, and may
+/// run requests whose clients have long given up. So the entry is appended even if this leader may have lost its
+/// quorum.
 fn must_follow_old_entries(core: &Core, requests: &Requests) -> bool {
     let log = core.consensus.log();
     let may_append = core.leadership.term().is_some()
@@ -325,8 +341,9 @@ fn must_log_time(core: &Core) -> bool {
 /// The time at which the leader must next append an entry, because keys expire only by the timestamps in log
 /// entries. `None` if no key has a TTL.
 ///
-/// Normally this is when the next key is due. It is sooner if a peer may have restarted since its last entry. That
-/// peer does not know how old its entries are. If elected, it would have to rely on wall clocks and on its peers.
+/// Normally this is when the next key is due. It is sooner if a peer may have restarted and has received no entry
+/// since. Such a peer does not know how old its stored entries are. If it were elected, it would have to estimate the
+/// time from wall clocks.
 fn next_timestamp_ms(core: &Core) -> Option<u64> {
     let keyspace = core.keyspace();
     let next_end_ms = keyspace.next_expiry_ms()?;

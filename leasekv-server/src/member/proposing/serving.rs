@@ -1,16 +1,24 @@
 //! Serves blocked clients while the leader creates an entry.
 //!
+//! Terms:
+//!
+//! - A *pop* is a blocking request that consumes data, such as `BLPOP` or `XREADGROUP`.
+//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
+//!   and undoes them. It logs the recorded writes, the *outcome*, in place of the requests.
+//! - A [*mark*](crate::redis::marks) is a pseudo-command between the writes of an entry. It changes no data, and shows
+//!   where a request begins or ends.
+//!
 //! Redis serves a blocked client right after the request that makes its key ready, before any other request can take
-//! the element. To match that, a write to a key on which a pop is blocked at the leader runs in a trial, and the pop
-//! runs right after it in the same trial. Both then commit together.
+//! the element. To match that, the leader uses a trial for each write to a key on which one of its own clients has a
+//! blocked pop. The pop runs right after the write, in the same trial. Both then commit together.
 //!
 //! The leader never pops for a client of another member, because that member may have failed, and the element would be
-//! lost. It only marks in the entry where requests end, so that each member can answer its own blocked `XREAD`s between
-//! two requests.
+//! lost. For such clients, the leader only adds marks that show where requests end. Each member can then answer its own
+//! blocked `XREAD`s between two requests.
 //!
 //! A trial serves pops up to 16 MiB of replies, 1 MiB of log or 50 ms of work. The remaining pops run in later entries,
-//! as those of a follower do. At the standalone port, replies are stored in the log, so `XREADGROUP` then takes a sync
-//! for each further MiB of them.
+//! like the pops of a follower's clients. If a forwarded pop runs in a trial, its reply is stored in the log. So a
+//! forwarded `XREADGROUP` in a later entry costs one disk sync for each MiB of replies.
 
 use std::collections::VecDeque;
 
@@ -24,7 +32,8 @@ use crate::redis::marks::PositionMark;
 use crate::redis::{Keyspace, Reply, pack, unpack};
 use leasekv::consensus::{Term, Time};
 
-/// Whether any of these `writes` may make the key of a blocked pop ready. They must not include an expensive request.
+/// Whether any of these `writes` may make the key of a blocked pop ready. `writes` must not include an expensive
+/// request, such as a script.
 pub(super) fn may_serve_pops(writes: &[u8], blocked: &Blocked, keyspace: &Keyspace) -> bool {
     any_write(writes, |spec, args| keyspace.may_fill(spec, args, |key| blocked.has_pop_at(key)))
 }
@@ -79,8 +88,9 @@ pub(super) fn serve_pops(
     }
 }
 
-/// Puts a mark before the writes of a proposal that gets no trial, if a blocked `XREAD` may have to be answered between
-/// them. That is so if any request but the last may add to a stream. Returns the mark's length in bytes.
+/// Prepares the leader's own requests for an entry without a trial. If any request but the last may add to a stream, a
+/// blocked `XREAD` may have to be answered between two of them. In that case, puts a mark before the writes, which says
+/// that each write is a whole request. Returns the mark's length in bytes, or 0.
 pub(super) fn mark_requests(proposal: &mut Proposal) -> usize {
     let mut mark = Vec::new();
     if proposal.requests.split_last().is_some_and(|(_, earlier)| earlier.iter().any(|it| may_add_entries(it.spec))) {

@@ -1,9 +1,9 @@
 //! Decides whether writes have room in memory and on the disks.
 //!
 //! The exact growth that a write causes is known only after it has run. So the leader first checks an estimate, which
-//! includes the entries in flight. If that clearly fits, the write is logged as it is. Otherwise it runs in a trial,
-//! which measures the growth and refuses the write if necessary. Old log versions have no trials, and refuse writes by
-//! the estimate alone.
+//! includes the entries that are not applied yet. If that clearly fits, the write is logged as it is. Otherwise the
+//! write gets a [*trial*](crate::redis::keyspace::trial): the leader runs it before logging it, measures the growth,
+//! and refuses the write if necessary. Old log versions have no trials, and refuse writes by the estimate alone.
 
 use crate::member::clients::{Load, Requests};
 use crate::member::log::Core;
@@ -38,7 +38,8 @@ impl Space {
         room.without(2 * keyspace.bytes().saturating_sub(bytes))
     }
 
-    /// Whether requests may enter the log only after a trial: one of them is expensive, or their writes may not fit.
+    /// Whether requests may enter the log only after a trial: one of them is expensive (a script, for example), or
+    /// their writes may not fit.
     pub(crate) fn needs_trial(&self, load: Load, core: &Core, requests: &Requests) -> bool {
         let keyspace = core.keyspace();
         let may_lack_space = || {
@@ -52,7 +53,8 @@ impl Space {
 
     /// Returns an error if the request can be refused without a trial, because it may add data and the disks are full.
     pub(crate) fn refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
-        // `ONCE` is not refused here, because a retry must get the reply of the first attempt.
+        // `ONCE` makes a write safe to retry. It is not refused here, because a retry must get the reply of the first
+        // attempt.
         (self.lacks_disk && spec.op != Op::Once && spec.may_add(args)).then_some(Error::DISK_FULL)
     }
 

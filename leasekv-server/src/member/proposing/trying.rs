@@ -1,4 +1,17 @@
-//! Runs the requests of a proposal in a [trial](crate::redis::keyspace::trial), and turns its outcome into log entries.
+//! Runs the requests for the next log entry in a trial, and turns the outcome into log entries.
+//!
+//! Terms:
+//!
+//! - In a [*trial*](crate::redis::keyspace::trial), the leader runs requests before logging them, records their writes,
+//!   and undoes them. It logs the recorded writes, the *outcome*, in place of the requests.
+//! - A large outcome is split into *parts*, one per entry.
+//! - A *direct* request comes from a client of the leader's own cluster port (`--listen`). A *forwarded* request is
+//!   [passed on](crate::member::forwarding) to the leader by the member to which its client is connected.
+//! - A *proposal* is a batch of direct requests that wait for the same log entry.
+//! - The *inbox* is the leader's queue of [forwarded](crate::member::forwarding) requests, which arrive in batches
+//!   called *parcels*.
+//! - An entry is *in flight* from its creation until it is applied. A trial can *redo* such entries: it runs their
+//!   writes first, in order to see their effects.
 
 use std::collections::VecDeque;
 
@@ -40,11 +53,11 @@ pub(super) fn can_redo_unapplied(core: &Core) -> bool {
 /// Runs the requests of `proposal` in a trial, and then those of the next `parcels` parcels in the inbox. Returns the
 /// entries that contain the outcome.
 ///
-/// The trial stops at an entry's limits for size and time. The remaining requests of `proposal` go back to the front of
-/// the queue.
+/// The trial stops at an entry's limits for size and time. The remaining requests of `proposal` are queued again, ahead
+/// of all others. The replies of the requests that have run are stored in `proposal` until the outcome is applied.
 ///
-/// - `first`: an entry without requests, which provides the timestamp and the records for the outcome.
-/// - `may_serve`: whether each request is followed by the blocked pops that it makes ready.
+/// - `first`: an entry without requests, which provides the timestamp and the metadata records for the outcome.
+/// - `may_serve`: whether each request is followed by the blocked pops, such as `BLPOP`, that it makes ready.
 ///
 /// All earlier entries must be applied, unless [`can_redo_unapplied`] holds.
 pub(super) fn try_proposal(
@@ -92,7 +105,8 @@ pub(super) fn try_proposal(
                 let (calls, writes) = (trial.keyspace().take_calls(), start..trial.outcome_bytes());
                 tried.observed.push(Tried::new(request.clone(), &args, tried.replies.last(), calls, writes));
             }
-            // A blocking request that has found no data must wait, so its reply is withheld.
+            // A blocking request may have to wait for data. So its reply is kept apart from the others, and whether to
+            // send it is decided when the outcome is applied.
             if request.spec.may_block()
                 && let Some(wait) = trial.keyspace().blocking_request(request.spec, &args)
             {
@@ -102,6 +116,8 @@ pub(super) fn try_proposal(
                     true
                 });
             }
+            // The request has added to a stream. Mark its end in the outcome, so that members can answer blocked
+            // `XREAD`s at this point.
             if trial.take_has_added_entries() {
                 trial.mark(PositionMark::Boundary.mark());
             }
