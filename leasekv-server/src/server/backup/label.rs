@@ -1,7 +1,7 @@
 //! A backup's label: a text in its first request that says when and from where the backup was made.
 //!
-//! The label has four fields of the form `name: value`, separated by [`SEPARATOR`]. Only the last field may itself
-//! contain the separator.
+//! The label has four fields of the form `name: value`, separated by [`SEPARATOR`]: `time`, `cluster`, `log index` and
+//! `origin`. Only the last field may itself contain the separator.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,7 +15,8 @@ use leasekv::text::printable;
 const SEPARATOR: &str = "; ";
 const FIELDS: usize = 4;
 
-/// The format of a backup that has a label.
+/// The format of a backup that has a label. Format 1 has none. Format 3 adds function libraries and the TTLs of hash
+/// fields to format 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     Second,
@@ -47,17 +48,20 @@ pub(crate) fn find(heading: &[u8]) -> Option<&[u8]> {
 pub(crate) enum Origin<'a> {
     /// The leader at this address.
     Leader(&'a str),
-    /// The member at this address, whose files were removed.
+    /// The memory of the running member at this address. Its data files were removed, so it may hold the last copy of
+    /// the keys.
     Memory(&'a str),
     /// A directory that no server uses.
     Directory(&'a Path),
-    /// The history in a directory, without the entries `skipped`. The label's time is then the point in time that the
-    /// keys are restored to, and `read_at` is the current Unix time.
+    /// A point-in-time recovery from the *history* in the data directory `path`, that is, from the old snapshots and
+    /// log files that a member keeps. The log entries in `skipped` were not applied. The label's time is the point in
+    /// time that the keys are restored to, and `read_at` is the current Unix time.
     History { path: &'a Path, skipped: &'a BTreeSet<Index>, read_at: Duration },
 }
 
-/// Returns the label for a backup that is made at the Unix time `now`. `clock` is the keyspace's clock after applying
-/// the log entry `index`.
+/// Returns the label for a backup that is made at the Unix time `now`. `clock` is the keyspace's replicated clock after
+/// applying the log entry `index`. It supplies the time of that entry, and the random ID that the cluster has stored in
+/// its log.
 pub(crate) fn text(now: Duration, member: &Identity, index: Index, clock: Clock, origin: Origin<'_>) -> String {
     let random = clock.cluster_id().map_or(String::new(), |id| format!(", random ID {id:016x}"));
     let origin = match origin {

@@ -1,8 +1,9 @@
 //! Reads a backup's requests one at a time, and verifies that the backup is whole, that is, complete and unmodified.
 //!
-//! The reader counts the keys and hashes the bytes as it goes, and compares both with the backup's last request (see
-//! `seal`). So the requests that it returns can be trusted only once it has reached the end without an error. A
-//! [`Flaw`] names the likely cause of a failure, such as a truncated or compressed file.
+//! The reader counts the keys and hashes the bytes as it goes, and compares both with the backup's last request. A
+//! backup is *sealed* by two `ECHO` requests (see the module `seal`): the first names the format, and the last has the
+//! key count and the SHA-256. The requests that the reader returns can be trusted only once it has reached the end
+//! without an error. A [`Flaw`] names the likely cause of a failure, such as a truncated or compressed file.
 
 use std::fmt;
 use std::io::{self, BufRead, Read};
@@ -12,7 +13,7 @@ use super::seal::{BEGINNING, COMMAND, Tally, number};
 
 /// The memory limit for one request. A valid backup stays below it, because the sizes of keys and elements are limited.
 const MAX_REQUEST_BYTES: usize = 256 << 20;
-/// The memory that a word takes besides its bytes.
+/// The memory that a *word* (a request's command name or one argument) takes besides its bytes.
 const BYTES_PER_WORD: usize = size_of::<Vec<u8>>();
 /// The maximum length of a RESP header line, such as `$12`.
 const MAX_LINE_BYTES: u64 = 32;
@@ -41,7 +42,7 @@ pub enum Flaw {
     Extended {
         at: u64,
     },
-    /// All requests are valid, but the file lacks the opening and closing `ECHO`, like the backups of early releases.
+    /// All requests are valid, but the file lacks the opening and closing `ECHO`, like the backups of 0.1.0.
     Unsealed {
         keys: u64,
     },
@@ -96,7 +97,7 @@ pub fn check(from: impl BufRead) -> Result<u64, Flaw> {
     summarize(from).map(|summary| summary.keys)
 }
 
-/// The key count and the label of a verified backup.
+/// The key count of a verified backup, and its *label*, which says when and from where the backup was made.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Summary {
@@ -119,6 +120,7 @@ pub fn summarize(from: impl BufRead) -> Result<Summary, Flaw> {
 /// A reader of a backup. It holds only one request in memory.
 pub struct Reader<R> {
     from: R,
+    /// The key count and the checksum of what was read so far.
     tally: Tally,
     /// The number of bytes read.
     position: u64,
@@ -164,6 +166,7 @@ impl<R: BufRead> Reader<R> {
                 (_, false) => Flaw::Unsealed { keys: self.tally.keys },
             });
         }
+        // The checksum in the last request covers only the bytes before that request.
         let before = self.tally.clone();
         let words = self.read_words()?;
         match (&*words[0], &words[1..], self.start) {
@@ -172,6 +175,7 @@ impl<R: BufRead> Reader<R> {
                 self.is_sealed = true;
                 self.next_request()
             }
+            // A backup without a seal begins directly with data.
             (b"SET" | b"DEL" | b"SELECT", _, 0) => Ok(Some(self.counted(words))),
             (_, _, 0) => Err(Flaw::Foreign("its beginning is missing or changed, or a later release has written it")),
             (COMMAND, [text], _) if text == before.end().as_bytes() => match self.from.fill_buf()? {

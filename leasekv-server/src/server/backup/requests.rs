@@ -1,12 +1,19 @@
 //! Dumps a point-in-time copy of the keyspace as Redis requests (RESP). Replaying the requests restores the keys.
 //!
 //! The copy is read in chunks of the snapshot encoding, which consist of *items*. An item holds all or part of one
-//! value, as a list of *rows*. The requests for each key are consecutive, and have this order:
+//! value, as a list of *rows*. A row is one piece of the value, such as a hash field or a stream entry. Each item
+//! starts with a letter for its type, such as `s` for a string, `h` for a hash and `x` for a stream.
+//!
+//! The requests for each key are consecutive, and have this order:
 //!
 //! 1. `SET` for a string, or else `DEL`. This replaces any earlier value, so a restore can be repeated.
 //! 2. For a stream, its pending entries, which must be recreated while the stream is empty.
 //! 3. The rest of the value, split into requests of limited size.
 //! 4. The TTLs of the hash fields and of the key. They come last so that nothing expires while the value is incomplete.
+//!
+//! A dump has one of three formats. Format 1 has only keys. Format 2 adds scripts, the setting for keyspace
+//! notifications, and a *label* that says when and from where the dump was made. Format 3 adds function libraries and
+//! the TTLs of hash fields.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +54,8 @@ pub struct Export {
     label: Option<String>,
     /// The format to use if the export has a label.
     format: Format,
-    /// Whether the heading omits the format, because the receiver expects a bare label and assumes format 2.
+    /// Whether the heading omits the format, because the receiver, such as the `--dump` of 0.3.0, expects a bare label
+    /// and assumes format 2.
     hides_format: bool,
 }
 
@@ -100,7 +108,7 @@ impl Drop for Export {
 fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut impl Write) -> io::Result<()> {
     let (mut next, mut selected) = (0, 0);
     let mut open: Option<Open> = None;
-    // The groups of the stream being written that have pending entries.
+    // The consumer groups that `write_pending` has already created for the current stream.
     let mut early_groups = BTreeSet::new();
     while next < frozen.end_number() {
         let (part, after) = frozen.encode_chunk(next, PART_BYTES);
@@ -117,11 +125,12 @@ fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut i
                 request(&words, to)?;
                 continue;
             }
-            // An item is one record of the snapshot: a letter for its type, the expiry time, the key, and all or part
-            // of the value.
-            // Some items hold the server's own state instead of a key, and are skipped: the clock (`t`), the tokens by
-            // which the command `ONCE` detects repeated requests (`o`), watches (`w`), scripts (`c`), libraries (`f`) and
-            // the parts of an unfinished outcome (`p`).
+            // A key's item has the letter for its type, the expiry time, the key's name, and all or part of the value.
+            // Other items hold the server's own state, and are skipped here:
+            // - `t`: the clock
+            // - `o`: the tokens by which the command `ONCE` detects repeated requests
+            // - `w`, `c` and `f`: watches, scripts and libraries
+            // - `p`: the writes of a large script or transaction that spans several log entries and is not complete yet
             let &[tag, expiry, key, ref rows @ ..] = item else {
                 continue;
             };
@@ -162,6 +171,7 @@ fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut i
         }
     }
     write_expiry(open, frozen, to)?;
+    // Leave the connection that replays the dump in database 0.
     match selected {
         0 => Ok(()),
         _ => select(0, to),
@@ -182,15 +192,16 @@ fn extra_request<'a>(item: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
     }
 }
 
-/// The key that is being written. A large value has several items.
+/// The key that is being written. A large value has several items, so its TTLs are kept here until the next key begins.
 struct Open {
     database: usize,
     key: Vec<u8>,
     end_ms: Option<u64>,
     /// The size limit for its requests.
     max_bytes: usize,
-    /// The first item of a hash in which a field has a TTL: its chunk, its offset in that chunk, and the position of
-    /// the next chunk. The hash is read again from there to write the TTLs.
+    /// For a hash, the location of the first item that has a field with a TTL. The tuple has the item's chunk, its
+    /// offset in that chunk, and the position of the next chunk. After the whole value is written, the hash is read
+    /// again from there to write the field TTLs.
     expiring_fields: Option<(Rc<Vec<u8>>, usize, u64)>,
 }
 
@@ -245,16 +256,19 @@ fn write_pending(
     frozen: &Frozen,
     to: &mut impl Write,
 ) -> io::Result<BTreeSet<Vec<u8>>> {
+    // Removes the placeholders, and resets the last ID so that the stream accepts any ID again.
     let clear = |to: &mut _| {
         request(&[b"XTRIM", key, b"MAXLEN", b"0"], to).and_then(|()| request(&[b"XSETID", key, b"0-0"], to))
     };
+    // Returns the `XCLAIM` request for a row that is a pending entry, and `None` for any other row.
     let claim = |row: &[u8]| -> io::Result<Option<Words>> {
         let requests = restore_stream_requests(key, row, false, |ms| frozen.to_unix_ms(ms));
         Ok(requests.map_err(io::Error::other)?.pop().filter(|words| words[0] == b"XCLAIM"))
     };
     let mut groups = BTreeSet::new();
     for_each_item((database, key), (part, next), frozen, |rows| {
-        // Pending entries are the last rows, in the order of their groups.
+        // Pending entries are a stream's last rows, in the order of their groups. So an item has none unless its last
+        // row is one.
         if rows.last().map_or(Ok(None), |last| claim(last))?.is_none() {
             return Ok(());
         }
@@ -369,6 +383,7 @@ fn split<'a>(key: &[u8], mut elements: &'a [Words], max_bytes: usize) -> impl It
     })
 }
 
+/// Writes one request as a RESP array of bulk strings.
 pub(crate) fn request(words: &[&[u8]], to: &mut impl Write) -> io::Result<()> {
     write!(to, "*{}\r\n", words.len())?;
     for word in words {

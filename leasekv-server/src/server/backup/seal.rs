@@ -1,8 +1,8 @@
 //! Adds the first and the last request of a backup, which let a reader detect a truncated or modified file.
 //!
 //! Both are `ECHO` requests, so they change nothing when the backup is replayed. The first one names the format. The
-//! last one has the number of keys, and the SHA-256 of all bytes before it. The program that prints the backup adds
-//! them, and not the server, because the server may run an earlier release that does not know them.
+//! last one has the number of keys, and the SHA-256 of all bytes before it. The `--dump` process adds both requests to
+//! the stream that it receives. The server does not, because it may run an earlier release that lacks this feature.
 
 use std::io::{self, Write};
 
@@ -65,7 +65,8 @@ pub(crate) struct Sealer<W> {
 }
 
 impl<W: Write> Sealer<W> {
-    /// `heading` has the format and the [label](super::label). A backup without one has format 1.
+    /// `heading` is the text of the first request: the format and the [label](super::label), which says when and from
+    /// where the backup was made. `None` selects format 1, which has no label.
     pub(crate) fn new(heading: Option<&str>, to: W) -> Sealer<W> {
         let beginning = heading.map_or(BEGINNING, str::as_bytes).to_vec();
         Sealer { to, tally: Tally::new(), beginning: Some(beginning), line: Vec::new(), lines: 0, skipped: 0 }
@@ -125,7 +126,7 @@ impl<W: Write> Write for Sealer<W> {
     }
 }
 
-/// Parses a length as a backup has it: without a sign or leading zeros.
+/// Parses a decimal number in the form that backups use, without a sign or leading zeros.
 pub(crate) fn number(digits: &[u8]) -> Option<usize> {
     let is_plain = matches!(digits, [b'0'] | [b'1'..=b'9', ..]);
     str::from_utf8(digits).ok().filter(|_| is_plain)?.parse().ok()

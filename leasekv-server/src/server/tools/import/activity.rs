@@ -1,5 +1,7 @@
-//! Reads counters from the source's `INFO all`. They reveal changes that [tracking](super::tracking) does not report,
-//! and show whether clients still write. No I/O.
+//! Reads counters from the `INFO all` of the Redis that an import copies. No I/O.
+//!
+//! The counters show whether clients still write. They also reveal changes that [tracking](super::tracking) misses.
+//! Tracking is the `CLIENT TRACKING` connection on which `--follow` receives the names of changed keys.
 
 use std::ops::RangeInclusive;
 
@@ -9,17 +11,20 @@ use super::connection::Value;
 pub(super) struct Activity {
     /// The number of writes since the last save. Some servers count an expiry as a write, and others do not.
     pub writes: i64,
-    /// Values that change with each save. They show when a save may have reset `writes`.
+    /// `rdb_last_save_time` and `rdb_bgsave_in_progress`. A change in them shows when a save may have reset `writes`.
     pub saves: [Option<i64>; 2],
+    /// The calls of `FLUSHDB` and `FLUSHALL`.
     pub flushes: u64,
+    /// The calls of `SWAPDB`.
     pub swaps: u64,
     /// The calls of `XGROUP` and `XSETID`. They can change even a stream without groups, and tracking does not report
     /// them.
     pub stream_calls: u64,
     /// The calls of `INFO`. If this number falls, the statistics were reset.
-    pub surveys: u64,
+    pub info_calls: u64,
     pub expired_keys: i64,
-    /// The number of hash fields that have expired. For each, tracking has reported a key that may still exist.
+    /// The number of hash fields that have expired. An expiring field makes tracking report its key, although no client
+    /// has written.
     pub expired_fields: Option<i64>,
     /// A replica may lag, and counts its master's expiries as writes.
     pub is_replica: bool,
@@ -45,7 +50,7 @@ impl Activity {
             flushes: calls(&["flushdb", "flushall"]),
             swaps: calls(&["swapdb"]),
             stream_calls: calls(&["xgroup", "xsetid"]),
-            surveys: calls(&["info"]),
+            info_calls: calls(&["info"]),
             expired_keys: number("expired_keys").unwrap_or(0),
             expired_fields: number("expired_subkeys").or(number("expired_fields")),
             is_replica: info.info("role") == Some("slave"),
@@ -60,8 +65,8 @@ impl Activity {
 
 /// Lower and upper bounds on the number of keys in `database` that cannot expire, from a reply to `INFO keyspace`.
 ///
-/// A hash with field TTLs can expire too. The reply counts such hashes, but does not say how many of them also have a
-/// TTL of their own, and so only a range is known.
+/// A hash without a TTL of its own still disappears when all its fields expire. The reply counts the hashes with field
+/// TTLs, but does not say how many of them also have a TTL of their own, and so only a range is known.
 pub(super) fn persistent_keys(info: &Value, database: usize) -> RangeInclusive<u64> {
     let line = info.info(&format!("db{database}")).unwrap_or_default();
     let count = |name: &str| line.split(',').find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok()).unwrap_or(0);

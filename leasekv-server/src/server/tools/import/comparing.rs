@@ -1,12 +1,19 @@
-//! Compares the source with the target, part by part.
+//! Compares the Redis that an import copies (the *source*) with the cluster that receives the keys (the *target*).
 //!
-//! Each value is read from the source in parts. For each part, the same request is sent to the target, and the replies
-//! are compared. That does not work for sets and hashes, which the two servers scan in different orders. For them, each
-//! of the source's elements is looked up in the target, and the lengths are compared to rule out extra elements. Hash
-//! fields may expire during the comparison: see [`fields`].
+//! Each value is read from the source in *parts*, one per request. For each part, the same request is sent to the
+//! target, and the replies are compared. That does not work for sets and hashes, which the two servers scan in
+//! different orders. For them, each of the source's elements is looked up in the target, and the lengths are compared
+//! to rule out extra elements. Hash fields may expire during the comparison: see [`fields`].
 //!
 //! This finds missing and different keys. To find keys that only the target has, [`find_surplus`] scans the target and
 //! looks up each key at the source.
+//!
+//! Terms:
+//!
+//! - The [marker](super::writer) is a list key in the target that records the progress of an unfinished import. It is
+//!   not compared.
+//! - A key is *selected* if `--database`, `--match` and `--exclude` allow it to be copied.
+//! - `scope` is the range of the target's databases that receive keys.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -47,7 +54,8 @@ impl Difference {
 
 pub(super) type Differences = BTreeMap<Vec<u8>, Difference>;
 
-/// Compares all keys in both directions, and names those that differ.
+/// Compares all keys in both directions, and reports those that differ. Keys that are about to expire are not reported,
+/// and neither are keys that were already reported as not carried over.
 pub(super) fn compare_all(
     source: &mut Source,
     writer: &mut Writer,
@@ -72,6 +80,7 @@ pub(super) fn compare_all(
     }
     report.end();
     report.begin("looked up", Some(writer.settled_target()?.count(scope.clone())?));
+    // If the source may have evicted keys or lost them in a restart, extra keys are reported with that reason.
     let doubt = source.eviction.doubt;
     find_surplus(source, writer, scope, report, |_, database, name, is_expiring| {
         match doubt {
@@ -95,11 +104,13 @@ pub(super) fn find_surplus(
 ) -> Result<(), Error> {
     let at_source = source.databases()?;
     for database in scope {
-        let (mut scan, origin) = (Scan::new(database), at_source.iter().find(|it| it.into == database));
+        let (mut scan, source_database) = (Scan::new(database), at_source.iter().find(|it| it.into == database));
         while let Some(mut names) = writer.settled_target()?.next_keys(&mut scan)? {
             names.retain(|name| !writer.is_marker(database, name));
             report.advance(names.len(), 0);
-            for (name, is_expiring) in only_at_target(source, writer, (origin.map(|it| it.number), database), names)? {
+            for (name, is_expiring) in
+                only_at_target(source, writer, (source_database.map(|it| it.number), database), names)?
+            {
                 found(writer, database, &name, is_expiring)?;
             }
         }
@@ -107,25 +118,26 @@ pub(super) fn find_surplus(
     writer.drain()
 }
 
-/// Returns the keys among `names` that the target has in `database`, but the source lacks in its database `origin`.
-/// Each key comes with a flag that says whether it is about to expire. Keys that are not selected count as missing at
-/// the source, and so do all keys if `origin` is `None`.
+/// Returns the keys among `names` that the target has in `database`, but the source lacks in `source_database`. Each
+/// key comes with a flag that says whether it is about to expire. Keys that are not selected count as missing at the
+/// source, and so do all keys if `source_database` is `None`.
 pub(super) fn only_at_target(
     source: &mut Source,
     writer: &mut Writer,
-    (origin, database): (Option<usize>, usize),
+    (source_database, database): (Option<usize>, usize),
     mut names: Vec<Vec<u8>>,
 ) -> Result<Vec<(Vec<u8>, bool)>, Error> {
     names.retain(|name| database < DATABASES && !writer.is_marker(database, name) && writer.fits(&[b"PTTL", name]));
     let (mut is_missing, selection) = (vec![true; names.len()], source.selection());
-    if let Some(origin) = origin {
-        source.link.ask(origin, &for_each(b"TYPE", &names), |index, reply, _| {
+    if let Some(source_database) = source_database {
+        source.link.ask(source_database, &for_each(b"TYPE", &names), |index, reply, _| {
             is_missing[index] = reply.bytes() == b"none" || !selection.matches(&names[index]);
             Ok(())
         })?;
     }
     let missing: Vec<_> =
         names.into_iter().zip(is_missing).filter_map(|(name, missing)| missing.then_some(name)).collect();
+    // Fail if these keys may be missing because the source has just evicted them.
     if !missing.is_empty() {
         source.check_eviction(0)?;
     }
@@ -134,6 +146,7 @@ pub(super) fn only_at_target(
         ttls.push(reply.integer().unwrap_or(-1));
         Ok(())
     })?;
+    // `PTTL` returns -2 for a key that the target no longer has.
     let found = missing.into_iter().zip(ttls).filter(|(_, ms)| *ms != -2);
     let mut found: Vec<_> = found.map(|(name, ms)| (name, (0..=TOLERANCE_MS as i64).contains(&ms))).collect();
     if source.reports_field_ttls && writer.has_field_ttls() {
@@ -183,16 +196,17 @@ pub(super) fn differences(
         }
     })?;
     checks.run(writer)?;
-    let may_expire = source.reports_field_ttls && writer.has_field_ttls();
-    // All fields that were read match, but the lengths leave room for extra fields in the target. If fields can expire,
-    // the lengths prove nothing, so the target's hash is scanned for such fields.
-    for (key, tally) in checks.hashes.into_values().filter(|(_, tally)| !tally.is_even()) {
+    let fields_may_expire = source.reports_field_ttls && writer.has_field_ttls();
+    // These hashes may have extra fields in the target, judging by their counts. Without field TTLs, the lengths
+    // decide. If fields can expire, the lengths prove nothing, so the target's hash is scanned for extra fields.
+    for (key, tally) in checks.hashes.into_values().filter(|(_, tally)| !tally.rules_out_extra_fields()) {
         let differs = match tally.source_length.cmp(&tally.target_length) {
             _ if checks.found.contains_key(&key.name) => continue,
             Ordering::Greater if !database.has_field_ttls => true,
-            _ if may_expire => {
+            _ if fields_may_expire => {
                 surplus_fields::exist(source, writer, (Some(database.number), database.into), &key.name)?
             }
+            // A longer hash at the source is acceptable only if its length may include expired fields.
             order => order.is_lt() || order.is_gt() && !source.reports_field_ttls,
         };
         if differs {
@@ -208,8 +222,9 @@ enum Expected {
     Ttl,
     Part(Query, Part),
     Reply(Value),
-    /// The replies to `HMGET` (this variant) and to `HPEXPIRETIME` (the next one) must match these fields.
+    /// The reply to `HMGET` must have the values of these fields.
     Values(Rc<[Field]>),
+    /// The reply to `HPEXPIRETIME` must have the expiry times of these fields.
     FieldTtls(Rc<[Field]>),
 }
 
@@ -220,6 +235,7 @@ struct Checks {
     requests: Requests,
     expected: Vec<(Rc<Key>, Expected)>,
     expected_bytes: usize,
+    /// The lengths and the number of matching fields of each hash, by name.
     hashes: BTreeMap<Vec<u8>, (Rc<Key>, Tally)>,
     found: Differences,
 }
@@ -314,7 +330,7 @@ fn note(found: &mut Differences, name: &[u8], end_ms: Option<i64>, how: &'static
 }
 
 /// Returns how the target's reply differs from the expected one, if it does. For a hash, the lengths and a missing key
-/// are only recorded in `tally`, and [`differences`] evaluates them at the end.
+/// are only recorded in `tally`, because expired fields may explain them. [`differences`] evaluates them at the end.
 fn mismatch(
     key: &Key,
     tally: Option<&mut Tally>,

@@ -1,4 +1,9 @@
-//! A connection that sends pipelines of requests, and reads replies of any size in bounded memory.
+//! An import's connection to one server, either the Redis that is copied or a member of the target cluster. It sends
+//! pipelines of requests, and reads replies of any size in bounded memory.
+//!
+//! The two servers' clocks may differ. So the import keeps expiry times on its own clock, [`now_ms`], and each
+//! connection measures its server's offset from that clock. Failures are classified as a [`Trouble`], from which
+//! [`link`](super::link) decides whether to reconnect.
 
 use std::io::{self, ErrorKind};
 use std::sync::LazyLock;
@@ -17,7 +22,7 @@ const LIMITS: Limits = Limits {
     line_bytes: 64 << 10,
     text_bytes: MAX_VALUE_BYTES,
     kept_bytes: Some(MAX_SHOWN_BYTES + 1),
-    // A field and a value of the greatest length fit.
+    // This is enough for a hash field whose name and value both have the maximum length.
     reply_bytes: 3 * MAX_VALUE_BYTES,
     depth: 8,
 };
@@ -96,10 +101,11 @@ impl Cause {
     }
 }
 
-/// Encoded requests.
+/// A pipeline of requests, encoded as RESP.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     bytes: Vec<u8>,
+    /// The offset in `bytes` at which each request begins.
     starts: Vec<usize>,
 }
 
@@ -155,11 +161,12 @@ impl Connection {
         }
     }
 
+    /// The approximate size of the last reply in memory.
     pub(super) fn reply_bytes(&self) -> usize {
         self.client.reply_bytes
     }
 
-    /// Selects a database, and returns the server's error if it refuses.
+    /// Selects a database. Returns `None` on success, or the server's error if it refuses.
     pub(super) fn select(&mut self, database: usize) -> Result<Option<String>, Trouble> {
         if self.database != database
             && let Value::Error(error) = self.call(&[b"SELECT", database.to_string().as_bytes()])?
@@ -172,7 +179,8 @@ impl Connection {
 
     /// Measures [`clock_offset_ms`](Self::clock_offset_ms). It sends `TIME` three times, takes the sample with the
     /// shortest round trip, and assumes that the server read its clock halfway through. If the server's time lies
-    /// within the round trip, the offset is 0, so that expiry times are copied exactly between synchronized clocks.
+    /// between our send and receive times, the offset is taken as 0, so that expiry times are copied exactly between
+    /// synchronized clocks.
     pub(super) fn compare_clocks(&mut self) -> Result<(), Trouble> {
         let mut samples = Vec::new();
         for _ in 0..3 {

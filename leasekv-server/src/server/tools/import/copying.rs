@@ -1,8 +1,14 @@
-//! Copies the source's keys, by turning each part of a value into write requests for the target.
+//! Copies the keys of a running Redis (the *source*) into a cluster (the *target*). Each value is
+//! [read](super::reading) in *parts*, one per request, and each part is turned into write requests.
 //!
 //! A collection is first deleted if the target may already have it, then its parts are added in order, and its TTL is
 //! set last. So copying a key a second time is safe. When an interrupted import is continued, only the keys that differ
 //! are copied.
+//!
+//! Terms:
+//!
+//! - A *run* is one execution of the `import` command. A later run can continue an interrupted import.
+//! - The [marker](super::writer) is a list key in the target that records the progress of an unfinished import.
 
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
@@ -23,6 +29,7 @@ pub(super) const MAX_SURPLUS_BYTES: usize = 8 << 20;
 
 /// Prepares to continue an interrupted import. Removes the copies of keys that are now excluded. Also removes the
 /// copies of keys that the source no longer has, unless the source may have lost them by eviction or in a restart.
+/// `scope` is the range of the target's databases that receive keys.
 pub(super) fn resume(
     source: &mut Source,
     writer: &mut Writer,
@@ -53,9 +60,12 @@ pub(super) fn resume(
     Ok(())
 }
 
-/// Finds out whether the source may have lost keys since the first run. Returns the number of keys in the target.
+/// Finds out whether the source may have lost keys since the first run, and records the result in
+/// `source.eviction.doubt`. For that, the source's eviction counter and `run_id` are compared with those that an
+/// earlier run has stored as a *note* in the marker. Returns the number of keys in the target.
 pub(super) fn check_earlier_runs(source: &mut Source, writer: &mut Writer, scope: Range<usize>) -> Result<u64, Error> {
     let keys = writer.settled_target()?.count(scope.clone())?;
+    // The marker is a key too, but not a copy.
     let (has_copies, note) = (keys > u64::from(scope.contains(&source.selection().marker_database())), writer.note()?);
     if has_copies || note.is_some() {
         source.eviction.continue_from(note.as_deref());
@@ -101,7 +111,7 @@ pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report
             }
             // A scan may return a key twice, so the target may have it already.
             let is_continuing = writer.is_continuing();
-            copy_keys(source, writer, database, names, |name| written.note(database.into, name) || is_continuing)?;
+            copy_keys(source, writer, database, names, |name| written.insert(database.into, name) || is_continuing)?;
             report.advance(count, 0);
         }
     }
@@ -125,6 +135,7 @@ pub(super) fn copy_keys(
             true => writer.write(database.into, &key.name, &[b"DEL", &key.name]),
             false => Ok(()),
         },
+        // Collect short strings without a TTL, to write them together with `MSET`.
         Event::Part(key, Query { step: Step::String(0), .. }, Part::String(text))
             if key.end_ms.is_none() && writer.fits_mset(database.into, &key.name, &text) =>
         {
@@ -133,7 +144,8 @@ pub(super) fn copy_keys(
         }
         event => copy(event, database.into, writer),
     });
-    // After an eviction, the strings that were read may be the only copies, so they are written despite the error.
+    // An eviction makes the read fail. The source may no longer have the strings that were already read, so they are
+    // written despite the error.
     if read.is_ok() || source.eviction.has_happened {
         writer.set_all(database.into, &strings)?;
     }
@@ -154,7 +166,7 @@ impl Written {
     }
 
     /// Adds a key, and returns whether it may have been added before.
-    fn note(&mut self, database: usize, key: &[u8]) -> bool {
+    fn insert(&mut self, database: usize, key: &[u8]) -> bool {
         let index = self.hasher.hash_one((database, key)) as usize % Written::BITS;
         let (byte, bit) = (&mut self.bits[index / 8], 1 << (index % 8));
         std::mem::replace(byte, *byte | bit) & bit != 0
@@ -186,6 +198,7 @@ fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut W
         (Step::Set { .. }, Part::Words(words)) => writer.add(database, [b"SADD", name], &words, 1),
         (_, Part::Fields(fields)) => copy_fields(name, &fields, database, writer),
         (Step::SortedSet(_), Part::Words(mut words)) => {
+            // `ZRANGE` returns each member before its score, and `ZADD` needs the score first.
             words.chunks_mut(2).for_each(<[_]>::reverse);
             writer.add(database, [b"ZADD", name], &words, 2)
         }

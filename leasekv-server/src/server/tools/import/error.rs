@@ -1,4 +1,7 @@
 //! The error that ends an import, with advice on what the operator can do next.
+//!
+//! The *source* is the Redis that is copied, and the *target* is the cluster that receives the keys. The
+//! [marker](super::writer) is a key in the target that records the progress of an unfinished import.
 
 use super::selection::{MARKER, Selection};
 
@@ -16,11 +19,12 @@ pub(super) enum NextStep {
     /// Empty the target first. The source may have lost keys, and another run would refuse to remove their copies.
     StartOver,
     /// Empty the target, and import from the master. The marker records the source's address, so this import cannot be
-    /// continued from another one.
+    /// continued from another address.
     NameMaster,
 }
 
 impl NextStep {
+    /// Builds an error that reports `problem`, and recommends this step.
     pub(super) fn after(self, problem: impl Into<String>) -> Error {
         Error { problem: problem.into(), next: self }
     }

@@ -1,12 +1,16 @@
-//! Uses the source's `INFO` to find out whether it may evict keys, or has done so. No I/O.
+//! Uses `INFO` to find out whether the *source*, the Redis that an import copies, may evict keys or has done so. No
+//! I/O.
 //!
 //! Replies count towards the source's `maxmemory` until they are sent, so reading can make the source evict. The import
 //! therefore refuses a source that is nearly full and may evict, and stops as soon as `evicted_keys` rises.
 //!
-//! After an eviction, the target may have the only copy of a key. A continued import normally deletes the copies of
-//! keys that the source no longer has, and must not do so in this case. So the first run stores the source's
-//! `evicted_keys` and `run_id` as a *note* in the marker. If a later run finds that either has changed, it has a
-//! [`Doubt`], and keeps those copies.
+//! After an eviction, the *target* cluster may have the only copy of a key. An interrupted import can be continued by
+//! another *run* of the command. That run normally deletes the copies of keys that the source no longer has, and must
+//! not do so in this case. So the first run stores the source's `evicted_keys` and `run_id` as a *note* in the
+//! [marker](super::writer), the key in the target that records an unfinished import. If a later run finds that either
+//! has changed, it has a [`Doubt`], and keeps those copies.
+//!
+//! The source's *room* is its free memory below `maxmemory`.
 
 use super::connection::Value;
 use super::error::{Error, NextStep};
@@ -18,7 +22,8 @@ const ADVICE: &str =
     "Raise its maxmemory, or set its maxmemory-policy to noeviction, so that it refuses writes instead";
 /// Redis' default limit for the unread messages of a subscriber.
 pub(super) const SUBSCRIBER_BYTES: usize = 32 << 20;
-/// The free memory that `--follow` needs in addition to that limit, for replies and for the overhead of the buffers.
+/// The free memory that `--follow` needs in addition to the output buffer limit for subscribers, for replies and for
+/// the overhead of the buffers.
 const SPARE_ROOM_BYTES: usize = 8 << 20;
 
 /// The reason to suspect that the source has lost keys. Keys that only the target has must then be kept.
@@ -71,6 +76,7 @@ impl Eviction {
         let mut databases = info.info_lines().filter(|(_, line)| line.starts_with("keys=")).peekable();
         let lacks_ttls = databases.peek().is_some() && databases.all(|(_, line)| line.contains(",expires=0,"));
         let is_limited = number("maxmemory") != Some(0) && policy != "noeviction";
+        // A `volatile-*` policy evicts only keys that have a TTL.
         let is_possible = is_limited && !(policy.starts_with("volatile-") && lacks_ttls);
         // A replica ignores its own `maxmemory`. But its master probably has the same limit, and may evict unnoticed.
         let is_replica = info.info("role") == Some("slave");
@@ -91,7 +97,8 @@ impl Eviction {
         }
     }
 
-    /// Fails if the source may evict, and its room is less than `element_bytes` or [`MIN_ROOM_BYTES`].
+    /// Fails if the source may evict, and its room is less than [`MIN_ROOM_BYTES`] or than `element_bytes`, the size of
+    /// an element that is about to be read.
     pub(super) fn check_room(&self, element_bytes: usize) -> Result<(), Error> {
         let needed = element_bytes.max(MIN_ROOM_BYTES);
         match self.room_bytes.filter(|room| self.is_possible && *room < needed) {
@@ -110,10 +117,11 @@ impl Eviction {
         if self.is_possible { "evict keys" } else { "refuse writes" }
     }
 
-    /// Returns a warning if a stalled import could use up the source's room. With `--follow`, `name_bytes` is the
-    /// output buffer limit for the tracking connection.
-    pub(super) fn warning(&self, name_bytes: Option<usize>) -> Option<String> {
-        let needed = name_bytes.map_or(MIN_ROOM_BYTES, |bytes| bytes.saturating_add(SPARE_ROOM_BYTES));
+    /// Returns a warning if unread output could use up the source's room while the import is frozen or partitioned.
+    /// With `--follow`, `tracking_buffer_bytes` is the output buffer limit for the connection on which the source
+    /// reports changed keys.
+    pub(super) fn warning(&self, tracking_buffer_bytes: Option<usize>) -> Option<String> {
+        let needed = tracking_buffer_bytes.map_or(MIN_ROOM_BYTES, |bytes| bytes.saturating_add(SPARE_ROOM_BYTES));
         let room = self.room_bytes.filter(|room| *room < needed)?;
         Some(format!(
             "warning: the source is {} MiB below its maxmemory, and an import that stalls can take {} MiB. The source may \
@@ -142,8 +150,8 @@ impl Eviction {
         )))
     }
 
-    /// Sets `doubt` from the note that earlier runs have left. Without a note, any eviction since the source started
-    /// may have happened during those runs.
+    /// Sets `doubt` from the note that earlier runs have left. Without a note, the counter is compared with 0, because
+    /// any eviction since the source started may have happened during those runs.
     pub(super) fn continue_from(&mut self, note: Option<&str>) {
         let note = note.map_or_else(|| format!("0 {}", self.run_id), str::to_owned);
         let earlier = note.split_once(' ').filter(|(_, id)| *id == self.run_id).and_then(|it| it.0.parse::<u64>().ok());
@@ -154,7 +162,8 @@ impl Eviction {
         }
     }
 
-    /// The note for later runs; `None` if the source's counter is missing or meaningless.
+    /// The note for later runs: the counter and the `run_id`, or a word that stands for the current [`Doubt`]. `None`
+    /// for [`Doubt::Uncounted`].
     pub(super) fn note(&self) -> Option<String> {
         match self.doubt {
             None => Some(format!("{} {}", self.count?, self.run_id)),

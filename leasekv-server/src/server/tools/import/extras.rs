@@ -1,4 +1,5 @@
-//! Restores what a backup has besides keys: loaded scripts, libraries, and the setting for notifications.
+//! Restores what a backup has besides keys: loaded scripts, function libraries, and the setting
+//! `notify-keyspace-events`.
 
 use super::connection::Value;
 use super::error::Error;
@@ -20,7 +21,8 @@ pub(super) fn describe_library(text: &[u8]) -> String {
     format!("the library \"{}\"", text[..first_line].escape_ascii())
 }
 
-/// Sends a request for which [`is_extra`] holds, after all earlier writes. It is idempotent, so it needs no batch.
+/// Sends a request for which [`is_extra`] holds, after all earlier writes. The request is idempotent, so it is simply
+/// retried, without the [`Writer`]'s protection against duplicates.
 pub(super) fn restore(writer: &mut Writer, words: &[&[u8]]) -> Result<(), Error> {
     writer.drain()?;
     let what = match *words {
@@ -33,8 +35,8 @@ pub(super) fn restore(writer: &mut Writer, words: &[&[u8]]) -> Result<(), Error>
     }
     let reply = writer.settled_target()?.retry(|connection| {
         let reply = connection.call(words)?;
-        // A deposed leader accepts `SCRIPT LOAD`, but keeps the script only locally. It redirects `DBSIZE`, which makes
-        // us repeat the request at the new leader.
+        // A deposed leader accepts `SCRIPT LOAD`, but keeps the script only locally. So `DBSIZE` follows: a deposed
+        // leader redirects it, and both requests are then repeated at the new leader.
         connection.call(&[b"DBSIZE"]).map(|_| reply)
     })?;
     match reply {

@@ -1,4 +1,7 @@
-//! Represents hash fields with their TTLs, and compares them with the target's replies. No I/O.
+//! Represents hash fields with their TTLs for an import, and compares them with the target's replies. No I/O.
+//!
+//! The *source* is the Redis that is copied, and the *target* is the cluster that receives the keys. Expiry times are
+//! on the *import's clock*, [`now_ms`].
 //!
 //! A field expires on the two sides at slightly different times, and Redis counts an expired field in `HLEN` until it
 //! has removed it. So different lengths do not prove that two hashes differ. Instead, each of the source's fields is
@@ -10,7 +13,8 @@ use std::collections::BTreeMap;
 use super::connection::{Value, now_ms};
 use super::link::Arrival;
 
-/// How much two expiry times or delivery times may differ. Clocks drift, and a failover of the target extends TTLs.
+/// How much the two sides may differ in an expiry time, or in the delivery time of a stream's pending entry. Clocks
+/// drift, and a failover of the target extends TTLs.
 pub(super) const TOLERANCE_MS: u64 = 2_000;
 /// A key or field that expires within this time may already have expired on one side.
 const EXPIRY_MARGIN_MS: i64 = 250;
@@ -51,7 +55,7 @@ impl Timing {
         if self == Timing::Absolute { b"HPEXPIRETIME" } else { b"HPTTL" }
     }
 
-    /// Converts a number in the reply to a time on the import's clock.
+    /// Converts a number in the reply to a time on the import's clock; `None` if the field has no TTL or is missing.
     fn end_ms(self, reported: i64, arrival: Arrival) -> Option<i64> {
         let start_ms = if self == Timing::Absolute { -arrival.clock_offset_ms } else { arrival.read_at_ms };
         (reported >= 0).then(|| reported.saturating_add(start_ms).min(LATEST_END_MS))
@@ -71,7 +75,7 @@ pub(super) fn numbers(reply: &Value, count: usize) -> Option<Vec<i64>> {
     reply.items().iter().map(Value::integer).collect::<Option<Vec<_>>>().filter(|all| all.len() == count)
 }
 
-/// Pairs names and values. The fields have no TTLs yet.
+/// Builds fields from alternating names and values. The fields have no TTLs yet.
 pub(super) fn pair(words: Vec<Vec<u8>>) -> Vec<Field> {
     let mut words = words.into_iter();
     std::iter::from_fn(|| Some(Field { name: words.next()?, value: words.next()?, end_ms: None })).collect()
@@ -128,7 +132,7 @@ pub(super) struct Tally {
 
 impl Tally {
     /// Whether the counts prove that the target has no extra fields.
-    pub(super) fn is_even(&self) -> bool {
+    pub(super) fn rules_out_extra_fields(&self) -> bool {
         self.source_length == self.target_length && self.equal == self.target_length
     }
 }

@@ -1,5 +1,5 @@
-//! `import --follow`: copies a source while clients write to it, and keeps the copy up to date until the operator asks
-//! to finish.
+//! `import --follow`: copies a running Redis (the *source*) into a cluster (the *target*) while clients write to the
+//! source, and keeps the copy up to date until the operator asks to finish.
 //!
 //! A single scan cannot produce an exact copy, because keys change after they were read. So the import learns which
 //! keys change, and copies those again:
@@ -9,16 +9,24 @@
 //!    names.
 //! 3. Each *round* takes the names that were reported so far, and copies and compares those keys. It also compares the
 //!    consumer groups of streams, whose changes tracking does not report.
-//! 4. The *finish* runs one more round, and gathers the facts for the [verdict]. It succeeds only if no client writes
-//!    to the source meanwhile.
+//! 4. The *finish* begins when the operator has stopped the clients and asks for it. It runs one more round, and
+//!    gathers the facts for the [verdict], which decides whether both sides are equal. The finish succeeds only if no
+//!    client writes to the source meanwhile.
 //!
-//! A key is always read after its name was taken, so a change during the read reports the name again. After a
-//! successful finish, each key has therefore been compared after its last change. Tracking does not cover function
-//! libraries, so they are copied before the first pass and in each finish.
+//! A round removes a name from the set of reported names before it reads the key. A change during the read therefore
+//! adds the name again. After a successful finish, each key has therefore been compared after its last change. Tracking
+//! does not cover function libraries, so they are copied before the first pass and in each finish.
 //!
 //! Besides the current parts of values, the import keeps the reported names and the names of all streams in memory.
 //! `SWAPDB` and `CONFIG RESETSTAT` at the source count as gaps. Any flush ends the import, even in a database that is
 //! not selected, because the source does not report which database was flushed.
+//!
+//! Terms:
+//!
+//! - A key is *selected* if `--database`, `--match` and `--exclude` allow it to be copied.
+//! - The *pause* is the time for which the source's clients must stay stopped during the finish.
+//! - A [survey](Mirror::survey) reads the source's `INFO`. It detects evictions, flushes and gaps.
+//! - A *continued* import resumes an interrupted one, so the target already has some keys.
 
 use std::time::{Duration, Instant};
 
@@ -67,6 +75,7 @@ pub(super) fn run<'b>(mirror: Mirror<'_, 'b>, libraries: &'b mut Libraries, oper
     }
     follower.copy_libraries()?;
     follower.pass(!follower.mirror.writer.is_continuing())?;
+    // The target has libraries that the source may have lost in a restart. No finish can succeed, so fail now.
     if follower.mirror.report.keeps_libraries() {
         return follower.mirror.report.verdict();
     }
@@ -77,14 +86,14 @@ pub(super) fn run<'b>(mirror: Mirror<'_, 'b>, libraries: &'b mut Libraries, oper
         (0..2).try_for_each(|_| follower.round())?;
         let (report, tracking) = (follower.mirror.report, follower.mirror.tracking);
         report.print_line(&format!("ready: {}. {}", follower.status(), Operator::prompt()));
-        let mut rests_since = Instant::now();
+        let mut last_round_end = Instant::now();
         while !tracking.has_gap() {
             if operator.wants_to_finish() {
                 let Some(refusal) = follower.finish()? else { return Ok(()) };
                 report.print_line(&format!("not finished: {refusal}. {}", Operator::prompt()));
-            } else if tracking.is_filling() || follower.pace.is_round_due(rests_since.elapsed(), tracking.len()) {
+            } else if tracking.is_filling() || follower.pace.is_round_due(last_round_end.elapsed(), tracking.len()) {
                 follower.round()?;
-                rests_since = Instant::now();
+                last_round_end = Instant::now();
             } else {
                 tracking.check()?;
                 report.show_status(|| format!("following: {}", follower.status()));
@@ -101,6 +110,7 @@ struct Follower<'a, 'b> {
 }
 
 impl Follower<'_, '_> {
+    /// Describes the number of changed keys that wait to be copied, and the expected pause.
     fn status(&self) -> String {
         let (behind, pause) = (counted(self.mirror.tracking.len() as u64, "key"), self.pace.pause().as_secs_f64());
         let lost = match self.mirror.report.losses() {
@@ -149,7 +159,8 @@ impl Follower<'_, '_> {
             }
             self.mirror.tracking.sync()?;
             self.mirror.survey()?;
-            // A gap makes the number of changed keys unreliable. Another pass follows then, and makes this check.
+            // A gap makes the number of changed keys unreliable. So the check for keys that `SCAN` has omitted is left
+            // to the next pass.
             if !self.mirror.tracking.has_gap() {
                 self.mirror.source.check_scan(database, &scan, self.mirror.tracking.churn())?;
             }
@@ -159,7 +170,8 @@ impl Follower<'_, '_> {
         if is_empty { Ok(()) } else { self.find_surplus() }
     }
 
-    /// Runs a round in the middle of a pass if many names have piled up, so that tracking does not have to drop them.
+    /// Runs a round in the middle of a pass if many names have piled up, so that tracking does not reach its memory
+    /// limit, which would cause a gap.
     fn drain_names_if_many(&mut self) -> Result<(), Error> {
         match self.mirror.tracking.is_filling() {
             true => self.round(),
@@ -198,8 +210,8 @@ impl Follower<'_, '_> {
     }
 
     /// Handles `keys` that only the target had, given with the target's database numbers. Each is looked up again,
-    /// because the source may have changed. If the source still lacks it, the key is deleted, unless another client has
-    /// written it or the source may have evicted it. In those cases it is reported.
+    /// because the source may have changed. If the source still lacks it, the key is deleted from the target. It is
+    /// kept and reported instead if another client has written it to the target, or if the source may have evicted it.
     fn remove_own(&mut self, keys: Vec<(usize, Vec<u8>)>) -> Result<(), Error> {
         let all = keys.iter().map(|(database, name)| Fingerprint::of(*database, name));
         let foreign = ownership::foreign(self.mirror.writer.settled_target()?, all.collect(), None)?;
@@ -218,6 +230,7 @@ impl Follower<'_, '_> {
                         _ if foreign.contains(&Fingerprint::of(into, &name)) && !is_expiring => {
                             report.differs(into, &name, "only the target has it");
                         }
+                        // Suspect an eviction only if no expiry, reported change or `--exclude` explains the absence.
                         Some(doubt) if !is_expiring && !tracking.has(&name) && !selection.excludes(&name) => {
                             report.kept(into, &name, doubt.reason())
                         }
@@ -283,7 +296,7 @@ impl Follower<'_, '_> {
         Ok(for_large.min(ended - start))
     }
 
-    /// Tries to finish. Returns the reason if the import must go on.
+    /// Tries to finish. Returns `None` if both sides are equal, or else the reason why the import must keep following.
     fn finish(&mut self) -> Result<Option<Refusal>, Error> {
         self.mirror.report.print_line("finishing");
         let mut retries = Vec::new();
@@ -309,20 +322,23 @@ impl Follower<'_, '_> {
         let (start, before) = (Instant::now(), self.mirror.survey()?);
         tracking.sync()?;
         let sent_before = tracking.sent();
+        // Retry the keys that could not be copied earlier.
         tracking.add(std::mem::take(&mut self.mirror.given_up));
         self.round()?;
         self.copy_libraries()?;
         std::thread::sleep(QUIET.saturating_sub(start.elapsed()));
-        // Compare the counts before the sync below. If a write has made them differ, tracking has then reported its
-        // key.
+        // Compare the counts before the sync below. If a client's write makes the counts differ, the sync then delivers
+        // the key's name, which explains the difference.
         let has_patterns = self.mirror.source.selection().has_patterns();
         let counts_differ = !has_patterns && !self.has_same_counts()?;
         let differing_library = self.libraries.compare(self.mirror.source, self.mirror.writer, report)?;
         tracking.sync()?;
         let (changed, sent_names) = (self.find_change()?, tracking.sent() - sent_before);
         let (others, after) = (self.mirror.source.other_databases()?, self.mirror.survey()?);
-        let has_counted = (after.writes, after.saves) != (before.writes, before.saves);
-        let rewritten = if has_counted && changed.is_none() { self.find_rewritten(&others, before)? } else { None };
+        // If the write counter has changed but no key differs, a client may be rewriting a key with the same value.
+        let has_counter_changed = (after.writes, after.saves) != (before.writes, before.saves);
+        let rewritten =
+            if has_counter_changed && changed.is_none() { self.find_rewritten(&others, before)? } else { None };
         Ok(Facts {
             is_followed: true,
             counters: Some([before, after]),
@@ -339,8 +355,8 @@ impl Follower<'_, '_> {
         })
     }
 
-    /// Returns a key that has come to differ since the last round. The reported keys are compared, because a report
-    /// alone does not prove a write: the key may have expired.
+    /// Returns a key that has changed since the last round, and now differs between the two sides. The reported keys
+    /// are compared, because a report alone does not prove a write: the key may have expired.
     fn find_change(&mut self) -> Result<Option<SourceKey>, Error> {
         self.mirror.survey()?;
         let names = self.mirror.tracking.peek();
@@ -361,8 +377,9 @@ impl Follower<'_, '_> {
     /// Returns a selected key that was written since the last round, although its value may be unchanged. Such a key
     /// was reported by tracking and still exists, so the report was not caused by its expiry.
     ///
-    /// Two ambiguous cases are skipped: a name that also exists in one of the unselected databases `others`, and a hash
-    /// if any fields have expired since `before`.
+    /// Two ambiguous cases are skipped. Reports do not name the database, so a name is skipped if it also exists in one
+    /// of the unselected databases `others`. An expiring field causes a report too, so hashes are skipped if any fields
+    /// have expired since `before`.
     fn find_rewritten(&mut self, others: &[usize], before: Activity) -> Result<Option<SourceKey>, Error> {
         let sent = self.mirror.tracking.peek();
         let may_have_expired = self.mirror.survey()?.expired_fields != before.expired_fields;
@@ -389,6 +406,7 @@ impl Follower<'_, '_> {
         let at_source = self.mirror.source.link.ask_one(0, &request)?;
         let at_target = self.mirror.writer.settled_target()?.ask_one(0, &request)?;
         Ok(selection.scope().all(|into| {
+            // The target has one extra key, the marker that records the import's progress.
             let marker = u64::from(into == selection.marker_database());
             let (least, most) = persistent_keys(&at_source, selection.database.unwrap_or(into)).into_inner();
             let copied = persistent_keys(&at_target, into);

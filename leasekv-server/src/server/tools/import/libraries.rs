@@ -1,8 +1,10 @@
-//! Copies and compares function libraries. A library belongs to no database, so libraries are copied only if neither
-//! `--database` nor `--match` is given.
+//! Copies function libraries (`FUNCTION LOAD`) from the *source* Redis to the *target* cluster, and compares them. A
+//! library belongs to no database, so libraries are copied only if neither `--database` nor `--match` is given.
 //!
-//! Libraries are loaded outside the writer's batches. Their fingerprints are stored in the marker beforehand, so that a
-//! later run can distinguish the copies from libraries that the target already had.
+//! An interrupted import can be continued by another *run* of the command. That run must distinguish the copied
+//! libraries from those that the target already had. So the *fingerprint* (a hash) of each library's code is stored in
+//! the [marker](super::writer), the key in the target that records an unfinished import. A library is not loaded in the
+//! same transaction as its fingerprint, so the fingerprint is stored first.
 
 use std::collections::BTreeMap;
 
@@ -25,6 +27,7 @@ type Texts = BTreeMap<Vec<u8>, Vec<u8>>;
 #[derive(Default)]
 pub(super) struct Libraries {
     copied: Texts,
+    /// Whether the copies made by earlier runs were already added to `copied`.
     knows_earlier_runs: bool,
     /// Whether, at the last check, the source had or may have had libraries that are not copied.
     pub are_left_out: bool,
@@ -32,7 +35,7 @@ pub(super) struct Libraries {
 
 impl Libraries {
     /// Gives the target the source's libraries, and deletes the copies of those that the source no longer has. Copies
-    /// from earlier runs stay if the source may have lost data since.
+    /// from earlier runs stay if the source may have lost data since those runs, for example in a restart.
     pub(super) fn copy(&mut self, source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), Error> {
         let wanted = self.wanted(source, report)?;
         if writer.is_continuing() && !self.are_left_out && !std::mem::replace(&mut self.knows_earlier_runs, true) {
@@ -53,7 +56,8 @@ impl Libraries {
             report.print_line(&format!("removed from the target: the library {}: {reason}", name.escape_ascii()));
         }
         for (name, text) in wanted.iter().filter(|(name, text)| self.copied.get(*name) != Some(text)) {
-            // A library that was kept may have a function of the same name.
+            // If loading fails, the cause may be a library from an earlier run that was kept and has a function of the
+            // same name.
             let advice = if report.keeps_libraries() { KEPT_LIBRARIES } else { ONLY_KEYS };
             extras::restore(writer, &[b"FUNCTION", b"LOAD", b"REPLACE", text])
                 .map_err(|error| error.with_line(advice))?;
@@ -87,7 +91,8 @@ impl Libraries {
         Ok(differing)
     }
 
-    /// The source's libraries, if they are to be copied.
+    /// Returns the source's libraries. The result is empty if the options leave libraries out, or if the source does
+    /// not list them. Also updates `are_left_out`.
     fn wanted(&mut self, source: &mut Source, report: &Report) -> Result<Texts, Error> {
         let is_selected = source.selection().is_default();
         let count = source
@@ -151,6 +156,7 @@ pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report)
     Ok(())
 }
 
+/// The result of `FUNCTION LIST`.
 enum Listed {
     All(Texts),
     TooLarge,

@@ -1,4 +1,5 @@
-//! A connection to the source or the target that reconnects after a failure.
+//! A connection that reconnects after a failure. An import has one to each *side*: the Redis that it copies (the
+//! source), and the cluster that receives the keys (the target).
 //!
 //! Transient errors are retried until there has been no progress for `--timeout`. A pipeline of reads resumes with the
 //! first request that got no reply. Writes cannot simply be repeated, so [the writer](super::writer) has its own
@@ -30,11 +31,12 @@ pub(super) trait Dialer {
 
     fn dial(&mut self) -> Result<Connection, Trouble>;
 
-    /// Follows a redirect with the next connection, or fails with a message.
+    /// Handles a `MOVED` reply: makes the next connection go to `address`, or fails if this side must not be
+    /// redirected.
     fn redirect(&mut self, address: String) -> Result<(), Error>;
 }
 
-/// The timing and the size of a reply. Times are on the import's clock.
+/// The timing and the size of a reply. Times are on the import's own clock, [`now_ms`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrival {
     /// When the first reply of the same pipeline arrived.
@@ -51,7 +53,9 @@ pub(super) struct Link<'a, D> {
     connection: Option<Connection>,
     /// How long failures may go on without any progress.
     timeout: Duration,
+    /// The time of the first failure since the last progress.
     failing_since: Option<Instant>,
+    /// The reasons for failures that were already printed.
     reported: Reported,
     reported_at: Instant,
     report: &'a Report,
@@ -102,6 +106,8 @@ impl<'a, D: Dialer> Link<'a, D> {
         Ok(None)
     }
 
+    /// Restarts the timeout. [`attempt`](Self::attempt) does not do this itself, because only its caller knows whether
+    /// a successful step was real progress.
     pub(super) fn note_progress(&mut self) {
         self.failing_since = None;
     }
@@ -180,7 +186,7 @@ impl<'a, D: Dialer> Link<'a, D> {
     }
 
     /// Returns the next page of a scan, without duplicates; `None` at the end. A later page may repeat a key. `COUNT`
-    /// adapts to the lengths of the names, so that a reply stays near [`SCAN_BYTES`] at most.
+    /// adapts to the lengths of the names, so that a reply has at most about [`SCAN_BYTES`].
     pub(super) fn next_keys(&mut self, scan: &mut Scan) -> Result<Option<Vec<Vec<u8>>>, Error> {
         let Some(cursor) = scan.cursor.take() else { return Ok(None) };
         let (reply, bytes) = loop {
@@ -190,6 +196,7 @@ impl<'a, D: Dialer> Link<'a, D> {
                 found = Some((reply, arrival.bytes));
                 Ok(())
             })?;
+            // If the reply was too large for us, or the server closed the connection, retry with a tenth of the count.
             match found {
                 Some((Value::LongReply, _)) if scan.count > 1 => scan.count = scan.count.div_ceil(10),
                 Some(found) => break found,

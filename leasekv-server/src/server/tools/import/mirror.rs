@@ -1,8 +1,19 @@
-//! Copies and compares individual keys while clients write to the source.
+//! Copies and compares individual keys for `import --follow`, while clients write to the source. The *source* is the
+//! Redis that is copied, and the *target* is the cluster that receives the keys.
 //!
-//! A value is read in parts, so a concurrent write can leave a *torn* copy that mixes old and new parts. That is
-//! harmless: tracking reports the write, so the key is copied again in a later round. Each copy is also compared with
-//! the source, and a key that differs is queued for the next round in the same way.
+//! A large value is read in parts, with several requests, so a concurrent write can leave a *torn* copy that mixes old
+//! and new parts. That is harmless: tracking reports the write, so the key is copied again in a later round. Each copy
+//! is also compared with the source, and a key that differs is queued for the next round in the same way.
+//!
+//! Terms:
+//!
+//! - [Tracking](super::tracking) is the `CLIENT TRACKING` connection on which the source reports the names of changed
+//!   keys.
+//! - A *gap* means that tracking may have missed changes, so that all keys must be compared again.
+//! - A [round](super::following) copies the keys that have changed since the previous round.
+//! - The *finish* is the last round and the final checks. The operator requests it after stopping the source's clients.
+//! - To *give up* a key is to report that it cannot be copied. The key is then *lost*, and the import cannot succeed
+//!   unless a later copy of it does.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +79,7 @@ impl<'a, 'b> Mirror<'a, 'b> {
         if self.tracking.is_flushed() {
             return Err(flushed());
         }
-        if now.surveys < before.surveys {
+        if now.info_calls < before.info_calls {
             self.tracking.note_gap("the source's statistics were reset");
         } else if now.swaps != before.swaps {
             self.tracking.note_gap("databases were swapped");
@@ -77,14 +88,15 @@ impl<'a, 'b> Mirror<'a, 'b> {
     }
 
     /// Lists the databases that have keys on either side, and in which a reported name must therefore be looked up.
-    /// Call this after taking the names, so that a newly used database is included.
+    /// Tracking does not say which database a key is in. Call this after taking the names from tracking, so that a
+    /// newly used database is included.
     pub(super) fn databases(&mut self) -> Result<Vec<Database>, Error> {
         self.databases.values_mut().for_each(|database| database.keys = Some(0));
         self.databases.extend(self.source.databases()?.into_iter().map(|it| (it.number, it)));
         Ok(self.databases.values().copied().collect())
     }
 
-    /// Notes a database in which the target has keys, perhaps from an earlier run.
+    /// Notes a database in which the target has keys, perhaps from an interrupted import that is now continued.
     pub(super) fn note_database(&mut self, number: usize, into: usize) {
         self.databases.entry(number).or_insert(Database::empty(number, into));
     }
@@ -93,15 +105,17 @@ impl<'a, 'b> Mirror<'a, 'b> {
     pub(super) fn refresh(&mut self, database: Database, names: Vec<Vec<u8>>) -> Result<(), Error> {
         names.iter().for_each(|name| self.report.allow_retry(database.into, name));
         let [old, new] = comparing::split_by_target(self.writer, database.into, names)?;
+        // `old` keys exist in the target, and `new` keys do not. Each key that is found at the source is removed from
+        // `gone`, which leaves the keys to delete.
         let (mut gone, mut copied) = (Names::from_iter(old.iter().cloned()), Vec::new());
         for (names, is_old) in [(new, false), (old, true)] {
             self.writer.is_rewriting = is_old;
-            let is_replaced = |name: &[u8]| {
+            let may_exist = |name: &[u8]| {
                 gone.remove(name);
                 copied.push(name.to_vec());
                 is_old
             };
-            copying::copy_keys(self.source, self.writer, database, names, is_replaced)?;
+            copying::copy_keys(self.source, self.writer, database, names, may_exist)?;
         }
         self.writer.is_rewriting = false;
         // Before deleting copies, make sure that the source has not lost these keys by eviction or a flush.
@@ -120,8 +134,8 @@ impl<'a, 'b> Mirror<'a, 'b> {
         Ok(())
     }
 
-    /// Gives up the keys for which the target has refused a request, unless they may have changed meanwhile. In that
-    /// case a torn value may have caused the refusal, and the key will be copied again.
+    /// Gives up the keys for which the target has refused a request, unless they may have changed meanwhile. For a
+    /// changed key, a torn value may have caused the refusal, and the next copy may succeed.
     fn give_up_refused(&mut self) -> Result<(), Error> {
         let refused = self.writer.take_refused();
         if !refused.is_empty() {

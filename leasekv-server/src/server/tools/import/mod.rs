@@ -1,11 +1,13 @@
 //! `leasekv-server import`: copies the keys of a running Redis, or those in a backup, into a cluster.
 //!
-//! An import from a running server has four steps:
+//! The *source* is the Redis or the backup, and the *target* is the cluster. An import from a running server has four
+//! steps:
 //!
 //! 1. It stores a *marker* in the target. This key records the progress, so that an interrupted import can be
 //!    continued.
 //! 2. It lists the source's keys with `SCAN`, reads each value in parts, and writes the parts to the target.
-//! 3. It compares both sides. With `--follow`, it keeps copying changed keys until the operator tells it to finish.
+//! 3. It compares both sides. With `--follow`, it keeps copying changed keys in *rounds*, until the operator asks it to
+//!    finish.
 //! 4. It deletes the marker, if both sides are equal.
 //!
 //! A key that cannot be copied is reported as "not carried over", and the code calls it *lost*. The import then copies
@@ -135,6 +137,7 @@ pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String,
     copy(origin, destination).map_err(|error| error.problem)
 }
 
+/// Imports from a running server. With `--follow`, a second thread collects the names of the keys that change.
 fn copy(origin: &Origin, destination: &Destination) -> Result<String, Error> {
     let report = Report::new();
     let operator = origin.is_followed.then(Operator::listen).transpose()?;
@@ -157,7 +160,7 @@ fn copy(origin: &Origin, destination: &Destination) -> Result<String, Error> {
     })
 }
 
-/// Stores the marker in the target, calls `equalize` to make both sides equal, and deletes the marker. Returns the
+/// Stores the marker in the target, calls `equalize` to copy and compare the keys, and deletes the marker. Returns the
 /// summary. After a failure the marker stays, and the error says how to go on.
 fn transfer<'a>(
     origin: &Origin,
@@ -178,6 +181,7 @@ fn transfer<'a>(
         return Err("the source and the target are the same. Name a member of the target with --at HOST:PORT".into());
     }
     let run = || {
+        // Store the source's eviction counter in the marker, so that a later run can detect evictions since now.
         if !writer.is_continuing() {
             writer.set_note(source.eviction.note());
         }
@@ -201,8 +205,8 @@ fn transfer<'a>(
         Ok(report.summary(keys))
     };
     run().map_err(|mut error: Error| {
-        // Store the pending writes, because the target may now get the only copy of these keys. The note tells later
-        // runs about the eviction.
+        // The source may have evicted keys that were read but not yet written, so store the pending writes. Also record
+        // the eviction in the marker, so that a later run does not delete the copies of the evicted keys.
         if source.eviction.has_happened {
             writer.set_note(source.eviction.note());
             if let Err(other) = writer.drain() {

@@ -1,4 +1,6 @@
 //! Receives the operator's request to finish `import --follow`: the signal SIGUSR1, or Enter at a terminal.
+//!
+//! `--follow` keeps copying changed keys from the *source* Redis until this request arrives.
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -25,7 +27,7 @@ impl Operator {
         take_lines();
         let enter = if has_terminal() { "press Enter, or " } else { "" };
         let command = match std::process::id() {
-            // PID 1 means that we run in a container. On the host, that PID is a different process.
+            // PID 1 means that we run in a container. On the host, `kill -USR1 1` would signal a different process.
             1 => "docker kill -s USR1 CONTAINER".to_owned(),
             id => format!("kill -USR1 {id}"),
         };

@@ -1,4 +1,5 @@
-//! The options that say where the keys of a running server come from, and how to log in there.
+//! Reads the options of `import` that describe the *source*, the running Redis whose keys are copied: its URL, its
+//! password and its TLS files.
 
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStringExt;
@@ -16,6 +17,7 @@ use leasekv::text;
 /// The environment variable that may contain the source's password.
 pub(super) const PASSWORD_VARIABLE: &str = "LEASEKV_SOURCE_PASSWORD";
 
+/// The source of an import from a running server, and which of its keys are copied.
 #[derive(Debug)]
 pub struct Origin {
     pub(super) url: Url,
@@ -81,7 +83,8 @@ impl Origin {
         Ok(Some(Origin { url, tls, selection, is_followed: options.contains_key("follow") }))
     }
 
-    /// Identifies the source when an import is continued.
+    /// Identifies the source and the selected keys. The cluster stores this text during the import, and an interrupted
+    /// import can be continued only with the same text.
     pub(super) fn name(&self) -> String {
         self.selection.name(match self.selection.database {
             Some(database) => format!("database {database} at {}", self.url.address),

@@ -1,12 +1,14 @@
 //! Distinguishes the keys that an unfinished import has written from the keys of other clients.
 //!
-//! A continued import overwrites and deletes keys in the target, so it must know which ones are its own. Each batch
-//! therefore appends an 8-byte fingerprint of each key that it creates to the list [`MARKER`]. This happens in the same
-//! transaction as the writes, so the list is complete whenever the import is interrupted. A key whose fingerprint is
-//! not in the list is *foreign*.
+//! An interrupted import can be continued by running the command again. The new process overwrites and deletes keys in
+//! the *target* cluster, so it must know which keys the import has written. The [writer](super::writer) sends its
+//! writes in transactions, called *batches*. Each batch appends an 8-byte *fingerprint* of each key that it creates to
+//! the *marker*, the list key [`MARKER`] in the target. Keys and fingerprints are written atomically, so the list is
+//! complete whenever the import is interrupted. A key whose fingerprint is not in the list is *foreign*.
 //!
-//! A restore needs no fingerprints, because the backup file lists the keys in a fixed order. It appends only its
-//! *position*: the number of the backup's requests that it has started. This saves memory in the target.
+//! The restore of a backup stores no fingerprints, because the file lists the keys in a fixed order. Each batch appends
+//! only a *position*: the number of the backup's requests that were at least partly written. The fingerprints can be
+//! recomputed by reading the file up to that position. This saves memory in the target.
 
 use std::collections::HashSet;
 use std::hash::Hasher;
@@ -21,7 +23,7 @@ use super::report::{Report, counted};
 use super::selection::MARKER;
 use super::target::Target;
 
-/// The first byte of an element with fingerprints. No mark begins with it.
+/// The first byte of an element with fingerprints. It distinguishes such an element from the marker's other elements.
 const TAG: u8 = b'#';
 /// The first byte of an element with a position.
 const POSITION_TAG: &str = "@";
@@ -30,7 +32,7 @@ const MAX_PER_ELEMENT: usize = 4_096;
 const ELEMENTS_PER_READ: usize = 128;
 /// The most fingerprints that are checked at once. They take about 40 MB.
 const MAX_CHECKED: usize = 3_500_000;
-/// The most foreign keys that are named.
+/// The most foreign keys whose names are printed.
 const MAX_NAMED: usize = 20;
 
 /// A hash of a key's name and database. It is the same in every process, so that a later run can recognize the key.
@@ -69,7 +71,7 @@ pub(super) fn elements(mut all: Vec<Fingerprint>, max_bytes: usize) -> Vec<Vec<u
     chunks.map(|some| [TAG].into_iter().chain(some.iter().flat_map(|it| it.0)).collect()).collect()
 }
 
-/// Returns those of `keys` that the import has not written.
+/// Returns those of `keys` that the import has not written. `listing` is the backup, if one is restored.
 pub(super) fn foreign(
     target: &mut Target,
     mut keys: HashSet<Fingerprint>,
@@ -105,7 +107,7 @@ pub(super) fn foreign(
     Ok(keys)
 }
 
-/// Fails if the databases in `scope` have keys that the import has not written, and names the first of them.
+/// Fails if the databases in `scope` have keys that the import has not written, and prints up to [`MAX_NAMED`] of them.
 pub(super) fn check(
     target: &mut Target,
     scope: Range<usize>,
@@ -122,6 +124,7 @@ pub(super) fn check(
         }
         Ok(found.is_empty())
     })?;
+    // The scan stops early once it has found foreign keys. Their number is then only a lower bound.
     let is_complete = found.is_empty();
     if is_complete {
         found = foreign(target, unchecked, listing)?;
@@ -130,6 +133,7 @@ pub(super) fn check(
         report.end();
         return Ok(());
     }
+    // Only fingerprints were kept, so a second scan is needed to find the names.
     let (count, mut named) = (counted(found.len() as u64, "key"), 0);
     for_each_key(target, scope, |_, database, key| {
         if found.remove(&Fingerprint::of(database, key)) {

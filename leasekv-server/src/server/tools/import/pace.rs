@@ -1,4 +1,8 @@
-//! Schedules the rounds of `--follow`, and estimates how long the applications must pause for the finish. No I/O.
+//! Schedules the rounds of `import --follow`, and estimates the pause. No I/O.
+//!
+//! A [round](super::following) copies the keys that clients have changed in the *source* Redis since the previous
+//! round. It also checks the consumer groups of streams for changes. To finish the import, the operator stops the
+//! clients and requests a last round. The *pause* is the time from that request to the end of the import.
 //!
 //! A key is copied in full each time it changes, so back-to-back rounds would keep the source busy with the same large
 //! keys. The import therefore waits between rounds; the code calls this wait the *rest*:
@@ -23,10 +27,12 @@ const MIN_REST: Duration = Duration::from_millis(100);
 /// Limits the rest by the amount of data in the round. A slow round with little data has mostly waited, for example for
 /// a failover, and needs no long rest.
 const BYTES_PER_SECOND_OF_REST: f64 = 256_000.0;
-/// The rest ends when this many keys are waiting for each started second of the last round. Resting saves work only if
-/// the same keys change repeatedly. If different keys keep changing, it only lengthens the pause.
+/// The rest ends early when the number of changed keys reaches this number times the duration of the last round,
+/// rounded up to whole seconds. Resting saves work only if the same keys change repeatedly. If different keys keep
+/// changing, it only lengthens the pause.
 const BACKLOG_PER_SECOND: usize = 2_000;
-/// A large key no longer counts towards the pause once it has been unchanged for its rest plus this time.
+/// A large key no longer counts towards the pause once it has been unchanged for this time plus [`REST_FACTOR`] times
+/// the duration of its last copy.
 const LARGE_KEY_RETENTION: Duration = Duration::from_secs(60);
 
 /// How long some work took, and when it ended.
@@ -41,6 +47,7 @@ impl Effort {
         Effort { took: now - start, ended: now }
     }
 
+    /// When the longest possible rest after this work ends.
     fn due(self) -> Instant {
         self.ended + REST_FACTOR * self.took
     }
@@ -71,7 +78,7 @@ impl Pace {
         rested >= MIN_REST && (rested >= rest || backlog / BACKLOG_PER_SECOND > self.round.as_secs() as usize)
     }
 
-    /// Notes the copy of a large key.
+    /// Records how long the copy of a large key took.
     pub(super) fn note_large(&mut self, name: Vec<u8>, effort: Effort) {
         self.large.insert(name, effort);
     }
@@ -86,8 +93,11 @@ impl Pace {
         (self.round, self.streams, self.round_bytes) = (took, for_streams, bytes);
     }
 
-    /// Estimates the time from the operator's request to the end of the import. In the worst case, a round has just
-    /// begun. The last round follows, which takes at least [`QUIET`], and then a final check of the streams.
+    /// Estimates the time from the operator's request to the end of the import. It is the sum of three times:
+    ///
+    /// - A round that has just begun when the request arrives.
+    /// - The last round, which may have to copy every large key, and takes at least [`QUIET`].
+    /// - A final check of the streams.
     pub(super) fn pause(&self) -> Duration {
         let large: Duration = self.large.values().map(|it| it.took).sum();
         self.round + QUIET.max(self.small + large + self.streams) + self.streams

@@ -1,4 +1,8 @@
-//! An import without `--follow`: copies a source whose writers have stopped, and compares both sides.
+//! An import without `--follow`: copies a Redis (the *source*) whose clients have stopped writing, and compares it with
+//! the cluster.
+//!
+//! The source's counters are read before and after the comparison, so that the [verdict] can detect a client that still
+//! writes.
 
 use super::activity::Activity;
 use super::error::Error;
@@ -9,6 +13,7 @@ use super::verdict::{self, Facts, Verdict};
 use super::writer::Writer;
 use super::{comparing, copying};
 
+/// Copies all selected keys and function libraries. Succeeds only if both sides are then equal.
 pub(super) fn run(
     source: &mut Source,
     writer: &mut Writer,

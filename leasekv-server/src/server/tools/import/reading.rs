@@ -1,12 +1,15 @@
-//! Builds the requests that read a value in parts, and decodes their replies. No I/O.
+//! Builds the requests with which an import reads a value in parts, and decodes their replies. No I/O.
 //!
-//! A value can be far too large for one reply, and the sizes of its elements are not known in advance. So a [`Reading`]
-//! keeps a stack of the [`Step`]s that are left, and adapts the number of elements per request. It starts with a single
-//! element if the collection is large. After each reply, it asks for as many elements as fit into a part, judging by
-//! the sizes seen so far, but for at most four times as many as before. For example, a large list of small elements is
-//! read in parts of 1, 4, 16, 64 and so on, up to [`MAX_COUNT`].
+//! A value can be far too large for one reply, so it is read in *parts*, one per request. The sizes of its elements are
+//! not known in advance. So a [`Reading`] keeps a stack of the [`Step`]s that are left, and adapts the number of
+//! elements per request. It starts with a single element if the collection is large. After each reply, it asks for as
+//! many elements as fit into [`PART_BYTES`], judging by the sizes seen so far. The count grows by at most a factor of
+//! four each time. For example, a large list of small elements is read in parts of 1, 4, 16, 64 and so on, up to
+//! [`MAX_COUNT`].
 //!
-//! The requests work on both the source and the target, so the comparison uses them too.
+//! The *source* is the Redis that is copied, and the *target* is the cluster that receives the keys. The requests work
+//! on both, so the [comparison](super::comparing) uses them too. Times are on the *import's clock*, which is this
+//! process's [monotonic clock](super::connection::now_ms).
 
 use std::num::NonZeroUsize;
 
@@ -69,6 +72,7 @@ impl Kind {
     }
 
     /// A collection of at most this size has so few elements that the [`samples`](Self::samples) cover all of them.
+    /// This assumes at least 256 bytes per node of a list or stream, and 16 bytes per element of other types.
     fn sampled_bytes(self) -> usize {
         self.samples() * if matches!(self, Kind::List | Kind::Stream) { 256 } else { 16 }
     }
@@ -87,6 +91,7 @@ impl Kind {
     }
 }
 
+/// A key at the source, with what was looked up before reading its value.
 #[derive(Debug)]
 pub(super) struct Key {
     pub name: Bytes,
@@ -126,7 +131,7 @@ impl Key {
     }
 }
 
-/// The part of a value that one request reads. Each variant says where the part begins.
+/// The part of a value that one request reads. A number is the offset in bytes or elements at which the part begins.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     String(usize),
@@ -152,14 +157,18 @@ pub(super) enum Step {
         group: Bytes,
         from: Id,
     },
+    /// A stream's entries, starting at this ID.
     Entries(Id),
+    /// A stream's metadata: see [`Counters`].
     Counters,
 }
 
+/// The decoded reply to one [`Step`].
 #[derive(Debug, PartialEq)]
 pub(super) enum Part {
     String(Bytes),
-    /// Elements, members, or members and their scores.
+    /// A list's elements, a set's members, a sorted set's members alternating with their scores, or the names of a
+    /// group's consumers.
     Words(Vec<Bytes>),
     Fields(Vec<Field>),
     Length(i64),
@@ -186,20 +195,23 @@ impl Part {
     }
 }
 
+/// A consumer group, from `XINFO GROUPS`.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Group {
     pub name: Bytes,
     pub last_id: Id,
+    /// The field `entries-read`, if the server knows it.
     pub read: Option<i64>,
     consumers: i64,
     pending: i64,
 }
 
+/// A pending entry of a consumer group, from `XPENDING`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Pending {
     pub id: Id,
     pub consumer: Bytes,
-    /// On the import's clock.
+    /// When the entry was last delivered, on the import's clock.
     pub delivered_ms: i64,
     pub deliveries: i64,
 }
@@ -217,11 +229,12 @@ pub(super) struct Counters {
 pub(super) enum Failure {
     /// It has expired, or a client has deleted or replaced it.
     Gone,
-    /// It cannot be carried over, for this reason.
+    /// It cannot be copied, for this reason.
     Unsupported(String),
 }
 
 impl Failure {
+    /// Classifies an error reply or an unexpected reply.
     pub(super) fn of(reply: &Value) -> Failure {
         match reply {
             Value::Error(error)
@@ -372,7 +385,8 @@ fn pending(row: Value, now_ms: i64) -> Result<Pending, Failure> {
     Ok(Pending {
         id: known(Id::parse(&id), &id)?,
         consumer,
-        // Redis counts from 1970 for an entry that was claimed with `TIME 0`.
+        // For an entry that was claimed with `TIME 0`, Redis counts the idle time from 1970. A clock difference could
+        // then make the result negative.
         delivered_ms: now_ms.saturating_sub(idle_ms.max(0)).max(0),
         deliveries: known(deliveries.integer(), &deliveries)?,
     })
@@ -394,7 +408,7 @@ pub(super) enum Depth {
     Copy,
     /// Like `Copy`, plus the length of each collection.
     Compare,
-    /// Like `Compare`, but without the entries of streams.
+    /// Like `Compare`, but without the entries of streams. `--follow` uses this to poll consumer groups for changes.
     Groups,
 }
 
@@ -417,12 +431,13 @@ pub(super) struct Reading {
     is_measured_whole: bool,
     /// The number of elements, if it was read.
     length: Option<NonZeroUsize>,
-    /// An upper bound on the part of `bytes` that a stream's groups take, once they are read.
+    /// An upper bound on the share of `bytes` that a stream's consumer groups take. It is 0 until the groups are read.
     group_bytes: usize,
     /// The average size of the elements in the last part.
     recent_bytes: usize,
-    /// The number of elements in the next part, and in the first part of each step.
+    /// The number of elements that the next query asks for.
     count: usize,
+    /// The initial `count`. When a step is complete, `count` is reduced to at most this.
     first_count: usize,
     /// The hash fields that were read, but whose TTLs were not read yet.
     fields: Vec<Field>,
@@ -438,10 +453,12 @@ impl Reading {
             Kind::Set => vec![Step::Set { cursor: b"0".to_vec() }],
             Kind::Hash => vec![Step::Hash { cursor: b"0".to_vec() }],
             Kind::Stream if extras.depth == Depth::Groups => vec![Step::Counters, Step::Groups],
-            // The groups come first, because their pending entries can only be written to a stream without entries.
+            // The steps run from last to first. Groups are read before entries, because the copy can recreate pending
+            // entries only while the target's stream is empty.
             Kind::Stream => vec![Step::Counters, Step::Entries(Id::default()), Step::Groups],
         };
         let is_large = bytes > Some(PART_BYTES);
+        // Read the length first if the comparison needs it, or if it helps to choose the size of the parts.
         if kind != Kind::String && (extras.depth != Depth::Copy || is_large || bytes > Some(kind.sampled_bytes())) {
             steps.push(Step::Length);
         }
@@ -495,7 +512,8 @@ impl Reading {
         self.bytes.zip(self.length).map_or(0, |(bytes, length)| bytes.saturating_sub(other_bytes) / length)
     }
 
-    /// A lower bound on the size of the largest element, namely the mean size. 0 if `query` reads consumer groups.
+    /// Returns the mean size of the elements. The largest element is at least that large, so the source needs that much
+    /// free memory for a reply. 0 if `query` reads consumer groups.
     pub(super) fn element_bytes(&self, query: &Query) -> usize {
         match query.step {
             Step::Groups | Step::Consumers { .. } | Step::Pending { .. } => 0,
@@ -542,12 +560,14 @@ impl Reading {
         // about a stream's pending entries.
         let mean_bytes = if matches!(query.step, Step::Pending { .. }) { 0 } else { self.mean_bytes(0) };
         let fitting = query.part_bytes / element_bytes.max(mean_bytes).max(1);
-        // The source may refuse the command for the length. Only sets and hashes need it, for their comparison.
+        // The source may refuse a command such as `LLEN`. Only the comparison of sets and hashes depends on the length,
+        // so the refusal is ignored for other types.
         if matches!((&query.step, &reply), (Step::Length, Value::Error(_)))
             && !matches!(self.kind, Kind::Set | Kind::Hash)
         {
             return Ok(None);
         }
+        // The reply exceeded our size limit and was discarded. Ask again for fewer elements.
         if reply == Value::LongReply && self.count > 1 {
             self.count = fitting.max(1);
             self.steps.push(query.step.clone());
@@ -570,6 +590,7 @@ impl Reading {
             return Ok(None);
         }
         match (&query.step, &part) {
+            // The string may be longer than its first part. Check its length before reading the rest.
             (Step::String(0), Part::String(text)) if !self.is_done() || self.bytes > Some(text.len()) => {
                 self.steps.push(Step::StringLength);
             }

@@ -8,7 +8,8 @@ use super::target::Destination;
 ///
 /// # Errors
 ///
-/// An error message: the backup is not whole, the target has other data or fails, or a key was not restored.
+/// An error message: the backup is incomplete or modified, the target has other data or fails, or a key was not
+/// restored.
 #[deprecated = "run `leasekv-server import` instead"]
 pub fn from_file(file: BackupFile, destination: &Destination) -> Result<String, String> {
     restore(file, &Selection::default(), destination).map_err(|error| error.problem)

@@ -2,6 +2,11 @@
 //! differ.
 //!
 //! The counts decide whether the import fails: see [`Report::verdict`].
+//!
+//! Terms:
+//!
+//! - The *source* is the Redis or backup that is copied, and the *target* is the cluster that receives the keys.
+//! - A key that cannot be copied is printed as "not carried over". The code calls it *lost*.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
@@ -44,8 +49,8 @@ struct State {
     has_open_line: bool,
     /// The hashes of the keys that were not carried over.
     lost: HashSet<u64>,
-    /// The hashes of keys that were reported as not carried over, and are now being retried. They are not reported
-    /// again.
+    /// The hashes of keys that were reported as not carried over, and are now being retried. If the retry fails, they
+    /// are not printed again.
     forgiven: HashSet<u64>,
     /// When the status line of `--follow` was last printed.
     status_at: Option<Instant>,
@@ -54,8 +59,9 @@ struct State {
     /// The number of keys that only the target has, and that were kept because the source may have evicted them. The
     /// text says why eviction is suspected.
     kept: (u64, &'static str),
+    /// Whether the target keeps function libraries that the source may have lost in a restart.
     keeps_libraries: bool,
-    /// The number of keys that the source counts, but does not list.
+    /// The number of keys that the source counts in `DBSIZE`, but that its `SCAN` did not return.
     unlisted: u64,
     /// What the summary lists as "left out".
     omissions: BTreeSet<String>,
@@ -96,7 +102,8 @@ impl Report {
     /// Prints a permanent line, which progress updates do not overwrite.
     pub(super) fn print_line(&self, line: &str) {
         self.state.borrow_mut().has_open_line = false;
-        // Always erase the line: the tracking thread has its own `Report`, so a progress line may not be ours.
+        // Erase the line even if `has_open_line` was false. With `--follow`, a second thread has its own `Report`,
+        // which does not know whether the main thread is showing a progress line.
         print(&format!("{}{}\n", if self.is_terminal { ERASE_LINE } else { "" }, printable(line)));
     }
 
@@ -124,6 +131,7 @@ impl Report {
         self.state.borrow_mut().phase = Some(Phase { verb, total, keys: 0, bytes: 0, start, shown_at: start });
     }
 
+    /// Adds to the counts of the current pass, and prints the progress if an update is due.
     pub(super) fn advance(&self, keys: usize, bytes: usize) {
         let state = &mut *self.state.borrow_mut();
         let Some(phase) = &mut state.phase else { return };
@@ -152,6 +160,7 @@ impl Report {
         print(&if self.is_terminal { format!("{ERASE_LINE}{line}") } else { format!("{line}\n") });
     }
 
+    /// Ends the current pass, and prints its totals.
     pub(super) fn end(&self) {
         let phase = self.state.borrow_mut().phase.take();
         if let Some(phase) = phase {
@@ -232,6 +241,7 @@ impl Report {
         self.state.borrow().keeps_libraries
     }
 
+    /// Reports that the source counts `keys` keys in `database`, but that its `SCAN` returned only `listed`.
     pub(super) fn unlisted(&self, database: usize, listed: u64, keys: u64) {
         let unlisted = self.state.borrow().unlisted.saturating_add(keys - listed);
         self.state.borrow_mut().unlisted = unlisted;
@@ -239,6 +249,7 @@ impl Report {
         self.print_line(&format!("the source counts {keys} in database {database}, but its SCAN lists {listed}"));
     }
 
+    /// Reports a copy that is deleted from the target, because the key is now excluded or the source lacks it.
     pub(super) fn removed(&self, database: usize, key: &[u8], is_excluded: bool) {
         let reason = if is_excluded { "it is excluded" } else { "the source lacks it" };
         self.state.borrow_mut().removed += 1;
@@ -246,10 +257,12 @@ impl Report {
         self.say_first(count, || format!("removed from the target: {}: {reason}", named(database, key)));
     }
 
+    /// Reports a key that another client has written to the target.
     pub(super) fn foreign(&self, database: usize, key: &[u8]) {
         self.print_line(&format!("not written by the import: {}", named(database, key)));
     }
 
+    /// Prints the line for the `count`-th key of a category, unless [`MAX_NAMED`] keys were already printed.
     fn say_first(&self, count: u64, line: impl FnOnce() -> String) {
         if count <= MAX_NAMED {
             self.print_line(&line());
@@ -258,8 +271,9 @@ impl Report {
         }
     }
 
-    /// Like [`verdict`](Self::verdict), but does not fail if the only problems are lost keys or kept libraries. With
-    /// `--follow`, the operator can still fix a lost key before the finish.
+    /// Like [`verdict`](Self::verdict), but does not fail if the only problems are lost keys or kept libraries.
+    /// `--follow` uses this while it is running, because the operator can still change or delete a lost key before
+    /// asking to finish.
     pub(super) fn check_target(&self) -> Result<(), Error> {
         let state = self.state.borrow();
         if state.differing + state.kept.0 > 0 || state.unlisted > 0 { self.verdict() } else { Ok(()) }
@@ -329,6 +343,7 @@ pub(super) fn named(database: usize, key: &[u8]) -> String {
     format!("\"{text}\"{} in database {database}", if key.len() > MAX_SHOWN_BYTES { "..." } else { "" })
 }
 
+/// Formats a number with commas between groups of three digits.
 fn grouped(number: u64) -> String {
     match number {
         ..1_000 => number.to_string(),

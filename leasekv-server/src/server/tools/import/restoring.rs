@@ -1,8 +1,12 @@
-//! Restores a backup into a cluster.
+//! Restores a [backup](crate::server::backup), which is a file of Redis requests, into a cluster (the *target*).
 //!
 //! The file is read twice. The first pass verifies all of it, so that a damaged backup writes nothing. The second pass
-//! sends its requests to the [`Writer`]. If keys are selected or `--existing` is given, the target may be in use, and
-//! the keys are restored through [`staging`].
+//! sends its requests to the [`Writer`]. With `--database`, `--match` or `--existing`, the target may be in use. The
+//! keys are then restored through [`staging`], which builds each value in a temporary key and renames it.
+//!
+//! Besides keys, a backup has [`extras`]: scripts, function libraries and the setting for keyspace notifications. With
+//! those options, the scripts and the setting are left out. Libraries that the target lacks are still loaded if only
+//! `--existing` is given.
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek};
@@ -23,7 +27,7 @@ use crate::server::backup::seal::number;
 /// containers.
 const OTHER_DIRECTORIES: [&str; 2] = ["/var/tmp", "/dev/shm"];
 
-/// A file that can be read twice.
+/// An open backup. It is a regular file, so it can be read twice.
 #[derive(Debug)]
 pub struct BackupFile {
     file: File,
@@ -70,10 +74,12 @@ struct Backup<'a> {
     has_field_ttls: bool,
 }
 
+/// The result of reading a whole backup. Comparing the results of both passes detects a file that has changed.
 #[derive(PartialEq, Eq)]
 struct Contents {
     keys: u64,
     checksum: String,
+    /// Whether the file ends with a key count and a checksum. The backups of 0.1.0 do not.
     is_sealed: bool,
 }
 
@@ -90,6 +96,8 @@ impl Request<'_> {
         matches!(self.words[0], b"SET" | b"DEL")
     }
 
+    /// Whether the request is restored. With options, this excludes the extras, and the import's own bookkeeping keys,
+    /// which a backup contains if it was made during an import.
     fn is_selected(&self, selection: &Selection) -> bool {
         let is_wanted = selection.database.is_none_or(|only| only == self.database) && selection.matches(self.key);
         selection.is_default() || is_wanted && !extras::is_extra(self.words) && !staging::is_internal(self.key)
@@ -97,7 +105,7 @@ impl Request<'_> {
 
     fn write(self, writer: &mut Writer) -> Result<(), Error> {
         let Request { database, key, words } = self;
-        // The target may accept only shorter requests than the server that has made the backup.
+        // The target may have a lower `--max-request` than the server that made the backup, so long requests are split.
         match *words {
             [command @ (b"SET" | b"APPEND"), _, text] => writer.add_text(database, [command, key], text),
             [command @ (b"RPUSH" | b"SADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 1),
@@ -154,6 +162,7 @@ impl<'a> Backup<'a> {
         let (mut last, mut is_scattered, mut has_field_ttls) = (None, false, false);
         let contents = read(&file, &shown, report, |request| {
             if extras::is_extra(request.words) {
+                // Note the extras that the options would leave out.
                 has_extras |= request.words[0] != b"FUNCTION" || !selection.takes_all_keys();
             } else if !selection.is_default() {
                 // Staging builds one key at a time, so all requests for a key must be consecutive.
@@ -190,7 +199,8 @@ impl<'a> Backup<'a> {
         Ok(Backup { file, shown, contents, selection, selected, has_field_ttls })
     }
 
-    /// Identifies the backup when an import is continued.
+    /// Identifies the backup and the options. The target stores this text during the restore, and an interrupted
+    /// restore can be continued only with the same text.
     fn name(&self) -> String {
         let database = self.selection.database.map_or(String::new(), |number| format!("database {number} of "));
         self.selection.name(format!("{database}the backup whose SHA-256 begins with {}", &self.contents.checksum[..16]))
@@ -200,6 +210,7 @@ impl<'a> Backup<'a> {
     /// request for each key (`SET` or `DEL`) discards its earlier value.
     fn restore(&self, writer: &mut Writer, report: &Report) -> Result<String, Error> {
         report.begin("copied", Some(self.selected));
+        // With staging, skip the keys that were finished before an interruption.
         let earlier = writer.staging().map_or(0, |staging| staging.earlier);
         let (mut begun, mut expired) = (0, Expired::default());
         // The database and the name of the key that is being written.

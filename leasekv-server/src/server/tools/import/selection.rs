@@ -1,4 +1,6 @@
 //! The options that say which keys an import takes, and where it puts them.
+//!
+//! The *source* is the Redis or backup that is copied, and the *target* is the cluster that receives the keys.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -6,7 +8,8 @@ use std::ops::Range;
 use crate::redis::database::DATABASES;
 use crate::redis::glob;
 
-/// The key that exists while an import is not finished: in the database of `--into`, or else in database 0.
+/// The name of the *marker*, a key in the target that records the progress of an unfinished import. It is in the
+/// database of `--into`, or else in database 0.
 pub(super) const MARKER: &str = "leasekv:import";
 
 /// What happens to a key that exists in both the backup and the target.
@@ -23,10 +26,11 @@ pub(super) struct Selection {
     pub database: Option<usize>,
     /// The target's database for those keys, from `--into`. It also holds the marker.
     pub into: Option<usize>,
+    /// The pattern of `--match`.
     pub pattern: Option<String>,
     /// The patterns of `--exclude`. They may change when an import is continued.
     pub excluded: Vec<String>,
-    /// `None` if the target's databases must be empty.
+    /// The value of `--existing`. Without that option, the target's databases must be empty.
     pub existing: Option<Existing>,
 }
 
@@ -50,6 +54,7 @@ impl Selection {
             Some(text) if text.eq_ignore_ascii_case("replace") => Some(Existing::Replace),
             Some(text) => return Err(format!("--existing {text:?}: expected keep or replace")),
         };
+        // The command line parser joins the values of repeated `--exclude` options with NUL bytes.
         let excluded = options.get("exclude").into_iter().flat_map(|all| all.split('\0')).map(str::to_owned).collect();
         Ok(Selection { database, into, pattern: options.get("match").cloned(), excluded, existing })
     }
@@ -85,8 +90,8 @@ impl Selection {
         self.into.unwrap_or(0)
     }
 
-    /// Appends the options to the name `source`. The marker stores the result, and a later run continues the import
-    /// only if its own result is the same.
+    /// Appends the options to the name `source`. The marker stores the result, and an interrupted import can be
+    /// continued only by a command that gives the same result.
     pub(super) fn name(&self, source: String) -> String {
         let options = [
             self.into.filter(|into| Some(*into) != self.database).map(|into| format!("--into {into}")),

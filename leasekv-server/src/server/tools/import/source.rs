@@ -1,4 +1,4 @@
-//! Connects to the running Redis that an import copies, and reads its keys. Only read commands are sent.
+//! Connects to the running Redis that an import copies (the *source*), and reads its keys. Only read commands are sent.
 //!
 //! Hosted services and ACLs forbid many commands, so `INFO`, `HELLO`, `TIME`, `DBSIZE`, `SELECT` and `MEMORY USAGE` are
 //! all optional.
@@ -7,19 +7,27 @@
 //! `maxmemory`. Large replies can therefore make it evict keys, refuse writes, or close the connection. We call the
 //! free memory below `maxmemory` the source's *room*, and protect it in three ways:
 //!
-//! - The sizes of the values are looked up first. A pipeline ends with the first request that may take the total size
-//!   of its replies to the *budget*. The budget is normally a quarter of the room, and at most 4 MiB.
+//! - The sizes of the values are looked up first. Requests are added to a pipeline until the estimated size of their
+//!   replies reaches the *budget*. The budget is normally a quarter of the room, and at most 4 MiB.
 //! - The size of a single element cannot be looked up. So a collection that may exceed half of the room is read only a
 //!   few elements at a time.
-//! - The budget is halved whenever the source closes the connection instead of replying.
+//! - The budget is halved whenever the source closes the connection instead of replying. The code calls such a
+//!   disconnect a *cut*.
 //!
 //! After each pipeline, the source's eviction counter is checked before the replies are used.
 //!
-//! The protection has gaps. A run of elements above about 400 KiB can exceed the room even in small parts, and a
-//! compressed list is larger than `MEMORY USAGE` reports. A source without `maxmemory` has no known room.
+//! The protection is incomplete. Consecutive elements of more than about 400 KiB each can exceed the room even if only
+//! a few are read at a time. A compressed list is larger than `MEMORY USAGE` reports. A source without `maxmemory` has
+//! no known room.
 //!
 //! The optional commands have fallbacks with a cost. Without `TIME`, TTLs become longer by the delay of a reply.
 //! Without `MEMORY USAGE`, sizes are unknown, so collections are read slowly.
+//!
+//! Terms:
+//!
+//! - A *part* is the piece of a value that one request [reads](super::reading), such as a range of a list.
+//! - The source is *followed* with `--follow`: clients keep writing to it, and it reports the names of changed keys on
+//!   a separate [tracking](super::tracking) connection.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -58,9 +66,10 @@ const MIN_ELEMENTS_PER_PART: usize = 2;
 /// The maximum number of elements that one pipeline of `MEMORY USAGE` makes the source measure. This blocks the source
 /// for about 50 ms.
 const MAX_MEASURED_ELEMENTS: usize = 200_000;
-/// Redis measures lists and streams by nodes, not by elements. For the limit above, this many bytes of them count as
-/// one element.
+/// Redis measures lists and streams by nodes, not by elements. This many bytes of a list or stream count as one element
+/// towards [`MAX_MEASURED_ELEMENTS`].
 const MEASURED_BLOCK_BYTES: usize = 320;
+/// The maximum number of requests in a pipeline that reads values.
 const MAX_PIPELINED: usize = 2_000;
 /// The maximum number of databases to try with `SELECT` if the source's `INFO` does not list them.
 const MAX_DATABASES: usize = 1_024;
@@ -85,6 +94,7 @@ pub(super) struct SourceDialer<'a> {
     has_replied: bool,
     /// The source's `run_id`, which changes when it restarts. A `SCAN` cursor is not valid across a restart.
     pub run_id: Option<String>,
+    /// Whether the source has ever reported the role `master` to this process.
     was_master: bool,
 }
 
@@ -185,7 +195,7 @@ impl<'a> SourceDialer<'a> {
         connection.compare_clocks()
     }
 
-    /// Fails if a master has become a replica.
+    /// Fails if the source was a master and has become a replica, as after a failover.
     fn check_role(&mut self, info: &Value) -> Result<(), Error> {
         self.was_master |= info.info("role") == Some("master");
         if self.was_master && info.info("role") == Some("slave") {
@@ -250,6 +260,7 @@ pub(super) struct Database {
     pub number: usize,
     /// The target's database that gets its keys.
     pub into: usize,
+    /// The number of its keys, if the source reports that.
     pub keys: Option<u64>,
     /// The number of keys that are known to have a TTL.
     expiring_keys: u64,
@@ -268,8 +279,9 @@ pub(super) fn total_keys(databases: &[Database]) -> Option<u64> {
     databases.iter().try_fold(0, |sum: u64, it| sum.checked_add(it.keys?))
 }
 
-/// An event of [`Source::read`]. A key that exists produces `Begin`, its parts, and then `End` or `Failed`. If its type
-/// or TTL is unusable, it produces only `Failed`. The events of different keys are interleaved.
+/// An event of [`Source::read`]. A key that exists produces `Begin`, its parts, and then `End` or `Failed`. A key whose
+/// type is not supported, or whose type or TTL cannot be read, produces only `Failed`. The events of different keys are
+/// interleaved.
 pub(super) enum Event<'a> {
     Begin(&'a Rc<Key>),
     Part(&'a Rc<Key>, &'a Query, Part),
@@ -318,11 +330,12 @@ impl Unread {
     }
 }
 
+/// The connection to the source, and what is known about its features and its memory.
 pub(super) struct Source<'a> {
     pub link: Link<'a, SourceDialer<'a>>,
     pub eviction: Eviction,
-    /// Whether the source supports both `PEXPIRETIME` and `TIME`. They are more exact than `PTTL`, whose reply ages in
-    /// transit.
+    /// Whether the source supports both `PEXPIRETIME` and `TIME`. Together they give an exact expiry time, whereas a
+    /// reply to `PTTL` is already out of date when it arrives.
     has_expiry_times: bool,
     /// Which command reads the TTLs of hash fields.
     field_timing: Timing,
@@ -332,11 +345,12 @@ pub(super) struct Source<'a> {
     has_sizes: bool,
     /// The budget for the replies to one pipeline. It is halved when the source cuts the connection, and recovers slowly.
     budget_bytes: usize,
+    /// The number of keys in the selected databases when this process connected, if known.
     keys_at_start: Option<u64>,
-    /// [`Activity::flushes`] at the last survey; `None` unless the source is followed.
+    /// [`Activity::flushes`] at the last [`survey`](Self::survey); `None` without `--follow`.
     flushes: Option<u64>,
     /// The source's output buffer limit for the tracking connection; `None` without `--follow`.
-    name_bytes: Option<usize>,
+    tracking_buffer_bytes: Option<usize>,
     /// The number of the source's replicas when it was last checked.
     replicas: Option<u64>,
     /// Whether the number of replicas has dropped since this flag was last cleared. That may be the only sign that a
@@ -386,7 +400,7 @@ impl<'a> Source<'a> {
         if info.info("maxmemory").is_none() {
             report.print_line("warning: the source's INFO does not report its maxmemory. If it is nearly full, it may evict keys or refuse writes");
         }
-        let name_bytes = origin.is_followed.then(|| subscriber_bytes(&mut link, report)).transpose()?;
+        let tracking_buffer_bytes = origin.is_followed.then(|| subscriber_bytes(&mut link, report)).transpose()?;
         let has_expiry_times = link.retry(|connection| {
             Ok(connection.call(&[b"PEXPIRETIME", PROBE])?.integer().and(connection.clock_offset_ms).is_some())
         })?;
@@ -424,7 +438,7 @@ impl<'a> Source<'a> {
             budget_bytes,
             keys_at_start: None,
             flushes: None,
-            name_bytes,
+            tracking_buffer_bytes,
             replicas: replicas(&info),
             has_lost_replica: false,
             report,
@@ -476,6 +490,8 @@ impl<'a> Source<'a> {
             let (keys, expiring_keys) = (size.or(count("keys=")), count("expires=").unwrap_or(0));
             let mut expiring =
                 counts.filter_map(|it| it.strip_prefix("subexpiry=").or(it.strip_prefix("keys_with_volatile_items=")));
+            // Use the source's count of hashes with field TTLs. Without that count, assume that there are some if
+            // `HPTTL` works. If `INFO keyspace` is refused as well, assume so unless `HPTTL` is an unknown command.
             let has_field_ttls = match expiring.next() {
                 // With `--follow`, a client may set the first field TTL at any time.
                 Some(count) => count != "0" || self.link.dialer.origin.is_followed && self.reports_field_ttls,
@@ -487,7 +503,7 @@ impl<'a> Source<'a> {
         Ok(databases)
     }
 
-    /// Fails if the source has evicted a key during this run. With `--follow`, it makes all checks of
+    /// Fails if the source has evicted a key since the previous check. With `--follow`, this makes all checks of
     /// [`survey`](Self::survey). The request is sent in `database`, which the source must allow us to select.
     pub(super) fn check_eviction(&mut self, database: usize) -> Result<(), Error> {
         match self.eviction.count {
@@ -525,11 +541,11 @@ impl<'a> Source<'a> {
         Ok(info)
     }
 
-    /// Fails if the source is so full that any reply could make it evict. Warns if a stalled import could use up its
-    /// room.
+    /// Fails if the source is so full that any reply could make it evict. Warns if unread replies or tracking messages
+    /// could use up its room while this process is frozen or partitioned.
     fn check_room(&self) -> Result<(), Error> {
         self.eviction.check_room(0)?;
-        if let Some(warning) = self.eviction.warning(self.name_bytes) {
+        if let Some(warning) = self.eviction.warning(self.tracking_buffer_bytes) {
             self.report.say_once("room", || warning);
         }
         Ok(())
@@ -559,10 +575,11 @@ impl<'a> Source<'a> {
         self.check_eviction(0)
     }
 
-    /// Checks a finished scan against the database's key count, and reports it if `SCAN` listed fewer keys than the
-    /// database had both before and after the scan. That happens behind a proxy that scans only one shard.
+    /// Checks a finished scan against the database's key count, and reports a problem if `SCAN` listed fewer keys than
+    /// the database had both before and after the scan. That happens behind a proxy that scans only one shard.
     ///
-    /// Up to `changed` keys were created or deleted during the scan, and `SCAN` need not list those.
+    /// `before` is the database as it was listed before the scan. Up to `changed` keys were created or deleted during
+    /// the scan, and `SCAN` need not list those.
     pub(super) fn check_scan(&mut self, before: Database, scan: &Scan, changed: u64) -> Result<(), Error> {
         if before.keys <= Some(scan.listed) {
             return Ok(());
@@ -637,8 +654,8 @@ impl<'a> Source<'a> {
                 ).into());
             }
             // A value that is evicted between two parts looks as if it had ended. So the replies are used only if
-            // nothing was evicted. Otherwise the partly read keys are reported as gone, so that no incomplete copy
-            // remains.
+            // nothing was evicted. After an eviction, the partly read keys are reported as gone, so that no incomplete
+            // copy remains.
             if !replies.is_empty()
                 && let Err(problem) = self.check_eviction(database.number)
             {
@@ -665,6 +682,7 @@ impl<'a> Source<'a> {
 
     /// Builds a pipeline with the next query of each value at the front of `unread`, until the budget is used up.
     fn next_pipeline(&self, database: usize, unread: &mut VecDeque<Unread>) -> Result<(Requests, Vec<Query>), Error> {
+        // If the source may evict, a reply of unknown size uses up the whole budget, and so ends the pipeline.
         let unknown_bytes = if self.eviction.is_possible { usize::MAX } else { PART_BYTES };
         let (mut requests, mut queries, mut bytes) = (Requests::default(), Vec::new(), 0_usize);
         for Unread { key, reading, .. } in unread.iter_mut().take(MAX_PIPELINED) {
@@ -683,6 +701,7 @@ impl<'a> Source<'a> {
     }
 
     /// Returns the source's room if reading a collection of `bytes` could use it up, and if that would harm the source.
+    /// Returns `None` if the read is safe, or the room is unknown.
     fn endangered_room(&self, bytes: usize) -> Option<usize> {
         // Running out of room is harmless if the source does not evict and no client writes to it.
         let is_at_risk = self.eviction.is_possible || self.link.dialer.origin.is_followed;
@@ -716,10 +735,12 @@ impl<'a> Source<'a> {
         });
     }
 
-    /// Measures collections exactly, with `SAMPLES 0`, where the sampled size fits into the source's room but the
-    /// sample may have missed large elements. A collection with too many elements to measure gets a warning instead.
+    /// Replaces estimated sizes with exact ones, by `MEMORY USAGE` with `SAMPLES 0`. This is done for each collection
+    /// that fits into the source's room by its estimate, but whose sample may have missed large elements. If a
+    /// collection has too many elements to measure, a warning is printed instead.
     fn measure_whole(&mut self, database: usize, keys: &mut [Key]) -> Result<(), Error> {
         let seems_to_fit = |bytes| self.endangered_room(bytes).is_none();
+        // No value is larger than the source's used memory. If even that much fits, estimates are good enough.
         let Some(room) = self.endangered_room(self.eviction.used_bytes) else { return Ok(()) };
         let is_doubtful = |key: &&mut Key| key.may_be_larger() && key.bytes.is_some_and(seems_to_fit);
         let mut doubtful = Vec::from_iter(keys.iter_mut().filter(is_doubtful).map(|key| (key, usize::MAX)));
@@ -794,6 +815,7 @@ impl<'a> Source<'a> {
         let (mut found, mut kind) = (Vec::with_capacity(names.len()), Value::Null);
         self.link.ask(database, &requests, |index, reply, arrival| {
             let kind = std::mem::replace(&mut kind, reply.clone());
+            // Each key has two replies: its type, and then its TTL.
             if index % 2 == 1 {
                 let start_ms = if is_absolute { -arrival.clock_offset_ms } else { now_ms() };
                 let end_ms = reply.integer().filter(|ms| *ms >= 0).map(|ms| ms.saturating_add(start_ms));

@@ -1,11 +1,17 @@
-//! Restores keys into a cluster that is in use. No I/O.
+//! Restores the keys of a backup into a cluster that is in use. No I/O.
 //!
 //! A large value takes several requests, and clients must not see it half written. So each value is built in a
 //! temporary key, which is then renamed. With `--existing keep` the rename is a `RENAMENX`, so it never overwrites a
 //! key, even one that a client has created a moment before.
 //!
-//! Each batch stores the number of finished keys as a note in the marker. A later run skips that many keys, so it does
-//! not undo the changes that clients have made to them since.
+//! An interrupted restore can be continued by running the same command again. For that, each *batch* (one transaction
+//! of the [writer](super::writer)) also stores how many of the backup's keys are finished. This number is a *note*: an
+//! element of the *marker*, the list key that records an unfinished import in the cluster. A later run skips that many
+//! keys, so it does not undo the changes that clients have made to them since.
+//!
+//! There is one exception. If a key cannot be restored, a later run must retry it, and a single number cannot skip the
+//! keys after it. So the note goes back to where this run began, and a later run restores all of this run's keys again.
+//! With `--existing replace`, that overwrites what clients have written to them since.
 
 use std::hash::Hasher;
 
@@ -44,8 +50,9 @@ pub(super) struct Staging {
     existing: Existing,
     /// The number of keys that earlier runs have finished.
     pub earlier: u64,
-    /// The number of keys that this run has asked to rename.
-    pub finished: u64,
+    /// The number of keys for which this run has queued a rename. The batch with the rename may not be applied yet.
+    pub queued_renames: u64,
+    /// The results of the renames: the key was written, the existing key was kept, or the value had expired.
     restored: u64,
     kept: u64,
     expired: u64,
@@ -62,7 +69,7 @@ pub(super) fn is_internal(key: &[u8]) -> bool {
 
 impl Staging {
     pub(super) fn new(source: &str, existing: Existing) -> Staging {
-        Staging { name: Name::of(source), existing, earlier: 0, finished: 0, restored: 0, kept: 0, expired: 0 }
+        Staging { name: Name::of(source), existing, earlier: 0, queued_renames: 0, restored: 0, kept: 0, expired: 0 }
     }
 
     /// The request that renames the temporary key to `key`.
@@ -70,9 +77,15 @@ impl Staging {
         [if self.existing == Existing::Keep { b"RENAMENX" } else { b"RENAME" }, &self.name.0, key]
     }
 
-    /// Counts the outcome of a rename. A missing temporary key means that the value has expired. Returns any other
-    /// error.
-    pub(super) fn count(&mut self, database: usize, key: &[u8], reply: Value, report: &Report) -> Option<String> {
+    /// Counts the reply to a rename, and reports the key if the existing one was kept. A missing temporary key means
+    /// that the value has expired. Returns the text of any other error reply, and otherwise `None`.
+    pub(super) fn record_rename(
+        &mut self,
+        database: usize,
+        key: &[u8],
+        reply: Value,
+        report: &Report,
+    ) -> Option<String> {
         match reply {
             Value::Error(error) if ErrorReply::parse(&error) == ErrorReply::NoSuchKey => self.expired += 1,
             Value::Error(error) => return Some(error),
@@ -85,17 +98,17 @@ impl Staging {
         None
     }
 
-    /// The note for the next batch: how many keys a later run may skip. Once a key was not carried over, this run's
-    /// keys do not count, so that a later run retries that key.
-    pub(super) fn note(&self, report: &Report) -> Option<String> {
-        let finished = if report.losses() > 0 { 0 } else { self.finished };
-        (self.finished > 0).then(|| self.earlier.saturating_add(finished).to_string())
+    /// The note for the next batch: how many keys a later run may skip. After any key has failed, this is the number at
+    /// which this run began. `None` until this run has queued a rename.
+    pub(super) fn progress_note(&self, report: &Report) -> Option<String> {
+        let finished = if report.losses() > 0 { 0 } else { self.queued_renames };
+        (self.queued_renames > 0).then(|| self.earlier.saturating_add(finished).to_string())
     }
 
     pub(super) fn summary(&self) -> String {
         // The outcome is unknown for the keys of earlier runs, and for batches whose replies were lost with a
         // connection.
-        let unknown = self.earlier.saturating_add(self.finished) - self.restored - self.kept - self.expired;
+        let unknown = self.earlier.saturating_add(self.queued_renames) - self.restored - self.kept - self.expired;
         let others = [
             (self.kept, "kept ", " that the target already had"),
             (self.expired, "", " had expired"),

@@ -1,7 +1,9 @@
-//! Looks for hash fields that only the target has.
+//! Looks for hash fields that only the target of an import has. The *source* is the Redis that is copied, and the
+//! *target* is the cluster that receives the keys.
 //!
-//! Normally the lengths of the two hashes reveal such fields. If fields can expire, the lengths are unreliable. Then
-//! the target's hash is scanned, and each field is looked up at the source with `HPTTL`.
+//! Normally the lengths of the two hashes reveal such fields. If fields can expire, the lengths are unreliable, because
+//! `HLEN` counts an expired field until it is removed. Then the target's hash is scanned, and each field is looked up
+//! at the source with `HPTTL`.
 
 use super::connection::{Requests, Value};
 use super::error::Error;
@@ -15,13 +17,13 @@ const MAX_COUNT: usize = 1_000;
 /// The size that a reply to `HSCAN` should have at most.
 const PAGE_BYTES: usize = 256 << 10;
 
-/// Whether the target's hash `key` in `database` has a field that the source lacks in its database `origin`, and that
-/// is not about to expire. If `origin` is `None`, the source counts as having no fields. Also returns `true` if a read
-/// is refused.
+/// Whether the target's hash `key` in `database` has a field that the source lacks in `source_database`. Fields that
+/// expire within [`TOLERANCE_MS`] are ignored. If `source_database` is `None`, the source counts as having no fields.
+/// Also returns `true` if a read is refused.
 pub(super) fn exist(
     source: &mut Source,
     writer: &mut Writer,
-    (origin, database): (Option<usize>, usize),
+    (source_database, database): (Option<usize>, usize),
     key: &[u8],
 ) -> Result<bool, Error> {
     let (mut cursor, mut count) = (b"0".to_vec(), 1);
@@ -34,8 +36,8 @@ pub(super) fn exist(
         let mut rest = &page[..];
         while !rest.is_empty() {
             let mut names = writer.take_some(key, &mut rest, 1).to_vec();
-            if let Some(origin) = origin {
-                let Some(left) = times_left(&mut source.link, origin, key, &names)? else { return Ok(true) };
+            if let Some(source_database) = source_database {
+                let Some(left) = times_left(&mut source.link, source_database, key, &names)? else { return Ok(true) };
                 names = names.into_iter().zip(left).filter_map(|(name, ms)| (ms == MISSING).then_some(name)).collect();
             }
             let is_ending = |ms: &i64| *ms == MISSING || (0..=TOLERANCE_MS as i64).contains(ms);
@@ -48,6 +50,7 @@ pub(super) fn exist(
             return Ok(false);
         }
         let bytes: usize = page.iter().map(|name| name.len()).sum();
+        // Scale `COUNT` so that the next reply has about `PAGE_BYTES`, growing it by at most a factor of 8.
         (cursor, count) = (next.clone(), (count * PAGE_BYTES / bytes.max(1)).clamp(1, MAX_COUNT.min(8 * count)));
     }
 }
@@ -66,8 +69,9 @@ fn times_left(
     Ok(fields::numbers(&reply, names.len()))
 }
 
-/// `keys` are keys that only the target has, each with a flag that says whether it is about to expire. Sets the flag
-/// for each hash whose fields are all about to expire.
+/// A hash disappears when its last field expires, even if the key has no TTL. `keys` are keys that only the target has,
+/// each with a flag that says whether it is about to expire. This sets the flag for each hash whose fields are all
+/// about to expire.
 pub(super) fn mark_expiring(
     source: &mut Source,
     writer: &mut Writer,

@@ -1,4 +1,8 @@
-//! Connects to the leader of the target cluster, and finds the new leader after a failover.
+//! Connects to the leader of the *target*, the cluster into which an import writes, and finds the new leader after a
+//! failover.
+//!
+//! Some features depend on the cluster's [`LogVersion`], the format of its Raft log. A cluster switches to a newer
+//! version once all members support it, unless `--hold-version` prevents that.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -29,7 +33,7 @@ pub struct Destination {
     pub at: Vec<String>,
     /// Its password and its TLS files.
     pub settings: Settings,
-    /// How long either side may be unavailable.
+    /// How long the source of the import or this cluster may be unavailable before the import fails.
     pub timeout: Duration,
 }
 
@@ -40,7 +44,7 @@ pub(super) struct TargetDialer<'a> {
     /// The members' addresses, in the order in which they are tried. Never empty.
     addresses: VecDeque<String>,
     tls_failures: TlsFailures,
-    /// When a leader was first seen with an earlier log version.
+    /// When a leader was first seen with a log version that is too old for the import.
     held_since: Option<Instant>,
     /// The log version that was last seen. The cluster may have switched since.
     version: Option<LogVersion>,
@@ -48,7 +52,7 @@ pub(super) struct TargetDialer<'a> {
     pub max_request_bytes: usize,
     /// How far the last leader's clock is ahead of ours.
     pub clock_offset_ms: i64,
-    /// The database that has the marker of the import.
+    /// The database of the [marker](super::writer), the key that records the progress of an unfinished import.
     pub marker_database: usize,
 }
 
@@ -87,8 +91,8 @@ impl TargetDialer<'_> {
                 .unwrap_or_else(|| Trouble::Fatal(explain_error(&error, address).into()))),
             Err(error) => {
                 let problem = format!("the server at {address} cannot be reached: {error}");
-                // A TLS error means wrong options only if no leader has ever replied, and all addresses fail in this
-                // way. Otherwise a certificate may just be being renewed.
+                // A TLS error can be transient, for example while a certificate is renewed. It is fatal only if no
+                // leader has ever replied and all addresses have failed with a TLS error, which suggests wrong options.
                 let is_wrong = matches!(error, RequestError::Tls(_)) && self.version.is_none();
                 Err(match is_wrong && self.tls_failures.add(address, &self.addresses) {
                     true => Trouble::Fatal(problem.into()),
@@ -109,6 +113,8 @@ impl TargetDialer<'_> {
             ).into()));
         }
         self.version = log_version(&info);
+        // The import requires a log version in which the leader executes a transaction first and logs only its writes.
+        // A new cluster starts with an older version, so wait briefly for the switch.
         if !self.version.is_some_and(LogVersion::has_trials) {
             let problem = "it has not switched to the current data format: start all members, without --hold-version";
             return Err(match self.held_since.get_or_insert_with(Instant::now).elapsed() < SWITCH_TIMEOUT {
@@ -116,15 +122,15 @@ impl TargetDialer<'_> {
                 false => Trouble::Fatal(format!("the target cannot be used: {problem}").into()),
             });
         }
-        // Learn the other members' addresses, for a failover. The standalone port refuses this request, which is
-        // harmless.
+        // Learn the other members' addresses, for a failover. The port of `--listen-standalone` refuses this request.
+        // That is harmless, because that port hides failovers.
         let list = connection.call(&[COMMAND.as_bytes(), b"LIST"])?;
         for other in String::from_utf8_lossy(list.bytes()).split_whitespace().filter_map(read_address) {
             if !self.addresses.contains(&other) && self.addresses.len() < MAX_ADDRESSES {
                 self.addresses.push_back(other);
             }
         }
-        // Up to 0.4.0, a server has only the second name.
+        // Read the leader's `--max-request`. Releases up to 0.4.0 report it only as `proto-max-bulk-len`.
         let limits = connection.call(&[b"CONFIG", b"GET", b"client-query-buffer-limit", b"proto-max-bulk-len"])?;
         let limit = limits.field("client-query-buffer-limit").or(limits.field("proto-max-bulk-len"));
         if let Some(bytes) = limit.and_then(|it| it.integer()?.try_into().ok()) {
@@ -175,7 +181,8 @@ impl<'a> Target<'a> {
         Link::new(dialer, destination.timeout, report)
     }
 
-    /// Whether the target supports field TTLs. If it did not before, asks again, because it may have switched since.
+    /// Whether the target supports field TTLs. If the last known log version does not, this asks again, because the
+    /// cluster may have switched since.
     pub(super) fn check_field_ttls(&mut self) -> Result<bool, Error> {
         if !self.dialer.has_field_ttls() {
             self.dialer.version = log_version(&self.ask_one(0, &[b"INFO"])?);

@@ -1,4 +1,6 @@
-//! Collects the names of the keys that change at the source, with `CLIENT TRACKING ON BCAST`.
+//! Collects the names of the keys that change at the *source*, the Redis that `import --follow` copies. This uses
+//! `CLIENT TRACKING ON BCAST`. The [main thread](super::following) takes the names, and copies those keys again. A key
+//! is *selected* if `--match` and `--exclude` allow it to be copied.
 //!
 //! The source pushes an invalidation message for each change, and unread messages would fill its memory. So a dedicated
 //! thread reads them continuously, and keeps the names in a set until the import takes them. The thread sends `PING` in
@@ -7,16 +9,16 @@
 //! Whenever names may have been missed, for example after a reconnect or when the set has grown too large, we record a
 //! *gap*. The import must then compare all keys again.
 //!
-//! The messages do not say which database a key is in. Changes to consumer groups, `XSETID` and `SWAPDB` cause no
-//! message at all.
+//! The messages do not say which database a key is in. `XSETID`, `SWAPDB` and changes to consumer groups cause no
+//! message at all, so [`mirror`](super::mirror) polls for them.
 //!
 //! By default, Redis limits the output buffer of a subscriber, but not that of a normal client. So the connection also
 //! subscribes to a channel. If the import is frozen or partitioned, the source then closes the connection instead of
 //! running out of memory.
 //!
-//! That limit applies to each connection, including a lost one that the source has not noticed. So after a reconnect,
-//! we close the previous connection with `CLIENT KILL ID`, or print that command if it is not allowed. Connections
-//! left by earlier runs appear in the source's `CLIENT LIST TYPE pubsub` with the flag `t`.
+//! That limit applies to each connection, including a broken one that the source still considers open. So after a
+//! reconnect, we close the previous connection with `CLIENT KILL ID`, or print that command if it is not allowed.
+//! Connections left by earlier `import` processes appear in the source's `CLIENT LIST TYPE pubsub` with the flag `t`.
 //!
 //! One kind of write is missed: a `BITFIELD` that fails by `OVERFLOW FAIL` can still create a string, or pad it with
 //! zeros, and the source reports no name for it.
@@ -61,7 +63,8 @@ fn advice(error: &str, rights: &str) -> String {
     }
 }
 
-/// An upper bound on the number of keys that have changed, selected or not.
+/// Counts the distinct keys that have changed, selected or not. The count is an upper bound. `SCAN` may omit keys that
+/// are created or deleted while it runs, and this count says how many omissions are acceptable.
 #[derive(Default)]
 struct Churn {
     hashes: HashSet<u64>,
@@ -81,9 +84,11 @@ struct State {
     churn: Churn,
     /// How many times the source has reported a selected key.
     sent: u64,
+    /// The changed keys that have not been taken yet.
     names: Names,
+    /// The memory that `names` takes.
     bytes: usize,
-    /// Why names may be missing.
+    /// The reason for the current gap; `None` if no names were missed.
     gap: Option<&'static str>,
     is_flushed: bool,
     /// The number of replies to `PING`.
@@ -116,7 +121,8 @@ impl State {
                     self.add(name);
                 }
                 Value::Text(_) => {}
-                // The name was too long to keep. A full pass will find the key, and report it as not carried over.
+                // The name was too long to keep. The gap causes a scan of all keys, which finds this key and reports
+                // that it cannot be copied.
                 _ => self.gap = Some("a key with a very long name has changed"),
             }
         }
@@ -193,7 +199,7 @@ impl Tracking {
     pub(super) fn sync(&self) -> Result<(), Error> {
         let state = self.state();
         // Wait for three replies. The first may answer a `PING` that was sent before this call. The second may overtake
-        // invalidations, which Redis sends at the end of an event loop iteration.
+        // invalidations, which Redis sends at the end of an event loop iteration. The third arrives after them.
         let wanted = state.replies + 3;
         drop(self.has_replied.wait_while(state, |it| it.replies < wanted && it.failure.is_none()));
         self.check()
@@ -269,6 +275,7 @@ impl Tracking {
     }
 }
 
+/// Opens the tracking connection, and records a gap on each reconnect.
 struct TrackingDialer<'a> {
     source: SourceDialer<'a>,
     tracking: &'a Tracking,
@@ -291,8 +298,8 @@ impl TrackingDialer<'_> {
         Err(Trouble::Fatal(problem.into()))
     }
 
-    /// Kills the previous connection at the source, which may not have noticed that it is dead and still buffer
-    /// messages for it.
+    /// Kills the previous connection at the source, which may still consider it open and keep buffering messages for
+    /// it.
     fn close_last(&self, connection: &mut Connection) -> Result<(), Trouble> {
         let Some(id) = self.last_id.map(|id| id.to_string()) else { return Ok(()) };
         // Without a `run_id` we cannot rule out a restart, after which the ID could belong to another client.

@@ -1,4 +1,5 @@
-//! Parses the URL of a source: `redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]`, or `rediss://` for TLS.
+//! Parses the URL of the Redis that an import copies: `redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]`, or
+//! `rediss://` for TLS.
 
 use std::fmt;
 
@@ -32,7 +33,7 @@ impl Url {
     ///
     /// # Errors
     ///
-    /// A message that quotes nothing, because any part of an invalid URL may be a password.
+    /// An error message. It does not quote the URL, because any part of an invalid URL may be a password.
     pub(super) fn parse(text: &str, password: Option<Vec<u8>>) -> Result<Url, &'static str> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
         let has_tls = match scheme.to_ascii_lowercase().as_str() {

@@ -1,19 +1,24 @@
-//! Decides whether an import may declare both sides equal. No I/O.
+//! Decides whether an import may declare both sides equal. The sides are the *source*, the Redis that is copied, and
+//! the *target* cluster. A key is *selected* if `--database`, `--match` and `--exclude` allow it to be copied. No I/O.
 //!
 //! Comparing the two sides takes time, so the result is valid only if no client wrote to the source meanwhile. The
 //! caller collects [`Facts`] during the last comparison, and [`decide`] looks for writes in two kinds of evidence:
 //!
 //! - The source's write counter, `rdb_changes_since_last_save`. It covers all keys, selected or not. A save resets it,
 //!   and some servers also count expiries in it.
-//! - With `--follow`, the key names that tracking reports. An expiry also reports a name, so a name counts as a write
-//!   only if its key now differs or still exists.
+//! - With `--follow`, the names of changed keys that the source reports by [`CLIENT TRACKING`](super::tracking). An
+//!   expiry also reports a name, so a name counts as a write only if its key now differs or still exists.
 //!
 //! For example, suppose that all keys are selected and 60 of them expire during the comparison. If the counter rises by
 //! 61, a client has written. If it does not rise, none has. If it rises by 1 to 60, the counter proves nothing, and the
 //! reported names decide.
 //!
-//! The names are weaker evidence than the counter. They can miss a client whose keys exist only for a moment, one that
-//! only renews a key that another database has too, and one that leaves hashes unchanged while their fields expire.
+//! The names are weaker evidence than the counter. They can miss these writes:
+//!
+//! - A write to a key that exists only for a moment.
+//! - A write that leaves a key unchanged, if an unselected database has a key of the same name.
+//! - A write that leaves a hash unchanged, while hash fields expire.
+//!
 //! Without `--follow` there are no names, so a write can go unnoticed if only some keys are selected or keys expire.
 
 use std::fmt;
@@ -22,8 +27,8 @@ use super::activity::Activity;
 use super::error::{Error, NextStep};
 use super::report::named;
 
-/// The finish is refused once this many attempts have found a difference although the source counted no write. That can
-/// happen because Redis does not count some changes to consumer groups.
+/// An operator's request to finish `--follow` is refused once this many attempts have found a difference although the
+/// source counted no write. That can happen because Redis does not count some changes to consumer groups.
 const MAX_UNEXPLAINED_DIFFERENCES: usize = 3;
 
 /// A key with the number of its database at the source.
@@ -44,23 +49,25 @@ pub(super) struct Facts {
     pub sent_names: u64,
     /// Whether tracking may have missed names.
     pub has_gap: bool,
-    /// A key that differs again after its copy.
+    /// A key that differs between the sides although it was just copied.
     pub changed: Option<SourceKey>,
-    /// A key that tracking has reported and that still exists, so that a write caused the report, and not an expiry.
+    /// A key that tracking has reported and that still exists. An expiry cannot have caused that report, so a client
+    /// has written the key.
     pub rewritten: Option<SourceKey>,
     /// Whether the two sides count different numbers of keys.
     pub counts_differ: bool,
     pub differing_library: Option<String>,
     /// Whether the source has lost a replica since the last such warning to the operator. This can indicate a failover.
     pub has_lost_replica: bool,
-    /// The error for keys that `SCAN` did not list, that cannot be carried over, or that differ permanently.
+    /// The error for problems that were found earlier: keys that `SCAN` did not list, that cannot be copied, or that
+    /// differ permanently.
     pub flaw: Option<Error>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Done,
-    /// Repeat the last round and decide again. This occurs only with `--follow`.
+    /// Copy the changed keys once more, collect new facts, and decide again. This occurs only with `--follow`.
     Again(Retry),
     /// The import cannot finish now. With `--follow` it keeps running, and the operator can ask it to finish again.
     Refuse(Refusal),
@@ -118,14 +125,15 @@ enum Writes {
 }
 
 fn writes(facts: &Facts) -> Writes {
+    // A replica counts its master's expiries as writes, so its counter is not used.
     let Some([before, after]) = facts.counters.filter(|[_, after]| !after.is_replica) else { return Writes::Unknown };
-    let is_whole = !facts.has_patterns && !facts.has_other_databases;
+    let selects_all_keys = !facts.has_patterns && !facts.has_other_databases;
     let (rise, expiries) = (after.writes.abs_diff(before.writes), after.expiries().abs_diff(before.expiries()));
     match rise {
-        _ if is_whole && after.saves != before.saves => Writes::Hidden,
-        0 if is_whole => Writes::None,
+        _ if selects_all_keys && after.saves != before.saves => Writes::Hidden,
+        0 if selects_all_keys => Writes::None,
         // Some servers count an expiry as a write, and others do not. So a smaller rise proves nothing either way.
-        _ if is_whole && rise > expiries => Writes::Some,
+        _ if selects_all_keys && rise > expiries => Writes::Some,
         // The counter may include keys that are not selected. But if tracking reported more selected keys than have
         // expired, one of them was written.
         1.. if !facts.has_other_databases && facts.sent_names > expiries => Writes::Some,
@@ -133,7 +141,8 @@ fn writes(facts: &Facts) -> Writes {
     }
 }
 
-/// Returns the verdict for `facts`. `retries` lists the retries that this finish has already made.
+/// Returns the verdict for `facts`. `retries` lists the retries that were already made for the current request to
+/// finish. The first matching rule below applies.
 pub(super) fn decide(facts: Facts, retries: &[Retry]) -> Verdict {
     let (writes, written_key) = (writes(&facts), facts.changed.clone().or(facts.rewritten.clone()));
     let differences = 1 + retries.iter().filter(|retry| **retry == Retry::Difference).count();

@@ -1,20 +1,33 @@
-//! Applies an import's writes to the target in order, and each exactly once.
+//! Applies an import's writes to the target cluster in order, and each exactly once.
 //!
 //! If the connection breaks before a reply arrives, we do not know whether the write was applied, and repeating an
 //! `RPUSH` or `APPEND` would corrupt the value. So writes are sent in numbered *batches*. A batch is a transaction that
-//! also appends a *mark* to the list [`MARKER`] in the target. The mark has this process's random ID, the batch's
-//! number, and the name of the source. To send batch n, we `WATCH` the marker and read its last element:
+//! also appends a *mark* to the *marker*, which is the list key [`MARKER`] in the target. The mark has this process's
+//! random ID, the batch's number, and the name of the source. To send batch n, we `WATCH` the marker and read its last
+//! element:
 //!
 //! - If that is mark n, the batch was already applied, and we skip it.
-//! - If it is mark n - 1, we send the transaction. Should a delayed earlier attempt be applied first, it changes the
-//!   marker, and the `WATCH` aborts this one. The same holds the other way round.
+//! - If it is mark n - 1, we send the transaction. An earlier attempt to send batch n may still be in transit.
+//!   Whichever attempt is applied first changes the marker, so the other attempt's `WATCH` aborts it.
 //! - Anything else means that another import or a client has changed the marker, and the import fails.
 //!
 //! The first batch accepts a missing marker, or any mark from the same source. The last batch deletes the marker. The
 //! next batch is filled while the target executes the previous one.
 //!
-//! The marker also records [which keys were written](super::ownership), and *notes* that one run leaves for the next.
-//! An interrupted import can therefore be continued only from the same source, and recognizes its own keys.
+//! A *run* is one execution of the `import` command. A later run from the same source can continue an interrupted
+//! import. For that run, the marker holds two more things:
+//!
+//! - The *fingerprints* (hashes) of the [keys that were written](super::ownership), which distinguish them from the
+//!   keys of other clients.
+//! - *Notes*, which are short texts: the source's [eviction counter](super::eviction), or the progress of a restore.
+//!
+//! Terms:
+//!
+//! - To *give up* a key is to report it as "not carried over" and to ignore further writes to it. The key is then
+//!   *lost*, and the import fails at its end.
+//! - [`Staging`] restores a backup into a cluster that is in use: each value is built in a temporary key and then
+//!   renamed.
+//! - The *import's clock* is [`now_ms`].
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -40,9 +53,11 @@ const NOTE_TAG: &str = "!";
 /// A batch is sent when it has this size or this many requests.
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_REQUESTS: usize = 20_000;
-/// The request limit of a batch if the target may be in use. It is lower because other clients wait while a batch runs.
+/// The request limit of a batch if options such as `--database` or `--existing` allow the target to be in use. It is
+/// lower because other clients wait while a batch runs.
 const SHORT_BATCH_REQUESTS: usize = 4_000;
-/// A longer request may not fit into a transaction with others.
+/// The size limit for a request in a batch. A longer request may not fit into a transaction with others, and is sent
+/// alone.
 const MAX_BATCHED_BYTES: usize = MAX_VALUE_BYTES - 2 * BATCH_BYTES;
 /// Long strings and collections are split into requests of about this size.
 const REQUEST_BYTES: usize = 512 << 10;
@@ -66,7 +81,7 @@ fn request_bytes(words: &[&[u8]]) -> usize {
     header_bytes(words.len()) + words.iter().map(|word| word_bytes(word)).sum::<usize>()
 }
 
-/// When fields expire, in milliseconds.
+/// The expiry time of hash fields, in milliseconds.
 #[derive(Clone, Copy)]
 pub(super) enum End<'a> {
     /// On the import's clock.
@@ -79,13 +94,14 @@ pub(super) enum End<'a> {
 struct Batch {
     requests: Requests,
     /// What we need to know about each request, in the same order.
-    notes: Vec<RequestInfo>,
+    infos: Vec<RequestInfo>,
     /// The keys of the requests, one after the other.
     keys: Vec<u8>,
-    /// The keys that the requests may create.
+    /// The fingerprints of the keys that the requests may create.
     created: Vec<Fingerprint>,
     /// The database that is selected after the last request.
     database: usize,
+    /// Whether this batch ends the import by deleting the marker.
     is_last: bool,
 }
 
@@ -113,7 +129,7 @@ impl Batch {
         self.select(database);
         self.requests.push(words);
         let range = self.keys.len()..self.keys.len() + key.len();
-        self.notes.push(RequestInfo { database, key: range, time, is_rename: false });
+        self.infos.push(RequestInfo { database, key: range, time, is_rename: false });
         self.keys.extend(key);
     }
 
@@ -123,12 +139,13 @@ impl Batch {
         }
     }
 
+    /// Encodes the transaction. Each time is converted to the clock of the leader, which is ahead by `clock_offset_ms`.
     fn encode(&self, clock_offset_ms: i64) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(self.requests.from(0).len() + 16 * self.notes.len());
+        let mut bytes = Vec::with_capacity(self.requests.from(0).len() + 16 * self.infos.len());
         bytes.extend(b"*1\r\n$5\r\nMULTI\r\n");
-        for (index, note) in self.notes.iter().enumerate() {
+        for (index, info) in self.infos.iter().enumerate() {
             let mut request = self.requests.get(index);
-            if let Some((offset, time_ms)) = note.time {
+            if let Some((offset, time_ms)) = info.time {
                 let time = time_ms.saturating_add(clock_offset_ms).max(0).to_string();
                 bytes.extend(&request[..offset]);
                 bytes.extend(format!("${}\r\n{time}\r\n", time.len()).bytes());
@@ -142,7 +159,7 @@ impl Batch {
 
     /// Reads the replies to `MULTI`, the queued requests and `EXEC`. Returns the results in the reply to `EXEC`.
     fn receive(&self, connection: &mut Connection) -> Result<Vec<Value>, Trouble> {
-        for _ in 0..=self.notes.len() {
+        for _ in 0..=self.infos.len() {
             if let Value::Error(error) = connection.reply()? {
                 return Err(refusal(&error));
             }
@@ -201,6 +218,7 @@ impl Marks {
         format!("{:016x} {number:012} {}", self.run, self.source)
     }
 
+    /// The source's name in a mark; `None` if the value is not a mark.
     fn source_of(marker: &Value) -> Option<&str> {
         let (run, rest) = str::from_utf8(marker.bytes()).ok()?.split_once(' ')?;
         Some(rest.split_once(' ').filter(|_| run.len() == 16)?.1)
@@ -236,15 +254,18 @@ impl Marks {
 pub(super) struct Writer<'a> {
     target: Target<'a>,
     marks: Marks,
+    /// The batch that collects new requests.
     filling: Batch,
     /// The batch in flight. Its replies must be read before the connection is used for anything else.
     sent: Option<Batch>,
+    /// Whether this run continues an import that an earlier run began.
     is_continuing: bool,
-    /// The number of the backup's requests that were started, if the marker records that instead of fingerprints. See
-    /// [`Listing`].
+    /// How many of the backup's requests were passed to the writer. The marker stores this number instead of
+    /// fingerprints: see [`Listing`]. `None` for an import from a server, and with [`Staging`].
     position: Option<u64>,
     /// Present if a backup is restored into a cluster that may be in use.
     staging: Option<Staging>,
+    /// The number of requests at which a batch is full.
     batch_requests: usize,
     /// Set while the import overwrites keys that it has copied before. The marker already has their fingerprints, so
     /// none are added.
@@ -313,9 +334,11 @@ impl<'a> Writer<'a> {
         Ok(writer)
     }
 
-    /// Switches to the mode for `--follow`. A refused request no longer gives up its key, because the key may just have
-    /// changed while it was read; the caller decides, with [`take_refused`](Self::take_refused). Each batch also
-    /// removes the previous mark, so that the marks do not pile up in the marker.
+    /// Switches to the mode for `--follow`, in which clients still write to the source. The target may then refuse a
+    /// request only because the key changed while it was read. So such a key is not given up, and the caller decides
+    /// after [`take_refused`](Self::take_refused).
+    ///
+    /// In this mode, each batch also removes the previous mark, so that the marks do not pile up in the marker.
     pub(super) fn follow(&mut self) {
         self.refused = Some(BTreeMap::new());
     }
@@ -334,8 +357,8 @@ impl<'a> Writer<'a> {
             return Ok(());
         };
         self.filling.push(database, key, &staging.rename(key), None);
-        self.filling.notes.last_mut().expect("it was pushed").is_rename = true;
-        staging.finished += 1;
+        self.filling.infos.last_mut().expect("it was pushed").is_rename = true;
+        staging.queued_renames += 1;
         self.send_if_full()
     }
 
@@ -354,7 +377,7 @@ impl<'a> Writer<'a> {
         (database, key) == (self.marker_database(), MARKER.as_bytes())
     }
 
-    /// Whether the import can have written a key with this name.
+    /// Whether the import is able to write a key with this name and database. If not, the target has no copy of it.
     pub(super) fn may_have(&self, database: usize, key: &[u8]) -> bool {
         database < DATABASES && self.fits_key(key) && !self.is_marker(database, key)
     }
@@ -396,7 +419,7 @@ impl<'a> Writer<'a> {
         self.settle()
     }
 
-    /// Whether the server behind `other` has our last mark, which means that it is part of the target.
+    /// Whether the server behind `other` has our last mark. This detects a source that is the target cluster itself.
     pub(super) fn has_marked(&self, other: &mut Link<impl Dialer>) -> Result<bool, Error> {
         let found = other.ask_one(self.marker_database(), &LAST_MARK)?;
         Ok(found.bytes() == self.marks.text(self.marks.number - 1).as_bytes())
@@ -423,8 +446,8 @@ impl<'a> Writer<'a> {
         key.len() + SPARE_BYTES <= self.target.dialer.max_request_bytes.min(MAX_BATCHED_BYTES)
     }
 
-    /// The number of bytes available for elements in one request for `key`. Each request repeats the key, so a huge key
-    /// gets larger requests.
+    /// The number of bytes available for elements in one request for `key`. Each request repeats the key. To limit that
+    /// overhead, a request may be four times as long as a huge key.
     fn room(&self, key: &[u8]) -> usize {
         let bytes = self.target.dialer.max_request_bytes.min(REQUEST_BYTES.max(4 * key.len()));
         bytes.saturating_sub(key.len() + SPARE_BYTES).max(1)
@@ -547,6 +570,7 @@ impl<'a> Writer<'a> {
         let name = self.staging.as_ref().map(|staging| staging.name);
         let staged = name.as_ref().map(|name| name.redirect(words));
         let words = staged.as_deref().unwrap_or(words);
+        // A time takes up to 20 more bytes than its placeholder.
         let (bytes, limit) = (request_bytes(words) + time.map_or(0, |_| 20), self.target.dialer.max_request_bytes);
         if database >= DATABASES {
             return self.give_up(database, key, &format!("the target has only the databases 0 to {}", DATABASES - 1));
@@ -572,7 +596,7 @@ impl<'a> Writer<'a> {
     }
 
     fn send_if_full(&mut self) -> Result<(), Error> {
-        match self.filling.requests.from(0).len() >= BATCH_BYTES || self.filling.notes.len() >= self.batch_requests {
+        match self.filling.requests.from(0).len() >= BATCH_BYTES || self.filling.infos.len() >= self.batch_requests {
             true => self.send(),
             false => Ok(()),
         }
@@ -584,6 +608,7 @@ impl<'a> Writer<'a> {
         if self.report.is_lost(database, key) {
             return Ok(());
         }
+        // This request can be retried. It makes sure that we are connected to the leader, with `database` selected.
         self.target.ask_one(database, &[b"DBSIZE"])?;
         match self.target.attempt(|connection| connection.call(words))? {
             Some(Value::Error(error)) => self.give_up(database, key, &format!("the target refuses it: {error}")),
@@ -610,13 +635,14 @@ impl<'a> Writer<'a> {
     /// it.
     fn send(&mut self) -> Result<(), Error> {
         self.settle()?;
-        self.set_note(self.staging.as_ref().and_then(|staging| staging.note(self.report)));
+        self.set_note(self.staging.as_ref().and_then(|staging| staging.progress_note(self.report)));
         let database = self.marker_database();
         let mut batch = std::mem::replace(&mut self.filling, Batch::new(database));
         let (key, text) = (MARKER.as_bytes(), self.marks.text(self.marks.number));
         if batch.is_last {
             batch.push(database, key, &[b"DEL", key], None);
         } else {
+            // With `--follow`, remove the previous mark.
             if self.refused.is_some() {
                 batch.push(database, key, &[b"RPOP", key], None);
             }
@@ -658,16 +684,18 @@ impl<'a> Writer<'a> {
                 continue;
             };
             self.note_applied();
-            for (note, reply) in batch.notes.iter().zip(replies) {
-                let key = &batch.keys[note.key.clone()];
+            for (info, reply) in batch.infos.iter().zip(replies) {
+                let key = &batch.keys[info.key.clone()];
                 let error = match (&mut self.staging, reply) {
-                    (Some(staging), reply) if note.is_rename => staging.count(note.database, key, reply, self.report),
+                    (Some(staging), reply) if info.is_rename => {
+                        staging.record_rename(info.database, key, reply, self.report)
+                    }
                     (_, Value::Error(error)) => Some(error),
                     _ => None,
                 };
                 match (error.map(|error| format!("the target refuses it: {error}")), &mut self.refused) {
-                    (Some(reason), Some(refused)) => _ = refused.entry((note.database, key.to_vec())).or_insert(reason),
-                    (Some(reason), None) => self.give_up(note.database, key, &reason)?,
+                    (Some(reason), Some(refused)) => _ = refused.entry((info.database, key.to_vec())).or_insert(reason),
+                    (Some(reason), None) => self.give_up(info.database, key, &reason)?,
                     (None, _) => {}
                 }
             }
@@ -678,7 +706,7 @@ impl<'a> Writer<'a> {
     /// Waits until all writes are applied.
     pub(super) fn drain(&mut self) -> Result<(), Error> {
         self.settle()?;
-        while !self.filling.notes.is_empty() || !self.filling.created.is_empty() {
+        while !self.filling.infos.is_empty() || !self.filling.created.is_empty() {
             self.send()?;
             self.settle()?;
         }
@@ -687,8 +715,8 @@ impl<'a> Writer<'a> {
 
     /// Removes the marker.
     pub(super) fn finish(&mut self) -> Result<(), Error> {
-        // The last batch deletes the marker, so it interprets a missing marker as its own success. An ordinary batch
-        // goes first, to detect whether a client has flushed the target.
+        // The last batch deletes the marker, so a missing marker counts as proof that this batch was applied. A flush
+        // of the target would look the same. An ordinary batch goes first, because it fails if the marker is missing.
         self.send()?;
         self.drain()?;
         self.filling.is_last = true;
