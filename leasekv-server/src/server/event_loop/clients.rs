@@ -1,5 +1,13 @@
 //! The rules by which the server disconnects clients: after a failover, when this member is cut off from the majority,
 //! when subscribers or client-side caches may have missed updates, and when client buffers use too much memory.
+//!
+//! Terms:
+//!
+//! - The *cluster port* (`--listen`) redirects clients to the leader. The *standalone port* (`--listen-standalone`)
+//!   makes the cluster look like a single Redis server, so its clients never look for the leader.
+//! - To *end a session* is to close a connection after its pending replies are sent. `cut_off` closes a connection at
+//!   once. That function is unrelated to a member that is *cut off*, which means partitioned from the majority.
+//! - *Backpressure* means that the server pauses a client's requests while that client has too many unsent replies.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,8 +23,9 @@ use leasekv::consensus::Time;
 /// When reply buffers exceed the memory limit, a client that has neither read nor sent anything for this long may be
 /// disconnected.
 const LOW_MEMORY_STALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a request may wait at a member that is cut off before its connection is closed without a reply. By then, a
-/// request that never entered the log has already failed with an error.
+/// How long a request may wait at a member that is cut off, before its connection is closed without a reply. A request
+/// that never entered the Raft log fails with an error sooner than this. So this timeout affects only requests whose
+/// result is unknown.
 const STRANDED_TIMEOUT: Duration = Duration::from_millis(4_500);
 
 /// Disconnects clients after another member has taken over as the leader. Some clients cannot follow redirects, and
@@ -34,14 +43,15 @@ pub(super) fn disconnect_leader_clients(shared: &mut Shared, output: &mut Output
 
 /// Disconnects the clients that would otherwise keep waiting at a member that is cut off from the majority, so that
 /// they try another member. These are the subscribers at the cluster port (`--listen`), and the clients that still
-/// treat this member as the leader. Other clients stay connected and get `CLUSTERDOWN`.
+/// treat this member as the leader. All other clients stay connected and get `CLUSTERDOWN`.
 pub(super) fn disconnect_stranded_clients(now: Time, shared: &mut Shared, output: &mut Output) {
     let node = &shared.node;
     // A write that has waited for long may still commit if the disks are merely slow. So give up on it only if this
     // member also lacks connections to a majority.
     let has_timed_out = |since: Time| now.since(since) >= STRANDED_TIMEOUT && !node.peers.reaches_majority();
-    // These clients have a blocking pop that an uncommitted entry has already served. Keep their requests: if the
-    // majority returns, the entry may commit, and the popped elements would be lost.
+    // The leader has already chosen the elements for these clients' blocking pops (such as `BLPOP`), in a log entry
+    // that is not committed yet. Keep their requests: if the majority returns, that entry may commit, and the popped
+    // elements would be lost if no client received them.
     let served = node.member.served_connections();
     for connection in shared.connections.iter_mut() {
         let Remote::Client(client) = &mut connection.remote else {
@@ -57,9 +67,10 @@ pub(super) fn disconnect_stranded_clients(now: Time, shared: &mut Shared, output
     }
 }
 
-/// Disconnects the subscribers at both ports after this member has installed a snapshot. The snapshot may have skipped
-/// published messages, and only a disconnect shows a subscriber that there is a gap. They are unsubscribed at once, so
-/// that they receive no message from after the gap.
+/// Disconnects the subscribers at both ports after this member has installed a snapshot. Published messages are log
+/// entries, and a member delivers none of those that a snapshot replaces. So subscribers may have missed messages, and
+/// only a disconnect shows them that there is a gap. The subscribers are unsubscribed at once, so that they receive no
+/// message from after the gap.
 ///
 /// A subscription to the invalidation channel of client-side caching does not count. Its subscribers have just been
 /// sent an invalidation of all keys, so they have missed nothing.
@@ -85,7 +96,8 @@ pub(super) fn disconnect_caches(shared: &mut Shared) {
     indices.into_iter().for_each(|index| cut_off(index, shared));
 }
 
-/// If client buffers exceed the memory limit, disconnects the clients with the largest buffers.
+/// Disconnects the clients with the largest buffers, until two limits hold: buffered requests must fit into
+/// `--max-buffers`, and unsent replies into the [hard limit](has_too_many_replies).
 pub(super) fn limit_buffers(shared: &mut Shared) {
     while shared.connections.buffer_usage.requests > shared.settings.max_buffer_bytes
         && cut_off_largest(shared, |connection| connection.measured_usage.requests)
@@ -93,8 +105,8 @@ pub(super) fn limit_buffers(shared: &mut Shared) {
     while has_too_many_replies(shared) && cut_off_largest(shared, |connection| connection.measured_usage.replies) {}
 }
 
-/// If unsent replies exceed the memory limit, disconnects a client that is not reading its replies at all. Slow
-/// readers can stay, because backpressure keeps their buffers from growing.
+/// If unsent replies exceed `--max-buffers`, disconnects one client that is not reading its replies at all: the one
+/// with the most unsent bytes. Slow readers can stay, because backpressure keeps their buffers from growing.
 pub(super) fn disconnect_stuck_reader(now: Time, shared: &mut Shared) {
     if shared.connections.buffer_usage.replies > shared.settings.max_buffer_bytes {
         let is_stuck = |since: Time| now.since(since) >= LOW_MEMORY_STALL_TIMEOUT;
@@ -105,9 +117,9 @@ pub(super) fn disconnect_stuck_reader(now: Time, shared: &mut Shared) {
     }
 }
 
-/// Whether unsent replies exceed the hard limit. Backpressure relies on estimates of reply sizes, so this can happen if
-/// many replies are far longer than estimated. The client with the most unsent bytes is not counted, because a single
-/// reply is allowed to exceed the limit.
+/// Whether unsent replies exceed the hard limit, which is twice `--max-buffers` plus 32 MiB. Backpressure relies on
+/// estimates of reply sizes, so this can happen if many replies are far longer than estimated. The client with the most
+/// unsent bytes is not counted, because a single reply is allowed to exceed the limit.
 fn has_too_many_replies(shared: &Shared) -> bool {
     let (connections, limit) = (&shared.connections, shared.settings.max_unread_bytes());
     let largest = || connections.iter().map(|connection| connection.measured_usage.replies).max();

@@ -2,7 +2,9 @@
 //!
 //! These commands wait until enough members have stored the client's writes. The leader knows how much of the log each
 //! member has stored. A follower does not, so it polls the leader while a client is waiting. Such a poll is called a
-//! *survey* here.
+//! *survey* here. Its response lists the *copies*: for each member, the last committed entry on that member's disk.
+//!
+//! A *turn* is one iteration of the event loop.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,8 +16,8 @@ use crate::server::session::commands::wait;
 use crate::server::session::connections::Remote;
 use leasekv::consensus::Time;
 
-/// The bounds for the time between two surveys. Within them, the interval is a quarter of the time that the client has
-/// already waited. So a short wait ends promptly, and a long one causes few messages.
+/// The bounds for the time between two surveys. Within these bounds, the interval is a quarter of the time that the
+/// client has already waited. So a short wait ends promptly, and a long one causes few messages.
 const MIN_SURVEY_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_SURVEY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -33,6 +35,7 @@ pub(super) struct Waiters {
 }
 
 impl Waiters {
+    /// Registers the connection `id`, whose client has sent `WAIT` or `WAITAOF`.
     pub(super) fn add(&mut self, id: u64) {
         self.ids.insert(id);
     }
@@ -48,8 +51,8 @@ impl Waiters {
     /// Replies to each `WAIT` that is satisfied, has timed out, or must end because its connection or the server is
     /// closing. Then schedules the next deadline and survey.
     ///
-    /// Call this after the turn's other replies have been delivered, because a `WAIT` follows the replies to its
-    /// client's earlier requests.
+    /// Call this after the turn's other replies have been delivered. The reply to a `WAIT` must come after the replies
+    /// to the same client's earlier requests.
     pub(super) fn answer(&mut self, shared: &mut Shared, output: &mut Output) {
         self.drop_abandoned(shared, output);
         let Waiters { ids, deadline, surveyed_at, survey_at } = self;

@@ -7,7 +7,7 @@ use log::{info, warn};
 use crate::server::session::Shared;
 use leasekv::consensus::Time;
 
-/// How long no write must have been refused before the refusals count as ended.
+/// The refusals count as ended after this long without a refused write, provided that memory is no longer full.
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -24,6 +24,7 @@ enum Change {
 }
 
 impl FullMemory {
+    /// Logs the start or the end of the refusals. The event loop calls this once a second.
     pub(super) fn tick(&mut self, now: Time, shared: &Shared) {
         let used = shared.keyspace().used_memory();
         let is_full = is_full(used, shared.settings.max_memory);

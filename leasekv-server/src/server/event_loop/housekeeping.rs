@@ -1,5 +1,13 @@
 //! The checks that run once a second. They close connections that are dead or stalled, keep client-side caches from
 //! going stale, sample memory usage, and warn of unsafe options.
+//!
+//! Terms:
+//!
+//! - A *tick* is one run of these checks. A *turn* is one iteration of the event loop.
+//! - A connection is *stalled* while it has unsent output and no bytes move in either direction. `stuck_since` holds
+//!   the start of that period.
+//! - A member is *cut off* if it has been without a leader that reaches a majority for so long that its clients should
+//!   try another member.
 
 use std::time::Duration;
 
@@ -23,7 +31,8 @@ pub(super) struct Housekeeping {
     /// Whether client-side caches could miss invalidations at the last tick, because this member was cut off from the
     /// majority or far behind the leader.
     are_caches_at_risk: bool,
-    /// The last tick's warning about unsafe bootstrap options. It is kept so that each warning is logged only once.
+    /// The last tick's [warning](bootstrap_risk) that this member's options could make it bootstrap a second cluster.
+    /// It is kept so that each warning is logged only once.
     bootstrap_warning: Option<String>,
     full_memory: FullMemory,
 }
@@ -56,7 +65,7 @@ impl Housekeeping {
             clients::disconnect_stranded_clients(now, shared, output);
             output.flush(shared);
         }
-        disconnect_late(now, shared);
+        disconnect_overdue(now, shared);
         let warning = bootstrap_risk::warning(&shared.settings, &shared.node);
         if warning != self.bootstrap_warning {
             warning.iter().for_each(|warning| log::warn!("{warning}"));
@@ -69,8 +78,9 @@ impl Housekeeping {
     }
 
     /// Limits how stale client-side caches can get. A member sends invalidations when it applies writes, so its clients
-    /// get none while it misses writes. If the member is cut off from the majority, it disconnects the caching clients.
-    /// If it is only far behind the leader, it sends them an invalidation of all keys at each tick.
+    /// get no invalidations while the member misses writes. A member that is cut off from the majority disconnects the
+    /// caching clients. A member that is only far behind the leader sends those clients an invalidation of all keys at
+    /// each tick.
     fn protect_caches(&mut self, now: Time, shared: &mut Shared, output: &mut Output) {
         let node = &shared.node;
         let is_cut_off = node.is_cut_off(now);
@@ -92,8 +102,8 @@ impl Housekeeping {
 }
 
 /// Updates the memory accounting of the connections with unsent output. Subscribers share the buffer of a long
-/// published message, and each is charged an equal part of it. When some have received the message, the share of the
-/// others grows.
+/// published message, and each is charged an equal part of it. When some subscribers have received the message and
+/// released the buffer, the share of the remaining ones grows.
 fn recount_shared_messages(shared: &mut Shared) {
     for index in select(shared, |connection| connection.stuck_since.is_some()) {
         if let Some(mut connection) = shared.connections.take(index) {
@@ -105,10 +115,12 @@ fn recount_shared_messages(shared: &mut Shared) {
 
 /// Closes three kinds of connections:
 ///
-/// - those that a reload of the users has ended, and whose time to receive their last replies is over;
-/// - those with unsent output that have been stalled for [`STALL_TIMEOUT`];
-/// - those that exceed `--max-clients` and have been idle for too long.
-fn disconnect_late(now: Time, shared: &mut Shared) {
+/// - connections whose user has lost the necessary rights in a reload of the users file, once their deadline for
+///   receiving pending replies (`closes_at`) has passed;
+/// - connections that have been stalled for [`STALL_TIMEOUT`];
+/// - connections that were accepted beyond `--max-clients`, so that operators can still connect, and have been idle for
+///   too long.
+fn disconnect_overdue(now: Time, shared: &mut Shared) {
     for index in
         select(shared, |connection| connection.client().and_then(|client| client.closes_at).is_some_and(|at| at <= now))
     {
@@ -125,8 +137,9 @@ fn disconnect_late(now: Time, shared: &mut Shared) {
     }
 }
 
-/// Subtracts the `length` of a long turn from the time for which each connection has been stalled. The server sent
-/// nothing during that turn, so the delay was not the clients' fault.
+/// Call this after a long turn, for example one that ran an expensive command. Subtracts the turn's `length` from the
+/// time for which each connection has been stalled. The server sent nothing during that turn, so the delay was not the
+/// clients' fault.
 pub(super) fn discount_long_turn(length: Duration, shared: &mut Shared) {
     let now = shared.node.now();
     for since in shared.connections.iter_mut().filter_map(|it| it.stuck_since.as_mut()) {

@@ -1,9 +1,13 @@
 //! Reads from connections, and passes the bytes to the handler for their protocol: Redis, HTTP, or the protocol between
 //! members.
 //!
-//! Each turn reads at most once from each ready connection, so that a busy client cannot starve the others. Socket
-//! events are edge-triggered, so a connection that may have more data stays in the `ready` list for the next turn.
-//! Under backpressure, a client moves to the `paused` list, and is not read until it can continue.
+//! Each *turn* (one iteration of the event loop) reads at most once from each ready connection, so that a busy client
+//! cannot starve the others. Socket events are edge-triggered, so a connection that may have more data stays in the
+//! `ready` list for the next turn. If the server cannot run more of a client's requests for now, for example because
+//! their replies would not fit into the buffers, the client moves to the `paused` list. It is then not read until it
+//! can continue (backpressure).
+//!
+//! A connection is identified by its *index* in the table of [`Connections`].
 
 use std::io::{ErrorKind, Read};
 use std::sync::{Arc, Mutex};
@@ -24,9 +28,10 @@ use crate::server::session::connections::{Connection, Connections, Remote};
 use crate::server::session::{Shared, greeting, http, serving};
 use leasekv::consensus::Time;
 
-/// The maximum number of bytes to read from one connection per iteration of the event loop.
+/// The maximum number of bytes to read from one connection per turn. Servers use the `usual` value. The simulation may
+/// lower it as far as `least`.
 const READ_BYTES: Budget = Budget { usual: 256 << 10, least: 256 };
-/// The maximum number of reads from each member's connection after a long turn.
+/// The maximum number of reads from each member's connection in [`Input::read_members`].
 const CATCH_UP_READS: usize = 256;
 
 /// The receiving side of all connections.
@@ -38,6 +43,7 @@ pub(super) struct Input {
     ready: Vec<usize>,
     /// The indices of connections from which reading is suspended.
     paused: Vec<usize>,
+    /// This member's outgoing connections to its peers. Input from a peer updates the state of the link to that peer.
     links: Arc<Mutex<Links>>,
 }
 
@@ -65,15 +71,17 @@ impl Input {
         }
     }
 
-    /// Reads once from each connection that may have data.
+    /// Reads once from each connection that may have data. Clients that have sent `WAIT` or `WAITAOF` are added to
+    /// `waiters`.
     pub(super) fn read_ready(&mut self, shared: &mut Shared, output: &mut Output, waiters: &mut Waiters) {
         for index in std::mem::take(&mut self.ready) {
             self.read(index, shared, output, waiters);
         }
     }
 
-    /// Reads the backlog that the other members have sent during a long turn. Call this before checking timeouts or
-    /// serving clients. Otherwise, peers would seem silent although their messages have arrived.
+    /// Reads the backlog that the other members have sent during a long turn, such as one that ran an expensive
+    /// command. Call this before checking timeouts or serving clients. Otherwise, peers would seem silent although
+    /// their messages have arrived.
     pub(super) fn read_members(&mut self, shared: &mut Shared, output: &mut Output, waiters: &mut Waiters) {
         for index in select(shared, |connection| matches!(connection.remote, Remote::Member(_))) {
             for _ in 0..CATCH_UP_READS {
@@ -116,7 +124,8 @@ impl Input {
             if client.wait.is_some() {
                 waiters.add(connection.id);
             }
-            // Close the connections that this client has named in `CLIENT KILL`. Its own closes after the reply.
+            // Close the connections that this client has named in `CLIENT KILL`. If it has named its own connection,
+            // that one is closed only after the reply is sent.
             while let Some(id) = client.killed.pop_first() {
                 connection.is_closing |= id == connection.id;
                 if shared.connections.by_id(id).is_some() {
@@ -220,7 +229,9 @@ impl Input {
         Ok(())
     }
 
-    /// Processes bytes that a connection has sent. Returns the number of processed bytes.
+    /// Processes bytes that a connection has sent. Returns the number of processed bytes, or the reason to close the
+    /// connection. A new connection is `Remote::Unknown` until its first bytes show whether it comes from a client or
+    /// from a member.
     fn process(&self, connection: &mut Connection, bytes: &[u8], shared: &mut Shared) -> Result<usize, String> {
         // Read the clock now that the requests have arrived. With an older timestamp, a leader could serve a read after
         // its lease has expired.
@@ -255,8 +266,8 @@ impl Input {
 }
 
 /// Whether to keep reading from a paused connection. This is needed while its client is blocked in a command such as
-/// `BLPOP` or `WAIT`: the server must notice a disconnect, but the end of the stream arrives only after everything that
-/// the client has sent. The bytes that are read ahead count towards `--max-buffers`.
+/// `BLPOP` or `WAIT`. The server must notice if that client disconnects. But the end of the stream becomes visible only
+/// after all earlier bytes have been read. The bytes that are read ahead count towards `--max-buffers`.
 fn must_read_ahead(connection: &Connection, node: &Node) -> bool {
     let is_blocked = || connection.is_blocking() && node.member.is_blocked(ConnectionId(connection.id));
     let awaits_copies = || connection.client().is_some_and(|client| client.wait.is_some() && client.waiting() == 0);

@@ -5,14 +5,24 @@
 //! server keeps polling those addresses, and stops serving if it finds a member of another cluster. The polls run on
 //! threads, and the event loop keeps running, because the other servers may be polling this one at the same time.
 //!
-//! The rules aim to stop a stray server, and not the one that applications use:
+//! Terms:
 //!
-//! - While this server still holds requests after its start, it stops for any member that has not itself stopped
-//!   serving.
-//! - Later, it stops only for a member that is ready. If that member is [in use](enrolling::is_used), this server stops
-//!   at once if it has not run longer than the member. If it has run longer, it stops only after the member has been
-//!   ready for [`GRACE`], which gives the newer server time to stop first.
-//! - If the ready member is not in use, this server stops only if it is not in use either, and has not run longer.
+//! - A member is *ready* if it reports that it can serve clients.
+//! - A server is [*in use*](enrolling::is_used) if it has keys, or has had keys and has received a write since it
+//!   started.
+//! - A single server is *starting* for up to a second after its start. During that time it delays client requests, and
+//!   waits for the results of the first polls.
+//!
+//! The rules aim to stop a server that was started by mistake, and not the server that applications use. Suppose that a
+//! poll finds a member of another cluster:
+//!
+//! - If this server is still starting, it stops serving. (A poll ignores a member that has itself stopped serving.)
+//! - Otherwise, if the other member is not ready, this server keeps serving.
+//! - If the other member is ready and in use, this server stops. It stops at once if it has not run longer than the
+//!   other member. If it has run longer, it stops only after the other member has been ready for [`GRACE`], which gives
+//!   the newer server time to stop first.
+//! - If the other member is ready but not in use, this server stops only if it is not in use either, and has not run
+//!   longer than the other member.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -45,6 +55,7 @@ type Answer = (usize, Result<Option<OtherMember>, CheckError>);
 #[derive(Debug)]
 pub(super) struct Inquiry {
     listed: Vec<Listed>,
+    /// The channel on which the polling threads send their results.
     answers: (SyncSender<Answer>, Receiver<Answer>),
     waker: Arc<Waker>,
 }
@@ -52,6 +63,7 @@ pub(super) struct Inquiry {
 /// This server's own state, as far as the rules depend on it.
 #[derive(Clone, Copy, Debug)]
 struct Own {
+    /// Whether this server still delays client requests after its start.
     is_starting: bool,
     /// See [`enrolling::is_used`].
     is_used: bool,
@@ -64,7 +76,9 @@ struct Listed {
     address: String,
     /// When to poll next. `Time::NEVER` while a poll is running.
     ask_at: Time,
+    /// The pause after the next poll.
     pause: Duration,
+    /// Whether at least one poll of this address has finished.
     was_asked: bool,
     /// The warning to show if the last poll has failed.
     warning: Option<String>,
@@ -91,12 +105,13 @@ impl Listed {
             return false;
         };
         // This server's clock starts at zero, so `now` is its uptime.
-        let is_younger = other.uptime_seconds < now.since_epoch().as_secs();
+        let is_other_newer = other.uptime_seconds < now.since_epoch().as_secs();
+        // Whether this server must stop for a member that has been ready since the time `since`.
         let must_yield = |since| match other.is_used {
-            true => !is_younger || now.since(since) >= GRACE,
+            true => !is_other_newer || now.since(since) >= GRACE,
             // If the other server runs without --members, it never stops by itself. But it does no harm while nobody
             // uses it, so a server that is older or in use keeps serving.
-            false => !is_younger && !own.is_used,
+            false => !is_other_newer && !own.is_used,
         };
         own.is_starting || self.serves_since.is_some_and(must_yield)
     }
@@ -116,8 +131,9 @@ impl Inquiry {
         Inquiry { answers: sync_channel(listed.len()), listed, waker }
     }
 
-    /// Records the results of finished polls as evidence of a split brain, and starts the polls that are due. Returns
-    /// whether polling is over, because this server must stop serving or is no longer a single server.
+    /// Records the results of finished polls, and starts the polls that are due. To stop this server, it sets
+    /// `evidence.listed_member`, which the node checks in its next step. Returns whether polling is over, because this
+    /// server must stop serving or is no longer a single server.
     ///
     /// Call this only once the server is listening. If two servers start together, each then listens before it polls,
     /// so at least one finds the other.

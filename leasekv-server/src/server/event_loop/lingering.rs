@@ -17,11 +17,12 @@ use crate::server::session::Shared;
 
 /// How long a connection lingers at most.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// A client whose request was refused as too long reads the error only after it has sent the rest of that request. Its
-/// connection therefore lingers until it has sent nothing for this long.
+/// If a request was refused as too long, the client reads the error only after it has sent the rest of that request.
+/// Such a connection therefore lingers until the client has sent nothing for this long.
 const SENDING_PAUSE: Duration = Duration::from_secs(1);
-/// The time between two checks of the lingering connections, per [`PER_INTERVAL`] connections: 250 connections are
-/// checked every 30 ms. They must be polled, because no event reports that output has been delivered.
+/// Lingering connections must be checked periodically, because no event reports that output has been delivered. The
+/// time between two checks is this interval for every [`PER_INTERVAL`] connections, rounded up. For example, 250
+/// connections are checked every 30 ms.
 const INTERVAL: Duration = Duration::from_millis(10);
 const PER_INTERVAL: usize = 100;
 /// The maximum number of reads from one connection per check.
@@ -35,10 +36,12 @@ const SPARE: usize = 16;
 struct Closed {
     stream: Stream,
     since: Instant,
-    /// The time of the last input, if the client may be in the middle of a request.
+    /// When the client last sent input. `None` unless the client may be in the middle of a request (see
+    /// [`SENDING_PAUSE`]).
     sending_at: Option<Instant>,
 }
 
+/// The connections that are lingering.
 #[derive(Debug, Default)]
 pub(super) struct Lingering {
     /// The oldest first.
@@ -81,8 +84,9 @@ impl Lingering {
     }
 }
 
-/// Discards the pending input, and returns whether the connection must keep lingering. That is so while the client has
-/// not closed its side, and either has not acknowledged all output or is still sending.
+/// Discards the pending input, and returns whether the connection must keep lingering. Lingering ends when the client
+/// closes its side. It also ends when TCP has acknowledged all output, unless the client is still sending a refused
+/// request.
 fn must_stay(Closed { stream, sending_at, .. }: &mut Closed) -> bool {
     let (socket, mut discarded) = (stream.socket(), [0; READ_BYTES]);
     for _ in 0..READS {

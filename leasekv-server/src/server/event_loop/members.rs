@@ -1,5 +1,8 @@
 //! Exchanges messages with the other members. This member sends on its *links*, the connections that it has opened, and
 //! receives on the connections that its peers have opened.
+//!
+//! *The member* is this server's Raft state machine with its keyspace ([`Member`](crate::member::Member)). A link
+//! counts as dead unless the peer acknowledges its *pings*; see [`liveness`](crate::server::process::liveness).
 
 use std::sync::Mutex;
 
@@ -31,6 +34,8 @@ pub(super) fn send(links: &Mutex<Links>, polled_at: Time, node: &mut Node) {
     node.send_messages_shared(links);
     lock(links).ping(node);
     let now = node.now();
+    // A leader that has stepped down because it replicates too slowly keeps its links closed for a while, so that the
+    // other members elect a leader among themselves.
     if node.member.is_withdrawn() {
         lock(links).suspend(now, &mut node.peers);
     }
@@ -80,10 +85,14 @@ pub(super) fn receive(
     if at < bytes.len() {
         shared.node.member.note_receiving(now, from);
     }
-    // Older releases do not acknowledge pings. For them, a response or part of a long message keeps the link alive.
+    // A peer that runs release 0.1.0 does not acknowledge pings. So this member's link to such a peer is kept alive by
+    // what arrives here, on the peer's own connection: a Raft response, or part of a long message. `note_echo` records
+    // that, and does nothing for peers that support pings.
     if has_answer || at < bytes.len() {
         lock(links).note_echo(from, now);
     }
+    // Acknowledge the peer's pings and other bytes, so that the peer keeps this connection open. No further
+    // acknowledgement is needed while one is still unsent.
     if connection.liveness.note_bytes(now, has_ping) && connection.output.is_empty() {
         connection.output.buffer_mut().push(frames::ACK);
     }
@@ -97,6 +106,8 @@ pub(super) fn disconnect_silent(polled_at: Time, shared: &mut Shared) {
         let Remote::Member(id) = connection.remote else {
             return false;
         };
+        // Whether this member may send the peer the Raft message that replaces a ping for release 0.1.0. A working peer
+        // must respond to that message, so silence then shows that the connection is dead.
         let sends_echoes = shared.node.echo_request(id, polled_at).is_some();
         connection.liveness.is_dead(connection.since, polled_at, sends_echoes)
     };

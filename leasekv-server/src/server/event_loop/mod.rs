@@ -13,7 +13,10 @@
 //! [`keep_alive`](super::process::keep_alive) sends heartbeats, so that the other members do not consider this one
 //! failed. Afterwards, the turn's duration is not counted as silence of the peers or as a stall of the clients.
 //!
-//! A file may use only those above it in this table.
+//! Below, *the member* is this server's Raft state machine with its keyspace, which does no I/O. The *standalone port*
+//! (`--listen-standalone`) makes the cluster look like a single Redis server.
+//!
+//! A file may use only the files above it in this table.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -31,7 +34,7 @@
 //! | `full_memory` | `FullMemory` logs when writes are refused for `--max-memory` |
 //! | `housekeeping` | `Housekeeping` runs the checks that are due once a second |
 //! | `inquiry` | `Inquiry` polls the other addresses in a single server's `--members`, to detect a split brain |
-//! | `reloading` | `Reloads` reads files again after SIGHUP |
+//! | `reloading` | `Reloads` reloads the TLS, password and users files after SIGHUP or a change |
 //! | `shutdown` | `Shutdown` shuts the server down gracefully |
 //! | `turn` | `Server` consists of these parts, and calls them in each turn |
 //! | `waiting` | a minimal loop for a server with an empty directory, until it has bootstrapped or joined a cluster |

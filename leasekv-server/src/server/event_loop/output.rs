@@ -1,8 +1,12 @@
 //! The sending side of the event loop. It copies replies and published messages into the connections' output buffers,
 //! writes those buffers to the sockets, and closes the connections whose sessions have ended.
 //!
-//! A connection that gets output is marked *dirty*. Each turn writes to all dirty connections at its end, so the
-//! replies of one turn share their system calls.
+//! A connection that gets output is marked *dirty*. Each *turn* (one iteration of the event loop) writes to all dirty
+//! connections at its end, so the replies of one turn share their system calls.
+//!
+//! *The member* is this server's Raft state machine with its keyspace ([`Member`](crate::member::Member)). It produces
+//! the replies, and the *invalidations* that tell client-side caches (`CLIENT TRACKING`) to drop keys. A connection is
+//! identified by its *index* in the table of connections.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,8 +51,8 @@ impl Output {
     /// Copies finished replies and invalidations to the clients' output buffers.
     ///
     /// `is_replaced` means that this member has just learned who replaced it as the leader. A client that would get
-    /// `MOVED` is then disconnected instead, unless it is `READONLY`. See
-    /// `clients::disconnect_leader_clients` for the reason.
+    /// `MOVED` is then disconnected instead, unless it is `READONLY`. The reason is that some clients cannot follow
+    /// redirects, and look for the new leader only when their connection closes.
     pub(super) fn deliver_replies(&mut self, is_replaced: bool, shared: &mut Shared) {
         let Shared { node, metrics, connections, settings, .. } = shared;
         let now = node.now();
@@ -57,6 +61,7 @@ impl Output {
         }
         let (statistics, applied) = (Arc::clone(node.member.keyspace().statistics()), node.member.stats().applied);
         let mut longest_write = Duration::ZERO;
+        // Limits the memory for invalidations, and collects the clients that read them too slowly.
         let mut budget = PushBudget::new(connections, settings);
         // The reason to log when a client is disconnected because too many replies are unread.
         let flooded = || {
@@ -66,6 +71,7 @@ impl Output {
         node.member.drain_deliveries(|to, delivery| {
             let outgoing = match delivery {
                 Delivery::Outcome(outgoing) => outgoing,
+                // The member's next delivery closes this connection, because its replies exceed the memory limit.
                 Delivery::Flooded => {
                     if let Some(client) = connections.by_id(to.0).and_then(Connection::client_mut) {
                         client.closing_reason = flooded();
@@ -86,6 +92,7 @@ impl Output {
             let unread = connection.output.len();
             // A single reply may exceed the limit if the buffer is otherwise empty.
             let fits = |reply: &[u8]| unread == 0 || unread + reply.len() <= settings.max_unread_bytes();
+            // `None` means that the connection is closed instead of getting a reply.
             let reply = match outgoing {
                 // The request would have blocked. As in Redis, it gets no reply, and nothing behind it runs.
                 Outgoing::Reply(bytes) if is_abandoned && client.waiting() == 1 && Shape::of(&bytes) == Shape::Null => {
@@ -105,6 +112,7 @@ impl Output {
                         let latency = request.blocking_bytes.is_none().then(|| now.since(request.at));
                         latency.inspect(|latency| metrics.note_answer(request.is_write, *latency));
                         if request.is_write {
+                            // A later `WAIT` of this client waits until this log index is replicated.
                             client.written = applied;
                             longest_write = longest_write.max(latency.unwrap_or_default());
                         }
@@ -147,8 +155,9 @@ impl Output {
 
     /// Sends the output of the dirty connections.
     ///
-    /// The `QUEUED` replies of a transaction are held back while its `EXEC` waits to enter the log. The reason is
-    /// ioredis: after a disconnect, it does not retry a transaction for which it has already received some replies.
+    /// The `QUEUED` replies of a transaction are held back while the transaction is *untried*: its `EXEC` has arrived,
+    /// but the leader has not yet run it to produce its log entry. The reason is ioredis: after a disconnect, it does
+    /// not retry a transaction for which it has already received some replies.
     pub(super) fn send_all(&mut self, shared: &mut Shared) {
         let untried: BTreeSet<ConnectionId> = shared.node.member.untried_transactions().collect();
         for index in std::mem::take(&mut self.dirty) {
@@ -187,6 +196,7 @@ impl Output {
                 shared.metrics.output_bytes += (unsent - connection.output.len()) as u64;
             }
             match sent {
+                // All output is sent. If requests were refused for lack of memory, their errors go out next.
                 Ok(true) if connection.write_refusals() => {}
                 sent => break sent,
             }
@@ -208,6 +218,7 @@ impl Output {
         }
         if connection.is_closing && connection.is_done() {
             close(&connection, "the session has ended", shared);
+            // A client that has requested a dump of all keys (`--dump`) gets that dump before the socket closes.
             return match connection.client().is_some_and(|client| client.export.is_some()) {
                 true => export::send(*connection, &self.registry),
                 false => self.linger(*connection, shared),
@@ -220,6 +231,7 @@ impl Output {
         }
         let id = ConnectionId(connection.id);
         shared.connections.put_back(connection);
+        // Report whether this client has too many unsent replies. If so, the member pauses the client's reads.
         let is_full = shared
             .connections
             .get(index)
@@ -231,6 +243,7 @@ impl Output {
     fn linger(&mut self, mut connection: Connection, shared: &Shared) {
         // If this fails, the connection's events only cause needless reads.
         let _ = self.registry.deregister(connection.stream.socket());
+        // After a request was refused as too long, the client may still be sending the rest of it.
         let is_refused = connection.client().is_some_and(|client| client.parser.is_too_long());
         self.lingering.add(connection.stream, is_refused);
         self.lingering.limit(shared);

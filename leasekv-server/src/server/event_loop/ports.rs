@@ -1,9 +1,21 @@
 //! Listens on the server's ports, and accepts connections.
 //!
-//! Each accepted connection takes a slot of some kind (see [`slots`]). Once `--max-clients` is reached, a few extra
-//! slots keep the server reachable for operators and other members. If those or the slots for HTTP are all taken, a new
-//! connection evicts one whose grace period is over. If there is none, it stays in the listen backlog, and accepting is
-//! retried shortly.
+//! There are up to three ports. The *cluster port* (`--listen`) serves Redis clients and the other members. The
+//! *standalone port* (`--listen-standalone`) makes the cluster look like a single Redis server. The HTTP port
+//! (`--http`) serves health probes and metrics.
+//!
+//! Each accepted connection takes a *slot*, and each kind of slot has its own limit:
+//!
+//! - There are `--max-clients` *client* slots.
+//! - Once those are taken, a new connection at the cluster port gets an *operator* slot. That keeps the server
+//!   reachable for operators and other members.
+//! - At the standalone port, such a connection gets a *surplus* slot instead, only to be sent the error that there are
+//!   too many clients.
+//! - HTTP connections have their own slots.
+//!
+//! If all operator slots or all HTTP slots are taken, a new connection evicts an old one whose *grace period* is over.
+//! The grace period is the short time that a connection gets to send its request. If no connection can be evicted, the
+//! new one stays in the listen backlog, and accepting is retried shortly.
 
 use std::io::{ErrorKind, Write};
 use std::net::SocketAddr;
@@ -44,8 +56,8 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    /// Binds all addresses. If a port in `settings` is 0, replaces it by the one that the system has chosen. Only the
-    /// HTTP port starts listening here; the others refuse connections for now.
+    /// Binds all addresses. If a port in `settings` is 0, replaces it by the port that the system has chosen. Only the
+    /// HTTP port starts listening here. The other ports refuse connections until the server has started.
     pub(crate) fn bind(settings: &mut Settings) -> Result<Ports, Fatal> {
         let poll = Poll::new().map_err(Fatal::transient)?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(Fatal::transient)?);
@@ -71,6 +83,7 @@ impl Ports {
         Ok(Ports { listener, tls, ..self })
     }
 
+    /// Opens or closes the standalone port, depending on whether this member can serve clients.
     pub(super) fn update_standalone(&mut self, shared: &mut Shared, output: &mut Output) {
         if let Some(port) = &mut self.standalone {
             port.update(&self.poll, shared, output);
@@ -122,13 +135,15 @@ impl Ports {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    // Give up for now. The next tick tries again.
+                    // Give up for now. The checks that run once a second call `accept_all`, which tries again.
                     return warn!("cannot accept connections: {error}");
                 }
             }
         }
     }
 
+    /// Sets up an accepted socket, and adds it to the table of connections. If no slot of the given kind is free, sends
+    /// the error that there are too many clients, and closes the socket.
     fn add_connection(
         &self,
         mut socket: TcpStream,
@@ -170,8 +185,8 @@ impl Ports {
     }
 }
 
-/// Chooses a connection to evict from a slot of this kind, and returns its index. Of those whose grace period is over,
-/// it takes the one whose period ended first. Returns `None` if there is none.
+/// Chooses a connection to evict from a slot of this kind, and returns its index. It takes the connection whose grace
+/// period ended first. Returns `None` if all connections are still in their grace period.
 fn find_evictable(kind: SlotKind, shared: &mut Shared) -> Option<usize> {
     let (connections, now) = (&mut shared.connections, shared.node.now());
     let indices = connections.slots.of(kind).iter().map(|id| Connections::index_of(*id));

@@ -8,6 +8,10 @@
 //! To detect changes, the files are read once a second and their contents are compared. That works on any file system,
 //! and with the symbolic links that Kubernetes swaps. A half-written file can look valid, so a change is applied only
 //! after two consecutive reads have returned the same bytes.
+//!
+//! A [`Reloader`] runs the reads of one group, and produces a [`Reload`] when there are new contents to apply.
+//! [`Reloads`] holds the reloaders of a running server. A read that is caused by `--reload-on-change`, and not by
+//! SIGHUP, is called a *check for changes*.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -46,8 +50,8 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_WATCH_THREADS: usize = MAX_THREADS / 2;
 /// The maximum size of a file that is checked for changes. A check refuses a larger one.
 const MAX_WATCHED_BYTES: u64 = 16 << 20;
-/// If a reload ends a session, its connection may wait this long for its pending replies. That is longer than a
-/// failover takes.
+/// If a reload takes away rights that a connection needs, the connection stays open for at most this long to receive
+/// its pending replies. A reply may have to wait for a failover, so this is longer than a failover takes.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum length of a list of changes in the log, in characters.
 const MAX_LISTED_CHARS: usize = 2_000;
@@ -91,14 +95,16 @@ impl fmt::Display for Trigger {
 pub(super) struct Reload {
     pub contents: Contents,
     pub trigger: Trigger,
-    /// Whether to skip this reload silently if the server already uses the same contents. The first check for changes
-    /// needs this: it does not know which bytes were read at startup, and so always reports a change.
-    is_optional: bool,
+    /// Whether to skip this reload silently if the server already uses the same contents. This is needed once after
+    /// startup. The checks for changes do not know which bytes were read at startup, so they treat the first contents
+    /// that they read twice in a row as a change.
+    skips_if_unchanged: bool,
 }
 
 /// The result of a reading thread.
 #[derive(Debug)]
 struct Reading {
+    /// The raw bytes of the group's files, or the errors from reading them.
     copies: Arc<Copies>,
     /// `None` if a check for changes has found nothing to apply.
     outcome: Option<Outcome>,
@@ -147,17 +153,19 @@ impl Group {
 /// What the earlier reads of a group have found.
 #[derive(Clone, Debug, Default)]
 struct Seen {
+    /// The file contents that the latest read returned.
     last: Option<Arc<Copies>>,
     /// The file contents that were last applied or rejected.
     judged: Option<Arc<Copies>>,
-    /// Whether those contents were valid, but were rejected for a reason that may be transient, such as the current
-    /// time or the set of peers.
+    /// Whether the `judged` contents could be parsed, but were rejected when they were applied. The same contents may
+    /// be accepted later. For example, a certificate may not be valid yet, or it may be rejected only while this member
+    /// has peers.
     may_be_accepted_later: bool,
 }
 
 impl Seen {
-    /// Whether a check for changes that has read `copies` must try to apply them. They must equal the previous read,
-    /// and must either be new or have been rejected for a transient reason.
+    /// Whether a check for changes that has read `copies` must try to apply them. The contents must equal those of the
+    /// previous read. They must also differ from the `judged` contents, unless those may be accepted later.
     fn is_due(&self, copies: &Copies) -> bool {
         self.last.as_deref() == Some(copies) && (self.judged.as_deref() != Some(copies) || self.may_be_accepted_later)
     }
@@ -175,7 +183,7 @@ pub(super) struct Reloader {
     reader: Option<JoinHandle<Reading>>,
     /// The cause of that read.
     trigger: Trigger,
-    /// When `reader` times out. `None` after that.
+    /// When `reader` times out. `None` if no read is running, or if it has already timed out.
     deadline: Option<Instant>,
     /// The threads of earlier reads that still hang. Their outcomes are outdated.
     abandoned: Vec<JoinHandle<Reading>>,
@@ -183,7 +191,7 @@ pub(super) struct Reloader {
     /// Why `seen.judged` was refused.
     refusal: Option<String>,
     /// Why the latest read is overdue, if it is: it has timed out, or its thread could not be started.
-    delay: Option<String>,
+    overdue_reason: Option<String>,
 }
 
 impl Reloader {
@@ -198,7 +206,7 @@ impl Reloader {
             abandoned: Vec::new(),
             seen: Seen::default(),
             refusal: None,
-            delay: None,
+            overdue_reason: None,
         }
     }
 
@@ -213,11 +221,11 @@ impl Reloader {
 
     /// The names of the affected files, if the last reload has failed or a read hangs.
     fn failed(&self, settings: &Settings) -> Option<String> {
-        self.delay.as_ref().or(self.refusal.as_ref()).map(|problem| self.group.files_with(problem, settings))
+        self.overdue_reason.as_ref().or(self.refusal.as_ref()).map(|problem| self.group.files_with(problem, settings))
     }
 
     /// The time until [`advance`](Self::advance) must be called again. `None` if no timer is running.
-    fn pause(&self) -> Option<Duration> {
+    fn time_until_due(&self) -> Option<Duration> {
         match self.deadline {
             Some(_) => Some(POLL_INTERVAL),
             None => self.watch_at.map(|at| at.saturating_duration_since(system::now())),
@@ -231,7 +239,7 @@ impl Reloader {
         apply: impl FnOnce(Reload, &mut Settings) -> Result<(), String>,
     ) {
         if let Some(reader) = self.reader.take_if(|it| it.is_finished()) {
-            (self.deadline, self.delay) = (None, None);
+            (self.deadline, self.overdue_reason) = (None, None);
             self.watch_in(WATCH_INTERVAL);
             self.conclude(reader.join().expect("reading does not panic"), |reload| apply(reload, settings));
         }
@@ -239,7 +247,7 @@ impl Reloader {
             // Double the wait before a timed-out read is replaced by a new one. A read that is merely slow then
             // eventually gets enough time to finish.
             self.watch_in(TIMEOUT * (1 << self.abandoned.len().min(MAX_WATCH_THREADS)));
-            self.note_delay(format!("reading the files has not finished within {TIMEOUT:?}"));
+            self.note_overdue(format!("reading the files has not finished within {TIMEOUT:?}"));
         }
         // A signal replaces a running check for changes, because that check may have read the files before they were
         // changed.
@@ -252,6 +260,7 @@ impl Reloader {
         }
     }
 
+    /// Schedules the next check for changes after `time`. Does nothing without `--reload-on-change`.
     fn watch_in(&mut self, time: Duration) {
         self.watch_at = self.watch_at.map(|_| system::now() + time);
     }
@@ -276,7 +285,7 @@ impl Reloader {
         };
         match thread::Builder::new().name("reload".to_owned()).spawn(read) {
             Ok(reader) => (self.reader, self.deadline) = (Some(reader), Some(system::now() + TIMEOUT)),
-            Err(error) => self.note_delay(format!("cannot start a thread: {error}")),
+            Err(error) => self.note_overdue(format!("cannot start a thread: {error}")),
         }
     }
 
@@ -291,8 +300,8 @@ impl Reloader {
         }
         let Some(outcome) = outcome else { return };
         let (trigger, earlier, is_valid) = (self.trigger, self.refusal.take(), outcome.is_ok());
-        let is_optional = trigger == Trigger::Change && earlier.is_none();
-        let apply = |contents| apply(Reload { contents, trigger, is_optional });
+        let skips_if_unchanged = trigger == Trigger::Change && earlier.is_none();
+        let apply = |contents| apply(Reload { contents, trigger, skips_if_unchanged });
         self.refusal = outcome.and_then(|contents| contents.map_or(Ok(()), apply)).err();
         let is_retry = trigger == Trigger::Change && self.seen.judged.as_ref() == Some(&copies);
         if let Some(problem) = &self.refusal
@@ -303,11 +312,13 @@ impl Reloader {
         (self.seen.judged, self.seen.may_be_accepted_later) = (Some(copies), is_valid && self.refusal.is_some());
     }
 
-    fn note_delay(&mut self, problem: String) {
-        if self.trigger == Trigger::Signal || self.delay.is_none() {
+    /// Records that a read has timed out or could not start. Logs that for every signal, but only once for a series of
+    /// checks for changes.
+    fn note_overdue(&mut self, problem: String) {
+        if self.trigger == Trigger::Signal || self.overdue_reason.is_none() {
             self.warn(&problem);
         }
-        self.delay = Some(problem);
+        self.overdue_reason = Some(problem);
     }
 
     fn warn(&self, problem: &str) {
@@ -322,17 +333,20 @@ impl Reloader {
 }
 
 impl Reload {
-    /// Applies new certificates or passwords. `usage` is `None` while the server is not a member yet.
+    /// Applies new certificates or passwords. Must not be called for new users, which [`Reloads::advance`] applies.
+    ///
+    /// `usage` holds this member's address and whether it has peers, against which a new certificate is checked. It is
+    /// `None` while the server is not a member yet.
     pub(super) fn apply(
         self,
         settings: &mut Settings,
         tls: Option<&Tls>,
         usage: Option<&Usage<'_>>,
     ) -> Result<(), String> {
-        let Reload { contents, trigger, is_optional } = self;
+        let Reload { contents, trigger, skips_if_unchanged } = self;
         let note_passwords = |port: &str, old: &[Password], new: &[Password]| {
             let [before, after] = [old, new].map(|all| Vec::from_iter(all.iter().flat_map(Password::accepted)));
-            if is_optional && before == after {
+            if skips_if_unchanged && before == after {
                 return;
             }
             new.iter().flat_map(Password::warnings).for_each(|warning| warn!("{warning}"));
@@ -341,13 +355,13 @@ impl Reload {
                 (before.iter().any(|text| !after.contains(text)), "a password is removed"),
                 (before.first() != after.first(), "the first password has changed"),
             ]);
-            info!("{trigger}: passwords for {port}: {}; {changes}", after.len());
+            info!("{trigger}: number of passwords for {port}: {}; {changes}", after.len());
         };
         match contents {
             Contents::Tls(new) => {
                 let (Some(tls), Some(files)) = (tls, &settings.tls) else { return Ok(()) };
                 let changes = tls.changes_in(&new);
-                if is_optional && changes.iter().all(|(applies, _)| !applies) {
+                if skips_if_unchanged && changes.iter().all(|(applies, _)| !applies) {
                     return Ok(());
                 }
                 // Postpone a certificate that is not valid yet, but only for a detected change, which is retried. A
@@ -366,7 +380,7 @@ impl Reload {
                 note_passwords("--listen-standalone", &settings.standalone_passwords, &new);
                 settings.standalone_passwords = new;
             }
-            Contents::Users(_) => unreachable!("users concern the open connections"),
+            Contents::Users(_) => unreachable!("new users are applied by `Reloads::advance`"),
         }
         Ok(())
     }
@@ -376,8 +390,9 @@ impl Reload {
 #[derive(Debug)]
 pub(super) struct Reloads {
     reloaders: Vec<Reloader>,
-    /// Shares its certificates with the ports and the links.
+    /// A shared handle: new certificates take effect for both incoming and outgoing connections.
     tls: Option<Tls>,
+    /// This member's outgoing connections to its peers. They need the new password when they reconnect.
     links: Arc<Mutex<Links>>,
 }
 
@@ -394,7 +409,7 @@ impl Reloads {
 
     /// The time until [`advance`](Self::advance) must be called again. `None` if no timer is running.
     pub(super) fn pause(&self) -> Option<Duration> {
-        self.reloaders.iter().filter_map(Reloader::pause).min()
+        self.reloaders.iter().filter_map(Reloader::time_until_due).min()
     }
 
     pub(super) fn request(&mut self) {
@@ -411,7 +426,7 @@ impl Reloads {
             reloader.advance(&mut shared.settings, |reload, settings| match reload.contents {
                 Contents::Users(new) => {
                     let is_same = |present| new.users.changes_since(present).is_empty();
-                    if !(reload.is_optional && present_users.as_ref().is_some_and(is_same)) {
+                    if !(reload.skips_if_unchanged && present_users.as_ref().is_some_and(is_same)) {
                         new.warnings.iter().for_each(|warning| warn!("{warning}"));
                         users = Some((new.users, reload.trigger));
                     }
@@ -445,8 +460,9 @@ fn list_if(changes: impl IntoIterator<Item = (bool, &'static str)>) -> String {
 
 /// Replaces the users, and applies their new permissions to the open connections.
 ///
-/// A connection is closed if its user is removed or disabled, or may no longer subscribe, monitor or track keys as the
-/// connection does. It gets no more published messages, but still gets its pending replies.
+/// A connection is closed if its user is removed or disabled. It is also closed if it subscribes, monitors or tracks
+/// keys, and its user has lost the right to do so. Such a connection gets no more published messages, but still gets
+/// its pending replies.
 pub(super) fn replace_users(users: Users, trigger: Trigger, shared: &mut Shared, output: &mut Output) {
     let (Shared { node, connections, .. }, mut closing) = (shared, Vec::new());
     for connection in connections.iter_mut() {

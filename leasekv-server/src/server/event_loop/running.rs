@@ -1,4 +1,4 @@
-//! The life cycle of a server: starts it, runs turns of the event loop until it stops, and then cleans up.
+//! The life cycle of a server: starts it, runs the event loop until the server stops, and then cleans up.
 
 use std::sync::Arc;
 
@@ -28,7 +28,8 @@ use leasekv::disk::Failure;
 /// - SIGINT and SIGTERM stop it, and SIGHUP makes it read passwords, users and certificates again. These signals no
 ///   longer end the process, even after this function has returned.
 /// - It logs through the crate `log`, raises the limit of open files, and reports to systemd when it is ready.
-/// - It works with any allocator. The manual's figures for speed and memory hold for that of `src/main.rs`.
+/// - It works with any allocator. The manual's figures for speed and memory were measured with the allocator that
+///   `src/main.rs` selects.
 ///
 /// # Examples
 ///
@@ -40,6 +41,7 @@ use leasekv::disk::Failure;
 ///
 /// If the server cannot start, or its disk fails.
 pub fn run_server(settings: Settings, safeguards: Safeguards, users: Option<UsersFile>) -> Result<(), Fatal> {
+    // Warn if the previous start ended while it was replaying a log entry, because that may happen again.
     marker::warning(&settings).iter().for_each(|warning| warn!("{warning}"));
     if users.is_some() && settings.password.is_none() {
         return Err(format!(
@@ -62,16 +64,19 @@ pub fn run_server(settings: Settings, safeguards: Safeguards, users: Option<User
     if safeguards.reloads_on_change {
         server.watch_files();
     }
+    // Act on the signals that arrived during startup.
     server.obey_signals(Requested { shutdown: signals.wants_stop(), reload: signals.wants_reload() });
     let served = run(&mut server);
     let (node, mut ending) = server.end();
     node.close();
+    // Wait until the last replies have reached the clients.
     while let Some(pause) = ending.advance() {
         std::thread::sleep(pause);
     }
     served.map_err(|failure| Fatal { cause: Cause::Failed, text: failure.to_string() })
 }
 
+/// Runs the event loop until the server has shut down, or its disk has failed.
 fn run(server: &mut Server) -> Result<(), Failure> {
     let (mut phase, mut events) = (Phase::FIRST, Events::with_capacity(1_024));
     while let Some(next) = server.run(phase, &mut events)? {
@@ -80,8 +85,8 @@ fn run(server: &mut Server) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Starts the server. Returns `None` if a stop is requested while it still waits for its TLS files, or to bootstrap or
-/// join a cluster.
+/// Starts the server. Startup may have to wait: for the TLS files to be read, or for other servers with which to
+/// bootstrap or join a cluster. Returns `None` if a stop is requested during such a wait.
 fn start(
     mut settings: Settings,
     safeguards: Safeguards,
@@ -91,6 +96,8 @@ fn start(
     if settings.ends_with_parent {
         machine::end_with_parent()?;
     }
+    // A server's *identity* is its member ID and its cluster ID, which are stored in its directory. With an empty
+    // directory, the server gets them here (with `--members`) or further below (with `--join`).
     waiting::wait_for_identity(&mut settings, safeguards.reloads_on_change, early)?;
     if early.wants_stop() {
         return Ok(None);
@@ -124,6 +131,7 @@ fn start(
     }
     let signals = Signals::listen(ports.poll.registry(), SIGNALS).map_err(Fatal::transient)?;
     let disk_waker = Arc::clone(&ports.waker);
+    // Refuse to start with a certificate that the other members would certainly reject.
     let check =
         |node: &Node| tls.iter().try_for_each(|tls| tls.check_member(&Usage::of(node))).map_err(Fatal::transient);
     let node = Node::start_with(&settings, safeguards, check, move || {
@@ -136,9 +144,12 @@ fn start(
     if has_peers && let Some((limit, max_memory)) = memory_limit.zip(settings.max_memory) {
         machine::low_limit_warning(limit, max_memory).inspect(|warning| warn!("{warning}"));
     }
+    // This server has joined earlier, but has received nothing from the leader. It may have joined with a wrong
+    // address, so it sends its current address to the cluster.
     if has_joined && !settings.join.is_empty() && node.awaits_first_entry() {
         asking::announce(&settings, &node).map_err(Fatal::no_thread)?;
     }
+    // A member that has joined through `--members` starts as a learner, and asks the leader to make it a voter.
     enrolling::claim_vote(&settings, &node).map_err(Fatal::no_thread)?;
     Server::new(settings, ports, signals, tls, users, node).map(Some)
 }

@@ -40,6 +40,7 @@ impl Shutdown {
                 info!("a stop was requested");
                 node.member.resign(now);
                 self.deadline = Some(now + TIMEOUT);
+                // Make the periodic checks due, so that the event loop does not sleep before its next iteration.
                 housekeeping.next_tick = now;
             }
             return false;
@@ -58,8 +59,9 @@ impl Shutdown {
         ends
     }
 
-    /// Call this after the last turn. Takes the client connections out of `shared`, and lets them linger for the rest
-    /// of [`TIMEOUT`], so that their last replies are delivered.
+    /// Call this after the last iteration of the event loop. Takes the client connections out of `shared`, and lets
+    /// them *linger*: their sockets stay open until the last replies are delivered, but at most for the rest of
+    /// [`TIMEOUT`].
     pub(super) fn end(self, mut lingering: Lingering, shared: &mut Shared) -> Ending {
         let left = self.deadline.map_or(TIMEOUT, |at| at.since(shared.node.now()));
         let deadline = system::now() + left;
@@ -71,8 +73,8 @@ impl Shutdown {
     }
 }
 
-/// Whether the cluster has other voters, but none of them is connected, so that none could take over. This happens when
-/// all members are stopped at once.
+/// Whether the cluster has other voters, but none of them is connected in either direction, so that none could take
+/// over. This happens when all members are stopped at once.
 fn has_lost_other_voters(node: &Node) -> bool {
     let members = node.member.consensus().members();
     !members.is_sole_voter()

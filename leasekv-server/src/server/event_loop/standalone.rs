@@ -15,6 +15,7 @@ use crate::server::config::fatal::Fatal;
 use crate::server::process::system::{Poll, TcpListener, TcpStream, bind, listen};
 use crate::server::session::Shared;
 
+/// The listening socket of the standalone port. The port is *open* while the socket listens.
 #[derive(Debug)]
 pub(super) struct Port {
     address: SocketAddr,
@@ -27,7 +28,7 @@ pub(super) struct Port {
 }
 
 impl Port {
-    /// Reserves `address`. If its port is 0, replaces that by the one that the system has chosen.
+    /// Reserves `address`. If its port is 0, replaces the 0 by the port that the system has chosen.
     pub(super) fn bind(address: &mut SocketAddr) -> Result<Port, Fatal> {
         let bound = bind(*address).and_then(|socket| Ok((socket.local_addr()?, socket)));
         let (bound, socket) =

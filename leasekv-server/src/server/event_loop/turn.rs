@@ -2,6 +2,16 @@
 //!
 //! A turn has three phases. `Input` waits for socket events, and passes requests and messages to the member. `Step`
 //! lets the member process them. `Output` sends Raft messages, queues disk writes, replies to clients, and runs timers.
+//!
+//! Terms:
+//!
+//! - *The member* is this server's Raft state machine with its keyspace ([`Member`](crate::member::Member)). It does no
+//!   I/O. The [`Node`] wraps it with the clocks and the data directory.
+//! - The [`Links`] are this server's outgoing connections to the other members.
+//! - A *long turn* takes [`LONG_TURN`] or more, usually because of an expensive command. Meanwhile, the [`KeepAlive`]
+//!   thread sends heartbeats, so that the other members do not consider this one failed.
+//! - The *standalone port* (`--listen-standalone`) makes the cluster look like a single Redis server. A follower
+//!   forwards the writes of that port's clients to the leader.
 
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
@@ -37,6 +47,7 @@ use leasekv::consensus::Time;
 use leasekv::disk::Failure;
 use leasekv::id::Id;
 
+/// A running server: the parts of the event loop, and the state that they share.
 #[derive(Debug)]
 pub(crate) struct Server {
     ports: Ports,
@@ -46,8 +57,12 @@ pub(crate) struct Server {
     pub(crate) shared: Shared,
     input: Input,
     output: Output,
+    /// The clients that are blocked in `WAIT` or `WAITAOF`.
     waiters: Waiters,
+    /// The checks that run once a second.
     housekeeping: Housekeeping,
+    /// For a single server, polls the other addresses in `--members` to detect a split brain. `None` if that is not
+    /// needed.
     inquiry: Option<Inquiry>,
     reloads: Reloads,
     shutdown: Shutdown,
@@ -96,8 +111,8 @@ impl Server {
         let links = Arc::new(Mutex::new(links));
         let hang_timeout = keep_alive::hang_timeout(settings.max_request_time);
         let keep_alive = KeepAlive::start(Arc::clone(&links), hang_timeout).map_err(Fatal::no_thread)?;
-        // Do not listen any earlier. The start can take seconds, and a client that is refused meanwhile can try
-        // another member instead of waiting.
+        // Listen only now, because startup can take seconds. A client whose connection is refused during startup can
+        // try another member instead of waiting.
         let mut ports = ports.listen(&settings, tls.clone())?;
         let (metrics, connections) = (Metrics::default(), Connections::starting_at(system::random()));
         let inquiry = node.peers.evidence.awaits_listed.then(|| Inquiry::new(&settings, Arc::clone(&ports.waker)));
@@ -109,7 +124,9 @@ impl Server {
         shared.metrics.tls.clone_from(&tls);
         // Commands that were replayed from the log at startup must not show in the statistics.
         shared.metrics.reset_all(&shared.node, &shared.connections);
+        // Clear the flag that a snapshot has made subscribers miss messages. There are no subscribers yet.
         shared.node.member.take_skipped();
+        // Let the member pause reads whose replies do not fit into the buffers. `resuming` continues them.
         shared.node.member.allow_pauses();
         ports.update_standalone(&mut shared, &mut output);
         Ok(Server {
@@ -244,15 +261,16 @@ impl Server {
 
     /// Checks whether the process has just resumed after a long freeze, such as a paused VM.
     ///
-    /// Writes that were read before this point must then not be forwarded to the leader. Their clients may have timed
-    /// out and continued at another member, so the old writes could overwrite newer ones. The member drops them in its
-    /// next step, and no link reopens before that step.
+    /// After a freeze, the client writes that this server has already received must not be forwarded to the leader.
+    /// Their clients may have timed out and continued at another member, so the old writes could overwrite newer ones.
+    /// The member drops those writes in its next step, and no link reopens before that step.
     fn notice_freeze(&mut self) {
         let Server { keep_alive, links, shared: Shared { node, .. }, .. } = self;
         if keep_alive.take_resumed_after_freeze() {
             node.member.note_long_freeze();
-            // Such writes may already be in the member's outbox or in a link's send buffer. A leader that was busy may
-            // still have that connection open and would accept them, so close the links and discard their buffers.
+            // Such writes may already be in the member's outbox or in a link's send buffer. The leader has normally
+            // closed the connection during the freeze. But a leader that was busy may not have, and would accept the
+            // writes. So close the links and discard their buffers.
             if !node.member.consensus().is_leader() {
                 lock(links).suspend(node.now(), &mut node.peers);
             }
@@ -279,6 +297,7 @@ impl Server {
     /// Because of this order, a subscriber that has missed messages is disconnected before it gets later ones.
     fn reply(&mut self) {
         let Server { ports, shared, output, waiters, turn, .. } = self;
+        // Whether this member was the leader, and has just learned that another member now leads.
         let is_replaced = shared.node.take_replaced();
         output.deliver_replies(is_replaced, shared);
         waiters.answer(shared, output);
@@ -286,11 +305,13 @@ impl Server {
         if is_replaced {
             clients::disconnect_leader_clients(shared, output);
         }
+        // A snapshot has replaced log entries that this member never applied, so subscribers may have missed messages.
         if shared.node.member.take_skipped() {
             clients::disconnect_subscribers(shared, output);
         }
         ports.update_standalone(shared, output);
 
+        // Publish a change of the leader on Sentinel's channels.
         if let Some(before) = turn.old_leader.filter(|leader| *leader != shared.node.leader()) {
             channels::announce(before, shared);
         }
@@ -298,8 +319,8 @@ impl Server {
         output.send_all(shared);
     }
 
-    /// If this turn was long, extends the timeouts of peers and clients, because the server attended to none of them
-    /// during that time.
+    /// If this turn was long, extends the timeouts of peers and clients, because the server neither read from them nor
+    /// wrote to them during that time.
     fn allow_for_long_turn(&mut self) {
         let length = self.shared.node.now().since(self.turn.polled_at);
         self.turn.was_long = length >= LONG_TURN;

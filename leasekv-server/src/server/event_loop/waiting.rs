@@ -1,12 +1,12 @@
 //! A minimal event loop for a server whose data directory is empty, and that was started with `--members` or `--join`.
 //!
-//! Such a server has no member ID and no cluster ID yet, so it cannot run a Raft member. It must first bootstrap a
-//! cluster with the other servers, or join an existing one. They may be waiting for it in the same way, so it has to
-//! respond to them meanwhile.
+//! Such a server has no *identity* (a member ID and a cluster ID) yet, so it cannot run a Raft member. It must first
+//! bootstrap a cluster with the other servers, or join an existing one. The other servers may be waiting in the same
+//! way, so this server has to respond to them while it waits.
 //!
-//! A thread [polls the other servers](enrolling) until this one has an identity. In the meantime, this loop reports to
-//! them that this server is empty, and answers HTTP health probes. Clients get an error with the reason for the wait.
-//! With `--join`, the loop only answers the probes.
+//! A thread [polls the other servers](enrolling) until this server has an identity. In the meantime, this loop reports
+//! to the other servers that this server is empty, and answers HTTP health probes. Clients get an error with the reason
+//! for the wait. With `--join`, the loop only answers the probes.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
@@ -126,7 +126,10 @@ pub(super) fn wait_for_identity(
                 .push((token, listener.map_err(|error| Fatal::of_option(format!("--{option} {address}"), &error))?));
         }
     }
+    // Reserve the address of `--listen-standalone` without listening, so that a conflict is reported before the wait.
     let _reserved = settings.listen_standalone.map(|mut address| Port::bind(&mut address)).transpose()?;
+    // This is `Some` if the directory only looks empty (see `has_history`). The server may then join a cluster, but
+    // must not bootstrap one.
     let refusal = identity::refusal_to_found(&settings.data);
     wait_loop.has_history = refusal.is_some();
     if let Some(refusal) = &refusal {
@@ -182,10 +185,13 @@ struct WaitLoop {
     next_token: usize,
     /// Why the server waits.
     reason: String,
-    /// Whether the directory's history still holds data, although its other files were removed. The server must then
-    /// not report itself as empty, or the others could bootstrap a new cluster without that data.
+    /// Whether the directory's *history* still holds data, although its other files were removed. The history is a
+    /// subdirectory that keeps snapshots and log files for recovery. The server must then not report itself as empty,
+    /// or the others could bootstrap a new cluster without that data.
     has_history: bool,
+    /// The servers that have asked to join this one. They are recorded to explain why both sides are waiting.
     joiners: Joiners,
+    /// Logs failed logins.
     audit: Audit,
 }
 
@@ -224,8 +230,9 @@ impl WaitLoop {
         })
     }
 
-    /// Serves connections while a thread runs `ask`, which may send updated reasons for the wait. Returns the result of
-    /// `ask`, or `None` if a stop is requested first.
+    /// Serves connections while a thread runs `ask`, which contacts the other servers. `ask` gets the settings, and a
+    /// channel on which it may send an updated reason for the wait. Returns the result of `ask`, or `None` if a stop is
+    /// requested first.
     fn wait<T: Send + 'static>(
         mut self,
         signals: &EarlySignals,
@@ -257,6 +264,8 @@ impl WaitLoop {
                 log!(level, "not ready: {reason}");
                 self.reason = reason;
             }
+            // Waiting is normal while the servers of a new cluster are being started. Only a long wait causes a
+            // warning.
             if level == Level::Info && started.elapsed() >= FIRST_START {
                 level = Level::Warn;
                 warn!("not ready: {}", self.reason);
@@ -370,8 +379,9 @@ impl EarlyConnection {
             };
             return !http::respond(&self.input, page, self.output.buffer_mut());
         }
-        // Close connections from members. Such a link is meant either for the member that previously had this address,
-        // or for the member that this server is about to become.
+        // Close connections that use the protocol between members, because this server is not a member yet. Such a
+        // connection is meant either for the member that previously had this address, or for the member that this
+        // server is about to become.
         if self.input[0] == frames::MAGIC[0] {
             return false;
         }
@@ -399,7 +409,8 @@ impl EarlyConnection {
     }
 }
 
-/// The reply to a request, without its last line break.
+/// Returns the RESP reply to a request, without the final CRLF. [`COMMAND`] is the internal command with which other
+/// servers and the command-line tools query and change the membership.
 fn reply(
     args: &[&[u8]],
     is_authenticated: &mut bool,
@@ -423,7 +434,8 @@ fn reply(
         [_, _] if is("AUTH") => "-CLUSTERDOWN this server is no member yet".to_owned(),
         _ if !*is_authenticated => "-NOAUTH Authentication required.".to_owned(),
         [] if is("PING") => "+PONG".to_owned(),
-        // Reply with an error, because every release reacts to one by waiting and showing its text.
+        // This server must not report itself as empty. Reply with an error instead of a new kind of state, because
+        // servers of every release react to this error by waiting and showing its text.
         _ if is(COMMAND) && has_history => {
             format!("-{TRY_AGAIN}its files were removed, but its history has data. Its log says what to do")
         }

@@ -2,6 +2,9 @@
 //!
 //! This is only used for better error messages. rustls reports some unsupported algorithms as a bad signature or an
 //! unknown issuer, and others as a list of hexadecimal identifiers. Neither shows the operator what to change.
+//!
+//! *Authorities* are the CA certificates in `--tls-ca`. A `chain` is this server's certificate, followed by its
+//! intermediate certificates.
 
 use std::fmt;
 
@@ -45,8 +48,9 @@ pub(super) fn find_unsupported(
         [chain, authorities].map(|all| Vec::from_iter(all.iter().filter_map(|it| Fields::read(it))));
     let (own, intermediates) = chain.split_first()?;
     // Select the certificates whose signatures a peer must verify. The server's own is always one of them. Intermediate
-    // certificates count only if the chain leads to one of our authorities, because otherwise the peers may trust an
-    // intermediate CA directly. The signature of a self-signed root is never verified.
+    // certificates count only if the chain leads to one of our authorities. If it does not, the peers may trust an
+    // intermediate CA directly, and then never verify that CA's own certificate. The signature of a self-signed root is
+    // never verified.
     let leads_to_authority =
         chain.iter().any(|certificate| authorities.iter().any(|issuer| issuer.subject == certificate.issuer));
     let checked = intermediates
@@ -63,6 +67,7 @@ pub(super) fn find_unsupported(
     checked.clone().any(|it| !is_known(it.signature_algorithm)).then_some(Unsupported::Signature)
 }
 
+/// Whether ring supports the type of public key that has the algorithm identifier `id`.
 pub(super) fn is_key_type_supported(id: &[u8], supported: &WebPkiSupportedAlgorithms) -> bool {
     supported.all.iter().any(|algorithm| *algorithm.public_key_alg_id() == *id)
 }

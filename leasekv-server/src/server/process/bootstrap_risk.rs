@@ -12,8 +12,8 @@ pub(crate) const FIELD: &str = "bootstrap_warning";
 
 /// Returns the warning, which includes the line to put into the config file. Returns `None` if the options are safe.
 ///
-/// The options are safe if they include `--join`, or if `--members` lists all other voters. For the only voter of a
-/// cluster, `--members` must list its learners, because no other server has the data.
+/// The options are safe if they include `--join`, or if `--members` lists all other voters. If this member is the only
+/// voter, `--members` must list the learners instead, because they are the only other servers with the data.
 pub(crate) fn warning(settings: &Settings, node: &Node) -> Option<String> {
     let (member, own) = (&node.member, node.peers.own_address());
     // A learner with `--members` is still catching up, so its configuration may be outdated.
@@ -21,10 +21,12 @@ pub(crate) fn warning(settings: &Settings, node: &Node) -> Option<String> {
         return None;
     }
     let configuration = member.configuration().filter(|configuration| !configuration.removed.contains(&member.id()))?;
+    // A *seat* is one member's entry in the Raft configuration. Collect the addresses that `--members` must list.
     let seats = configuration.seats.iter().filter(|(_, seat)| seat.is_voter || member.is_sole_voter());
     let mut addresses: Vec<&str> =
         seats.filter(|(id, _)| **id != member.id()).map(|(_, seat)| &*seat.address).collect();
-    // `--peers` is not enough: a majority of the servers in it bootstraps a cluster without waiting for the rest.
+    // It is not enough to list the addresses in `--peers`. With that option, a majority of empty servers bootstraps a
+    // cluster without waiting for the rest.
     if addresses.iter().all(|address| settings.members.iter().any(|listed| listed == address)) {
         return None;
     }

@@ -1,8 +1,9 @@
-//! The server's side of `member verify`, which checks that all members have the same data.
+//! The server's side of the command-line tool `member verify`, which checks that all members have the same data.
 //!
 //! Members can only be compared at the same log index. So `member verify` appends a log entry at which each member
 //! takes a *checkpoint*: a frozen copy of its keyspace. This module keeps the latest checkpoints, and computes their
-//! digests on request.
+//! *digests* (hashes) on request. Keys are grouped into *buckets* by a hash of their name, so that the tool can compare
+//! whole buckets first, and then only the keys of the buckets that differ.
 //!
 //! Each checkpoint is owned by its own thread, so that neither hashing nor freeing its keys delays clients. The event
 //! loop never waits for that thread. The tool repeats its query until the result is ready.
@@ -37,6 +38,7 @@ pub(crate) enum Question {
     List(Vec<usize>),
 }
 
+/// The computed results of one checkpoint, by query. The thread writes them, and the event loop reads them.
 type Answers = Mutex<BTreeMap<Question, String>>;
 
 /// The latest checkpoints, oldest first.
@@ -86,7 +88,8 @@ impl Checkpoints {
     }
 }
 
-/// The thread of one checkpoint. Computes results until it has been idle for [`IDLE_TIMEOUT`] or its handle is dropped.
+/// The thread of one checkpoint. Computes results until it has been idle for [`IDLE_TIMEOUT`] or its handle ([`Kept`])
+/// is dropped.
 fn answer(keys: &Frozen, questions: &Receiver<Question>, answers: &Weak<Answers>) {
     machine::lower_thread_priority();
     let is_wanted = || answers.strong_count() > 0;

@@ -1,11 +1,13 @@
-//! Computes the digests with which `member verify` checks that all members have the same data.
+//! Computes the digests (hashes) with which the command-line tool `member verify` checks that all members have the same
+//! data.
 //!
 //! Sending a hash of every key would be too expensive, so the comparison has two rounds. Each key belongs to one of
 //! [`BUCKETS`] buckets, chosen by a hash of its database and name. A bucket's digest is the XOR of its keys' digests,
 //! and thus does not depend on the order of the keys. The first round compares the digests of all buckets
 //! ([`summary`]). The second round compares the individual keys of a few buckets that differ ([`list`]).
 //!
-//! A function library is hashed like a key.
+//! All members hash a frozen copy of their keyspace, taken at the same log index. A function library (`FUNCTION LOAD`)
+//! is hashed like a key.
 
 use std::hash::Hasher;
 
@@ -44,6 +46,8 @@ impl Key {
         key
     }
 
+    /// Adds byte strings to the digest. Each is prefixed with its length, so that the boundaries between them count
+    /// too.
     fn add(&mut self, rows: &[&[u8]]) {
         for row in rows {
             self.hasher.write(&(row.len() as u64).to_le_bytes());
@@ -96,7 +100,9 @@ fn each_key(keys: &Frozen, is_wanted: impl Fn() -> bool, mut visit: impl FnMut(&
         while let Ok((record, after)) = unpack(rest) {
             rest = after;
             match split_prefix(&record) {
-                // The record `t` holds the time of the checkpoint, `f` a function library, and `s` a string.
+                // The first field of a record is its tag. The record `t` holds the time at which the copy was frozen,
+                // `f` a function library, `s` a string, and `h` a hash. The `rows` of a key are its value or its
+                // elements.
                 (_, [b"t", ms, ..]) => now_ms = number(ms),
                 (_, &[tag @ b"f", name, ref rest @ ..]) => {
                     let mut library = Key::new(LIBRARIES, name, tag, b"");

@@ -3,12 +3,15 @@
 //! A connection begins with [`MAGIC`], which no Redis client sends, and the protocol version. The rest consists of
 //! frames, each prefixed with the length of its data (four bytes, little-endian). Structs are encoded with postcard.
 //!
-//! 1. The connecting member sends a frame with a [`Hello`] and a [`Handshake`].
+//! 1. The connecting member sends a frame with a [`Hello`] and a [`Handshake`]. They identify the member, and describe
+//!    its data directory, so that the peer can refuse a member that has lost data or belongs to another cluster.
 //! 2. The peer replies with one frame: a zero byte and a [`HandshakeResponse`], or a plain-text reason for refusing.
-//! 3. Each further frame holds a consensus message or, if the highest bit of the length is set, a [`StatusUpdate`].
+//! 3. Each further frame holds a consensus message or, if the highest bit of the length is set, a [`StatusUpdate`]. A
+//!    status update reports facts that Raft does not track, such as whether the sender is low on disk space.
 //!
-//! From log version 5 on, the second highest bit marks a frame about [forwarded requests](forwarding).
-//! Between members of releases after 0.6.0, frames also have checksums (see `checksums.rs`).
+//! The second highest bit marks a [`forwarding`] message. These messages carry the client requests that a follower
+//! passes on to the leader, and related traffic. They are sent only once the cluster uses version 5 or later of the log
+//! format. Between members of releases after 0.6.0, frames also have checksums (see `checksums.rs`).
 //!
 //! If the handshake response ends with `PING_OFFER`, the connecting member may also send two frames without data,
 //! [`Frame::Ping`] and [`Frame::Busy`]. After the first ping, the peer sends single bytes back as acknowledgements (see
@@ -17,8 +20,14 @@
 //! The protocol is extended by appending fields to a frame. Older releases ignore trailing bytes, and newer ones treat
 //! those fields as optional. That is why some fields are encoded separately, after the struct to which they belong.
 //!
-//! Early releases without a handshake (such as commit 3f83848) ignore the `Handshake` and do not support
-//! `StatusUpdate`. In step 2, they use only plain text, and an empty frame means "accepted".
+//! The appended fields include:
+//!
+//! - the *lineage*: random IDs that show which cluster a member's directory belongs to;
+//! - the *time report*: the peer's estimate of the cluster's clock, by which keys expire;
+//! - *offers*: fixed suffixes by which a member announces that it supports checksums or pings.
+//!
+//! Early builds of release 0.1.0 have no handshake. They ignore the `Handshake` and do not support `StatusUpdate`. In
+//! step 2, they use only plain text, and an empty frame means "accepted".
 
 mod released;
 
@@ -81,14 +90,16 @@ pub enum Frame {
     StatusUpdate(StatusUpdate),
     /// Asks for an [`ACK`].
     Ping,
-    /// The sender is alive, but too busy to read.
+    /// The sender is alive, but a long command keeps it from reading its connections.
     Busy,
+    /// A message that is not part of Raft, such as client requests that a follower passes on to the leader.
     Forwarded(forwarding::Message),
 }
 
 impl Frame {
-    /// Whether the frame indicates that its sender receives this member's messages. That holds for a response, and for
-    /// a message from a leader that is still hearing from a quorum.
+    /// Whether the frame indicates that its sender receives this member's messages. Release 0.1.0 does not acknowledge
+    /// pings, so this is the only evidence that a connection to such a peer works. A Raft response counts as evidence.
+    /// So does a message from a leader that still hears from a quorum, which is what `!in_doubt` means.
     pub fn is_answer(&self) -> bool {
         let Frame::Message(message) = self else {
             return false;
@@ -129,7 +140,8 @@ pub fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut Vec<u8>)
     });
 }
 
-/// Decodes the first frame of a connection. Early releases send only the `Hello`, so the `Handshake` is optional.
+/// Decodes the first frame of a connection. Early builds of release 0.1.0 send only the `Hello`, so the `Handshake` is
+/// optional.
 ///
 /// # Errors
 ///
@@ -175,8 +187,9 @@ pub(crate) fn write_status_with(update: &StatusUpdate, disk: DiskState, to: &mut
     write(to, |to| {
         encode(update, to);
         if disk != DiskState::Works {
-            // The disk state follows the failover term, so a term must be written. Term 0 means that no failover is
-            // requested.
+            // Two optional fields follow the struct: `failover_term`, which asks the leader of that term to hand over
+            // its leadership, and then the disk state. So a term must be written whenever the disk state is. Term 0
+            // means that no failover is requested.
             encode(&(update.failover_term.unwrap_or(0), disk), to);
         } else if let Some(term) = &update.failover_term {
             encode(term, to);
@@ -190,6 +203,7 @@ pub fn write_forwarded(message: &forwarding::Message, to: &mut Vec<u8>) {
     let start = to.len();
     write(to, |to| {
         encode(message, to);
+        // A parcel is a batch of forwarded requests. Its appendix holds data that older releases must ignore.
         if let forwarding::Message::Parcel(forwarding::Parcel { appendix: Some(appendix), .. }) = message {
             encode(appendix, to);
         }
@@ -210,6 +224,7 @@ pub fn write_response(answer: &HandshakeResponse, to: &mut Vec<u8>) {
     write_response_with(answer, None, to);
 }
 
+/// Like [`write_response`], and appends this member's time report if `time` is given.
 pub(crate) fn write_response_with(answer: &HandshakeResponse, time: Option<TimeReport>, to: &mut Vec<u8>) {
     write(to, |to| {
         let start = to.len();
@@ -217,8 +232,8 @@ pub(crate) fn write_response_with(answer: &HandshakeResponse, time: Option<TimeR
         encode(answer, to);
         if let Some(lineage) = &answer.lineage {
             encode(lineage, to);
-            // Offer checksums only after a time report. Without one, earlier releases would try to decode the offer as
-            // the time.
+            // Offer checksums only after a time report. Releases without checksums decode whatever follows the lineage
+            // as a time report, so they would misread an offer in that position.
             if let Some(time) = &time {
                 encode(time, to);
                 checksums::append_offer(start, to);
@@ -243,7 +258,7 @@ pub(crate) fn offers_checksums(frame: &[u8]) -> Result<bool, String> {
 }
 
 /// Decodes the peer's handshake response and its time report. The response is `None` for an empty frame, which is how
-/// releases without a handshake accept a connection. Releases up to 0.3.0 send no time report.
+/// early builds of release 0.1.0 accept a connection. Releases up to 0.3.0 send no time report.
 ///
 /// # Errors
 ///
@@ -264,8 +279,8 @@ pub(crate) fn read_response_with_time(frame: &[u8]) -> Result<(Option<HandshakeR
     }
 }
 
-/// Decodes the frame that begins at `at`, a Raft message or a status update, and moves `at` to its end. Returns `None`
-/// if the frame is not complete yet.
+/// Decodes the frame that begins at `at`, of any kind that may follow the handshake, and moves `at` to its end. Returns
+/// `None` if the frame is not complete yet.
 ///
 /// # Errors
 ///
@@ -367,6 +382,7 @@ fn next_checked<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8]>,
         return Ok(None);
     };
     *at += head.len() + frame.len();
+    // A deliberate bug, which tests switch on to show that they would detect corrupted frames.
     if forwarding::makes(forwarding::Mistake::IgnoresChecksums) {
         return Ok(Some(&frame[..length]));
     }

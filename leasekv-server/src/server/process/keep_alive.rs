@@ -1,8 +1,9 @@
 //! Keeps the other members from considering this one failed while an expensive command blocks its event loop.
 //!
-//! Without this, a command that runs for longer than the election timeout would cause a failover. So once a turn of the
-//! event loop has lasted for [`LONG_TURN`], a background thread repeats the member's
-//! [keep-alives](leasekv::consensus::Consensus::keep_alives), and sends what is left in the links' buffers.
+//! Without this, a command that runs for longer than the election timeout would cause a failover. So once a *turn* (one
+//! iteration of the event loop) has lasted for [`LONG_TURN`], a background thread takes over. It repeats the member's
+//! [keep-alives](leasekv::consensus::Consensus::keep_alives): a leader's heartbeats, or a follower's empty response. It
+//! also sends what is left in the buffers of the [`Links`], which are this member's outgoing connections to its peers.
 //!
 //! Real failures are still detected. If the process dies or freezes, the thread stops too, so the peers notice as
 //! quickly as they would for an idle member. If only the event loop hangs, the thread stops sending after
@@ -12,8 +13,9 @@
 //! clock that stops while the machine is suspended.
 //!
 //! The thread also distinguishes a long turn from a freeze of the whole process, such as a paused VM. During a long
-//! turn, the thread keeps running. So if neither it nor the event loop has run for `LONG_FREEZE`, the process was
-//! frozen.
+//! turn, the thread keeps running. So if neither the thread nor the event loop has run for `LONG_FREEZE` (5 s), the
+//! process was frozen. The event loop then drops the client writes that it has not yet forwarded to the leader, because
+//! their clients may have timed out long ago.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -32,16 +34,17 @@ use leasekv::consensus::Envelope;
 pub const LONG_TURN: Duration = Duration::from_millis(100);
 /// The time between two keep-alives.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// The time between two attempts to send, while a peer is reading a link's backlog.
+/// The time between two attempts to send, while a link has unsent bytes and its peer is reading them.
 const SENDING_INTERVAL: Duration = Duration::from_millis(2);
-/// The minimum of [`hang_timeout`]. Ordinary commands have no time limit, so a turn may legitimately take far longer
-/// than a small `--max-request-time`.
+/// The minimum of [`hang_timeout`]. `--max-request-time` does not interrupt a single ordinary command. So if that
+/// option is small, a healthy turn may take far longer than three times its value.
 const MIN_HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the keep-alives go on while the event loop waits for room in the disk's queue.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long one turn may take before the member counts as hung. One turn can contain three long operations: serving a
-/// read, applying a log entry, and the trial run of a new request.
+/// How long one turn may take before the member counts as hung. That is three times `--max-request-time`, because one
+/// turn can contain three long operations: serving a read, applying a log entry, and a *trial*. In a trial, the leader
+/// runs a new request before it logs it, to check that the request stays within the limits.
 pub fn hang_timeout(max_request_time: Duration) -> Duration {
     max_request_time.saturating_mul(3).max(MIN_HANG_TIMEOUT)
 }
@@ -106,6 +109,7 @@ impl KeepAlive {
         Ok(KeepAlive { state, thread, hang_timeout })
     }
 
+    /// Records that a turn begins. The thread sends keep-alives if the turn becomes long.
     pub fn begin_turn(&self) {
         lock(&self.state).turn = Some(Turn { began: system::now(), timeout: self.hang_timeout });
     }
@@ -147,7 +151,8 @@ impl KeepAlive {
 
 impl Drop for KeepAlive {
     fn drop(&mut self) {
-        // Release the state first, or the thread could park again.
+        // The thread exits once the shared state is gone. Release the state before waking the thread, or the thread
+        // could park again.
         self.state = Arc::default();
         self.thread.wake();
     }
@@ -156,8 +161,9 @@ impl Drop for KeepAlive {
 /// What the thread has to do at some moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Duty {
-    /// Nothing can be due before this time has passed.
+    /// No turn is long yet, and none can become long before this time has passed.
     Wait(Duration),
+    /// The present turn is long, so keep-alives are sent.
     Send,
     /// The turn has exceeded its timeout, so no more keep-alives are sent.
     GiveUp,
@@ -185,7 +191,8 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// During a long turn, sends the links' backlog, and the keep-alives if they are due.
+    /// Runs one iteration of the thread, and returns how long to sleep. During a long turn, sends the links' unsent
+    /// bytes, and the keep-alives if they are due.
     fn tick(&mut self) -> Pause {
         let Some(state) = self.state.upgrade() else {
             return Pause::End;

@@ -5,13 +5,17 @@
 //! Raft tolerates that. An open link on which the peer acknowledges nothing counts as broken (see
 //! [`liveness`](super::liveness)).
 //!
-//! A peer's address may have changed, so a link tries up to three addresses in turn: the one that the peer has
-//! announced, the one in the Raft configuration, and the one in `--peers`. A host name may resolve to several IP
-//! addresses, which are also tried in turn. One pass over all of them is a *round*.
+//! A peer's address may have changed, so a link tries up to three addresses, one after the other: the one that the peer
+//! has announced in its handshake, the one in the Raft configuration, and the one in `--peers`. A host name may resolve
+//! to several IP addresses, which are also tried one after the other. One pass over all of them is a *round*.
 //!
 //! Connection attempts have short timeouts, because after a partition a new attempt succeeds sooner than TCP's
 //! retransmissions would. A distant or overloaded peer might never answer that quickly. So every fourth round has
-//! longer timeouts, and so does an attempt to reach a peer that has just connected to this member.
+//! longer timeouts. An attempt also gets longer timeouts if the peer has just connected to this member.
+//!
+//! A *turn* is one iteration of the event loop. While an expensive command makes a turn long, a member reads nothing. A
+//! background thread then sends its *keep-alives* (repeated Raft heartbeats or empty responses), and `Busy` frames,
+//! which ask the peers not to time out their links.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -108,30 +112,32 @@ struct Link {
     address: String,
     /// The IP addresses of `address` that are left to try, the next one last.
     untried: Vec<SocketAddr>,
-    /// The name that was last looked up, and its IP addresses.
+    /// The host name that was last resolved successfully, and its IP addresses.
     found: Option<(String, Vec<SocketAddr>)>,
     /// The IP address at which the link was last open. It is tried first.
     reached: Option<SocketAddr>,
     is_looking_up: bool,
-    /// The peer has recently connected to this member, so attempts that begin before this time get the
-    /// [`EXTENDED_TIMEOUT`].
+    /// Attempts that begin before this time get the [`EXTENDED_TIMEOUT`]. The time is set whenever the peer connects to
+    /// this member.
     peer_up_until: Time,
     token: Token,
     state: State,
     output: Output,
     /// Whether the peer's release understands status updates (`StatusUpdate`).
     takes_status_updates: bool,
+    /// Whether the peer's release expects checksums in frames.
     takes_checksums: bool,
+    /// The pause after the next failed round.
     backoff: Duration,
-    /// The number of failed rounds since the link was open or had a round with long timeouts. At [`QUICK_ROUNDS`], the
-    /// current round has long timeouts.
+    /// The number of failed rounds in a row. It returns to zero when the link opens, and after a round with long
+    /// timeouts. At [`QUICK_ROUNDS`], the current round has long timeouts.
     failed_rounds: u8,
     /// The last logged reason why the link cannot be opened.
     problem: String,
     /// The level at which `problem` was logged.
     problem_level: Level,
-    /// Until this time, failures that may be transient are logged as information and not as warnings. A peer that has
-    /// never taken part in the cluster may simply not have been started yet.
+    /// Until this time, failures that may be transient are logged as information and not as warnings. It is set only
+    /// for a peer that has never taken part in the cluster, because that peer may simply not have been started yet.
     awaited_until: Time,
 }
 
@@ -143,7 +149,7 @@ enum State {
     Resolving(Time),
     /// The link is connecting, or waiting for the peer's handshake response.
     Opening(Stream, Attempt),
-    /// The link has been ready for messages since the given time.
+    /// The link has been ready for messages since the given time. [`Outgoing`] tracks the link's pings.
     Open(Stream, Outgoing, Time),
 }
 
@@ -288,7 +294,8 @@ impl Links {
         gone
     }
 
-    /// Whether the link to a member is open and its buffer is not full. If not, messages to it are to be dropped.
+    /// Whether the link to a member is open and its buffer is not full. If not, the caller must drop its messages to
+    /// that member.
     pub fn has_room(&self, to: Id) -> bool {
         (self.links.iter()).any(|link| link.to == to && link.has_room(self.max_waiting_bytes))
     }
@@ -311,9 +318,9 @@ impl Links {
         frame.shrink_to(KEPT_BYTES);
     }
 
-    /// Flushes the buffers of the open links. If `messages` is given, also sends each peer a `Busy` frame, and its
-    /// keep-alive from `messages` if its link has nothing else to send. Returns whether some link has made progress and
-    /// has more to send.
+    /// Flushes the buffers of the open links. If `messages` is given, also sends each peer a `Busy` frame. A peer whose
+    /// link has nothing else to send also gets its keep-alive from `messages`. Returns whether some link has made
+    /// progress and has more to send.
     ///
     /// The keep-alive thread calls this during a long turn. It does not open or close links: the event loop notices a
     /// broken connection after the turn.
@@ -359,8 +366,8 @@ impl Links {
         }
     }
 
-    /// Records that member `to` has [answered](frames::Frame::is_answer) on its own link. This replaces the
-    /// acknowledgement of a ping, but only for peers whose release does not support pings.
+    /// Records that member `to` has [answered](frames::Frame::is_answer) on its own link. For a peer that runs release
+    /// 0.1.0, which has no pings, this counts as the acknowledgement of a ping. For other peers, it has no effect.
     pub fn note_echo(&mut self, to: Id, now: Time) {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
             if let State::Open(_, liveness, _) = &mut link.state
@@ -371,7 +378,8 @@ impl Links {
         }
     }
 
-    /// Adds the pings that are due to the links' buffers.
+    /// Appends a ping to the buffer of each link whose ping is due. A peer without pings gets a Raft message that it
+    /// must respond to instead.
     pub fn ping(&mut self, node: &Node) {
         let now = node.now();
         for link in &mut self.links {
@@ -392,7 +400,8 @@ impl Links {
         }
     }
 
-    /// Sends a status update to the other members. Skips members whose release is too old to understand it.
+    /// Sends a status update to the other members. It reports facts that Raft does not track, such as the state of this
+    /// member's disk. Skips members whose release is too old to understand it.
     pub(crate) fn broadcast_status_with(&mut self, update: &StatusUpdate, disk: DiskState) {
         let links = self.links.iter_mut();
         for link in links.filter(|link| link.takes_status_updates && link.has_room(self.max_waiting_bytes)) {
@@ -708,14 +717,16 @@ impl Link {
                 self.takes_checksums = frames::offers_checksums(frame).map_err(Problem::Invalid)?;
                 let liveness = Outgoing::new(frames::offers_pings(frame), now);
                 let response = frames::read_response_with_time(frame);
-                // A peer may refuse a new member that it does not know yet, which justifies quick retries. But the peer
-                // logs each refusal, so these retries end at `awaited_until`.
+                // A peer may refuse this member only because this member is new, and the peer does not know it yet.
+                // Such a refusal counts as temporary, so that the link retries after the usual short backoff. But the
+                // peer logs each refusal, so the quick retries end at `awaited_until`.
                 if response.is_err() && now < self.awaited_until {
                     peers.note_unrecognised(self.to);
                 }
                 let (answer, time) = response.map_err(Problem::Refused)?;
                 let heard = peers.receive_response(self.to, answer.as_ref());
                 heard.map_err(Problem::Refused)?;
+                // The response also carries the peer's estimate of the cluster's clock, by which keys expire.
                 time.inspect(|time| peers.note_time(now, self.to, *time));
                 self.takes_status_updates = answer.is_some();
                 self.note_open(liveness, now, peers);
@@ -736,17 +747,18 @@ impl Link {
         if let State::Opening(mut stream, _) = opening {
             self.reached = stream.socket().peer_addr().ok();
             if !liveness.takes_pings {
-                // Without pings, a leader's heartbeats count as answers, although they do not prove that this link
-                // delivers anything. So also let TCP fail the connection if sent bytes stay unacknowledged.
+                // This peer does not support pings. If it leads, its heartbeats keep this link alive (see `note_echo`),
+                // although they do not prove that this link delivers anything. So also let TCP fail the connection if
+                // sent bytes stay unacknowledged.
                 system::limit_retransmission(&*stream.socket(), ANSWER_TIMEOUT);
             }
             self.state = State::Open(stream, liveness, now);
         }
     }
 
-    /// Closes the link, and schedules the next attempt to open it. A link tries the peer's `addresses` and their IP
-    /// addresses in turn: if opening has failed, the next one is tried at once. After the last one, it waits for the
-    /// backoff and starts over. Only problems with `addresses[0]` are logged, and not twice in a row.
+    /// Closes the link, and schedules the next attempt to open it. If an attempt has failed, the next IP address or the
+    /// next entry of `addresses` is tried at once. After the last address, the link waits for the backoff and starts a
+    /// new round. Only problems with `addresses[0]` are logged, and the same problem is not logged twice in a row.
     fn close_and_retry(&mut self, now: Time, problem: &Problem, peers: &mut Peers) {
         let was_open = self.is_open();
         let mut state = std::mem::replace(&mut self.state, State::Broken(now));

@@ -1,7 +1,10 @@
 //! Decides when a connection between members is dead. TCP alone takes minutes to give up, and never notices a proxy
 //! that has stopped forwarding.
 //!
-//! The side that opened the connection sends a ping every 500 ms. The accepting side replies with a one-byte
+//! Each member sends its messages on its *links*, the connections that it has opened. So there are two connections
+//! between two members.
+//!
+//! The side that opened a connection sends a ping every 500 ms. The accepting side replies with a one-byte
 //! acknowledgement on the same connection. The opening side gives up if a ping stays unanswered for 2 s, and the
 //! accepting side if it receives nothing for 3 s.
 //!
@@ -9,11 +12,13 @@
 //!
 //! - On a slow link, a ping can be queued behind a long message. So the accepting side also acknowledges other bytes,
 //!   every 250 ms, and the link stays open as long as bytes arrive.
-//! - A member in a long turn of its event loop reads nothing, and so cannot acknowledge. It sends `Busy` frames on its
-//!   own links instead, and each of them restarts the peer's timeout.
+//! - An expensive command can make a *turn* (one iteration of the event loop) take seconds. During such a *long turn*,
+//!   a member reads nothing, and so cannot acknowledge. A background thread sends `Busy` frames on that member's own
+//!   links instead. Each `Busy` frame restarts the timeout of the peer that is waiting for an acknowledgement.
 //!
-//! Older releases do not support pings. They are sent an [echo request](leasekv::consensus::Consensus::echo_request)
-//! instead, which is a Raft message that they answer on their own link.
+//! Release 0.1.0 does not support pings. A peer with that release is sent an [echo
+//! request](leasekv::consensus::Consensus::echo_request) instead, which is a Raft message that it answers on its own
+//! link.
 
 use std::time::Duration;
 
@@ -28,10 +33,11 @@ const ACK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long an incoming connection may be silent. The opening side normally gives up first.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of long turns that a peer may complete without answering, before its `Busy` frames stop restarting the
-/// timeout. A peer reads its connections in every turn, so by then the link is not delivering the pings.
+/// timeout. A peer reads its connections in every turn. So if it has not answered after that many turns, the link is
+/// not delivering the pings.
 const MAX_UNANSWERED_TURNS: u8 = 3;
-/// The extra time per byte of the longest message that a peer without pings gets to answer. Such a peer answers only
-/// after it has received a whole message.
+/// A peer without pings answers only after it has received a whole message, which takes a while for a long message. So
+/// its timeout is extended by this much for each byte of the longest message that it has been sent.
 const TIME_PER_BYTE: Duration = Duration::from_micros(1);
 
 /// The state of the side that has opened the connection.
@@ -39,10 +45,11 @@ const TIME_PER_BYTE: Duration = Duration::from_micros(1);
 pub struct Outgoing {
     /// Whether the peer's release supports pings.
     pub takes_pings: bool,
+    /// When the next ping is due.
     ping_at: Time,
     /// When the oldest unanswered ping was sent.
     awaiting_since: Option<Time>,
-    /// The additional time that an older release gets, for the longest message so far.
+    /// The extension of the timeout for a peer without pings. See [`TIME_PER_BYTE`].
     allowance: Duration,
     /// Whether the peer is in a long turn: it has sent a `Busy` frame, and no ping since.
     is_peer_busy: bool,
@@ -90,8 +97,8 @@ impl Outgoing {
         }
     }
 
-    /// Records that the peer has sent a ping on its own link. It does that only at the end of a turn, so this marks the
-    /// end of a long turn if the peer was busy.
+    /// Records that the peer has sent a ping on its own link. A member sends pings only at the end of a turn. So the
+    /// first ping after a `Busy` frame shows that the peer has completed a long turn.
     pub(super) fn note_peer_ping(&mut self) {
         if std::mem::take(&mut self.is_peer_busy) && self.awaiting_since.is_some() {
             self.unanswered_turns = self.unanswered_turns.saturating_add(1);
@@ -112,6 +119,7 @@ impl Outgoing {
         self.awaiting_since.map_or(Time::NEVER, end)
     }
 
+    /// The time at which the next ping is due or the link times out, whichever is earlier.
     pub fn deadline(&self) -> Time {
         self.ping_at.min(self.dead_at())
     }
@@ -125,7 +133,7 @@ pub struct Incoming {
     /// When bytes last arrived after the handshake.
     heard_at: Option<Time>,
     /// When bytes were last acknowledged. `None` until the first ping arrives. Nothing is acknowledged before that,
-    /// because the peer may run an older release, which would treat an acknowledgement as an error.
+    /// because the peer may run release 0.1.0, which would treat an acknowledgement as an error.
     acknowledged_at: Option<Time>,
 }
 
@@ -154,8 +162,8 @@ impl Incoming {
 
     /// Whether a connection that was accepted at `since` is dead.
     ///
-    /// Silence proves that only if the peer is expected to send regularly: either it has pinged before, or this member
-    /// sends it echo requests (`sends_echoes`), which it must answer.
+    /// A silent connection counts as dead only if the peer is expected to send regularly. That is the case if the peer
+    /// has pinged before, or if this member sends echo requests (`sends_echoes`), which the peer must answer.
     pub fn is_dead(&self, since: Time, now: Time, sends_echoes: bool) -> bool {
         (sends_echoes || self.acknowledged_at.is_some()) && now.since(self.heard_at.unwrap_or(since)) >= SILENCE_TIMEOUT
     }

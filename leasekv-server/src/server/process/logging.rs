@@ -1,4 +1,4 @@
-//! The server's log.
+//! The server's diagnostic log on stderr. (It is unrelated to the Raft log.)
 //!
 //! A write to stderr blocks if stderr is a pipe whose reader has stopped, and that must not block the server. So log
 //! lines go into a bounded queue, and a thread writes them to stderr. If the queue is full, new lines are dropped, and
@@ -26,8 +26,9 @@ const LINE_TIMEOUT: Duration = Duration::from_millis(10);
 const NO_WAIT_PERIOD: Duration = Duration::from_secs(1);
 /// How long the process waits for the queue to drain before it exits.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// The targets of the lines in a server's log, each with those below it. A target is a module's path, except that
-/// `leasekv::storage` logs under the paths of earlier releases.
+/// The `log` targets under which a server logs, each including its submodules. They are used to check `RUST_LOG`. A
+/// target is normally a module's path. The exception is `leasekv::storage`, which still logs under its paths in earlier
+/// releases, `leasekv::disk` and `leasekv::stored`.
 const MODULES: [&str; 11] = [
     "leasekv::consensus",
     "leasekv::disk::writer",
@@ -44,7 +45,9 @@ const MODULES: [&str; 11] = [
 
 static QUEUE: Mutex<Queue> =
     Mutex::new(Queue { has_writer: false, lines: VecDeque::new(), bytes: 0, dropped: 0, unreported: 0, late_at: None });
+/// Wakes the writer thread when a line is queued.
 static FILLED: Condvar = Condvar::new();
+/// Wakes the waiting callers when all queued lines are written.
 static EMPTIED: Condvar = Condvar::new();
 
 /// Whether stderr is connected to systemd's journal. It is not enough that `JOURNAL_STREAM` is set, because a process
@@ -67,12 +70,14 @@ fn with_priority(level: Level, text: &[u8]) -> Vec<u8> {
 }
 
 struct Queue {
+    /// Whether the writer thread is running. If not, callers write to stderr themselves.
     has_writer: bool,
     lines: VecDeque<Vec<u8>>,
-    /// The length of `lines`, and of the line that is being written.
+    /// The total number of bytes in `lines` and in the line that is being written.
     bytes: usize,
+    /// The number of lines that were dropped since startup.
     dropped: u64,
-    /// The dropped lines that the log does not mention yet.
+    /// The number of dropped lines that have not yet been reported in the log.
     unreported: u64,
     /// When a caller's wait for its line last timed out.
     late_at: Option<Instant>,
@@ -177,6 +182,7 @@ pub fn write(text: &[u8]) {
     enqueue(&with_priority(Level::Error, text));
 }
 
+/// Queues `text`, or drops it if the queue is full. If the queue was empty, waits briefly until the text is written.
 fn enqueue(text: &[u8]) {
     let mut queue = queue();
     if !queue.has_writer {

@@ -1,5 +1,5 @@
-//! Helpers that call the operating system to enable TCP keepalive, lower a thread's priority, read CPU times and memory
-//! limits, raise the open-file limit, and stop the server when its parent process exits.
+//! Functions that call the operating system to enable TCP keepalive, lower a thread's priority, read CPU times and
+//! memory limits, raise the open-file limit, and stop the server when its parent process exits.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::kernel::read_status;
 pub(crate) use super::kernel::total_bytes;
 pub use super::kernel::{keep_alive, limit_retransmission, resident_bytes};
 
-/// The number of file descriptors that are reserved for everything but clients: files, links to other members,
+/// The number of file descriptors that are reserved for everything but clients: files, connections to other members,
 /// listeners and the like.
 const RESERVED_FILES: u64 = 128;
 
@@ -28,7 +28,8 @@ pub fn lower_thread_priority() {
 pub fn processor_times(of_thread: bool) -> Option<[Duration; 2]> {
     const TICK: Duration = Duration::from_millis(10);
     let status = read_status(if of_thread { "/proc/thread-self/stat" } else { "/proc/self/stat" })?;
-    // The fields follow the program's name, which may have spaces.
+    // The fields follow the program's name, which is in parentheses and may contain spaces. `utime` and `stime` are the
+    // 12th and 13th fields after it, in units of `TICK`.
     let mut fields = status.rsplit_once(") ")?.1.split(' ').skip(11);
     let mut next = || Some(TICK.mul_f64(fields.next()?.parse::<u64>().ok()? as f64));
     Some([next()?, next()?])
@@ -50,8 +51,8 @@ pub fn memory_limit() -> Option<usize> {
 }
 
 /// The paths of the files that hold the memory limits of a process's cgroups and their ancestors, for cgroup v2 and v1.
-/// `groups` is the content of `/proc/self/cgroup`. In a container, possibly only the file at the root of the hierarchy
-/// exists.
+/// `groups` is the content of `/proc/self/cgroup`. Not all of these files need to exist: a container may see only the
+/// file at the root of the hierarchy.
 fn limit_files(groups: &str) -> impl Iterator<Item = String> {
     let files = |controller: &'static str, name: &'static str| {
         let group = groups.lines().find_map(|line| {
@@ -84,8 +85,8 @@ pub(crate) fn low_limit_warning(limit: usize, max_memory: usize) -> Option<Strin
 /// can accept: `clients`, or fewer if the system does not allow that many files.
 pub fn raise_file_limit(clients: usize) -> usize {
     let needed = clients as u64 + RESERVED_FILES;
-    // Ask for a margin. A cluster of the maximum size needs more than `RESERVED_FILES` while all connection slots for
-    // operators are in use.
+    // Ask for more than `needed`, as a margin. The server accepts some operators' connections beyond `--max-clients`.
+    // If all of those are in use in a cluster of the maximum size, `RESERVED_FILES` is not enough.
     let wanted = needed + RESERVED_FILES;
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current.is_none_or(|current| current >= wanted) {

@@ -1,4 +1,16 @@
-//! Passes messages between the node and its connections to the other members.
+//! Passes messages between the [`Node`] (this server's Raft member with its data directory) and its connections to the
+//! other members. This member sends on its [`Links`], the connections that it has opened.
+//!
+//! There are three kinds of messages:
+//!
+//! - Raft messages.
+//! - *Forwarding* messages, which carry the client requests that a follower passes on to the leader, and related data
+//!   such as the number of subscribers.
+//! - *Status updates*, which report facts that Raft does not track, such as how far the sender's data directory has
+//!   been written.
+//!
+//! A member neither sends nor accepts Raft messages unless it *takes part* in Raft. It does not take part while it
+//! waits for its peers' handshake responses at startup, or while a peer rejects it, for example for having lost data.
 
 use std::borrow::BorrowMut;
 use std::sync::Mutex;
@@ -14,7 +26,8 @@ use leasekv::consensus::{LogId, Message, Time};
 use leasekv::id::Id;
 
 impl Node {
-    /// Processes a frame from another member. `now` must not be earlier than the frame's arrival.
+    /// Processes a frame from another member. `now` must not be earlier than the frame's arrival. `supplement` is the
+    /// optional data at the end of the frame.
     pub(crate) fn receive_with(&mut self, now: Time, from: Id, frame: Frame, supplement: Supplement) {
         match supplement {
             Supplement::None => {}
@@ -39,8 +52,9 @@ impl Node {
     /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
     pub(crate) fn send_messages_shared(&mut self, links: &Mutex<impl BorrowMut<Links>>) {
         let now = self.now();
-        // Send the status update before any vote. It tells the peers how recent this data directory is. If an older
-        // backup is restored later, they can refuse it: it lacks the vote, and would let this member vote twice.
+        // Send the status update before any vote. The update reports how far this data directory has been written, so
+        // the peers can later recognize and refuse an older backup of the directory. Such a backup lacks the vote, and
+        // would let this member vote twice in one term.
         if let Some(notice) = self.peers.take_status_update(now) {
             (*lock(links)).borrow_mut().broadcast_status_with(&notice, self.peers.disk(self.identity.id));
         }
@@ -57,8 +71,9 @@ impl Node {
         for envelope in self.member.take_messages() {
             send(envelope.to, &|frame| frames::write_message(&envelope.message, frame));
         }
-        // Most messages are repeated or safe to lose, but subscriber counts are only resent on a new link. So report
-        // the messages that were dropped although their link stays open, for example because its buffer is full.
+        // Most forwarding messages are repeated or safe to lose. Subscriber counts, however, are normally resent only
+        // when a new link opens. So the member must learn of each message that was dropped while its link stayed open,
+        // for example because the link's buffer was full.
         let mut dropped = Vec::new();
         for (to, message) in self.member.take_forwarded() {
             if !send(to, &|frame| frames::write_forwarded(&message, frame)) && self.peers.link(to) == LinkState::Open {

@@ -1,7 +1,10 @@
 //! Runs one member as a process: connects it to real clocks, its data directory, and the network links to the other
 //! members.
 //!
-//! A file may use only those above it in this table.
+//! A *link* is a connection that this member opens to another member. `member verify` is the command-line tool that
+//! checks that all members have the same data.
+//!
+//! A file may use only the files above it in this table.
 //!
 //! | file | contents |
 //! | --- | --- |

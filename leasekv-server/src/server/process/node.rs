@@ -1,9 +1,19 @@
 //! Connects a Raft member to the real clocks and to its data directory.
 //!
-//! [`Member`] is a state machine without I/O. In each turn of the event loop, [`Node::step`] passes it the time and the
-//! progress of the disk, and [`Node::store`] queues its unsaved state for the disk thread. The node also derives the
-//! member's health from that state: whether it is ready, whether the cluster has a working leader, and whether this
-//! member is cut off from the majority.
+//! [`Member`] is a state machine without I/O. In each *turn* (one iteration of the event loop), [`Node::step`] passes
+//! the member the time and the progress of the disk, and [`Node::store`] queues the member's unsaved state for the disk
+//! thread. The node also derives the member's health from that state: whether it is ready, whether the cluster has a
+//! working leader, and whether this member is cut off from the majority.
+//!
+//! Terms:
+//!
+//! - A *working leader* is a leader that can reach a majority.
+//! - A member is *ready* if it can serve clients and can stand in for another member in the quorum.
+//! - A member's data is *fresh* if it is recent enough, not counting the network delay. It is *readable* if it is
+//!   recent enough even with that delay, which `READONLY` clients require.
+//! - A *long turn* is one that an expensive command has made slow. A background thread sends heartbeats meanwhile.
+//! - A member has *lost files* if files in its data directory were removed or replaced while it was running, and it
+//!   cannot restore them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,9 +81,10 @@ pub struct Node {
     has_led: bool,
     /// The last time that this member knew of a working leader, one that could reach a majority.
     working_leader_at: Option<Time>,
-    /// The member's problem at the end of the last step.
+    /// Why the member was not ready at the end of the last step, as far as Raft and the connections are concerned.
     problem: Option<Problem>,
-    /// Whether the member may serve, as of the last step.
+    /// Whether the member serves, is still starting, or has stopped serving to prevent a split brain, as of the last
+    /// step.
     pub(crate) standing: Standing,
     /// The reason why this member is not ready, as last logged, with the line's level. `None` if it is ready.
     logged: Option<(Level, Unready)>,
@@ -83,9 +94,10 @@ pub struct Node {
     starts_until: Time,
     /// When this member voted in its cluster's first election. Cleared once it has checked for absent initial voters.
     founded_at: Option<Time>,
-    /// Whether this member may be ready without a vote.
+    /// Whether `--learner` is set, so that this member counts as ready although it is not a voter.
     may_be_learner: bool,
-    /// The Raft state last submitted to the disk thread, as (term, vote, last log entry).
+    /// The Raft state last submitted to the disk thread, as (term, vote, last log entry). Changes are reported to
+    /// `peers`, so that the other members can recognize an outdated copy of the directory.
     written: (Term, Option<Id>, LogId),
     /// The pending disk write, if any, that saves the persistent part of `self.peers`.
     storing_peers: Option<Ticket>,
@@ -96,12 +108,12 @@ pub struct Node {
     pub(crate) has_synced: Arc<AtomicBool>,
     /// If this member has lost files: since when the other members have been a working majority without it.
     dispensable_since: Option<Time>,
-    /// Until this time, stale data is attributed to this member's own long turns. See
+    /// Until this time, stale data is tolerated, because a long turn of this member has caused the delay. See
     /// [`is_catching_up`](Self::is_catching_up).
     catches_up_until: Time,
     /// Whether the keys were fresh, or the member was catching up, when the present turn began.
     was_current: bool,
-    /// Like `was_current`, but the network delay also counts as staleness, as it does for `READONLY` clients.
+    /// Whether the keys were readable, or the member was catching up, when the present turn began.
     was_readable: bool,
     /// The buffer in which a message is encoded.
     pub(super) frame: Vec<u8>,
@@ -111,11 +123,12 @@ impl Node {
     /// Opens the data directory, and starts the member from the recovered state.
     ///
     /// Each startup adds a record to the directory, and the peers remember that record. They can thus recognize an
-    /// older copy of the directory, which lacks it. This function waits until the record is durable, because no peer
-    /// may be contacted before that.
+    /// older copy of the directory, such as a restored backup, because the copy lacks the record. This function waits
+    /// until the record is durable, because no peer may be contacted before that.
     ///
-    /// The caller's `check` runs before the record is written. The directory keeps only its latest records, so repeated
-    /// failed starts would otherwise push out the record that the peers need to recognize an older copy.
+    /// The caller's `check` can reject the start, and runs before the record is written. The order matters because the
+    /// directory keeps only its latest records. Failed starts must not add records, or they could push out the record
+    /// that the peers remember.
     ///
     /// The disk thread calls `wake` when data has become durable or the disk has failed.
     ///
@@ -129,6 +142,8 @@ impl Node {
         wake: impl Fn() + Send + 'static,
     ) -> Result<Node, Fatal> {
         let clock = Clock::start();
+        // Refuse a directory that only looks empty: its files were removed, but its subdirectory with older snapshots
+        // and log files still has data.
         if !identity::exists(settings)
             && let Some(refusal) = identity::refusal_to_found(&settings.data)
         {
@@ -170,7 +185,8 @@ impl Node {
         }
     }
 
-    /// Starts the member from the `recovered` state. `version` is the highest log version that it offers to its peers.
+    /// Starts the member from the `recovered` state. `version` is the highest version of the log format that it offers
+    /// to its peers. The cluster uses a version only once all members support it.
     pub(crate) fn new(
         settings: &Settings,
         clock: Clock,
@@ -198,6 +214,8 @@ impl Node {
             outcome_bytes: settings.max_outcome_bytes,
         });
         member.keyspace().statistics().set_stopwatch(Stopwatch::new(move || clock.now().since_epoch()));
+        // The marker records which log entry is being replayed, so that an entry that crashes the process can be named
+        // at the next start.
         member.observer = directory.marker.take().map(|marker| Box::new(marker) as _);
         let metadata = std::mem::take(&mut directory.metadata);
         check_options(settings, &member)?;
@@ -205,6 +223,7 @@ impl Node {
             directory.store_metadata([(INITIAL_MEMBERS, ids)].into());
         }
         let members = member.members();
+        // A *seat* is a member's entry in the Raft configuration.
         let own_entry = member
             .configuration()
             .and_then(|configuration| configuration.seats.get(&id))
@@ -242,14 +261,17 @@ impl Node {
             was_readable: false,
             frame: Vec::new(),
         };
+        // With `--members`, a cluster is bootstrapped only after every peer has reported an empty log.
         if !settings.members.is_empty() {
             node.peers.await_all();
         }
+        // A single server first polls the other addresses in `--members`, because another cluster may be running there.
         node.peers.evidence.awaits_listed = node.member.was_always_alone() && settings.members.len() > 1;
         Ok(node)
     }
 
-    /// Records this start in the directory. Returns the ticket for [`continue_start`](Self::continue_start).
+    /// Records this start in the directory. Returns the ticket that identifies this disk write, for
+    /// [`continue_start`](Self::continue_start).
     pub(crate) fn record_start(&mut self) -> Ticket {
         self.peers.record_start(system::random());
         self.store();
@@ -297,7 +319,8 @@ impl Node {
         is_other && std::mem::take(&mut self.has_led)
     }
 
-    /// Records that a turn of the event loop has begun at `now`, and will read the input that has arrived by then.
+    /// Records that a turn of the event loop has begun at `now`. The turn reads the input that has arrived by then, so
+    /// a peer's silence counts only up to `now`.
     pub fn begin_turn(&mut self, now: Time) {
         self.member.note_input_read(now);
         self.was_current = self.member.is_fresh(now) || now < self.catches_up_until;
@@ -305,7 +328,8 @@ impl Node {
     }
 
     /// Records that the current turn was long. A follower applied no new entries during it, so its data may be stale
-    /// now. If it was up to date before, it gets the turn's `length` to catch up, but at most `MAX_CATCH_UP`.
+    /// now. If the follower was up to date before, it gets as much time to catch up as the turn took (`length`), but at
+    /// most `MAX_CATCH_UP`.
     pub fn note_long_turn(&mut self, length: Duration) {
         let now = self.now();
         self.member.note_sent_late(now);
@@ -315,8 +339,8 @@ impl Node {
         }
     }
 
-    /// Whether this follower's keys are stale only because it has been busy. `READONLY` clients then wait instead of
-    /// getting an error, and the member stays ready.
+    /// Whether this follower's keys are stale only because of its own long turn. `READONLY` clients then wait instead
+    /// of getting an error, and the member stays ready.
     pub fn is_catching_up(&self, now: Time) -> bool {
         !self.member.is_leader()
             && (self.was_current && !self.member.is_fresh(now) || self.was_readable && !self.member.is_readable(now))
@@ -366,7 +390,8 @@ impl Node {
             self.last_leader = leader;
         }
         self.standing = match self.peers.standing(now, self.member.was_always_alone()) {
-            // Once the member is serving, a peer that joins right after startup must not make it hold requests again.
+            // While it is `Starting`, a sole voter delays client requests until the other servers have responded. Once
+            // the member is serving, a peer that joins right after startup must not put it back into that state.
             Standing::Starting if self.standing == Standing::Serving => Standing::Serving,
             standing => standing,
         };
@@ -400,12 +425,13 @@ impl Node {
         }
     }
 
-    /// Whether this member has lost files, and the others cannot commit without it. Its memory may then be the last copy.
+    /// Whether this member has lost files, and the others cannot commit without it. Its memory may then hold the last
+    /// copy of the data.
     pub(crate) fn may_hold_last_copy(&self) -> bool {
         self.directory.has_lost_files() && !self.peers.are_others_a_majority()
     }
 
-    /// For how long writes have waited without the disk completing a sync; zero if none waits.
+    /// The time since the disk last made progress, while writes are pending. Zero if no write is pending.
     pub(crate) fn sync_wait(&self, now: Time) -> Duration {
         match self.directory.unsynced() {
             0 => Duration::ZERO,
@@ -426,8 +452,8 @@ impl Node {
         }
     }
 
-    /// Returns the message that serves as a ping for a peer whose release has no pings. Returns `None` if this member
-    /// may not send Raft messages to that peer now.
+    /// Returns the message that serves as a ping for a peer that runs release 0.1.0, which has no pings. Returns `None`
+    /// if this member may not send Raft messages to that peer now.
     pub fn echo_request(&self, to: Id, now: Time) -> Option<Message<Batch>> {
         let is_allowed = self.peers.takes_part(now) && self.peers.is_reachable(to);
         let request = is_allowed.then(|| self.member.consensus().echo_request(to));
@@ -502,9 +528,10 @@ impl Node {
     /// Whether this member has been without a working leader for so long that its clients should try another member.
     pub fn is_cut_off(&self, now: Time) -> bool {
         let is_long_ago = |at: Time| now.since(at) >= CUT_OFF_AFTER;
-        // A member that was up to date at some point (its staleness is known) is overdue as soon as its data is stale.
-        // Otherwise it is overdue after `CUT_OFF_AFTER` without a working leader. Being overdue counts only if
-        // connections to a majority are missing too, because a slow election or a backlog is not a partition.
+        // `is_overdue` means that the member has gone without a leader's updates for too long. A follower that has been
+        // up to date since its start (its staleness is known) is overdue as soon as its data is stale. Any other member
+        // is overdue after `CUT_OFF_AFTER` without a working leader. An overdue member counts as cut off only if it
+        // also lacks connections to a majority, because a slow election or a backlog is not a partition.
         let is_overdue = match self.problem {
             Some(Problem::Behind) => self.staleness().is_some(),
             Some(Problem::NoLeader(_)) if self.staleness().is_some() && !self.member.is_fresh(now) => true,
@@ -524,6 +551,7 @@ impl Node {
         self.has_led
     }
 
+    /// Whether this member reports itself as the leader. See [`claimed_leader`](Self::claimed_leader).
     pub fn leads(&self) -> bool {
         self.claimed_leader() == Some(self.identity.id)
     }
@@ -540,7 +568,9 @@ impl Node {
         self.readiness().1.map(|reason| reason.to_string())
     }
 
-    /// Returns the member's problem, and the reason why it is not ready. See [`Facts`] for the rules.
+    /// Returns two reasons why the member is not ready, each `None` if there is none. The first considers only Raft and
+    /// the connections, and decides how clients are treated. The second is the one that operators see; it also covers
+    /// the disk and the risk of a split brain. See [`Facts`] for the rules.
     fn readiness(&self) -> (Option<Problem>, Option<Unready>) {
         let (Node { member, peers, .. }, consensus, now) = (self, self.member.consensus(), self.now());
         let role = match member.leader() {

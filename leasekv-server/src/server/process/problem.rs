@@ -1,5 +1,6 @@
-//! The reasons why a member is not ready, and their messages. The messages appear in the log, in `INFO` and at
-//! `/ready`.
+//! The reasons why a member is not ready, and their messages. A member is *ready* if it can serve clients, and can also
+//! stand in for another member in the quorum, as a rolling upgrade requires. The messages appear in the log, in `INFO`
+//! and at `/ready`.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,8 +17,8 @@ pub(crate) const DISK_HANGS_AFTER: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Unready {
     Problem(Problem),
-    /// This member is the only voter, and has just started. It waits for the other servers' responses, which may reveal
-    /// a split brain.
+    /// This member is the only voter, and has just started. It waits briefly for responses from its learners or from
+    /// the other addresses in `--members`, because those responses may reveal a split brain.
     Starting,
     /// This member has stopped serving, because its data may be outdated or wrong.
     Stopped(Stop),
@@ -28,7 +29,7 @@ pub(crate) enum Unready {
     /// This member serves clients, but its cluster was bootstrapped without the given member, which holds the data of
     /// another cluster.
     SecondCluster(Id),
-    /// This voter is degraded: its link to the given leader is too slow or lossy to serve clients.
+    /// This voter is degraded: its connection to the given leader is too slow or lossy to serve clients.
     Degraded(Id),
 }
 
@@ -68,20 +69,21 @@ impl fmt::Display for Unready {
                  Check the MTU, packet loss and bandwidth at both ends"
             ),
             Unready::LostFiles => f.write_str(
-                "files of the data directory were removed or replaced, so this member stores nothing more. It ends if the other members work. \
-                 Otherwise do not stop it, because its memory may be the last copy: save that with \
+                "files of the data directory were removed or replaced, so this member stores nothing more. It exits if the other members are a working majority. \
+                 Otherwise do not stop it, because its memory may be the last copy: save the data with \
                  `leasekv-server --dump --at HOST:PORT > backup.resp`",
             ),
             Unready::DiskHangs => write!(
                 f,
-                "the disk hangs: it has completed no write for {} s or more, so this member counts for no majority. Stop no other member until this has ended",
+                "the disk hangs: it has completed no write for {} s or more, so this member does not count towards a majority. Do not stop another member until the disk works again",
                 DISK_HANGS_AFTER.as_secs()
             ),
         }
     }
 }
 
-/// The reason why a member cannot serve up-to-date keys.
+/// The reasons for not being ready that concern Raft and the connections to the peers. The crate-private `Unready` adds
+/// the other reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
     /// This member must not take part in Raft, for one of two reasons:
@@ -97,9 +99,10 @@ pub enum Problem {
     NoMajority(Option<Id>),
     /// This member is a follower that has not caught up with its leader, so its data may be stale.
     Behind,
-    /// This member serves clients, but has no vote, and `--learner` does not say that this is intended.
+    /// This member serves clients, but is not a voter. That is a problem only if it was started without `--learner`.
     Learner,
-    /// This member serves clients, but lacks a connection to or from the given voter.
+    /// This member serves clients, but lacks a connection to or from the given voter. Two members need one connection
+    /// in each direction.
     Unlinked(Id),
 }
 
@@ -107,7 +110,7 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Problem::NotAdmitted(problem) => problem.fmt(f),
-            Problem::Joining => f.write_str("this member is new, and waits for the leader's data. If this lasts, see its address and state in `leasekv-server member list`"),
+            Problem::Joining => f.write_str("this member is new, and waits for the leader's data. If this persists, check its address and state in `leasekv-server member list`"),
             Problem::NoLeader(missed) => write!(f, "there is no leader{}", RefusedPeer(*missed)),
             Problem::NoMajority(missed) => write!(
                 f,
@@ -115,7 +118,7 @@ impl fmt::Display for Problem {
                 RefusedPeer(*missed)
             ),
             Problem::Behind => f.write_str("this member has not caught up with its leader"),
-            Problem::Learner => f.write_str("this member is a learner, and counts for no majority. Give it a vote with `leasekv-server member add` or `member replace`, or start it with --learner if it is to stay one. With --members, do neither: it asks for its vote by itself, and its log says why it waits"),
+            Problem::Learner => f.write_str("this member is a learner, and does not count towards a majority. Give it a vote with `leasekv-server member add` or `member replace`, or start it with --learner if it should remain a learner. With --members, do neither: it asks for its vote by itself, and its log says why it waits"),
             Problem::Unlinked(id) => write!(f, "this member and member {id} are not connected in both directions"),
         }
     }
@@ -129,7 +132,7 @@ impl fmt::Display for RefusedPeer {
         match self.0 {
             Some(id) => write!(
                 f,
-                ". Member {id} is refused, because it has lost its latest directory: put that back, or start the members that do not run. \
+                ". Member {id} is refused, because it has lost its latest directory: put that directory back, or start the members that are down. \
                  If most directories are lost, stop this member and run `leasekv-server member recover`, or print its data with --dump"
             ),
             None => Ok(()),

@@ -1,8 +1,11 @@
 //! Decides whether a member is ready and, if it is not, which reason it reports.
 //!
 //! A member is ready if it can serve clients and can also stand in for another member in the quorum. The second
-//! condition makes a rolling upgrade safe, because that stops the next member as soon as the restarted one is ready.
-//! The decision is a pure function of the [`Facts`].
+//! condition makes a rolling upgrade safe, because the upgrade stops the next member as soon as the restarted member
+//! reports that it is ready. The decision is a pure function of the [`Facts`].
+//!
+//! Two members need one connection in each direction. They are *linked* if both connections are open, and *half linked*
+//! if only one is.
 
 use log::Level;
 
@@ -17,16 +20,19 @@ use leasekv::id::Id;
 pub(super) struct Facts<'a> {
     pub role: Role,
     pub disk: DiskState,
+    /// Whether the member serves, is still starting, or has stopped serving to prevent a split brain.
     pub standing: &'a Standing,
-    /// See [`Peers::problem`](peers::Peers::problem).
+    /// What keeps this member from taking part in Raft, if anything. For example, a peer may refuse it for having lost
+    /// data. See [`Peers::problem`](peers::Peers::problem).
     pub admission: Option<peers::Problem>,
     pub has_log: bool,
-    /// Whether the cluster's ID is committed.
+    /// Whether this member has the committed log entry with the cluster's random ID, by which peers recognize each
+    /// other.
     pub has_cluster_id: bool,
     pub is_voter: bool,
-    /// Whether it may be ready without a vote.
+    /// Whether `--learner` is set, so that the member may be ready although it is not a voter.
     pub may_be_learner: bool,
-    /// Whether it has been ready since it started.
+    /// Whether the member has been ready at some time since it started.
     pub was_ready: bool,
     /// Whether the member is still writing a snapshot from the leader to disk, or has not caught up since then.
     pub is_behind_after_snapshot: bool,
@@ -36,7 +42,7 @@ pub(super) struct Facts<'a> {
     pub unlinked_leader: Option<Id>,
     /// A voter that is running, but is connected with this member in only one direction.
     pub half_linked_voter: Option<Id>,
-    /// The leader, if the link to it is too poor to serve clients.
+    /// The leader, if this member's connection to it is too slow or lossy to serve clients.
     pub degraded_link: Option<Id>,
 }
 
@@ -44,10 +50,12 @@ pub(super) struct Facts<'a> {
 pub(super) enum Role {
     Leaderless,
     Follower {
-        /// Whether its data is fresh, or stale only because it has been busy with a long turn.
+        /// Whether its data is recent. Also true if the data is stale only because an expensive command has just
+        /// blocked this member's event loop.
         is_current: bool,
     },
     Leader {
+        /// Whether it has connections to a majority.
         reaches_majority: bool,
         /// Whether it is waiting for a majority to respond.
         awaits_quorum: bool,
@@ -62,7 +70,8 @@ impl Facts<'_> {
     /// Returns the reason why the member is not ready, or `None` if it is ready.
     ///
     /// If several reasons apply, a root cause such as a hanging disk takes precedence over a [`problem`](Self::problem)
-    /// that may result from it. The [`rival`](peers::Peers::rival) closure is called only if the member is serving.
+    /// that may result from it. The [`rival`](peers::Peers::rival) closure returns an initial voter that keeps
+    /// connecting with the data of another cluster. It is called only if the member is serving.
     pub(super) fn unready(&self, rival: impl FnOnce() -> Option<Id>) -> Option<Unready> {
         match (self.disk, self.standing) {
             (DiskState::Hangs, _) => Some(Unready::DiskHangs),
@@ -77,14 +86,17 @@ impl Facts<'_> {
         }
     }
 
+    /// The reason for not being ready that follows from Raft and the connections alone, if any.
     pub(super) fn problem(&self) -> Option<Problem> {
         self.serving_problem().or_else(|| self.quorum_problem())
     }
 
+    /// Whether a peer has rejected this member's handshake.
     fn is_refused(&self) -> bool {
         matches!(self.admission, Some(peers::Problem::Refused(..)))
     }
 
+    /// The reason why the member cannot serve clients, if any.
     fn serving_problem(&self) -> Option<Problem> {
         // Until a new member has received the cluster's ID, its peers may not recognize it. That is a normal part of
         // joining, so it is not reported as an admission problem.
@@ -111,13 +123,15 @@ impl Facts<'_> {
         if !self.is_voter {
             return (!self.may_be_learner).then_some(Problem::Learner);
         }
-        // Other voters matter only after a start. Later, the failure of one must not make the rest unready.
+        // A missing connection to another voter counts only until this member is first ready after its start. Later,
+        // the failure of one voter must not make all other members unready.
         let voter = self.half_linked_voter.filter(|_| !self.was_ready);
         self.unlinked_leader.or(voter).map(Problem::Unlinked)
     }
 }
 
-/// The level at which a reason is logged.
+/// The level at which a reason is logged. Reasons that are expected, for a new member or during startup, are not
+/// warnings.
 pub(super) fn level_of(reason: &Unready, is_starting: bool) -> Level {
     let is_new = matches!(reason, Unready::Problem(Problem::Joining | Problem::Learner));
     if is_new || is_starting && reason.is_usual_at_start() { Level::Info } else { Level::Warn }

@@ -55,8 +55,8 @@ impl Stream {
         matches!(self, Stream::Accepted(stream) if stream.conn.protocol_version().is_some())
     }
 
-    /// Whether the socket may have more data after a read. The read asked for `buffer` bytes and got `filled`. On plain
-    /// TCP, a short read means that the socket is drained. With TLS, a short read proves nothing.
+    /// Whether the socket may have more data after a read that asked for `buffer` bytes and got `filled` bytes. On
+    /// plain TCP, a short read means that the socket is drained. With TLS, a short read proves nothing.
     pub fn may_have_more(&self, filled: usize, buffer: usize) -> bool {
         filled == buffer || !matches!(self, Stream::Plain(_))
     }
@@ -157,7 +157,8 @@ fn flush_tls<S>(connection: &mut ConnectionCommon<S>, socket: &mut TcpStream) ->
 #[derive(Debug)]
 struct Part {
     bytes: Arc<Vec<u8>>,
-    /// The number of its bytes that are charged to the other connections that share it.
+    /// The number of bytes that count towards the memory usage of the other connections that share this buffer. Each
+    /// connection is charged an equal share, so that `--max-buffers` counts the buffer only once.
     others_bytes: usize,
 }
 
@@ -168,17 +169,20 @@ impl Part {
     }
 }
 
-/// A buffer for bytes that are to be sent.
+/// A connection's unsent bytes. Short output is copied into one vector. Long or shared output is queued as a separate
+/// part, so that it is never copied.
 #[derive(Debug)]
 pub struct Output {
-    /// Buffers that are sent before `bytes`. Long replies wait here, so that they are never copied.
+    /// The parts that are sent before `bytes`, in order.
     earlier: VecDeque<Part>,
     /// The total length of the parts in `earlier`.
     earlier_bytes: usize,
     /// The sum of `others_bytes` over the parts in `earlier`.
     others_bytes: usize,
+    /// The last buffer, to which new output is appended.
     bytes: Vec<u8>,
-    /// The number of bytes at the beginning of the first buffer that are already sent.
+    /// The number of bytes that are already sent from the first buffer: the front of `earlier`, or `bytes` if `earlier`
+    /// is empty.
     sent: usize,
     /// The capacity to which the buffer shrinks once everything has been sent.
     idle_capacity: usize,
@@ -237,7 +241,8 @@ impl Output {
         self.earlier_bytes + self.bytes.len() - self.sent
     }
 
-    /// Like [`len`](Self::len), but at most [`held_bytes`](Self::held_bytes).
+    /// The number of unsent bytes that this connection is charged for: [`len`](Self::len), but at most
+    /// [`held_bytes`](Self::held_bytes), which counts only this connection's share of shared buffers.
     pub(crate) fn own_len(&self) -> usize {
         self.len().min(self.held_bytes())
     }
@@ -259,7 +264,7 @@ impl Output {
                 self.others_bytes -= done.others_bytes;
             }
             match to.write(&self.earlier.front().map_or(&self.bytes, |part| &part.bytes)[self.sent..]) {
-                // With TLS this means that its buffer is full, because the socket has blocked.
+                // With TLS, this means that rustls's own buffer is full, because the socket has blocked.
                 Ok(0) if !matches!(to, Stream::Plain(_)) => {
                     self.drop_sent();
                     return Ok(false);

@@ -1,10 +1,11 @@
 //! Creates TLS connections from the certificates and keys in the settings.
 //!
-//! A member uses one certificate both as a server and, on its links to other members, as a client. If its peers reject
-//! that certificate, the error appears only when a new connection is opened, possibly long after a reload. So at
-//! startup and at each reload, a member verifies its own certificate as its peers would. A flaw that every peer
-//! would reject is an error if the member depends on peers. Most other flaws only cause a warning, because the peers
-//! may trust other CAs, or know this member under another name.
+//! A member uses one certificate both as a server and, on the connections that it opens to other members (its *links*),
+//! as a client. If its peers reject that certificate, the error appears only when a new connection is opened, possibly
+//! long after a reload. So at startup and at each reload, a member verifies its own certificate as its peers would. A
+//! *flaw* is a reason why peers would reject the certificate. A flaw that every peer is certain to reject, such as
+//! expiry, is an error if the member depends on peers. Most other flaws only cause a warning, because the peers may
+//! trust other CAs, or know this member under another name.
 //!
 //! *Authorities* are the CA certificates in `--tls-ca`.
 
@@ -38,9 +39,11 @@ pub struct Tls(Arc<Mutex<Configs>>);
 /// The rustls configurations for incoming and outgoing connections.
 #[derive(Debug)]
 struct Configs {
+    /// The configuration for incoming connections at `--listen`, from both clients and other members.
     accepting: Arc<ServerConfig>,
-    /// The configuration for the standalone port. Unlike `accepting`, it does not ask for a client certificate. An
-    /// application might present one that was issued for its previous Redis server, and the handshake would then fail.
+    /// The configuration for the standalone port (`--listen-standalone`), which only applications use. Unlike
+    /// `accepting`, it does not ask for a client certificate. An application might present one that was issued for its
+    /// previous Redis server, and the handshake would then fail.
     for_applications: Arc<ServerConfig>,
     /// The configuration for connections to other members. `None` if no CA file is configured.
     opening: Option<Arc<ClientConfig>>,
@@ -48,7 +51,8 @@ struct Configs {
     own: Option<OwnCertificate>,
     /// See [`Tls::expires_at`].
     expires_at: Option<i64>,
-    /// The server's own certificates, and those of the authorities.
+    /// Two lists: the server's own certificate chain, and the authorities. They are kept to detect what a reload
+    /// changes.
     contents: [Vec<CertificateDer<'static>>; 2],
 }
 
@@ -58,7 +62,7 @@ pub struct Usage<'a> {
     /// The "host:port" at which other members connect to it.
     address: &'a str,
     has_peers: bool,
-    /// Whether it cannot work without its peers.
+    /// Whether it cannot work without its peers. False for a sole voter, even if that has learners.
     needs_peers: bool,
 }
 
@@ -105,8 +109,9 @@ enum Flaw {
     Other(String),
 }
 
-/// Verifies a chain as a peer does when it accepts a connection. A chain that is not valid yet is verified as of the
-/// start of its validity, because it may have just been issued by a machine whose clock is ahead.
+/// Verifies a chain as a peer does when it accepts a connection. Returns the flaw, or `None` if the chain is accepted.
+/// A chain that is not valid yet is verified as of the start of its validity, because it may have just been issued by a
+/// machine whose clock is ahead.
 fn flaw_for(verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>]) -> Option<Flaw> {
     let error_at = |time| verifier.verify_client_cert(&chain[0], &chain[1..], time).err();
     let error = match error_at(UnixTime::now())? {
@@ -141,7 +146,8 @@ impl OwnCertificate {
         Ok(())
     }
 
-    /// Verifies the certificate both as a client's and as that of the server at `address`, and returns all flaws.
+    /// Verifies the certificate twice: as a client certificate, and as the certificate of a server at `address`.
+    /// Returns all flaws.
     fn flaws(&self, address: &str) -> Vec<Flaw> {
         let (own, intermediates, now) = (&self.chain[0], &self.chain[1..], UnixTime::now());
         let mut flaws = Vec::new();
@@ -162,7 +168,8 @@ impl OwnCertificate {
         flaws
     }
 
-    /// Returns the first flaw that `is_fatal` selects as an error. If there is none, logs the others.
+    /// Returns an error for the first flaw for which `is_fatal` is true. If no flaw is fatal, logs all flaws as
+    /// warnings.
     fn check(&self, address: &str, is_fatal: impl Fn(&Flaw) -> bool) -> Result<(), String> {
         let flaws = self.flaws(address);
         if let Some(flaw) = flaws.iter().find(|flaw| is_fatal(flaw)) {
@@ -200,7 +207,7 @@ impl Flaw {
         })
     }
 
-    /// Whether no member can accept the certificate, however it is set up.
+    /// Whether every member rejects a certificate with this flaw, regardless of that member's configuration.
     fn is_certain(&self) -> bool {
         matches!(self, Flaw::Purpose(_) | Flaw::Expired | Flaw::Authority)
     }
@@ -270,8 +277,8 @@ impl Tls {
         Ok(())
     }
 
-    /// Compares the present certificates with those in `new`. Returns each possible change as a flag and a text for the
-    /// log.
+    /// Compares the present certificates with those in `new`. Returns a pair for each kind of change: whether it has
+    /// happened, and its text for the log.
     pub(crate) fn changes_in(&self, new: &Tls) -> [(bool, &'static str); 2] {
         let differs = |position: usize| self.configs().contents[position] != new.configs().contents[position];
         [(differs(0), "the certificate has changed"), (differs(1), "the authorities have changed")]
@@ -287,7 +294,8 @@ impl Tls {
         self.configs().check(usage.address, is_fatal)
     }
 
-    /// Checks the certificate of a server that is about to join a cluster, and to be reached at `address`.
+    /// Checks the certificate of a server that is about to join a cluster. The members will connect to that server at
+    /// `address`.
     ///
     /// # Errors
     ///
@@ -460,7 +468,8 @@ pub(crate) fn connect_with(
     Ok(StreamOwned::new(connection, socket))
 }
 
-/// Makes the configuration for connections to a server that is not a member.
+/// Creates the configuration for connections to a server that is not a member, such as the Redis server from which keys
+/// are imported.
 ///
 /// - `trusted`: a file with the server's authorities, or with its own certificate. Without it, the system's
 ///   authorities are trusted.
@@ -499,8 +508,8 @@ pub(crate) fn foreign_config(
 
 /// A certificate verifier that accepts:
 ///
-/// - the server's own certificate, for any host name;
-/// - a certificate signed by one of the cluster's CAs, if it matches the host name.
+/// - exactly the certificate `own`, which was read from a local file, for any host name;
+/// - a certificate that `signed` accepts: one from a trusted CA that matches the host name.
 #[derive(Debug)]
 struct OwnOrSignedVerifier {
     own: CertificateDer<'static>,
@@ -620,6 +629,7 @@ fn webpki_error(error: &rustls::Error) -> Option<&webpki::Error> {
     other.0.downcast_ref()
 }
 
+/// Whether `error` means that a certificate has X.509 version 1, which rustls does not support.
 pub(crate) fn is_version_1(error: &rustls::Error) -> bool {
     webpki_error(error) == Some(&webpki::Error::UnsupportedCertVersion)
 }

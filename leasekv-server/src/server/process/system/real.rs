@@ -1,4 +1,5 @@
-//! The implementation of `system` outside unit tests, which calls the real operating system.
+//! The server's access to sockets, clocks and threads, implemented with the real operating system. Unit tests replace
+//! this module with a simulated one that has the same items; see the parent module, `system`.
 
 use std::ffi::{c_int, c_void};
 use std::io;
@@ -74,7 +75,7 @@ pub(crate) fn wait_until_writable(socket: &TcpStream, timeout: Duration) -> io::
 /// The number of bytes that were written to a TCP socket, but that the other side has not acknowledged. Returns 0 if
 /// this is unknown, as on systems other than Linux.
 pub(crate) fn undelivered_bytes(socket: impl AsFd) -> usize {
-    /// Whether `SIOCOUTQ` has the value below. It differs on other architectures.
+    /// Whether `SIOCOUTQ` has the value below on this platform. The value differs on architectures that are not listed.
     const IS_KNOWN: bool = cfg!(all(
         target_os = "linux",
         any(
@@ -130,13 +131,14 @@ pub(crate) fn unix_time() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// The stopwatch that limits the time of requests.
+/// Creates the stopwatch with which the run time of requests is measured, for `--max-request-time`.
 pub(crate) fn stopwatch() -> Stopwatch {
     let started = Instant::now();
     Stopwatch::new(move || started.elapsed())
 }
 
-/// A thread that calls one function repeatedly. The function returns the [`Pause`] before its next call.
+/// A thread that calls one function repeatedly. Each call returns a [`Pause`], which says how long to wait before the
+/// next call.
 #[derive(Debug)]
 pub(crate) struct Repeater(Thread);
 
