@@ -6,6 +6,17 @@
 //! A write normally goes to the disk thread at once. On a nearly full disk, it may have to wait in a queue until a
 //! snapshot has freed the log. [`disk_space`](super::disk_space) explains the rules for that, and why they let the
 //! server recover from a full disk.
+//!
+//! # Terms
+//!
+//! - A *write* is one batch of changes that Raft asks to have stored. It is *pending* while it waits for disk space,
+//!   and *in flight* from when it is passed to the disk thread until it is synced.
+//! - A snapshot *fits* if the disk has room for it beside the current files.
+//! - The log's *bound* is its maximum size while no snapshot fits. It ensures that a snapshot fits again once the
+//!   operator removes the files with which other programs have filled the disk.
+//! - The *replay* applies the entries that were already committed when the process started. Until it ends, the keyspace
+//!   does not have its real size.
+//! - The *spare file* reserves disk space while the disk is nearly full, and records an exit for lack of space.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -42,12 +53,13 @@ const _: () = assert!(
     "a new log version needs a new `LATEST_FORMAT`; see docs/code/extending.md"
 );
 
-/// The overhead of one frame in the log, in bytes.
+/// The overhead of one frame, in bytes. A frame is the unit in which the log is written to the disk.
 const FRAME_BYTES: usize = 32;
 /// The files in which Redis and Valkey keep their data by default.
 const REDIS_FILES: [&str; 3] = ["dump.rdb", "appendonly.aof", "appendonlydir"];
 /// How long a write waits for disk space while no snapshot is in progress. During the wait, the next measurement may
-/// find more space. Or the other members may commit the write, so that this member can store a snapshot instead.
+/// find more space. The other members may also commit the write. This member can then apply it, and store a snapshot in
+/// place of the write.
 const MAX_WAIT_FOR_ROOM: Duration = Duration::from_secs(1);
 /// The bytes of log that a server needs in order to start: for the record of its startup, and for an election.
 const START_BYTES: u64 = 4 << 10;
@@ -78,7 +90,9 @@ impl PendingWrite {
 #[derive(Debug)]
 pub struct Directory {
     writer: Writer,
+    /// Detects that somebody has removed or damaged data files, and prunes the history of old files.
     guard: Arc<Guard>,
+    /// Detects mass deletions, after which the history keeps its old files longer.
     peak: Peak,
     submissions: Submissions,
     /// The writes that wait for disk space, oldest first. Once their total size reaches [`MAX_WAITING_BYTES`], they
@@ -96,7 +110,8 @@ pub struct Directory {
     /// Metadata that is stored outside the Raft log, such as the list of this member's startups. It is read once, when
     /// the directory is opened.
     pub metadata: BTreeMap<u8, Vec<u8>>,
-    /// Records which of the recovered entries is being applied. The caller takes it, and passes it to the member.
+    /// Records which of the recovered entries is being applied, so that the next start can name an entry that crashes
+    /// the process. The caller takes it, and passes it to the member.
     pub marker: Option<Marker>,
     /// The latencies of recent disk writes. The event loop drains this list into the metrics.
     pub sync_latencies: Vec<Duration>,
@@ -154,8 +169,9 @@ impl Directory {
         let recovered = recovered.map(Replay::finish);
         let last = recovered.as_ref().map(|it| it.consensus.last_index());
         marker.stop_after(last.unwrap_or_default());
-        // Any entry from before this start may have been a flush, so pruning must assume that it was.
-        guard.shrunk_at.store(last.unwrap_or_default().0, Ordering::Release);
+        // Any entry from before this start may have been a flush. Assume so, because the history then keeps the files
+        // that are needed to undo the flush.
+        guard.mass_deletion_index.store(last.unwrap_or_default().0, Ordering::Release);
         let wake = Arc::new(Mutex::new(wake));
         let [wake, wake_for_watcher] = [Arc::clone(&wake), wake].map(|wake| move || lock(&wake)());
         let space = DiskSpace::watch_guarded(path, reserve, Some(Arc::clone(&guard)), wake_for_watcher);
@@ -250,7 +266,7 @@ impl Directory {
         }
         let keys = member.keyspace().bytes();
         if self.peak.note(keys as u64) {
-            self.guard.shrunk_at.fetch_max(member.consensus().log().commit_index().0, Ordering::Release);
+            self.guard.mass_deletion_index.fetch_max(member.consensus().log().commit_index().0, Ordering::Release);
         }
         let replay_end = *self.replay_end.get_or_insert(member.highest_commit());
         let is_replayed = member.stats().applied >= replay_end;
@@ -281,6 +297,8 @@ impl Directory {
             return;
         }
         let since = self.snapshot_at.map(|at| now.since(at));
+        // `early` brings the first snapshot forward by a different amount on each member, so that the members do not
+        // all write their snapshots at the same time.
         let early = head_start(keys, member.consensus().members(), self.is_low_on_space, since);
         let would_end_low = is_replayed && self.space.would_snapshot_end_low_space(since);
         if would_end_low {
@@ -359,23 +377,24 @@ impl Directory {
             return false;
         }
         // During the replay, small writes may exceed the bound. The entries that are still to be applied may be
-        // deletions, which would raise the bound, and a single server applies them only after it has stored its
-        // election.
+        // deletions, which would raise the bound. But a single server applies those entries only after it has elected
+        // itself, and the election needs a small write.
         if is_within_bound || !is_replayed && bytes <= START_BYTES {
             return true;
         }
         if may_wait && now.since(*self.stalled_since.get_or_insert(now)) < MAX_WAIT_FOR_ROOM {
             return false;
         }
-        // If a snapshot fits but would free nothing more, exiting would not help, so let the write through: it may be a
-        // large deletion. The member exits if no snapshot fits, or if the queue of pending writes is full.
+        // The write exceeds the bound, and waiting has not helped. If a snapshot fits, it has nothing more to free, so
+        // a restart would not help either. Store the write in that case, because it may be a large deletion. The member
+        // exits if no snapshot fits, or if the queue of pending writes is full.
         self.is_log_at_limit = !may_wait || !self.space.fits_snapshot(keys);
         !self.is_log_at_limit
     }
 
-    /// Stores `snapshot` instead of the pending entries that it covers, as if it had come from the leader. Such a
-    /// snapshot can exist because the other members have committed those entries, so this member has applied them
-    /// without storing them.
+    /// Stores `snapshot` instead of the pending entries that it covers, as if it had come from the leader. A snapshot
+    /// can cover entries that were never stored here: once the other members have committed an entry, this member
+    /// applies it without waiting for its own disk.
     ///
     /// This discards the log on disk. No acknowledged entry is lost, because the snapshot covers all entries that are
     /// durable here. The entries after the snapshot, and the latest pending term and vote, are stored with it.
@@ -406,8 +425,8 @@ impl Directory {
     }
 }
 
-/// Takes a snapshot, unless the member has applied only some parts of a write that spans several log entries, or has
-/// nothing new to store.
+/// Takes a snapshot of the keyspace. Returns `None` if there is nothing new to store. Also returns `None` while the
+/// member has applied only some of the log entries over which a large script or transaction is split.
 fn take_snapshot(member: &mut Member) -> Option<Snapshot> {
     if member.keyspace().has_parts() { None } else { member.take_snapshot() }
 }
@@ -415,9 +434,9 @@ fn take_snapshot(member: &mut Member) -> Option<Snapshot> {
 /// Stores a snapshot of the `recovered` state if it fits, and returns whether it has done so. This is the third [rule
 /// for the recovery from a full disk](super::disk_space).
 ///
-/// It must happen before the member contacts the others. The leader might send a snapshot that only fits once the log
-/// is freed. That snapshot replaces the keyspace in memory, and the member could then no longer take a snapshot of its
-/// own to free the log.
+/// The log must be freed before the member contacts the others. Otherwise the leader might send a snapshot that does
+/// not fit beside the old log. The leader's snapshot replaces the keyspace in memory, so the member could then no
+/// longer take a snapshot of its own to free the log.
 ///
 /// # Errors
 ///

@@ -14,23 +14,29 @@
 //!
 //! - *keys*: the size of the keyspace, which is our estimate for the size of the next snapshot.
 //! - *snapshot*, *log*: the sizes of the current snapshot and log on disk.
-//! - *free*: the free disk space, plus what the server can free at once: the history of old files, the spare file (see
-//!   below), and obsolete files. Removing a file that has other hard links frees nothing, so such files do not count.
+//! - *free*: the free disk space, plus what the server can free at once. That is the spare file, obsolete files that
+//!   are about to be removed, and the history (`history.rs`), which keeps old snapshots and log for point-in-time
+//!   recovery. Removing a file that has other hard links frees nothing, so such files do not count.
+//! - *spare file*: a preallocated file (`spare.rs`) that keeps other programs from taking the space that the server
+//!   needs. It exists only on ext4 and XFS.
 //! - *headroom* = free − keys: the space that is still free while the next snapshot is on disk beside the old files.
-//! - *capacity* = free + snapshot + log: all the space that this server can use. Its own writes do not change the
-//!   capacity; only other programs do.
-//! - *R*: the reserve (`--disk-reserve`). In small fractions such as R/8, R is capped at 128 MiB.
+//!   Where the code plans ahead, it also subtracts `unstored_bytes`, the amount by which the next snapshot may be
+//!   larger than the files that it replaces.
+//! - *capacity* = free + snapshot + log: all the space that this server can use. The server's own writes only move
+//!   space between these three terms. The capacity changes when other programs write or remove files. It also drops
+//!   when the server removes a file to which somebody else has made a hard link.
+//! - *R*: the reserve (`--disk-reserve`), which is the headroom that the server tries to keep.
+//! - *M*: the margin, which is the smaller of R and 128 MiB. Segment sizes and safety distances are fractions of M.
+//!   With the default reserve, M = R.
+//! - A snapshot *fits* if the headroom is at least M/32.
 //!
 //! # States
 //!
 //! | state | headroom | accepted writes | size of the spare file |
 //! | --- | --- | --- | --- |
 //! | enough space | at least R | all | no file |
-//! | low on space | less than R | those that add no data | keys + R/2 |
-//! | low, and no snapshot fits | less than R/32 | deletions, small writes that add no data | kept; at least R/2 |
-//!
-//! The *spare file* (`spare.rs`) is a preallocated file that keeps other programs from taking the space that the server
-//! needs.
+//! | low on space | less than R | those that add no data | keys + M/2 |
+//! | low, no snapshot fits | less than M/32 | deletions, small writes that add no data | unchanged; at least M/2 |
 //!
 //! A disk leaves the low state only when the headroom reaches 9/8 × R, so that the state does not flap.
 //! `Level::Borderline` handles a disk that is too small to get there. The leader refuses writes only if no majority has
@@ -38,24 +44,27 @@
 //!
 //! While the disk is low on space, the log has to fit into the reserve. These limits ensure that it does:
 //!
-//! - A snapshot begins when the log has used a fifth of the headroom. While the snapshot is being written, the log may
-//!   grow by at most half of that amount.
-//! - A log segment has a size of R/8, because a snapshot cannot free the last segment.
-//! - A single request must leave a headroom of R/4, or of 3/4 × R if it adds data.
+//! - A snapshot begins when the log since the previous snapshot exceeds the *log budget*, a quarter of the remaining
+//!   headroom. For example, a headroom of 100 MiB allows 20 MiB of log, which leaves 80. While the snapshot is being
+//!   written, the log may grow by at most half of the budget.
+//! - A snapshot cannot free the last log segment, so segments are small: M/8.
+//! - A single request must leave a headroom of M/4. A request that adds data must leave 3/4 × M.
 //!
 //! # Recovery from a full disk (ext4 and XFS)
 //!
-//! The *recoverable capacity* is the capacity at the last time when a snapshot fit. The disk returns to that capacity
-//! when the operator removes the files that other programs have written since. The server maintains this invariant:
+//! The *recoverable capacity* is the capacity that the disk will have again once the operator removes the files with
+//! which other programs have filled it. The server estimates it as the capacity at the last time when a snapshot fit.
+//! `DiskSpace::track_recoverable` describes two cases in which the estimate is higher. The server maintains this
+//! invariant:
 //!
 //! ```text
-//! snapshot + log + keys + R/8 <= recoverable capacity
+//! snapshot + log + keys + M/8 <= recoverable capacity
 //! ```
 //!
-//! After those files are removed, free = recoverable capacity − snapshot − log. By the invariant, free ≥ keys + R/8, so
+//! After those files are removed, free = recoverable capacity − snapshot − log. By the invariant, free ≥ keys + M/8, so
 //! the next snapshot fits. This holds even if the files are removed a few at a time.
 //!
-//! For example, in MiB: R = 128, keys = 300, snapshot = 300, log = 200 and free = 500, so the capacity is 1,000.
+//! For example, in MiB: M = 128, keys = 300, snapshot = 300, log = 200 and free = 500, so the capacity is 1,000.
 //! Another program suddenly writes 220, which leaves 280, and no snapshot fits. If the log now used up those 280,
 //! removing the other program's file would free only 220, and the server would be stuck. The invariant stops the log at
 //! 1,000 − 300 − 300 − 16 = 384. Removing the file then leaves 316 free, which is enough.
@@ -74,9 +83,10 @@
 //!
 //! The guarantee does not cover two cases:
 //!
-//! - A follower's keyspace can outgrow its disk, because the majority decides which writes are accepted. If even an
-//!   otherwise empty disk would be too small, the bound is useless and is lifted. Below that size the bound applies,
-//!   because the server cannot know which of the other files the operator can remove.
+//! - A follower's keyspace can outgrow its disk, because the majority decides which writes are accepted. If the log and
+//!   the snapshots would not fit even with all other programs' files removed, the bound protects nothing, and is
+//!   lifted. In all other cases the bound stays, and the follower may exit. The server cannot know which of the other
+//!   files the operator is able to remove.
 //! - If several servers share a disk, each counts all the free space as its own, so their logs together can exceed the
 //!   bound.
 
@@ -116,13 +126,13 @@ const EXTRA_SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
 /// before the server notices a shortage.
 const RESERVE_BYTES: u64 = 128 << 20;
 /// The divisor that limits the default reserve on small disks: the server keeps `RESERVE_BYTES` or `disk size /
-/// RESERVE_PER_DISK` free, whichever is less.
-const RESERVE_PER_DISK: u64 = 8;
+/// RESERVE_DIVISOR` free, whichever is less.
+const RESERVE_DIVISOR: u64 = 8;
 
-/// The minimum reserve, even if `--disk-reserve` is smaller: `MIN_RESERVE_BYTES` or `disk size / MIN_RESERVE_PER_DISK`,
+/// The minimum reserve, even if `--disk-reserve` is smaller: `MIN_RESERVE_BYTES` or `disk size / MIN_RESERVE_DIVISOR`,
 /// whichever is less. Without it, there would be no room for the log entries of deletions.
 const MIN_RESERVE_BYTES: u64 = 16 << 20;
-const MIN_RESERVE_PER_DISK: u64 = 32;
+const MIN_RESERVE_DIVISOR: u64 = 32;
 /// A request of up to this length that adds no data is accepted even without any headroom.
 const SMALL_REQUEST_BYTES: usize = 4 << 10;
 
@@ -149,12 +159,12 @@ impl Reserve {
     }
 
     fn for_disk(disk: u64, wanted: Option<u64>) -> Reserve {
-        let wanted = wanted.unwrap_or(RESERVE_BYTES.min(disk / RESERVE_PER_DISK));
-        Reserve(wanted.max(MIN_RESERVE_BYTES.min(disk / MIN_RESERVE_PER_DISK)).max(4 << 10))
+        let wanted = wanted.unwrap_or(RESERVE_BYTES.min(disk / RESERVE_DIVISOR));
+        Reserve(wanted.max(MIN_RESERVE_BYTES.min(disk / MIN_RESERVE_DIVISOR)).max(4 << 10))
     }
 
-    /// The reserve, capped at [`RESERVE_BYTES`]. This is the R in fractions such as R/8. A larger reserve only makes
-    /// the server refuse new data sooner; it does not enlarge segments or safety margins.
+    /// The margin M of the module comment: the reserve, capped at [`RESERVE_BYTES`]. A larger reserve only makes the
+    /// server refuse new data sooner; it does not enlarge segments or safety margins.
     fn margin(self) -> u64 {
         self.0.min(RESERVE_BYTES)
     }
@@ -170,6 +180,7 @@ impl Reserve {
     }
 }
 
+/// Whether the disk is low on space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Level {
     Enough,
@@ -177,10 +188,17 @@ enum Level {
     /// The disk counts as having enough space, although its headroom is less than 9/8 of the reserve, or even a little
     /// less than the reserve.
     ///
-    /// A disk with a capacity of 2 × keys + reserve is large enough, so it must accept writes again after it was low on
-    /// space. But its headroom can never reach 9/8 of the reserve, and the last log segment even uses part of the
-    /// reserve. So on ext4 and XFS, a disk moves from `Low` to this level once its headroom has been at least the
-    /// reserve for [`SETTLING_TIME`]. Obsolete log may make up for as much as a quarter of the reserve.
+    /// This level is for a disk that is only just large enough. A capacity of 2 × keys + R holds the current snapshot,
+    /// the next snapshot and the reserve, so the server should accept writes on such a disk. But its headroom is R
+    /// minus the log, and the last log segment is never freed. The headroom never reaches 9/8 × R, so the disk would
+    /// stay `Low` forever.
+    ///
+    /// On ext4 and XFS, a disk therefore moves from `Low` to this level once the following condition has held for
+    /// [`SETTLING_TIME`]. It returns to `Low` as soon as the condition fails.
+    ///
+    /// ```text
+    /// headroom + min(obsolete log, M/4) >= R
+    /// ```
     Borderline,
 }
 
@@ -191,13 +209,14 @@ pub struct DiskSpace {
     pub(super) directory: PathBuf,
     watcher: Arc<Watcher>,
     thread: Thread,
-    /// Whether the rules for the recovery from a full disk apply, as on ext4 and XFS.
-    is_protected: bool,
+    /// Whether the file system supports the spare file, as ext4 and XFS do. The rules for the recovery from a full disk
+    /// apply only then.
+    has_spare_support: bool,
     /// The bytes of log that were passed to the disk thread since the start.
     queued_bytes: u64,
     /// The bytes of log that are held back from the disk thread until there is room for them.
     pub(super) waiting_bytes: u64,
-    /// The size of the keyspace, as of the last [`update`](Self::update).
+    /// The size of all keys and values, as of the last [`update`](Self::update).
     key_bytes: u64,
     /// The part of `key_bytes` that exceeds the size of the snapshot and the log on disk. The next snapshot may take
     /// this much more space than it frees. This happens when short commands such as `SETRANGE` create a lot of data, or
@@ -211,7 +230,8 @@ pub struct DiskSpace {
     recoverable_bytes: Option<u64>,
     /// The latest instruction to the watcher thread about the spare file.
     order: SpareOrder,
-    /// Since when the next snapshot has not fit, or when that was last logged, whichever is later.
+    /// When the [`REPORT_DELAY`] began: when the next snapshot stopped fitting, or at the last warning about that.
+    /// `None` while the snapshot fits.
     unfit_since: Option<Time>,
     /// The number of [missing bytes](Self::missing_bytes) in the last warning; 0 if the snapshot has fit since then.
     reported_bytes: u64,
@@ -268,7 +288,7 @@ impl DiskSpace {
         DiskSpace {
             reserve,
             directory,
-            is_protected: watcher.spare().is_some(),
+            has_spare_support: watcher.spare().is_some(),
             watcher,
             thread,
             queued_bytes: 0,
@@ -310,8 +330,9 @@ impl DiskSpace {
     pub(super) fn before_exit(&self, mut failure: Failure) -> Failure {
         if matches!(failure.kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
             self.measure_now();
-            // An exceeded quota is only recorded if the disk is also low on space. A quota is not visible in the free
-            // space, so every later start would try a snapshot that seems to fit, and fail.
+            // The record makes the next start store a snapshot first. An exceeded quota is recorded only if the disk is
+            // also low on space. The free space does not reflect a quota, so the snapshot would seem to fit, and would
+            // fail at every start.
             let is_disk_full = failure.kind == ErrorKind::StorageFull || self.is_low_on_space();
             if let Some(spare) = self.watcher.spare().filter(|_| is_disk_full) {
                 spare.note_run_out(self.recoverable(self.usage()));
@@ -393,8 +414,8 @@ impl DiskSpace {
     }
 
     /// The space that the next snapshot is expected to free: the snapshot and log on disk, minus the part of the
-    /// keyspace that they store. `unstored_bytes` is left out because tiny keys take less space in a snapshot than in
-    /// `key_bytes`. So there can be obsolete log even if all files together are smaller than `key_bytes`.
+    /// keyspace that they store. That part is `key_bytes - unstored_bytes`. Subtracting all of `key_bytes` would hide
+    /// obsolete log when the keys are tiny, because tiny keys take less space on disk than `key_bytes` says.
     fn obsolete_bytes(&self, usage: Usage) -> u64 {
         usage.stored.saturating_sub(self.key_bytes - self.unstored_bytes)
     }
@@ -408,8 +429,9 @@ impl DiskSpace {
     pub(crate) fn update(&mut self, key_bytes: usize) {
         let measured = self.watcher.measurement();
         let (usage, keys) = (self.usage_in(&measured), key_bytes as u64);
-        // `unstored_bytes` shrinks only when the snapshot grows or the keyspace shrinks. More log does not reduce it,
-        // because that log may be newer than the next snapshot, which then does not free it.
+        // `unstored_bytes` shrinks only when the snapshot grows or the keyspace shrinks. Growth of the log does not
+        // reduce `unstored_bytes`. A snapshot may be in progress, and cannot free the log that is written after it has
+        // begun.
         let unstored = self.unstored_bytes.max(keys.saturating_sub(usage.stored));
         (self.key_bytes, self.unstored_bytes) =
             (keys, unstored.min(keys.saturating_sub(measured.files.snapshot_bytes)));
@@ -441,7 +463,7 @@ impl DiskSpace {
     pub(super) fn advance(&mut self, now: Time, is_replayed: bool) {
         let measured = self.watcher.measurement();
         let usage = self.usage_in(&measured);
-        if self.is_protected && is_replayed {
+        if self.has_spare_support && is_replayed {
             let is_settling = self.is_low_on_space() && usage.free >= self.needed_at(Level::Borderline, usage);
             self.settling_since = is_settling.then(|| self.settling_since.unwrap_or(now));
             if self.settling_since.is_some_and(|since| now.since(since) >= SETTLING_TIME) {
@@ -458,7 +480,7 @@ impl DiskSpace {
     }
 
     /// A lower bound for the capacity of a disk that is not low on space. Even at [`Level::Borderline`], such a disk
-    /// has a headroom of 3/4 × R.
+    /// has a headroom of at least 3/4 × M.
     fn least_capacity(&self, usage: Usage) -> u64 {
         usage.stored + self.key_bytes + self.reserve.margin() / 4 * 3
     }
@@ -470,12 +492,17 @@ impl DiskSpace {
         self.recoverable_bytes.unwrap_or(self.least_capacity(usage).saturating_sub(self.queued_bytes))
     }
 
-    /// Updates and returns the recoverable capacity.
+    /// Updates and returns the recoverable capacity. It normally follows the capacity while a snapshot fits, and keeps
+    /// its last value while none fits. It is higher than that in two cases:
+    ///
+    /// - It is never less than the current capacity, so it rises when the operator frees more space.
+    /// - It does not follow the capacity below the [`least_capacity`](Self::least_capacity).
     fn track_recoverable(&mut self, usage: Usage) -> u64 {
         let before = self.recoverable(usage);
         // While a snapshot fits, the value follows the capacity down, because other programs' files may be there to
-        // stay. But it does not drop below `least_capacity`. Otherwise a measurement taken just before the snapshot
-        // stops fitting would leave the log no room to grow, not even for deletions.
+        // stay. The lower limit is needed when a program fills the disk gradually. The last capacity at which a
+        // snapshot fits then has a headroom of only M/32. The invariant demands M/8, so the log would already be beyond
+        // its bound, and not even a deletion could be stored.
         let kept = if self.fits(usage) { before.min(self.least_capacity(usage)) } else { before };
         *self.recoverable_bytes.insert(kept.max(usage.capacity()))
     }
@@ -511,7 +538,7 @@ impl DiskSpace {
     }
 
     /// Warns that the next snapshot does not fit, and says how much space to free. Warns again whenever that amount has
-    /// grown by more than R/8.
+    /// grown by more than M/8.
     fn report_missing(&mut self, now: Time, usage: Usage) {
         let missing = self.missing_in(usage);
         self.unfit_since = (missing > 0).then(|| self.unfit_since.unwrap_or(now));
@@ -545,15 +572,15 @@ impl DiskSpace {
         for_snapshot.max(for_writes.saturating_sub(self.obsolete_bytes(usage))) - usage.free
     }
 
-    /// The disk space that requests may use while this member is the leader. `is_cluster_low` is true if no majority of
-    /// the members has enough space.
+    /// The limits on a request's size that the free disk space imposes while this member is the leader.
+    /// `is_cluster_low` is true if no majority of the members has enough space.
     pub fn room(&self, is_cluster_low: bool) -> DiskRoom {
         let (usage, margin) = (self.usage(), self.reserve.margin());
         let free = usage.free.saturating_sub(self.waiting_bytes);
         let headroom = free.saturating_sub(self.snapshot_room());
         // The majority's disks decide which writes are accepted, but only this disk's numbers are known. If its state
         // differs from the majority's, assume that the others have the same reserve, and use a headroom that matches
-        // their state: R if they have enough space, and R/2 if they are low on space.
+        // their state: M if they have enough space, and M/2 if they are low on space.
         let (free, headroom) = match (self.is_low_on_space(), is_cluster_low) {
             (true, false) => (margin, margin),
             (false, true) => (free, margin / 2),
@@ -561,8 +588,10 @@ impl DiskSpace {
             _ => (free, headroom),
         };
         DiskRoom {
+            // `for_growth` limits the requests that add data, and `for_others` limits all other requests.
             for_growth: to_usize(headroom.saturating_sub(margin / 4 * 3)),
             for_others: to_usize(headroom.saturating_sub(margin / 4)),
+            // Requests of up to this size that add no data need no headroom.
             small_bytes: if free > margin / 8 { SMALL_REQUEST_BYTES } else { 0 },
             free_bytes: to_usize(free),
         }
@@ -576,7 +605,7 @@ impl DiskSpace {
         let demand = usage.stored + self.key_bytes;
         // If even an otherwise empty disk would be too small, the bound protects nothing, and would only stop deletions.
         let is_disk_too_small = demand.max(2 * self.key_bytes + self.reserve.margin() / 2) > measured.total_bytes;
-        match self.is_protected && !is_disk_too_small {
+        match self.has_spare_support && !is_disk_too_small {
             true => self.recoverable(usage).saturating_sub(demand + self.reserve.margin() / 8),
             false => u64::MAX,
         }
@@ -588,7 +617,7 @@ impl DiskSpace {
         let (usage, margin) = (self.usage(), self.reserve.margin());
         let headroom = usage.free.saturating_sub(self.key_bytes);
         // Count the write twice, because it may enlarge the next snapshot by as much as the log.
-        if !self.is_protected || 2 * bytes + margin / 8 <= headroom {
+        if !self.has_spare_support || 2 * bytes + margin / 8 <= headroom {
             return Admission::Store;
         }
         let fits = self.fits(usage);
@@ -598,17 +627,19 @@ impl DiskSpace {
         }
     }
 
-    /// How many bytes may be logged after a snapshot before the lack of disk space calls for the next one. That is the
-    /// headroom beyond the reserve, or a quarter of the headroom if that is more. The result is at least 2, so a caller
-    /// can divide by half of it.
+    /// The log budget: how many bytes may be logged after a snapshot before the lack of disk space calls for the next
+    /// one. That is the headroom beyond the reserve, or a quarter of the headroom if that is more.
+    ///
+    /// The budget is at least M/64, and M is at least 4 KiB. So `Directory::compact` can safely divide by half of the
+    /// budget.
     pub fn log_budget(&self, key_bytes: usize) -> usize {
         let headroom = self.free_bytes().saturating_sub(key_bytes as u64 + self.unstored_bytes);
-        let spare = headroom.saturating_sub(self.reserve.0);
-        to_usize(spare.max(headroom / 4).max(self.reserve.margin() / 64))
+        let beyond_reserve = headroom.saturating_sub(self.reserve.0);
+        to_usize(beyond_reserve.max(headroom / 4).max(self.reserve.margin() / 64))
     }
 
-    /// Whether there is room for a snapshot of `key_bytes`, and for the log meanwhile. Without it, a snapshot would fill
-    /// the disk and end the process.
+    /// Whether there is room for a snapshot of `key_bytes`, plus M/32 for the log that is written meanwhile. Without
+    /// that room, a snapshot would fill the disk and end the process.
     pub fn fits_snapshot(&self, key_bytes: usize) -> bool {
         self.free_bytes() >= key_bytes as u64 + self.reserve.margin() / 32
     }
@@ -630,8 +661,9 @@ impl DiskSpace {
     /// Whether the free space must be measured again before another snapshot begins. `stored` is the index of the last
     /// snapshot that was written.
     ///
-    /// A snapshot usually frees as much space as it takes, so a measurement from before it stays valid. But if the
-    /// replaced files have other hard links, removing them frees nothing, and the old measurement is too optimistic.
+    /// A snapshot usually frees at least as much space as it takes, so a measurement from before the snapshot does not
+    /// overstate the free space. But if the replaced files have other hard links, removing them frees nothing, and the
+    /// old measurement is too optimistic.
     pub(super) fn is_outdated_by(&self, stored: u64) -> bool {
         let files = self.watcher.measurement().files;
         files.has_shared_files && files.snapshot_index < stored
@@ -639,7 +671,8 @@ impl DiskSpace {
 
     /// Whether to begin a snapshot. It is due if the files on disk (`stored_bytes`) are much larger than the keyspace,
     /// or if the log since the last snapshot began (`logged_bytes`) exceeds the [`log_budget`](Self::log_budget). In
-    /// both cases, the snapshot must also fit.
+    /// both cases, the snapshot must also fit. `since_snapshot` is the time since this process last began a snapshot,
+    /// if it has begun any.
     pub(super) fn is_snapshot_due(
         &self,
         key_bytes: usize,
@@ -655,7 +688,7 @@ impl DiskSpace {
     /// triggers depend on the log growing, but the log does not grow while writes are refused. Without this rule, the
     /// disk could stay low on space forever.
     pub(super) fn would_snapshot_end_low_space(&self, since_snapshot: Option<Duration>) -> bool {
-        if !self.is_protected || !self.is_low_on_space() || self.settling_since.is_some() {
+        if !self.has_spare_support || !self.is_low_on_space() || self.settling_since.is_some() {
             return false;
         }
         let (usage, pause) = (self.usage(), Duration::from_secs(self.key_bytes / EXTRA_SNAPSHOT_BYTES_PER_SECOND));
@@ -671,7 +704,8 @@ impl DiskSpace {
 pub(super) enum Admission {
     /// There is enough room, so the write can be stored at once.
     Store,
-    /// The write might use the room for the next snapshot, or that room is already gone.
+    /// The write might use the room for the next snapshot, or that room is already gone. The caller decides whether to
+    /// wait for a snapshot, store the write, or exit.
     Tight {
         /// Whether a snapshot fits and would free enough to be worth waiting for.
         needs_snapshot: bool,

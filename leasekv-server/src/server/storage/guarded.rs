@@ -4,8 +4,9 @@
 //! `rm`, a server would keep acknowledging writes that are not durable. To prevent that, the [`Guard`] remembers the
 //! inode and the length of every data file, and regularly compares them with the directory:
 //!
-//! - A file that was removed is restored from its hard link in the [history]. The link is the same inode, so it
-//!   includes everything that was written in the meantime.
+//! - A file that was removed is restored from the [history]. That subdirectory keeps a hard link to every current data
+//!   file, and to old ones for point-in-time recovery. The link is the same inode, so it includes everything that was
+//!   written in the meantime.
 //! - A file that was replaced or truncated, or that has no such link, is lost. This state is final: the member stops
 //!   storing anything, and reports no more writes as durable.
 //! - A missing link in the history, or a missing lock file, is created again.
@@ -49,8 +50,10 @@ pub(crate) struct Guard {
     live: Mutex<Live>,
     /// The name of the first file that was lost and could not be restored.
     lost: OnceLock<String>,
-    /// A log index after which there has been no [mass deletion](super::pruning::Peak).
-    pub(super) shrunk_at: AtomicU64,
+    /// The commit index when the last [mass deletion](super::pruning::Peak) was noticed. Pruning keeps the files from
+    /// before that index longer, because they are needed to undo the deletion. It is `u64::MAX` until the log has been
+    /// read, so that all files get this protection.
+    pub(super) mass_deletion_index: AtomicU64,
     /// The spare file; `None` on a file system other than ext4 and XFS.
     pub(super) spare: Option<Spare>,
 }
@@ -71,7 +74,8 @@ struct Live {
 }
 
 impl Live {
-    fn expect(&self, path: &Path) -> io::Result<Expected> {
+    /// Reads the current inode and length of the file at `path`, which later checks compare against.
+    fn stat(&self, path: &Path) -> io::Result<Expected> {
         let found = fs::metadata(path)?;
         Ok(Expected { id: self.has_stable_ids.then(|| (found.dev(), found.ino())), bytes: found.len().into() })
     }
@@ -223,7 +227,7 @@ impl Guard {
             && self.data.exists()
             && let Ok(new_lock) = RealFiles::lock(&self.data)
         {
-            (live.new_lock, live.lock) = (Some(new_lock), live.expect(&self.data.join(LOCK)).ok());
+            (live.new_lock, live.lock) = (Some(new_lock), live.stat(&self.data.join(LOCK)).ok());
         }
         // Finally, recreate the links that are missing from the history.
         let mut unlinked = live.files.clone();
@@ -254,7 +258,7 @@ impl Guard {
                 self.data.display()
             );
         }
-        live.lock = live.expect(&self.data.join(LOCK)).ok();
+        live.lock = live.stat(&self.data.join(LOCK)).ok();
         drop(live);
         history::data_files(&self.data).iter().try_for_each(|name| self.add(name).map(drop))
     }
@@ -264,7 +268,7 @@ impl Guard {
         let mut live = lock(&self.live);
         // Link before reading the inode number, because on an overlay file system the first link can change it.
         self.link(name, &mut live);
-        let expected = Arc::new(live.expect(&self.data.join(name))?);
+        let expected = Arc::new(live.stat(&self.data.join(name))?);
         live.files.insert(name.to_owned(), Arc::clone(&expected));
         Ok(expected)
     }
@@ -297,7 +301,7 @@ impl Guard {
 
     /// Locks the history and `live`, and lists the history again if its listing is out of date. No file can be retired
     /// while the caller holds the second lock.
-    fn listed(&self) -> (Option<MutexGuard<'_, History>>, MutexGuard<'_, Live>) {
+    fn lock_and_list(&self) -> (Option<MutexGuard<'_, History>>, MutexGuard<'_, Live>) {
         let (mut history, mut live) = (self.history.as_ref().map(lock), lock(&self.live));
         if let Some(history) = &mut history
             && live.listed_at.is_none_or(|at| at.elapsed() >= LISTING_INTERVAL)
@@ -319,10 +323,11 @@ impl Guard {
             // which changes how much space pruning would free.
             lock(&self.live).listed_at = None;
         }
-        let (history, live) = self.listed();
+        let (history, live) = self.lock_and_list();
         drop(live);
-        let (space, shrunk_at) = (self.space(), self.shrunk_at.load(Ordering::Acquire));
-        !self.has_lost_files() && history.is_some_and(|mut history| history.prune(missing_bytes(), space, shrunk_at))
+        let (space, mass_deletion_index) = (self.space(), self.mass_deletion_index.load(Ordering::Acquire));
+        !self.has_lost_files()
+            && history.is_some_and(|mut history| history.prune(missing_bytes(), space, mass_deletion_index))
     }
 
     /// The regular background pruning: enforces the history's limits, and keeps some disk space free for other
@@ -334,7 +339,7 @@ impl Guard {
     /// Calls `measure` with the history's extent. During the call, no file can be retired or pruned, so the measurement
     /// counts no file twice.
     pub(super) fn with_extent(&self, measure: impl FnOnce(Extent)) {
-        let (history, _live) = self.listed();
+        let (history, _live) = self.lock_and_list();
         measure(history.as_ref().map(|it| it.extent()).unwrap_or_default());
     }
 }
@@ -368,7 +373,7 @@ impl GuardedFiles {
             history,
             live: Mutex::default(),
             lost: OnceLock::new(),
-            shrunk_at: u64::MAX.into(),
+            mass_deletion_index: u64::MAX.into(),
             spare,
         });
         Ok(GuardedFiles { files, guard, retention: Some(retention) })
@@ -438,8 +443,8 @@ impl GuardedFiles {
             if !result.as_ref().is_err_and(is_full) {
                 return result;
             }
-            // If there is nothing left to prune, try one last time: the watcher thread may just have removed the last
-            // generation.
+            // If there is nothing left to prune, try one last time: the watcher thread may just have freed space by
+            // pruning the rest of the history.
             if !self.guard.prune(|| 1) {
                 return change(&mut self.files);
             }

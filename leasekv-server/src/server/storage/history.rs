@@ -2,8 +2,8 @@
 //!
 //! A new snapshot makes the previous snapshot and the older log segments obsolete, and the server removes them from the
 //! data directory. We call such files *retired*. To keep their data without copying it, the subdirectory `history` has
-//! a hard link to the header, to each segment and to each snapshot. A link takes extra space only after its file is
-//! retired.
+//! a hard link to the `header` file (which holds the member's identity), to each segment and to each snapshot. A link
+//! takes extra space only after its file is retired.
 //!
 //! The history is divided into *generations*. A generation is a snapshot and the log up to the next snapshot, which is
 //! enough to restore any moment in between. The very first generation starts from an empty keyspace, so it has no
@@ -16,7 +16,8 @@
 //! ```
 //!
 //! Both the log and the snapshots count towards the history's size. With 100,000 keys of 1,000 bytes, each `SET` adds
-//! 1,500 to 2,500 bytes, so 4 GiB last about 5 minutes at 10,000 `SET`s a second, and 4 hours at 100.
+//! 1,500 to 2,500 bytes, so the default limit of 4 GiB covers about 5 minutes at 10,000 `SET`s a second, and 4 hours at
+//! 100 a second.
 //!
 //! Generations are removed whole, oldest first, so pruning leaves no gap. The newest one is never removed. This module
 //! lists and removes the files, and [`Rules`] decides when to do so.
@@ -67,13 +68,13 @@ impl Extent {
 
 /// A segment or a snapshot in the history.
 #[derive(Debug)]
-struct Kept {
+struct HistoryFile {
     name: String,
     metadata: Metadata,
     is_retired: bool,
 }
 
-impl Kept {
+impl HistoryFile {
     /// The extra disk space that the history takes for this file. It is 0 while the data directory has the file too.
     fn bytes(&self) -> u64 {
         if self.is_retired { self.metadata.blocks() * 512 } else { 0 }
@@ -99,10 +100,11 @@ pub(super) struct History {
     path: PathBuf,
     rules: Rules,
     /// The snapshots, by the last log index that each covers.
-    snapshots: BTreeMap<u64, Kept>,
+    snapshots: BTreeMap<u64, HistoryFile>,
     /// The log segments, by their number.
-    segments: BTreeMap<u64, Kept>,
-    /// Caches the results of [`index_before`] by segment number, because each call reads a whole frame from the disk.
+    segments: BTreeMap<u64, HistoryFile>,
+    /// For each segment number, the index of the last log entry before that segment. This caches [`index_before`],
+    /// which has to read from the segment.
     indexes_before: BTreeMap<u64, u64>,
     /// Whether the last logged removal was for lack of space. Only the first of a series of such removals is logged as
     /// a warning.
@@ -121,7 +123,7 @@ impl History {
     pub(super) fn list(&mut self, live: &BTreeSet<String>) {
         let kept = |(number, name): (u64, String)| {
             let metadata = fs::metadata(self.path.join(&name)).ok()?;
-            Some((number, Kept { is_retired: !live.contains(&name), name, metadata }))
+            Some((number, HistoryFile { is_retired: !live.contains(&name), name, metadata }))
         };
         self.snapshots = numbered(&self.path, SNAPSHOT).into_iter().filter_map(kept).collect();
         self.segments = numbered(&self.path, SEGMENT).into_iter().filter_map(kept).collect();
@@ -141,18 +143,19 @@ impl History {
         };
         Extent {
             since,
-            bytes: all().map(Kept::bytes).sum(),
-            reclaimable_bytes: all().map(Kept::reclaimable_bytes).sum(),
+            bytes: all().map(HistoryFile::bytes).sum(),
+            reclaimable_bytes: all().map(HistoryFile::reclaimable_bytes).sum(),
         }
     }
 
     /// Removes generations, oldest first, for as long as the [`Rules`] call for it. Returns whether any was removed.
     ///
-    /// `missing_bytes` is how much space the caller needs to have freed. `shrunk_at` is a log index after which there
-    /// has been no mass deletion.
-    pub(super) fn prune(&mut self, mut missing_bytes: u64, mut space: Option<Space>, shrunk_at: u64) -> bool {
+    /// `missing_bytes` is how much space the caller needs to have freed. `mass_deletion_index` is the log index at
+    /// which the keyspace was last seen to shrink sharply, as after a flush. A generation that begins before that index
+    /// may be needed to undo the deletion, so the rules keep it longer.
+    pub(super) fn prune(&mut self, mut missing_bytes: u64, mut space: Option<Space>, mass_deletion_index: u64) -> bool {
         let mut has_removed = false;
-        while let Some((oldest, reason)) = self.next_removal(missing_bytes > 0, space, shrunk_at) {
+        while let Some((oldest, reason)) = self.next_removal(missing_bytes > 0, space, mass_deletion_index) {
             self.log_removal(oldest.next, reason);
             let freed = self.remove(&oldest);
             missing_bytes = missing_bytes.saturating_sub(freed);
@@ -166,7 +169,7 @@ impl History {
         &mut self,
         lacks_space: bool,
         space: Option<Space>,
-        shrunk_at: u64,
+        mass_deletion_index: u64,
     ) -> Option<(Generation, Reason)> {
         let (oldest, extent, time_of_day) = (self.oldest(), self.extent(), SystemTime::now());
         let candidate = oldest.as_ref().map(|oldest| {
@@ -175,14 +178,14 @@ impl History {
             Candidate {
                 end: oldest.next,
                 is_usable: oldest.snapshot.is_some() || oldest.segments.contains(&1),
-                later_bytes: extent.bytes - files.map(Kept::bytes).sum::<u64>(),
+                later_bytes: extent.bytes - files.map(HistoryFile::bytes).sum::<u64>(),
                 reclaimable_bytes: extent.reclaimable_bytes,
                 lacks_space,
                 space,
-                may_undo_flush: oldest.snapshot.unwrap_or(0) < shrunk_at,
+                may_undo_flush: oldest.snapshot.unwrap_or(0) < mass_deletion_index,
             }
         });
-        let snapshots = self.snapshots.iter().map(|(&index, Kept { metadata, .. })| Snapshot {
+        let snapshots = self.snapshots.iter().map(|(&index, HistoryFile { metadata, .. })| Snapshot {
             index,
             bytes: metadata.len(),
             written_at: metadata.modified().unwrap_or(time_of_day),
@@ -228,7 +231,8 @@ impl History {
     fn remove(&mut self, generation: &Generation) -> u64 {
         let snapshot = generation.snapshot.and_then(|index| self.snapshots.remove(&index));
         let segments = generation.segments.iter().filter_map(|number| self.segments.remove(number));
-        let remove = |file: Kept| fs::remove_file(self.path.join(&file.name)).map_or(0, |()| file.reclaimable_bytes());
+        let remove =
+            |file: HistoryFile| fs::remove_file(self.path.join(&file.name)).map_or(0, |()| file.reclaimable_bytes());
         snapshot.into_iter().chain(segments).map(remove).sum()
     }
 
@@ -350,7 +354,8 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 /// example because the data directory was emptied, it may be the last copy of the earlier data. It is then renamed to
 /// `history-N`, and the server never changes it again.
 ///
-/// Otherwise this removes the links to unfinished files, or all of the server's links if the history is switched off.
+/// If the history does belong to the current log, this removes the links to unfinished (`.tmp`) files. With
+/// `--keep-history 0`, it removes all of the server's links.
 pub(super) fn prepare(data: &Path, retention: Retention, now: Duration) -> io::Result<()> {
     let history = data.join(HISTORY);
     let is_own = match numbered(&history, SEGMENT).pop_last() {

@@ -1,7 +1,12 @@
 //! The identity of a member: its ID, its cluster's ID, and the seed for hashing keys.
 //!
-//! A cluster's initial members derive their identity from their options. A member that joins later gets its identity
-//! from the leader. Either way, the identity is stored in the data directory's `header` file for later starts.
+//! The servers that bootstrap a cluster are its *initial members*, or *founders*. They derive their identity from their
+//! options. A member that joins later gets its identity from the leader. Either way, the identity is stored in the data
+//! directory's `header` file for later starts. The header's type, [`DirectoryOwner`], is this identity.
+//!
+//! This module also checks that the options match the directory, and builds the advice for a directory that cannot be
+//! used. That advice often points to the *history*, a subdirectory with hard links to current and old data files, from
+//! which the keys can be saved after the data files were removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -29,8 +34,8 @@ pub struct Identity {
     /// The seed for hashing keys, derived from the IDs of the cluster's initial members.
     pub seed: u64,
     /// The cluster's initial members and their addresses, used until the log has a configuration entry. They are this
-    /// server and those in `--peers` or `--members`. Empty if those are not the members that bootstrapped the cluster,
-    /// for example because this server joined later.
+    /// server and those in `--peers` or `--members`. The map is empty if the options do not list the members that
+    /// bootstrapped the cluster, for example because this server joined later.
     pub initial_members: BTreeMap<Id, String>,
 }
 
@@ -50,8 +55,9 @@ pub(crate) fn stored_id(data: &Path) -> Option<Id> {
 ///
 /// If the directory has a log or a snapshot.
 pub(crate) fn check_empty(settings: &Settings) -> Result<(), Fatal> {
-    // Opening a directory without a header tries to create one. The read-only view ignores that write, so opening
-    // always fails. Only the error for damaged files shows that the directory has data.
+    // Let the storage layer examine the directory, through a view that ignores writes. It reports `Damaged` if there is
+    // a log or a snapshot without a header. On an empty directory it fails with another error, because it cannot create
+    // the header.
     let (files, owner) = (ReadOnly(&settings.data), of_founder(settings));
     match Directory::open_in(files, owner, disk::Settings::default(), |_| Ok(())) {
         Err(error @ OpenError::Damaged(_)) => Err(error.into()),
@@ -132,6 +138,7 @@ pub(crate) fn of_founder(settings: &Settings) -> DirectoryOwner {
     DirectoryOwner { cluster: settings.cluster.unwrap_or(derived), replica: id, seed: Some(derived as u64) }
 }
 
+/// The cluster ID that follows from the initial members' IDs. Its low 64 bits are the seed for hashing keys.
 fn derived_cluster(id: Id, initial_members: &BTreeMap<Id, String>) -> u128 {
     opening::directory_owner(id, member::initial_members(id, initial_members).peers()).cluster
 }
@@ -170,8 +177,9 @@ impl Identity {
     ///
     /// Until the log has a configuration entry, these options define the voters. A member that is restarted without
     /// `--peers` would consider itself the only voter and elect itself, which is a split brain. The cluster ID in the
-    /// header normally catches this, because it is derived from the members' IDs, but not if `--cluster` sets that ID.
-    /// So the IDs are also stored in the metadata, and compared here.
+    /// header normally catches this mistake, because it is derived from the members' IDs. A cluster ID that is set with
+    /// `--cluster` does not. So the members' IDs are also stored in the directory's `metadata` (values that are kept
+    /// outside the Raft log), and compared here.
     ///
     /// Returns the value that the caller must store under [`INITIAL_MEMBERS`], or `None` if nothing needs to be stored.
     ///
@@ -215,8 +223,9 @@ impl Identity {
         let mut known = stored.clone().unwrap_or_default();
         known.extend(consensus.known_peers().chain([self.id]));
         let is_unused = !consensus.has_log() && consensus.voted_for().is_none();
-        // Accept the given IDs in two cases. A member that has neither a log nor a vote may change its list, as long as
-        // it does not become the only member. And without a stored list, the given one must include all known members.
+        // Accept the given IDs in two cases:
+        // - The member has neither a log nor a vote, and the new list does not make it the only member.
+        // - No list is stored, and the given list includes all known members.
         if is_unused && given.len() > 1 || stored.is_none() && known.is_subset(&given) {
             return Ok(Some(postcard::to_stdvec(&given).expect("writing to memory cannot fail")));
         }

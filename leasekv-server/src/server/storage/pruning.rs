@@ -1,8 +1,9 @@
 //! Decides when the oldest generation of the [history](super::history) is removed. This module does no I/O.
 //!
-//! The history exists so that an operator can undo a mistake such as `FLUSHALL`, but it must not grow without bound or
-//! fill the disk. A generation is a snapshot and the log up to the next snapshot. Only the oldest generation is ever
-//! removed, and [`Rules::decide`] removes it if any of these rules applies:
+//! The history keeps the snapshots and log segments that the server no longer needs (*retired* files). It lets an
+//! operator undo a mistake such as `FLUSHALL`, but it must not grow without bound or fill the disk. A generation is a
+//! snapshot and the log up to the next snapshot. Only the oldest generation is ever removed, and [`Rules::decide`]
+//! removes it if any of these rules applies:
 //!
 //! 1. **Unusable:** its snapshot is missing (or, for the very first generation, the first log segment), so nothing can
 //!    be restored from it.
@@ -14,8 +15,9 @@
 //! A mistake must not remove the very generation that is needed to undo it. For example, after a flush of 10 GB of
 //! keys, the next snapshot is empty, and the old 10 GB snapshot moves into the history all at once. With `--max-history
 //! 4gb`, a plain size limit would remove that snapshot immediately. This is why rule 3 does not count the oldest
-//! generation itself, and why rules 3 and 5 make exceptions during a mass deletion. Similarly, rule 2 uses the
-//! monotonic clock where it can, so that a jump of the wall clock does not empty the history.
+//! generation itself, and why rules 3 and 5 make exceptions during a *mass deletion*, in which the keyspace shrinks by
+//! 10% or more. Similarly, rule 2 uses the monotonic clock where it can, so that a jump of the wall clock does not
+//! empty the history.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
@@ -34,13 +36,13 @@ pub(super) const DEFAULT_SNAPSHOTS: u64 = 4;
 /// protects the history from a clock that is briefly wrong, for example after a boot.
 const CONFIRMATION: Duration = Duration::from_secs(3_600);
 /// The margin of disk space that the history leaves free: this many bytes, or the disk's size divided by
-/// [`MARGIN_PER_DISK`] if that is less.
+/// [`MARGIN_DIVISOR`] if that is less.
 const MARGIN_BYTES: u64 = 64 << 20;
-const MARGIN_PER_DISK: u64 = 16;
+const MARGIN_DIVISOR: u64 = 16;
 /// The free space that a large history leaves for other programs: this many bytes, or the disk's size divided by
-/// [`SHARE_PER_DISK`] if that is less.
+/// [`SHARE_DIVISOR`] if that is less.
 const SHARE_BYTES: u64 = 1 << 30;
-const SHARE_PER_DISK: u64 = 4;
+const SHARE_DIVISOR: u64 = 4;
 
 /// The space on a disk, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +67,7 @@ impl Space {
     }
 
     fn margin(self) -> u64 {
-        MARGIN_BYTES.min(self.total / MARGIN_PER_DISK)
+        MARGIN_BYTES.min(self.total / MARGIN_DIVISOR)
     }
 }
 
@@ -119,18 +121,21 @@ impl Candidate {
     /// Whether this generation must be removed to leave room for other programs. That is the case if less than
     /// [`SHARE_BYTES`] (or a quarter of the disk) is free, and the history is larger than the free space.
     ///
-    /// A generation that may be needed to undo a mass deletion is exempt in two cases: if the later generations alone
-    /// are no larger than the free space, or if the deletion may still be running, because every snapshot after this
-    /// generation's end is at least 10% smaller than the previous one.
-    fn crowds_others(self, snapshots: &[Snapshot]) -> bool {
+    /// A generation that may be needed to undo a mass deletion is exempt in two cases:
+    ///
+    /// - The later generations alone are no larger than the free space.
+    /// - The deletion may still be running. That is assumed if every snapshot after this generation's end is at least
+    ///   10% smaller than the previous one.
+    fn must_yield_space(self, snapshots: &[Snapshot]) -> bool {
         let Some(Space { free, total }) = self.space else { return false };
         let mut later = snapshots.windows(2).skip_while(|pair| pair[0].index < self.end);
         let is_exempt = self.may_undo_flush
             && (self.later_bytes <= free || later.all(|pair| shrinks(pair[0].bytes, pair[1].bytes)));
-        free < SHARE_BYTES.min(total / SHARE_PER_DISK) && self.reclaimable_bytes > free && !is_exempt
+        free < SHARE_BYTES.min(total / SHARE_DIVISOR) && self.reclaimable_bytes > free && !is_exempt
     }
 }
 
+/// Why a generation is removed. `Space` stands for both rule 4 and rule 5.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
     Unusable,
@@ -151,6 +156,7 @@ struct Age {
     looks_old_since: Option<Instant>,
 }
 
+/// The limits from `--keep-history` and `--max-history`, and the snapshots' ages, which the age rule needs.
 #[derive(Debug)]
 pub(super) struct Rules {
     retention: Retention,
@@ -189,7 +195,7 @@ impl Rules {
             // may exceed the limit.
             (counted_bytes >= max_bytes, Reason::Size),
             (oldest.lacks_space && oldest.reclaimable_bytes > 0, Reason::Space),
-            (oldest.crowds_others(snapshots), Reason::Space),
+            (oldest.must_yield_space(snapshots), Reason::Space),
         ];
         rules.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
     }
@@ -215,8 +221,8 @@ fn default_max_bytes(snapshots: &[Snapshot]) -> u64 {
 ///
 /// A client that deletes many small keys one by one causes a series of shrinking snapshots. These alone could fill the
 /// limit, and push out the generation that is needed to undo the deletion. So a snapshot is exempt if the next one is
-/// at least 10% smaller, up to the first snapshot for which that is not true. The exempt size is bounded: if the first
-/// snapshot has size S, the sum is at most S × (1 + 0.9 + 0.9² + …) = 10 × S.
+/// at least 10% smaller. The exemption ends at the first snapshot whose successor is not that much smaller. The exempt
+/// size is bounded: if the first snapshot has size S, the sum is at most S × (1 + 0.9 + 0.9² + …) = 10 × S.
 fn shrinking_bytes(snapshots: &[Snapshot], first: u64) -> u64 {
     let later = snapshots.windows(2).skip_while(|pair| pair[0].index < first);
     let shrinking = later.take_while(|pair| shrinks(pair[0].bytes, pair[1].bytes));

@@ -1,6 +1,6 @@
 //! Replays the log in a data directory, and lets an operator skip entries that the process cannot apply.
 //!
-//! Earlier releases appended a request to the log before any member had run it. So a log may contain an entry that
+//! Earlier releases appended every write to the log before any member had run it. So a log may contain an entry that
 //! exhausts the memory, or runs for hours, at every start. The server records which entry it is replaying, so that the
 //! next start can report that entry. The operator can then drop it with `--skip-entry`.
 //!

@@ -1,9 +1,10 @@
 //! The spare file, which reserves free space while the disk is low on space, so that other programs cannot take it.
 //!
-//! The watcher thread grows the file with `fallocate`. The disk thread truncates it when it needs room for a snapshot
-//! or the log. The file never contains keys or log entries, so it has no effect on durability. Every operation is best
-//! effort: [`disk_space`](super::disk_space) explains why recovery from a full disk works even if the space could not
-//! be reserved.
+//! The watcher thread, which measures the disk in the background, grows the file with `fallocate`. The disk thread,
+//! which writes the log and the snapshots, truncates the file when it needs room for a snapshot or the log. The file
+//! never contains keys or log entries, so it has no effect on durability. Every operation is best effort:
+//! [`disk_space`](super::disk_space) explains why recovery from a full disk works even if the space could not be
+//! reserved.
 //!
 //! The file's first line is a [`Note`], which passes state to the next start of the server.
 
@@ -28,9 +29,10 @@ const NOTE_BYTES: u64 = 4 << 10;
 /// The state that a server which is low on space saves for its next start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Note {
-    /// The [recoverable capacity](super::disk_space), in bytes.
+    /// The [recoverable capacity](super::disk_space), in bytes: the space that the server will have again once other
+    /// programs' recent files are removed. It limits how far the log may grow on a full disk.
     pub recoverable_bytes: Option<u64>,
-    /// Whether the server has exited for lack of space.
+    /// Whether the server has exited for lack of space. The next start then stores a snapshot first, to free the log.
     pub has_run_out: bool,
 }
 
@@ -56,14 +58,16 @@ pub(super) struct Holding {
     pub wanted_bytes: u64,
     /// The file is truncated to this size if it is larger.
     pub most_bytes: u64,
+    /// The value to store in [`Note::recoverable_bytes`].
     pub recoverable_bytes: u64,
 }
 
+/// The spare file of one data directory. The watcher thread and the disk thread share this value.
 #[derive(Debug)]
 pub(super) struct Spare {
     directory: PathBuf,
-    /// How many bytes are released at a time. When the file grows, it leaves two such steps free, so that the watcher
-    /// thread does not take back what the disk thread has just released.
+    /// How many bytes are released at a time. When the file grows, it leaves twice this amount of the disk free, so
+    /// that the watcher thread does not take back what the disk thread has just released.
     step_bytes: u64,
     /// The space that the file reserves. This is an atomic so that it can be read without the lock on `note`, which is
     /// held during slow system calls.
@@ -171,7 +175,8 @@ impl Spare {
             return Ok(());
         }
         let new = Note { recoverable_bytes: Some(recoverable_bytes), has_run_out: false };
-        // Until the write has succeeded, the file may have no valid line.
+        // Until the write has succeeded, the file may have no valid line. Remember it that way, so that the next call
+        // writes the note again after an error.
         *note = Some(Note::parse(&[]));
         file.write_all_at(new.line().as_bytes(), 0)?;
         *note = Some(new);
@@ -222,9 +227,9 @@ impl Spare {
         file.filter(|file| file.set_len(NOTE_BYTES + left).is_ok())
     }
 
-    /// Releases the space for the byte range `part` of a snapshot, in whole steps, before that range is written.
-    /// Waiting for the write to fail would be slow, because a full file system first flushes its journal or other
-    /// files.
+    /// Releases the space for the byte range `part` of a snapshot, in multiples of `step_bytes`, before that range is
+    /// written. Releasing space only after a failed write would be slow: before a file system reports that it is full,
+    /// it flushes its journal or other files.
     pub(super) fn release_for_snapshot(&self, part: Range<u64>) {
         let bytes = part.end.next_multiple_of(self.step_bytes) - part.start.next_multiple_of(self.step_bytes);
         if bytes > 0 && self.held_bytes() > 0 {

@@ -4,6 +4,13 @@
 //!
 //! The thread wakes up every [`INTERVAL`], or sooner on request, and publishes a [`Measurement`]. A full examination
 //! looks at every file. While the directory is idle, most rounds only read the free space.
+//!
+//! # Terms
+//!
+//! - The [*history*](super::history) is a subdirectory that keeps old snapshots and log segments, as hard links, for
+//!   point-in-time recovery. To *prune* it is to remove its oldest files.
+//! - The [`Guard`] knows which data files must exist. It does the checking and pruning for this thread.
+//! - A snapshot or segment is *obsolete*, or *replaced*, once a newer snapshot covers all its entries.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -21,8 +28,8 @@ use leasekv::disk::log::index_before;
 
 /// The interval between measurements.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// While the directory is idle, the time between full examinations is this long for each file, up to [`MAX_IDLE_TIME`].
-/// So the CPU usage of an idle server does not grow with the number of log segments.
+/// While the directory is idle, the time between full examinations is this duration times the number of files, but at
+/// most [`MAX_IDLE_TIME`]. So the CPU usage of an idle server does not grow with the number of log segments.
 const IDLE_TIME_PER_FILE: Duration = Duration::from_millis(50);
 const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
 /// With fewer free inodes, the next segments or the next snapshot cannot be created.
@@ -80,6 +87,7 @@ pub(super) struct Watcher {
     pub has_become_low: AtomicBool,
     pub order: Mutex<SpareOrder>,
     pub measurement: Mutex<Measurement>,
+    /// `None` if the thread only measures the disk.
     pub guard: Option<Arc<Guard>>,
     /// A cache for [`replaced_segments`](Self::replaced_segments): the index of the newest snapshot, and the number of
     /// the first segment that is still needed after it.
@@ -163,7 +171,8 @@ impl Watcher {
     }
 
     /// Measures the free space, and publishes a new [`Measurement`]. If the file system does not report its free space,
-    /// the space counts as unlimited.
+    /// the space counts as unlimited. `list` supplies the sizes of the files. `space_of` reads the free space, and is a
+    /// parameter so that tests can replace it.
     pub(super) fn measure(
         &self,
         directory: &Path,
@@ -209,8 +218,9 @@ impl Watcher {
         let index = newest.as_ref().and_then(Listed::number);
         let replaced = index.and_then(|index| self.replaced_segments(directory, index, &log));
         let (replaced, log) = log.split_at(replaced.unwrap_or(0));
-        // Replaced files count as free space, because they will soon be removed. So does an unfinished snapshot, or it
-        // would be counted twice: the server always demands room for a complete new snapshot.
+        // Replaced files count as free space, because they will soon be removed. An unfinished snapshot counts as free
+        // space too. The server always demands room for a complete new snapshot, and the part that is already written
+        // belongs to that room.
         let transient = whole.iter().chain(replaced).filter(|file| !file.is_shared).chain(&unfinished);
         FileSizes {
             snapshot_bytes: newest.map_or(0, |file| file.bytes),
@@ -242,8 +252,8 @@ impl Watcher {
         Activity { written_bytes: self.written_bytes.load(Ordering::Relaxed), directories }
     }
 
-    /// Carries out the [`SpareOrder`]. Does nothing once data files have been lost, so that the operator finds the
-    /// directory unchanged.
+    /// Carries out the [`SpareOrder`]. Does nothing once the guard has found that somebody removed or damaged a data
+    /// file for good, so that the operator finds the directory unchanged.
     fn resize_spare(&self) {
         let is_intact = self.guard.as_ref().is_some_and(|guard| !guard.has_lost_files());
         let Some(spare) = self.spare().filter(|_| is_intact) else { return };

@@ -1,7 +1,10 @@
 //! `--dump`: prints all keys as Redis requests, which restore the keys in any Redis-compatible server.
 //!
 //! The keys are normally copied from the leader. If no server is running on the data directory, they are read from its
-//! files instead. With `--until`, they are rebuilt from the member's [`history`].
+//! files instead. With `--until`, they are rebuilt from the member's [`history`], the old snapshots and log that it
+//! keeps for point-in-time recovery.
+//!
+//! A backup begins with a *label*, which says when and from where it was made, and ends with a checksum.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -25,7 +28,8 @@ use crate::server::config::settings::Settings;
 use crate::server::process::machine;
 use files::{Source, Stored};
 
-/// The default for how long a dump looks for a leader. It exceeds the default of `--max-request-time`.
+/// The default for how long a dump looks for a leader. It exceeds the default of `--max-request-time`, so that a dump
+/// can wait for a leader that is busy with one long script.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Dumps a consistent snapshot of all keys into `to`. A dump from a running server includes every write that was
@@ -39,7 +43,8 @@ pub fn dump(settings: &Settings, to: impl Write) -> Result<(), String> {
     from_member(settings, TIMEOUT, to)
 }
 
-/// Like [`dump`], and looks for the leader for up to `timeout`.
+/// Like [`dump`], with a `timeout` for finding the leader. The member's data directory decides where the keys come
+/// from: from the leader if a server is running on it, and otherwise from its files or its history.
 ///
 /// # Errors
 ///
@@ -85,7 +90,8 @@ pub fn from_history(settings: &Settings, until: &str, to: impl Write) -> Result<
     Ok(())
 }
 
-/// Removes the keys that have expired when the log's time is `at_ms`, and returns their number.
+/// Removes the keys that have expired at `at_ms`, and returns their number. `at_ms` is in log time, the clock that the
+/// log entries carry and that TTLs are measured in.
 fn expire(keys: &mut Keyspace, at_ms: u64) -> usize {
     let before = keys.len();
     while keys.next_expiry_ms().is_some_and(|end_ms| end_ms <= at_ms) {

@@ -2,8 +2,8 @@
 //!
 //! After a split brain, a tool would otherwise use whichever cluster answers first, and might back up the wrong keys.
 //! So each address is followed to its leader, which must answer a linearizable read (`DBSIZE`) and list its voters
-//! (`CLUSTER NODES`). Two leaders are in the same cluster only if each lists the other. Only these two commands are
-//! used, because the backup user that the manual describes is allowed to send them.
+//! (`CLUSTER NODES`). Two leaders are in the same cluster only if each lists the other. The check uses only these two
+//! commands, so that it works for a backup user with the few permissions that the manual recommends.
 
 use super::remote::{ErrorReply, SURVEY_TIMEOUT, Server, survey, warn};
 use crate::member::peers::split_brain::STOPPED_REPLY;
@@ -13,8 +13,8 @@ use crate::server::config::settings::Settings;
 struct Leader {
     /// The address, of those given to the tool, through which this leader was found.
     through: String,
-    /// The node ID and the address of each voter, beginning with the leader itself. The address is needed because all
-    /// single servers have the same ID.
+    /// The node ID and the address of each voter, beginning with the leader itself. The address is needed because the
+    /// node ID alone does not distinguish two one-member clusters.
     voters: Vec<String>,
 }
 

@@ -19,14 +19,14 @@ const MAX_BYTES: usize = 16 << 10;
 /// The maximum size of a reply to `INFO`, which can have a line for each command and each database.
 const MAX_INFO_BYTES: usize = 1 << 20;
 
-/// The error of a connection on which a read or a write has timed out.
+/// The error message for a connection on which a read or a write has timed out.
 pub(super) const NO_REPLY: &str = "it does not reply";
 
 /// The longest wait in a [`survey`]. It is short, because the servers are queried only as an extra check, and some may
 /// be down.
 pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The most reasons that [`Reported`] remembers.
+/// The maximum number of reasons that [`Reported`] remembers.
 const MAX_REPORTED: usize = 256;
 
 /// The reasons for waiting that a tool has already printed. A tool tries the members in turn and gets the same errors
@@ -55,6 +55,7 @@ impl TlsFailures {
     }
 }
 
+/// Prints a warning to stderr, with control characters escaped.
 pub(super) fn warn(text: &str) {
     let _ = writeln!(io::stderr(), "leasekv-server: warning: {}", printable(text));
 }
@@ -77,17 +78,19 @@ pub(super) enum ErrorReply<'a> {
     Moved(&'a str),
     /// The request must be repeated, for this reason.
     TryAgain(&'a str),
-    /// The server cannot serve now, for example because it has no leader, or loads its keys.
+    /// The server cannot serve now, for example because it has no leader or is still loading its keys.
     NotReady,
     TooManyClients,
     NeedsPassword,
     WrongPassword,
+    /// A password was sent, but the server has none.
     NeedsNoPassword,
     /// Redis' protected mode.
     Denied,
     NoPermission,
     OutOfMemory,
     OutOfDiskSpace,
+    /// Somebody has removed the server's data files, so it stores no more writes.
     LostFiles,
     WrongType,
     NoGroup,

@@ -43,6 +43,7 @@ pub(super) fn info_field<'a>(info: &'a [u8], name: &str) -> Option<&'a str> {
 pub(crate) enum Value {
     Null,
     Integer(i64),
+    /// A simple string or a bulk string. It may contain any bytes.
     Text(Vec<u8>),
     Error(String),
     List(Vec<Value>),

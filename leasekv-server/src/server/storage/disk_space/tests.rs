@@ -24,7 +24,7 @@ impl DiskSpace {
 
     /// Applies the rules for ext4 and XFS.
     pub(in crate::server::storage) fn protected(self) -> DiskSpace {
-        DiskSpace { is_protected: true, ..self }
+        DiskSpace { has_spare_support: true, ..self }
     }
 
     /// A disk whose measurements come from [`record`](Self::record).
@@ -344,11 +344,11 @@ fn an_exit_for_a_quota_on_a_roomy_disk_demands_no_snapshot_of_the_next_start() {
         let data = tempfile::tempdir().expect("a directory");
         let retention = Retention { time: Duration::ZERO, max_bytes: None };
         let guard = GuardedFiles::lock(data.path(), retention).expect("a directory").guard();
-        let is_protected = guard.spare.is_some();
+        let has_spare_support = guard.spare.is_some();
         let watcher = Arc::new(Watcher { guard: Some(guard), ..Watcher::default() });
         let space = DiskSpace { directory: data.path().to_owned(), watcher, ..DiskSpace::endless() };
         space.before_exit(Failure { kind, ..space.log_at_limit() });
-        assert_eq!(data.path().join(SPARE).exists(), is_noted && is_protected, "{kind}");
+        assert_eq!(data.path().join(SPARE).exists(), is_noted && has_spare_support, "{kind}");
     }
 }
 

@@ -1,10 +1,11 @@
 //! Records which log entry is being replayed. If the process crashes or is killed while it applies that entry, the next
 //! process can report the entry's index to the operator.
 //!
-//! The record is the first line of the file `lock`. That is safe for downgrades, because releases without this module
-//! ignore the file's contents. The line lists the indexes of the skipped entries, followed by the index of the entry
-//! that is being applied. For example, `5 20` means that entry 5 was skipped, and that the process was applying
-//! entry 20. The record is not synced, because it only has to survive the end of the process, not a power loss.
+//! The record is the first line of the data directory's file `lock`. That is safe for downgrades, because releases
+//! without this module ignore the file's contents. The line lists the indexes of the entries that the operator has
+//! skipped with `--skip-entry`, followed by the index of the entry that is being applied. For example, `5 20` means
+//! that entry 5 was skipped, and that the process was applying entry 20. The record is not synced, because it only has
+//! to survive the end of the process, not a power loss.
 //!
 //! An entry is recorded only if it was on disk at the start and may be expensive to apply. So a server that is killed
 //! while it serves clients leaves no record, and normal operation has no overhead.
@@ -33,12 +34,13 @@ pub struct Marker {
     path: PathBuf,
     /// The file, once it has been written.
     file: Option<File>,
-    /// The record that an earlier process has left. It is written back after each recorded entry, until a server has
-    /// successfully applied the entry that it names.
+    /// The record that an earlier process has left. This process overwrites that record while it applies an expensive
+    /// entry, and restores it afterwards. The record is dropped once a server has successfully applied the entry that
+    /// it names.
     earlier: Vec<Index>,
     /// The entries that this process skips.
     skipped: BTreeSet<Index>,
-    /// The last entry to record.
+    /// The last entry that was on disk at the start. Later entries are not recorded.
     last: Index,
     /// Whether the file names the entry that is being applied.
     is_set: bool,
@@ -135,7 +137,8 @@ impl Drop for Marker {
     }
 }
 
-/// Whether an entry may take far more time or memory than its length suggests.
+/// Whether an entry may take far more time or memory than its length suggests. That includes the last entry of a large
+/// script or transaction that is split over several entries, because all of its writes are applied there.
 fn is_expensive(batch: &Batch) -> bool {
     let is_expensive_request = |args: &[&[u8]]| {
         find_write(args[0]).is_some_and(|spec| {

@@ -1,4 +1,7 @@
 //! `--skip-entry`: checks that entries can be skipped, and describes what is lost with them.
+//!
+//! An operator skips a log entry that cannot be applied, or that was a mistake. Only entries with client requests that
+//! are still in the log can be skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -31,9 +34,9 @@ pub struct Found {
     pub last: Index,
     /// The entries that were searched for and found.
     ///
-    /// The writes of a large script or transaction (its *outcome*) are split over several entries, called *parts*. Only
-    /// the first part is sure to begin at a request boundary, so it is stored here in place of a later part, if the log
-    /// still has it.
+    /// The writes of a large script or transaction (its *outcome*) are split over several entries, called *parts*. A
+    /// later part may begin in the middle of a request, so it cannot be described. If a wanted entry is a later part,
+    /// its index therefore maps to the first part of the same outcome, provided that the log still has that part.
     entries: BTreeMap<Index, Payload<Batch>>,
     /// The first part of the most recent outcome that was split over several entries.
     first_part: Option<Batch>,
@@ -120,8 +123,9 @@ pub(crate) fn without_requests(batch: &Batch) -> Batch {
         record.pack(&mut packed);
         packed.len() + part.bytes().len()
     });
-    let records = batch.requests.len() - dropped;
-    Batch { at_ms: batch.at_ms, requests: batch.requests[..records].into() }
+    // Despite its name, `batch.requests` begins with the internal records. The client requests follow them.
+    let kept_bytes = batch.requests.len() - dropped;
+    Batch { at_ms: batch.at_ms, requests: batch.requests[..kept_bytes].into() }
 }
 
 fn describe(index: Index, batch: &Batch) -> String {

@@ -3,10 +3,10 @@
 //! A backup must include every acknowledged write, so it is taken from the leader. The known addresses are tried in
 //! turn, following `MOVED` redirects, until one server answers a linearizable read. That server is asked for its keys.
 //!
-//! There is one exception. If members' files were deleted while they were running, and the others are not a majority,
-//! the cluster cannot commit, and the memory of those members may be the *last copy* of the keys. After every address
-//! has been tried, the backup is then taken from the one with the highest applied index. A warning says that it may
-//! lack acknowledged writes.
+//! There is one exception. A member whose files are deleted while it runs stops storing writes, but keeps its keys in
+//! memory. If that happens to so many members that the rest is no majority, the cluster cannot commit. The memory of
+//! such a member may then be the *last copy* of the keys. After every address has been tried, the backup is taken from
+//! the last copy with the highest applied index. A warning says that it may lack acknowledged writes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Write};
@@ -30,7 +30,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// A connection on which a leader has begun to send its keys.
 pub(super) struct Download {
     server: Server,
-    /// The backup's format and label. `None` if the leader runs a release that sends only keys.
+    /// The text that begins the backup: its format version, and a label that says when and from where it was made.
+    /// `None` if the leader runs a release that sends only keys.
     heading: Option<String>,
 }
 
@@ -43,6 +44,7 @@ pub(super) struct Download {
 pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Result<Download, String> {
     let (directory, listen) = (settings.data.display(), settings.listen);
     let own = &settings.own_address(Identity::read(settings)?.id, None);
+    // The `DIRECTORY` request below checks that the server at `--listen` really is the one that uses this directory.
     let identity = directory_id(&settings.data).map_err(|error| format!("{directory}: {error}"))?;
     let mut waiting = Waiting::new(timeout);
     let unreachable = |error: RequestError| {
@@ -144,8 +146,8 @@ fn search(
                 server.request(&["DBSIZE"])?;
                 return Download::begin(server, settings.max_request_bytes).map(Some);
             };
-            // Use a last copy only on the second visit, when all other addresses have been tried and none has applied
-            // more.
+            // Use a last copy only when this member is asked for the second time. All other addresses must have been
+            // tried by then, and no other last copy may have a higher applied index.
             let is_best = seen.is_some() && unasked.is_empty() && last_copies.values().all(|other| *other <= applied);
             last_copies.insert(address.clone(), applied);
             if !is_best {
@@ -196,7 +198,8 @@ fn search(
     }
 }
 
-/// The applied index of a member whose memory may be the last copy of the keys; `None` for all others.
+/// Asks a server whether its memory may be the last copy of the keys. Returns its applied index if so, and otherwise
+/// `None`.
 fn last_copy(server: &mut Server) -> Result<Option<u64>, RequestError> {
     match server.request(&[COMMAND, "LAST"]) {
         Ok(reply) => Ok(reply.parse().ok()),
@@ -213,7 +216,7 @@ fn known_members(server: &mut Server) -> Vec<String> {
     nodes.split(' ').filter_map(|word| read_address(word.split_once('@')?.0)).take(MAX_ADDRESSES).collect()
 }
 
-/// Whether a server does not claim to hold a last copy, and so presumably still has its files. An earlier release
+/// Whether a server presumably still has its files, because it answers that it holds no last copy. An earlier release
 /// replies with a syntax error, and is also assumed to have them.
 fn has_files(mut server: Server) -> bool {
     match server.request(&[COMMAND, "LAST"]) {
@@ -226,8 +229,9 @@ impl Download {
     fn begin(mut server: Server, max_request_bytes: usize) -> Result<Download, RequestError> {
         server.set_timeout(COPY_TIMEOUT)?;
         let max_request_bytes = max_request_bytes.to_string();
-        // Try the newest form of the request first. Earlier releases reject it with a syntax error, and support only
-        // `BACKUP` or, before that, only `KEYS`.
+        // Try the newest form of the request first. A release that lacks a form rejects it with a syntax error. From
+        // newest to oldest, the forms are `FULL`, `BACKUP` and `KEYS`. The first two reply with the heading before the
+        // keys.
         for (form, beginning) in [("FULL", ""), ("BACKUP", Format::Second.beginning())] {
             match server.request(&[COMMAND, form, &max_request_bytes]) {
                 Err(RequestError::Reply(error)) if ErrorReply::parse(&error) == ErrorReply::Syntax => {}

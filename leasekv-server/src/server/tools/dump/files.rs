@@ -27,8 +27,8 @@ pub(super) enum Source {
     Files(Box<Stored>),
     /// A server is running on the directory, so the keys must be requested over the network.
     Server,
-    /// The newest snapshot already includes an entry that is to be skipped, so the keys must be rebuilt from an older
-    /// state in the history.
+    /// The newest snapshot already includes an entry that `--skip-entry` names. So the keys must be rebuilt from the
+    /// history, which keeps older snapshots and log.
     History,
 }
 

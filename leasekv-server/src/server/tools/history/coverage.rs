@@ -1,5 +1,6 @@
-//! Computes the ranges of log indexes and times at which a history can rebuild the keys. They are shown to the operator
-//! when `--until` is outside all of them, or when `--list-writes` finds nothing.
+//! Computes the ranges of log indexes and times at which the keys can be rebuilt from a member's history, that is, from
+//! its current and old snapshots and log segments. The ranges are shown to the operator when `--until` is outside all
+//! of them, or when `--list-writes` finds nothing.
 //!
 //! A range starts at a snapshot or at the beginning of the log, and extends over the consecutive committed entries that
 //! follow. For example, entries 1 and 2, a snapshot at index 7 and entry 8 give the ranges 0 to 2 and 7 to 8. `--until`
@@ -17,10 +18,12 @@ use leasekv::consensus::Index;
 pub(super) struct Range {
     pub first: Index,
     pub last: Index,
+    /// The wall-clock times at which the range begins and ends; `Stamp::NONE` if no time is known.
     from: Stamp,
     to: Stamp,
 }
 
+/// The ranges that a history covers, and the reasons why it covers no more.
 #[derive(Debug)]
 pub(super) struct Coverage {
     pub ranges: Vec<Range>,

@@ -1,4 +1,5 @@
-//! `--list-writes`: prints a line for each write in a range of the history.
+//! `--list-writes`: prints a line for each write in a range of a member's history, which consists of its current and
+//! old log segments.
 //!
 //! For scripts and transactions, the log stores the writes that they made (their *outcome*), so these are listed like
 //! any other writes. A large outcome is split over several entries. It is reassembled, and listed at the index of its
@@ -98,7 +99,7 @@ impl Range {
     }
 
     /// Whether any of the entries from `first` through `last` may be in the range.
-    fn meets(self, first: (Index, Stamp), last: (Index, Stamp)) -> bool {
+    fn overlaps(self, first: (Index, Stamp), last: (Index, Stamp)) -> bool {
         first.0 <= self.indexes.1 && last.0 >= self.indexes.0 && first.1 <= self.times.1 && last.1 >= self.times.0
     }
 }
@@ -124,8 +125,9 @@ impl<W: Write> Listing<W> {
             Event::Snapshot(index, stamp) => self.advance(index, (index, stamp)),
             Event::Entry(step) => {
                 let (Index(index), (since, until)) = (step.index, self.range.times);
-                // Orders times as before, within or after the range. If the clock steps back from one of these to an
-                // earlier one, the range does not select one contiguous run of entries.
+                // `side` ranks a time: earlier than the range, inside it, or later than it. If the rank drops from one
+                // entry to the next, the wall clock was set back across a limit of the range. The selected entries are
+                // then not contiguous. After a gap (`!is_reachable`), times are only estimates, so there is no warning.
                 let side = |stamp| (stamp >= since, stamp > until);
                 if step.is_reachable && side(step.stamp) < side(self.last.1) {
                     self.remark(&format!(
@@ -148,7 +150,7 @@ impl<W: Write> Listing<W> {
         }
         self.parts = 0;
         match last {
-            _ if !self.range.meets((last.next(), stamp), (before, next.1)) => Ok(()),
+            _ if !self.range.overlaps((last.next(), stamp), (before, next.1)) => Ok(()),
             Index::ZERO => self.remark(&format!("the history begins with entry {}, at {}", before.next().0, next.1)),
             _ => self.remark(&format!("{}. Another member's history may have more", gap(last.next(), before))),
         }
@@ -163,17 +165,17 @@ impl<W: Write> Listing<W> {
     /// part, because that is where they take effect.
     fn add_entry(&mut self, step: &Step<'_>) -> io::Result<()> {
         let Payload::Command(batch) = step.payload else { return Ok(()) };
-        let is_listed = self.range.meets(self.last, self.last);
+        let is_listed = self.range.overlaps(self.last, self.last);
         let (mut outcome, parts) = (std::mem::take(&mut self.outcome), std::mem::take(&mut self.parts));
         match batch.part() {
             Some((Record::Part(0), first)) => (self.outcome, self.parts) = (first.bytes().to_vec(), 1),
-            Some((Record::Part(earlier), part)) if earlier == parts => {
+            Some((Record::Part(parts_before), part)) if parts_before == parts => {
                 outcome.extend_from_slice(part.bytes());
                 (self.outcome, self.parts) = (outcome, parts + 1);
             }
             _ if !is_listed => {}
             None => self.print_all(step, batch.writes())?,
-            Some((Record::LastPart(earlier), last)) if earlier == parts => {
+            Some((Record::LastPart(parts_before), last)) if parts_before == parts => {
                 outcome.extend_from_slice(last.bytes());
                 self.print_all(step, &outcome)?;
             }

@@ -48,6 +48,7 @@ impl fmt::Display for Stamp {
     }
 }
 
+/// A point in a member's log, as given in `--since` or `--until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Moment {
     Index(Index),
@@ -229,8 +230,8 @@ impl<'t> Fields<'t> {
         }
         let civil = zone.to_ambiguous_timestamp(date.to_datetime(time));
         if named.is_none() && name != "local" {
-            // An abbreviation such as IST has several meanings, so it is accepted only if this machine's time zone uses
-            // it at that time.
+            // An abbreviation such as IST has several meanings, so it is accepted only if it is the abbreviation of
+            // this machine's own time zone on that date.
             let is_own = |time: &Timestamp| zone.to_offset_info(*time).abbreviation().eq_ignore_ascii_case(name);
             return [civil.earlier(), civil.later()].into_iter().flatten().find(is_own).ok_or_else(unknown);
         }

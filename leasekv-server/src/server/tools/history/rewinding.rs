@@ -1,4 +1,6 @@
-//! Rebuilds the keys as they were at a past moment, for `--dump --until`.
+//! Rebuilds the keys as they were at a past moment, for `--dump --until`. The source is the member's *history*: its
+//! current and old snapshots and log segments, which a [`Timeline`] reads in index order. A *moment* is the value of
+//! `--until`: a log index, a time, or `now`.
 //!
 //! The moment is first resolved to the last log entry to include:
 //!
@@ -12,9 +14,9 @@
 //! replayed, with no gap, and replay is deterministic. So unless entries are skipped, the result is a state that the
 //! cluster really had.
 //!
-//! The member may be running, which has two consequences. It stores its commit index only with its next write, so the
-//! tool may have to wait for that write. It may also remove old files while they are being read, and the tool then
-//! starts again.
+//! The member may be running, which has two consequences. The member stores a new commit index only with its next write
+//! to the log, so the tool may have to wait for that write to learn that an entry is committed. The member may also
+//! remove old files while they are being read, and the tool then starts again.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow::{Break, Continue};
@@ -62,8 +64,9 @@ pub(crate) struct Rewound {
 pub(super) struct LogPosition {
     /// The last entry before the moment. `None` if the history does not cover the moment.
     pub last: Option<Index>,
-    /// An entry that is not yet known to be committed, or that must be followed by another, before the result is final.
-    /// `None` if waiting for the member cannot change the result.
+    /// The entry for which the tool should wait. Either the entry is not yet known to be committed, or it is the last
+    /// one in the log, and only a later entry can show that nothing else was written before the requested time. `None`
+    /// if waiting for the member cannot change the result.
     awaited: Option<Index>,
     /// A note about the result, to be printed for the operator.
     remark: Option<String>,
@@ -86,8 +89,9 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
             }
             Moment::Now => find_end(&timeline),
         };
-        // Wait only for the entry that was awaited first. Under load, the log always ends with entries that are not
-        // known to be committed, so waiting for the newest one would never end.
+        // Keep waiting only for the entry that the first attempt has found, which `awaited` remembers. Under load, the
+        // log always ends with entries that are not known to be committed, so waiting for the newest one would never
+        // end.
         let is_early = position.awaited.is_some_and(|index| position.last < Some(*awaited.get_or_insert(index)));
         if is_early && started.elapsed() < MAX_WAIT && await_write(&timeline, modified) {
             continue;
@@ -212,10 +216,13 @@ fn check_crossings(timeline: &Timeline, time: Stamp) -> Result<(), String> {
 fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> LogPosition {
     // The last entry so far, if the keys after it can be rebuilt, and its time.
     let (mut last, mut stamp) = (None, Stamp::NONE);
+    // The index and time of the first entry that is left out, if that time is later than this machine's clock.
     let mut in_future = None;
     let (mut is_committed, mut is_sole_voter, mut first_at_time) = (true, false, None);
-    // `Some(true)`: a later entry directly follows entries with known times. `Some(false)`: `time` is in a gap or
-    // before the history begins. `None`: the log ends without a later entry.
+    // The walk looks for the first entry or snapshot that is later than `time`. Its result is:
+    // - `Some(true)`: that is an entry, with no gap before it, and the previous entry's time is known.
+    // - `Some(false)`: `time` falls into a gap, or is before the history begins.
+    // - `None`: nothing in the history is later than `time`.
     let later = timeline.walk(Index::ZERO, |event| {
         match event {
             Event::Snapshot(_, at) if at > time => return Break(false),
@@ -274,6 +281,7 @@ fn find_end(timeline: &Timeline) -> LogPosition {
     position
 }
 
+/// Whether an entry has client writes, or one part of a large script or transaction that spans several entries.
 fn has_writes(step: &Step<'_>) -> bool {
     matches!(step.payload, Payload::Command(batch) if batch.part().is_some() || batch.requests().next().is_some())
 }

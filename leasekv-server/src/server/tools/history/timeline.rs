@@ -1,14 +1,17 @@
-//! Reads a member's log files, decides which entries are committed, and yields them in index order.
+//! Reads a member's log files, decides which entries are committed, and yields them in index order. `--list-writes` and
+//! `--dump --until` use this. The files are the member's *history*: its current log and snapshot, and the older ones
+//! that it keeps for point-in-time recovery. Some of the files may be missing or damaged.
 //!
 //! The log on disk is append-only, so it also contains uncommitted entries that a later leader has overwritten.
 //! Replaying those would produce keys that never existed. A *walk* over the log therefore reads the frames (the units
 //! in which the log is written) in order, and keeps each entry in a pending queue. A truncation removes entries from
 //! that queue, as it did from the member's Raft log. A pending entry is passed on as committed if one of these holds:
 //!
-//! - A commit index that was stored after the entry covers it. No frame may be missing between the two, and no snapshot
-//!   from a leader may have been installed between them, because either could have replaced the entry.
-//! - A snapshot covers the index of this or a later pending entry, and records the same term for it. By Raft's log
-//!   matching property, the pending entries up to that one are then the committed ones.
+//! - The member stores its commit index along with each write to the log, and a commit index that was stored after the
+//!   entry covers it. No frame may be missing between the entry and that commit index. Nor may a snapshot from a leader
+//!   have been installed between them. In both cases, the entry could have been replaced.
+//! - A snapshot confirms this entry or a later pending one: the snapshot covers that entry's index, and records the
+//!   same term for it. By Raft's log matching property, the pending entries up to that one are then the committed ones.
 //! - The member is the only voter, so that every entry that it has stored is committed.
 //!
 //! For example, suppose the files contain entries 1 to 3 of term 1, a truncation after entry 2, entries 3 and 4 of term
@@ -50,7 +53,8 @@ pub(super) struct Timeline {
 #[derive(Debug)]
 struct Snapshot {
     index: Index,
-    /// The first entry of each recent term. This gives the term of any index from the first of them through `index`.
+    /// The first entry of each recent term. The list gives the term of every entry from its first element through
+    /// `index`.
     term_starts: Vec<LogId>,
     configuration: Option<Configuration>,
     clock: Clock,
@@ -113,7 +117,8 @@ impl Timeline {
         Ok(Timeline { files, identity, snapshots, flaws })
     }
 
-    /// The indexes up to `limit` after which a replay can start, newest first: those of the snapshots, and zero.
+    /// The points from which the keys can be rebuilt, up to `limit`, newest first. They are the indexes of the
+    /// snapshots, and zero, which stands for the empty keyspace before the first entry.
     pub(super) fn starts(&self, limit: Index) -> impl Iterator<Item = Index> {
         self.snapshots.iter().rev().map(|it| it.index).filter(move |index| *index <= limit).chain([Index::ZERO])
     }
@@ -129,7 +134,8 @@ impl Timeline {
         if start == Index::ZERO {
             return Ok(keys);
         }
-        // In files from earlier releases, an item can span several pieces.
+        // A snapshot is stored in pieces, each with the records of some keys. Earlier releases cut the pieces at a
+        // fixed length, so a record can span several of them. Such pieces are joined before they are loaded.
         let mut partial = Vec::new();
         self.files.read_snapshot(start.0, |item| {
             let RecoveredItem::Piece(piece) = item else { return Ok(()) };
@@ -186,7 +192,8 @@ impl Snapshot {
         let problem = |problem| format!("the snapshot through entry {index}: {problem}");
         let last = LogId { term: Term(outline.meta.term), index: Index(index) };
         let (terms, configuration) = codec::read_extra(&outline.meta.extra, last).map_err(problem)?;
-        // The first record has the clock.
+        // The snapshot's first record holds the keyspace's clock, which gives the snapshot's time. Load only that
+        // record.
         let (piece, mut keys) = (&outline.first_piece, Keyspace::new(0));
         let rest = unpack(piece).map_err(problem)?.1;
         keys.load_chunk(&piece[..piece.len() - rest.len()]).map_err(problem)?;
@@ -259,6 +266,7 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
         Continue(())
     }
 
+    /// Decodes an entry, and appends it to the pending queue in place of any entries with the same or a higher index.
     fn add(&mut self, entry: disk::Entry<'_>) -> ControlFlow<B> {
         let id = LogId { term: Term(entry.term), index: Index(entry.index) };
         let before = Index(entry.index.saturating_sub(1));
@@ -290,8 +298,9 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
         let Some(&(last, _)) = count.checked_sub(1).and_then(|at| self.pending.get(at)) else {
             return Continue(());
         };
-        // If no pending entry has exactly this index, or a snapshot shows another term for it, the commit index refers
-        // to a snapshot from a leader, and proves nothing about the pending entries.
+        // The commit index may belong to a snapshot from a leader, and then proves nothing about the pending entries.
+        // That is the case if no pending entry has exactly this index, or if a snapshot shows another term for the
+        // index.
         match last.index == index && self.timeline.confirms(last) != Some(false) {
             true => self.pass_pending(count),
             false => self.drop_pending(),
@@ -320,6 +329,7 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
         Continue(())
     }
 
+    /// Passes one entry, after any snapshots that precede it. Ignores an entry that a passed snapshot already covers.
     fn pass(&mut self, index: Index, payload: &Payload<Batch>, is_committed: bool) -> ControlFlow<B> {
         let before = Index(index.0 - 1);
         self.pass_snapshots(before)?;
@@ -328,8 +338,9 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
         }
         if before > self.last {
             (self.is_reachable, self.is_sole_voter) = (false, false);
-            // Entries are missing here, and they may have set the wall-clock time. The best estimate is the next
-            // snapshot's offset between log time and wall-clock time.
+            // Entries carry *log time*, the cluster's own clock, and only some of them also say which wall-clock time
+            // that corresponds to. The entries that are missing here may have changed the offset between the two
+            // clocks. The best estimate is the offset in the next snapshot.
             if let Some(next) = self.ahead.first() {
                 self.clock.set_unix_time(next.clock.to_unix_ms(self.clock.ms()));
             }
@@ -344,6 +355,8 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
         (self.visit)(Event::Entry(Step { index, stamp, payload, is_committed, is_reachable, is_sole_voter }))
     }
 
+    /// Moves past the snapshots up to the index `through`. A snapshot is handed to `visit` only if the entries so far
+    /// do not already lead to its state.
     fn pass_snapshots(&mut self, through: Index) -> ControlFlow<B> {
         while let [snapshot, later @ ..] = self.ahead
             && snapshot.index <= through

@@ -1,5 +1,10 @@
 //! The client side of membership changes, such as adding or removing a member. Each request is retried until the leader
 //! has carried it out.
+//!
+//! The `member` commands use this client, and so does a new server that joins with `--join` or `--members`. A new
+//! server joins as a *learner*, which receives the log but does not vote. Each request is a subcommand of the server's
+//! internal command `LEASEKV.MEMBER`, such as `LIST`, `JOIN` or `TRANSFER`. A follower redirects it with `MOVED`, and
+//! the leader replies `TRYAGAIN` while the change is still in progress.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -21,8 +26,9 @@ use leasekv::text::printable;
 
 /// The pause before a membership request is retried.
 const PAUSE: Duration = Duration::from_millis(40);
-/// The pause between a leader's handover and the retry that removes it. During the pause, the former leader redirects
-/// its clients, which may not know the address of any other current member.
+/// A leader that is asked to remove itself first transfers its leadership. This is the pause before the request is
+/// repeated at the new leader. During the pause, the former leader redirects its clients, which may not know the
+/// address of any other current member.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait for a connection or a reply, after which another member is tried.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
@@ -72,7 +78,9 @@ pub fn submit(
     Ok(reply)
 }
 
-/// Asks a member for its [`bootstrap_risk::warning`]. Only that member knows its options.
+/// Asks a member for its [`bootstrap_risk::warning`]. That warning says that the member's options would let it start a
+/// second cluster if it lost its data directory. Each member must be asked, because only the member itself knows its
+/// options.
 fn bootstrap_warning(address: &str, settings: &Settings) -> Option<String> {
     let info = Server::resolve_and_connect(address, settings, TIMEOUT).ok()?.info(&["replication"]).ok()?;
     info_field(info.as_bytes(), bootstrap_risk::FIELD).map(str::to_owned)
@@ -138,6 +146,7 @@ pub(crate) fn create_directory(files: RealFiles, owner: DirectoryOwner) -> Resul
     Directory::open_in(files, owner, seeded, |_| Ok(())).map(drop).map_err(Fatal::from)
 }
 
+/// Parses the reply to `JOIN`: the new member's ID, the cluster's ID, and the seed for hashing keys.
 fn read_owner(reply: &str) -> Option<DirectoryOwner> {
     let mut words = reply.split(' ');
     Some(DirectoryOwner {

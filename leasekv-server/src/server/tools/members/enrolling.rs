@@ -8,15 +8,20 @@
 //!   position in the sorted list.
 //! - If any of them belongs to a cluster, it joins that cluster as a learner, under a new ID. It then asks the leader
 //!   to make it a voter, replacing the voter that had its address.
-//! - If they belong to different clusters, it waits. This can happen when a stale DNS name points to another cluster
-//!   that has the same password.
-//! - In all other cases, such as an unreachable server, it waits too. A server whose history has data does not count as
-//!   empty.
+//! - If the listed servers belong to different clusters, it waits. This can happen when a stale DNS name points to
+//!   another cluster that has the same password.
+//! - In all other cases, such as an unreachable server, it waits too.
+//!
+//! A server does not count as empty if its data files were removed, but its `history` subdirectory of old snapshots and
+//! log still has data.
 //!
 //! Founding requires an answer from every listed server, so it cannot happen while any of them has the cluster's data.
 //! A founder keeps reporting that it is empty until it has a log, and the first election requires all founders. So the
 //! founders need not decide at the same moment, and a founder that loses its directory before that election can become
 //! a founder again.
+//!
+//! The module also has the client side of the split-brain check, [`find_other_member`]. A running server uses it to
+//! learn whether a member of a separate cluster is serving at another address.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -45,15 +50,18 @@ use leasekv::text::printable;
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long a request to the leader is retried within one round.
 const ROUND: Duration = Duration::from_secs(2);
-/// How long a server counts as waiting to join after its last request.
+/// How long a server stays in [`Joiners`] after its last request.
 const JOINER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A listed address, and the state of its server or the reason why that is unknown.
 type Answer<'a> = (&'a str, Result<State, String>);
 
-/// The servers in `--members` that have asked to join this server while it is still empty, each with the time of its
-/// last request. A server with `--join` cannot be asked for its state until it has joined, so its requests are the only
-/// evidence that it is running. This is used to explain why the two servers are waiting for each other.
+/// The listed servers that have asked to join this server while it is still empty, each with the time of its last
+/// request.
+///
+/// This detects a mistake in the options. If this server lists another in `--members`, and the other was started with
+/// `--join`, each waits for the other forever. The joining server answers no requests until it has joined, so its own
+/// requests are the only sign that it is running. They let this server explain the deadlock to the operator.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Joiners(Arc<Mutex<BTreeMap<String, Instant>>>);
 
@@ -92,6 +100,8 @@ pub(crate) fn find_identity(
     }
 }
 
+/// Runs one round. Returns this server's new identity, or the reason why it must wait. `ticket` is a random number by
+/// which the leader recognizes a repeated join request.
 fn round(settings: &Settings, refusal: Option<&str>, joiners: &Joiners, ticket: u64) -> Result<DirectoryOwner, String> {
     let (answers, cluster_ids): (Vec<_>, Vec<_>) = ask_others(settings).into_iter().unzip();
     check_one_cluster(answers.iter().zip(&cluster_ids).map(|((address, _), id)| (*address, id.as_deref())))?;
@@ -164,12 +174,13 @@ fn ask_others(settings: &Settings) -> Vec<(Answer<'_>, Option<String>)> {
     })
 }
 
-/// A server that belongs to a cluster, and has not stopped serving.
+/// Another server that the split-brain check has found. It belongs to a cluster, and has not stopped serving because of
+/// a split brain.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OtherMember {
     /// False, for example, while it starts or has no leader.
     pub is_ready: bool,
-    /// See [`is_used`].
+    /// Whether clients are using that server; see [`is_used`].
     pub is_used: bool,
     pub uptime_seconds: u64,
 }
@@ -214,8 +225,9 @@ fn judge_failure(error: RequestError) -> Result<(), CheckError> {
     }
 }
 
-/// Whether clients are using a server: it has keys now, or it has had keys and has received a write since it started.
-/// The second case covers a server that is used for locks, which is empty most of the time.
+/// Whether clients are using a server. In a split brain, this helps to decide which of two servers stops serving. A
+/// server is in use if it has keys now, or if it has had keys and has received a write since it started. The second
+/// case covers a server that is used for locks, which is empty most of the time.
 ///
 /// `peak_bytes` is the peak memory use of its keys, and `called` lists the commands that clients have sent. The peak
 /// alone is not enough, because replaying the log at startup raises it too.
@@ -289,9 +301,10 @@ fn obstacle((asked, state): &Answer<'_>, settings: &Settings, joiners: &Joiners)
 
 /// Starts a thread that asks the leader to make this member a voter, and retries until that is done.
 ///
-/// Only a member with `--members` that has joined an existing cluster does this; a founder is a voter from the start,
-/// and has no join ticket. The request is repeated at every start, even if the member's own log shows it as a voter,
-/// because that configuration entry may not be committed.
+/// Only a member with `--members` that has joined an existing cluster does this. A founder is a voter from the start.
+/// It is recognized by its entry in the cluster's configuration, which has no `ticket` from a join request. The request
+/// is repeated at every start, even if the member's own log shows it as a voter, because that configuration entry may
+/// not be committed.
 ///
 /// # Errors
 ///

@@ -1,12 +1,13 @@
 //! `member recover`: when a cluster has lost its majority, turns a stopped member into a new one-member cluster.
 //!
-//! The lost members may come back, and must then never mix their log with that of the recovered member. Unless
-//! `--force` is given, the command also refuses to run while any of them accepts connections.
+//! The other members of the old cluster, the *former members*, may come back. They must then never mix their log with
+//! that of the recovered member. They should not keep serving either, because that would be a split brain. So the
+//! command refuses to run while any of them accepts connections, unless `--force` is given.
 //!
 //! The command first replays the log. Then it changes the member's data directory in these steps, and can be rerun if
 //! it is interrupted between them:
 //!
-//! 1. If entries are skipped (`--skip-entry`), it keeps a copy of the directory.
+//! 1. If the operator drops log entries that cannot be applied (`--skip-entry`), it keeps a copy of the directory.
 //! 2. Without `--force`, it records the old cluster's identity. The recovered member uses this to recognize former
 //!    members that connect to it, and makes them exit.
 //! 3. It sets a new cluster ID, so that the former members can never take part again.
@@ -120,7 +121,8 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
     Ok(report)
 }
 
-/// Whether the cluster has other members. The snapshot in `log` must cover all entries.
+/// Whether the old cluster has other members. This reads the configuration from the snapshot in `log`. That snapshot is
+/// up to date, because [`recover`] has applied all entries to it.
 fn has_others(log: &Restored<Batch>, identity: &Identity) -> bool {
     match log.snapshot.as_ref().and_then(|it| it.configuration.as_ref()) {
         Some(configuration) => configuration.seats.keys().any(|id| *id != identity.id),
@@ -168,7 +170,9 @@ fn answers(address: &str) -> bool {
     found.any(|address| TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_ok())
 }
 
-/// Checks `--skip-entry` against the log. Returns the entries that are still to be skipped, and a description.
+/// Checks `--skip-entry` against the log. Returns the entries that are still to be skipped, and a description for the
+/// operator. An entry that an earlier run of the command has already dropped is left out, so that the command can be
+/// repeated.
 fn entries_to_skip(settings: &Settings, identity: &Identity) -> Result<(BTreeSet<Index>, String), String> {
     let (mut skipped, mut report) = (BTreeSet::new(), String::new());
     if settings.skipped_entries.is_empty() {

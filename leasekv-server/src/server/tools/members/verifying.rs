@@ -5,7 +5,8 @@
 //!
 //! 1. The leader appends a checkpoint entry to the log. Each member that applies it keeps a frozen view of its keys at
 //!    that index.
-//! 2. Each member is asked for a *summary*: its number of keys, and one digest for each hash bucket of keys.
+//! 2. Each member is asked for a *summary*: its number of keys, and one digest for each *bucket*. The keys are divided
+//!    into buckets by their hash, in the same way on all members.
 //! 3. If the summaries differ, each member is asked for the digests of the individual keys in a few of the differing
 //!    buckets, so that the report can give examples.
 //! 4. The members are asked to release the checkpoint.
@@ -95,6 +96,7 @@ pub fn verify(
 
 /// One attempt to compare the members, at one checkpoint.
 struct Round<'r> {
+    /// A random number that identifies the checkpoint in all requests.
     id: String,
     /// Each member's ID and address.
     members: Vec<(&'r str, &'r str)>,
@@ -104,8 +106,10 @@ struct Round<'r> {
 }
 
 impl Round<'_> {
-    /// Sends `question` concurrently to the members whose positions in `members` satisfy `is_chosen`. Returns one
-    /// result for each member; those that were not chosen get [`Unanswered::Missed`].
+    /// Sends `question` concurrently to some members. The question is `SUMMARY`, a list of bucket numbers, or `FORGET`,
+    /// which releases the checkpoint. `is_chosen` selects the members by their position in `members`.
+    ///
+    /// Returns one result for each member. Those that were not chosen get [`Unanswered::Missed`].
     fn ask_all(
         &self,
         question: &str,
@@ -145,8 +149,9 @@ impl Round<'_> {
         let started = Instant::now();
         let (mut connection, mut reported) = (None, Reported::default());
         loop {
-            // Use the checkpoint's index as it was known before this request. Another thread may learn the index while
-            // the request is in flight.
+            // Each member is polled by its own thread, and the threads share the checkpoint's index once any member has
+            // reported it. Read the index before the request, so that it is not newer than the reply with which it is
+            // compared.
             let index = self.index.load(Ordering::Relaxed);
             let obstacle = match self.request(&mut connection, address, &request) {
                 Ok(reply) => {
@@ -260,7 +265,8 @@ fn most_common<'t>(texts: &[&'t str]) -> Option<&'t str> {
     texts.iter().all(|it| *it == most || count(it) < count(most)).then_some(most)
 }
 
-/// Returns the first buckets whose digests are not the same in all summaries.
+/// Returns up to [`MAX_NAMED`] buckets whose digests are not the same in all summaries. A summary is the number of
+/// keys, followed by the buckets' digests, separated by spaces.
 fn differing_buckets(summaries: &[&str]) -> Vec<usize> {
     let differing = summaries.windows(2).flat_map(|pair| {
         let digests = pair[0].split(' ').zip(pair[1].split(' ')).skip(1);
@@ -269,7 +275,8 @@ fn differing_buckets(summaries: &[&str]) -> Vec<usize> {
     differing.collect::<BTreeSet<_>>().into_iter().take(MAX_NAMED).collect()
 }
 
-/// Returns the names of the keys that are not the same in all lists.
+/// Returns the names of the keys that are not the same in all lists. Each list comes from one member, and has a line
+/// for each key, which begins with the key's digest.
 fn differing_keys<'t>(lists: &[&'t str]) -> BTreeSet<&'t str> {
     let mut keys: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (digest, key) in lists.iter().flat_map(|it| it.lines()).filter_map(|it| it.split_once(' ')) {

@@ -10,6 +10,7 @@ use crate::server::tools::resp::info_field;
 /// The latest result from each address.
 pub(super) type Answers = BTreeMap<String, Result<Answer, Failure>>;
 
+/// Why an address has no current [`Answer`].
 #[derive(Clone, Debug)]
 pub(super) enum Failure {
     /// The connection has not failed, but there is no recent reply.
@@ -24,7 +25,8 @@ pub(super) enum Failure {
 #[derive(Clone, Debug)]
 pub(super) struct Answer {
     pub(super) info: String,
-    /// The table of `member list`, or the leader's address if the server has redirected that request.
+    /// `Ok` with the table of `member list`, or `Err` with the leader's address if the server has redirected that
+    /// request.
     pub(super) list: Result<String, String>,
 }
 

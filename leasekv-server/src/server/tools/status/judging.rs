@@ -2,12 +2,19 @@
 //!
 //! The servers are first grouped by cluster; more than one cluster is reported as a split brain. Within a cluster, the
 //! reply of the server with the most current information, normally the leader, is the *view*. It supplies the list of
-//! members and their lag. Each member's row shows at most one problem: that it has not replied, or else a problem that
-//! it reports itself, or else a missing link or a long lag.
+//! members and their lag.
+//!
+//! Each member has a row in the report, which shows the first of these problems that applies:
+//!
+//! 1. The member has not replied.
+//! 2. The member reports a problem of its own, such as a full disk.
+//! 3. The member lacks a connection (a *link*) to or from another member.
+//! 4. The member lags far behind the leader.
 //!
 //! The verdict is:
 //!
-//! - *not serving*, if there is no leader, the leader has no working majority, or commits are stuck;
+//! - *not serving*, if there is no leader, commits are stuck, or the leader has no working majority (voters that are up
+//!   to date or catching up);
 //! - *serving with a problem*, if any row has a problem, or followers hear from a leader that has not replied;
 //! - *healthy* otherwise.
 
@@ -71,6 +78,8 @@ fn judge_cluster(answers: &Answers) -> Report {
         Some(view) => verdict(view, &rows),
         None => (Verdict::NotServing, "no member answers. If there are others, name them in --at".to_owned()),
     };
+    // Collect the notes, which are risks that do not change the verdict. These two `INFO` fields hold a server's own
+    // warnings about a possible split brain.
     let fields = [bootstrap_risk::FIELD, UNCHECKED_FIELD];
     let risks =
         answers.values().flatten().flat_map(|it| fields.map(|name| it.field(name))).flatten().map(str::to_owned);
@@ -132,6 +141,7 @@ fn answer_of<'a>(member: Listed<'_>, answers: &'a Answers) -> Option<&'a Answer>
     candidates.find(|answer| answer.field("member") == Some(member.id))
 }
 
+/// Builds a row from what a server reports about itself. The lag and the problem are left empty.
 fn own_row(address: &str, answer: Option<&Answer>) -> Row {
     let field = |name| Some(answer?.field(name)?.to_owned());
     let role = field("raft_role").map(|role| if role.ends_with("candidate") { "follower".to_owned() } else { role });
@@ -139,6 +149,7 @@ fn own_row(address: &str, answer: Option<&Answer>) -> Row {
     Row { id: field("member"), address: address.to_owned(), role, version, password, ..Row::default() }
 }
 
+/// Builds the row of a member that the `view` lists. `answer` is that member's own reply, if there is one.
 fn member_row(member: Listed<'_>, answer: Option<&Answer>, view: &Answer, answers: &Answers) -> Row {
     let lag = |name| match view.leads() && view.field("member") == Some(member.id) {
         true => Some(0),
@@ -150,7 +161,7 @@ fn member_row(member: Listed<'_>, answer: Option<&Answer>, view: &Answer, answer
         entries if answer.is_none() && entries == view.number("commit_index") => (None, None),
         entries => (entries, lag("follower_lag_ms")),
     };
-    // Whether the server of the view receives messages from this member; `None` if that is unknown.
+    // Whether the server that supplied the `view` receives messages from this member; `None` if that is unknown.
     let is_heard = match member.state {
         Some(state) => Some(state != "unreachable"),
         None if view.heard_leader() == Some(member.id) => Some(true),
@@ -178,7 +189,8 @@ fn member_row(member: Listed<'_>, answer: Option<&Answer>, view: &Answer, answer
 }
 
 /// Describes why a member has not replied. A busy member still sends keep-alive messages to its peers from a separate
-/// thread, and a frozen one does not. So `is_heard` distinguishes the two.
+/// thread, and a frozen one does not. `is_heard` says whether another server receives messages from this member, and so
+/// distinguishes the two cases.
 fn describe_absence(result: &Result<Answer, Failure>, is_heard: Option<bool>) -> String {
     let text = match (result, is_heard) {
         (Ok(_), _) => "unreachable: another server has its address",
@@ -218,6 +230,7 @@ fn own_problem(answer: &Answer) -> Option<String> {
     }
 }
 
+/// Returns the verdict for one cluster, and the reason that is printed with it.
 fn verdict(view: &Answer, rows: &[Row]) -> (Verdict, String) {
     if !view.leads() {
         return match view.heard_leader() {

@@ -19,7 +19,7 @@ use crate::server::tools::remote::{ErrorReply, NO_REPLY, RequestError, Server};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// A server whose latest reply is older than this counts as silent. This is also how long the first evaluation waits
-/// for addresses that have not replied, and how long a slow commit is remembered.
+/// for addresses that have not replied, and how long [`SlowCommits`] remembers a slow commit.
 const MAX_AGE: Duration = Duration::from_secs(2);
 /// Polling does not end early while a commit has been pending for this long, because it may turn out to be slow.
 const QUICK_COMMIT_MS: u64 = 100;
@@ -78,11 +78,14 @@ pub fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -> Resul
 /// report replaces a healthy one.
 #[derive(Default)]
 struct SlowCommits {
+    /// The last report with a slow commit, and when it was made.
     last_seen: Option<(Duration, Report)>,
 }
 
 impl SlowCommits {
-    /// Returns the final report; `None` if the servers must be asked again.
+    /// Returns the final report; `None` if the servers must be asked again. `report` is the current evaluation, and
+    /// `wait_ms` the highest `commit_wait_ms` of any server. `now` is the time since polling began, and `is_over` is
+    /// true once the timeout has passed.
     fn conclude(&mut self, report: Report, wait_ms: Option<u64>, now: Duration, is_over: bool) -> Option<Report> {
         self.last_seen.take_if(|(at, _)| now >= *at + MAX_AGE);
         let is_healthy = report.verdict == Verdict::Healthy;

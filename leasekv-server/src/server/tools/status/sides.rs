@@ -1,12 +1,15 @@
 //! Groups the servers that have replied by cluster, to detect a split brain. Each group is called a *side*.
 //!
 //! Terms and member IDs can be compared only within one cluster, so this must happen before the replies are evaluated.
-//! Cluster IDs alone are not enough: a new cluster and old releases report none, and separate clusters can have the
-//! same ID. Two servers count as separate if any of these holds:
+//! Cluster IDs alone are not enough: a new cluster and releases up to 0.7.0 report none, and separate clusters can have
+//! the same ID. Two servers count as separate if any of these holds:
 //!
 //! - They report different cluster IDs.
-//! - One has no cluster ID, and a reason for not being ready shows that they belong to different clusters.
-//! - Each leads a working cluster, and they do not both list each other as members.
+//! - At least one of them has no cluster ID, and the `not_ready_reason` in one server's `INFO` shows a conflict. Either
+//!   a server says that a peer belongs to another cluster, or it says that a peer remembers it with another data
+//!   directory.
+//! - Each leads a working cluster, and at least one of them does not list the other as a member. A cluster is *working*
+//!   if its leader reports a majority of voters that are up to date or catching up, or is the only member.
 //!
 //! The servers are processed in order of how reliable their information is, working leaders first. A server starts a
 //! new side if it is separate from the first server of every existing side. Otherwise it joins the side for which
@@ -25,7 +28,7 @@ use crate::server::tools::resp::info_lines;
 /// unreachable.
 pub(super) fn split(answers: &Answers) -> Vec<Answers> {
     let mut servers: Vec<_> = answers.iter().filter_map(|(address, it)| Some((address, it.as_ref().ok()?))).collect();
-    servers.sort_by_cached_key(|(_, answer)| Reverse((is_complete(answer), answer.rank())));
+    servers.sort_by_cached_key(|(_, answer)| Reverse((leads_working_cluster(answer), answer.rank())));
     let foreign = Failure::Unavailable("unreachable: a server of another cluster has its address".to_owned());
     let mut none = answers.clone();
     none.values_mut().filter(|it| it.is_ok()).for_each(|it| *it = Err(foreign.clone()));
@@ -41,10 +44,11 @@ pub(super) fn split(answers: &Answers) -> Vec<Answers> {
     sides.into_iter().map(|(_, side)| side).collect()
 }
 
-/// The evidence that `other` is in the same cluster as `view`, as a sort key with the strongest evidence first.
+/// The evidence that the server `other` belongs to the side whose first server is `view`. The result is a sort key,
+/// with the strongest kind of evidence first.
 ///
-/// Several kinds are needed because, with `--peers`, two clusters can list the same members, and the newer cluster has
-/// no cluster ID until all of those members have joined it.
+/// No single kind of evidence is enough. Two clusters that were started with the same `--peers` list the same members.
+/// The newer cluster also has no cluster ID until all of those members have joined it.
 fn closeness(view: &Answer, other: &Answer) -> [bool; 4] {
     let is_same = |name| view.field(name) == other.field(name);
     let follows = other.heard_leader().is_some() && is_same("leader") && is_same("term");
@@ -53,20 +57,24 @@ fn closeness(view: &Answer, other: &Answer) -> [bool; 4] {
 
 /// Whether a server leads a working cluster: it has a majority, or it is the only member. A single server counts even
 /// if it has stopped serving.
-fn is_complete(answer: &Answer) -> bool {
+fn leads_working_cluster(answer: &Answer) -> bool {
     answer.has_majority() || answer.leads() && answer.members().len() == 1
 }
 
+/// Whether two servers belong to different clusters, by the three rules in the module comment. `view` is the first
+/// server of a side.
 fn are_separate(view: &Answer, other: &Answer) -> bool {
     let says = |answer: &Answer, text| answer.field("not_ready_reason").is_some_and(|it| it.contains(text));
     let ids_differ = match (view.field("cluster_id"), other.field("cluster_id")) {
         (Some(one), Some(other)) => one != other,
         // A new cluster has no ID yet, and releases up to 0.7.0 show none.
         _ => {
-            is_complete(view) && says(other, OF_ANOTHER_CLUSTER) || says(view, REMEMBERS_ANOTHER) && !lists(view, other)
+            leads_working_cluster(view) && says(other, OF_ANOTHER_CLUSTER)
+                || says(view, REMEMBERS_ANOTHER) && !lists(view, other)
         }
     };
-    ids_differ || is_complete(view) && is_complete(other) && !(lists(view, other) && lists(other, view))
+    ids_differ
+        || leads_working_cluster(view) && leads_working_cluster(other) && !(lists(view, other) && lists(other, view))
 }
 
 /// Whether `view` names `other` as a member, with the ID and the address that `other` has for itself.
