@@ -16,6 +16,9 @@
 //!   place.
 //! - A *queue* holds the waiters at one key that compete for the same elements, in the order of their arrival.
 //! - A *trial* is the leader's tentative run of requests before it logs the resulting writes.
+//! - A pop is *admitted* when the member decides, on its arrival, whether it goes through the log at once.
+//! - A member *defers* its pops, that is, wakes none of them, while the leader's responses are overdue.
+//! - A request is *narrowed* for one run by dropping its keys of the wrong type, or by reordering its keys.
 //!
 //! # The method
 //!
@@ -80,8 +83,8 @@
 //!
 //! `Arrived` is the state of every waiter that is in no queue and has no element reserved. That covers three cases:
 //!
-//! - The request is new. Readers skip `admit`, and so do pops while the log version has no trials. They stay `Arrived`
-//!   during their first run.
+//! - The request is new. Readers skip `admit`. Pops skip it too while the cluster uses an old log format without
+//!   trials. Such requests stay `Arrived` during their first run.
 //! - The request is [paused](super::paused) until its client has read earlier replies. It runs later in this state.
 //! - The request was refused, redirected or malformed, and already has its error. The leftover waiter has no effect,
 //!   and is removed when its connection closes or sends the next blocking request.
@@ -100,7 +103,7 @@ use crate::redis::{Error, Group, Keyspace, Spec};
 use leasekv::consensus::{Index, Time};
 
 /// Whether a request may have to wait for data. `XREAD` and `XREADGROUP` do so only with the option `BLOCK`. `args` may
-/// begin with a database prefix.
+/// begin with a database prefix, such as `#1` for database 1.
 pub(crate) fn may_wait(spec: &Spec, args: &[&[u8]]) -> bool {
     let has_option = || XreadArgs::parse(split_prefix(args).1).is_ok_and(|reading| reading.timeout.is_some());
     spec.may_block() && (spec.properties.group != Group::Stream || has_option())
@@ -120,11 +123,12 @@ pub(crate) enum Admission {
 pub(crate) enum SkipCheck {
     /// The usual case: without an element, the pop only checks.
     Never,
-    /// Skip the check if no older pop waits for the same keys. This is for a pop that may follow its own client's
-    /// unapplied push, and for a member that is deferring its pops and so would not wake this one.
+    /// Skip the check if no older pop waits for the same keys. This is used in two cases. The pop's own client may have
+    /// sent a push that is not applied yet. Or the member is deferring its pops, and so would not wake this pop from a
+    /// queue.
     IfOldest,
-    /// The link to the leader is so slow that the client may give up before a second round trip ends. The element would
-    /// then be popped and lost.
+    /// Always skip the check, because the connection to the leader is very slow. A check and then a pop would take two
+    /// round trips. The client may give up during the second one, and the popped element would be lost.
     Always,
 }
 
@@ -176,7 +180,7 @@ pub(crate) struct Blocked {
     newcomers: Vec<Position>,
 }
 
-/// Arrivals and departures.
+/// How waiters begin and end.
 impl Blocked {
     /// The number of queued waiters.
     pub(crate) fn len(&self) -> usize {
@@ -324,7 +328,7 @@ impl Blocked {
     fn end(&mut self, position: Position) -> Waiter {
         self.claims.release(position);
         let waiter = self.waiters.remove(position);
-        // It may not have taken the element that was reserved for it, so the next waiters must be examined.
+        // The waiter may have left the element that was reserved for it, so the next waiters must be examined.
         if waiter.state.is_underway() {
             self.note_changes(waiter.wait.keys.iter().copied().map(Some));
         }
@@ -397,9 +401,10 @@ impl Blocked {
             self.changed.append(&mut self.deferred);
         }
         let mut wakeups = self.examine_changed(keyspace, now, defers_pops, &may_claim);
-        // The null reply of a timeout means that the keys were empty. A pop that has only made way has never seen them
-        // empty, so it runs instead of timing out. While pops are deferred, it runs without waiting for its deadline:
-        // over a slow link, the reply would otherwise come long after the timeout, when the client may be gone.
+        // The null reply of a timeout means that the keys were empty. A pop that has only made way has never seen its
+        // keys empty, so it runs instead of timing out. While pops are deferred, such a pop runs without waiting for
+        // its deadline: over a slow link, the reply would otherwise come long after the timeout, when the client may be
+        // gone.
         let is_due = |deadline| deadline <= now || defers_pops && deadline != Time::NEVER;
         for (_, position) in self.waiters.deadlines().take_while(|(deadline, _)| is_due(*deadline)) {
             let waiter = &self.waiters[position];
@@ -498,8 +503,9 @@ impl Blocked {
         self.waiters.queues(key).filter(|queue| queue.pops).collect()
     }
 
-    /// During a trial, takes the oldest pop of `queue` that gets an element or must fail, with its error in the second
-    /// case. The caller must run it immediately, and add it to [`Served`](super::served::Served).
+    /// During a trial, takes the oldest pop of `queue` that gets an element or must fail. In the second case, the error
+    /// is returned with the pop. The caller must run the pop immediately, and add it to
+    /// [`Served`](super::served::Served).
     pub(crate) fn take_pop(
         &mut self,
         key: KeyId,
@@ -547,8 +553,8 @@ impl Blocked {
             // those of the last reader that found no data.
             let is_woken = wakeups.ready.contains_key(&position);
             if is_woken || wakeups.failed.contains_key(&position) || without_data == Some(&waiter.wait.request) {
-                // A woken pop may take its element from this key. If it takes another, this key is examined again when
-                // the pop ends.
+                // A woken pop may take its element from this key, so count it. If the pop uses another of its keys,
+                // this key is examined again when the pop ends.
                 taken += usize::from(is_woken && queue.pops);
                 continue;
             }

@@ -3,16 +3,19 @@
 //! Each member wakes its own blocked clients. The leader sees a push first, so its clients would get every element, and
 //! workers at the followers would starve.
 //!
-//! To prevent that, a member announces each blocked pop to the others. This *claim* has the pop's keys and the [logical
-//! time](Claims::since) of its arrival. Before a member wakes one of its own pops, it leaves one element for each older
-//! claim on the key. For example, if A blocks at a follower and then B at the leader, the leader leaves the next
-//! element in the list. The follower applies the push, runs A's pop, and releases the claim.
+//! To prevent that, a member announces each blocked pop to the others. The announcement is called a *claim*. It has the
+//! pop's keys and the [logical time](Claims::since) of its arrival. Before a member wakes one of its own pops, it
+//! leaves one element for each older claim on the key. For example, if A blocks at a follower and then B at the leader,
+//! the leader leaves the next element in the list. The follower applies the push, runs A's pop, and releases the claim.
 //!
 //! If the element is not taken within [`YIELD_TIMEOUT`], the claiming member may have failed, so its claims on that key
 //! are dropped.
 //!
 //! Claims only affect who is woken first; the log decides who gets an element. A lost claim lets a younger client win,
 //! and an outdated one causes a short delay.
+//!
+//! A member numbers its blocking requests in the order of their arrival. That number is a request's *position*; it is
+//! not a log index. A *rival* is a client that is blocked at another member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -36,17 +39,17 @@ pub struct Claim {
     /// When the request arrived: see [`Claims::since`].
     since: Index,
     keys: Vec<KeyId>,
-    /// Its consumer group, if any.
+    /// The consumer group of an `XREADGROUP`. Empty for other commands.
     group: Vec<u8>,
 }
 
-/// Identifies a blocked request in the cluster: its member, and its sequence number there.
+/// Identifies a blocked request in the cluster: its member, and its position there.
 type Claimant = (Id, u64);
 /// Another member's blocked request. The logical time of its arrival comes first, so that the oldest sorts first.
 type Rival = (Index, Claimant);
 const OLDEST: Rival = (Index::ZERO, (Id(0), 0));
 
-/// The hash of a consumer group's name, which is empty for lists and sorted sets.
+/// The hash of a consumer group's name. Pops from lists and sorted sets use the empty name.
 pub(crate) type GroupId = u64;
 
 pub(crate) fn group_id(name: &[u8]) -> GroupId {
@@ -61,6 +64,7 @@ struct StoredClaim {
     group: GroupId,
 }
 
+/// The claims that this member has announced, and those that it has received.
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
     /// When each of this member's claims was last announced, by its position.
@@ -169,6 +173,7 @@ impl Claims {
         }
     }
 
+    /// When [`drop_overdue`](Self::drop_overdue) must next be called; `None` if no element is being left for a rival.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.yielding.values().map(|(_, at)| *at).min()
     }

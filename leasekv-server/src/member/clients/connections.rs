@@ -10,6 +10,17 @@
 //!
 //! A connection's requests must run in order. So this module counts each connection's unanswered requests on each path,
 //! which shows whether a new request has to wait behind earlier ones.
+//!
+//! Terms:
+//!
+//! - The *standalone port* serves clients that expect a single Redis server, and so cannot follow a redirect. Other
+//!   clients use the `--listen` port.
+//! - The *log version* is the version of the log format that the cluster uses. It rises after an upgrade.
+//! - A forwarded request *runs at a log position* if it must wait until the log is applied up to the point that the
+//!   leader has given it. That is so for writes, and for the reads that must follow them.
+//! - A *trial* is the leader's tentative run of requests, before it logs the resulting writes.
+//! - A blocked pop is [*served*](super::served) if it has run in a trial, and its reply waits for the commit.
+//! - A read is [*paused*](super::paused) while its client has too many replies that it has not taken yet.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -75,6 +86,7 @@ impl Table {
     }
 }
 
+/// All that a member keeps for its clients, except the requests that wait on one of the two paths.
 #[derive(Debug)]
 pub(crate) struct Clients {
     table: Table,
@@ -113,7 +125,8 @@ impl Clients {
         self.table.entries.iter().filter(|(_, client)| client.port == Port::Standalone).map(|(id, _)| *id)
     }
 
-    /// Forgets a connection, whose requests may still take effect. Returns whether it was known.
+    /// Forgets a connection, whose requests may still take effect. Returns whether the connection had an entry in the
+    /// table or paused requests.
     pub(crate) fn remove(&mut self, connection: ConnectionId) -> bool {
         self.blocked.cancel(connection);
         self.blocked.refusals.remove(&connection);
@@ -204,8 +217,8 @@ impl Clients {
         true
     }
 
-    /// Whether a read that is about to run must be paused. It is never paused while its connection has unanswered
-    /// direct requests or forwarded writes, because those would run before it although they came later.
+    /// Whether a read that is about to run must be paused. The read is never paused while its connection has unanswered
+    /// direct requests or forwarded writes. Those requests came after the read, and would overtake it.
     #[inline]
     pub(crate) fn must_pause(&self, read: &Submitted, args: &[&[u8]]) -> bool {
         self.paused.is_due(read, args, self.replies.bytes())
@@ -248,8 +261,9 @@ impl Clients {
         self.block_if_empty(request, args, keyspace);
     }
 
-    /// Runs a request and adds its reply, unless the replies take more than `max_reply_bytes` already. In that case the
-    /// connection may be closed instead, and a write runs all the same.
+    /// Runs a request and adds its reply. If the buffered replies already exceed `max_reply_bytes`, the connection may
+    /// be closed instead of getting the reply. Its later reads are then skipped, but its writes still run, because they
+    /// are in the log.
     fn add_reply(&mut self, request: &Submitted, run: impl FnOnce(&mut Reply<'_>)) {
         if !self.replies.is_flooded(request.connection) {
             let before = self.replies.bytes();
@@ -387,9 +401,9 @@ impl Clients {
         self.blocked.note_changes(keyspace.changed_keys());
     }
 
-    /// Times out the blocked pops that were due to get the elements of a list or sorted set that has just expired.
-    /// Redis would have served them at the push, before the expiry. After the null reply, their client libraries send
-    /// the request again.
+    /// Handles lists and sorted sets that have expired before blocked pops could take their elements. Redis would have
+    /// served those pops at the push, before the expiry. Here the elements are gone, so the oldest pops, one for each
+    /// element, get the null reply of a timeout. Their client libraries then send the request again.
     pub(crate) fn note_expired(&mut self, keyspace: &mut Keyspace) {
         for (key, kind, elements) in keyspace.take_expired_queues() {
             self.blocked.oldest_pops(key, kind, elements).into_iter().for_each(|connection| self.unblock(connection));
@@ -405,13 +419,15 @@ impl Clients {
         self.tracking.note_snapshot(keyspace, &mut self.replies);
     }
 
+    /// Call this at the end of each iteration of the event loop.
     pub(crate) fn end_turn(&mut self) {
         self.tracking.end_turn(&mut self.replies);
         self.paused.end_turn();
     }
 
     /// Removes and returns the blocked requests for which data has arrived. Pops on the forwarded path are announced to
-    /// the other members, so that all are served in the order of their arrival.
+    /// the other members, so that all are served in the order of their arrival. With `defers_pops`, pops stay blocked:
+    /// see [`Blocked::take_ready`].
     pub(crate) fn take_ready(&mut self, core: &Core, defers_pops: bool) -> Vec<Packed> {
         // Do not reserve an element for a client that is not reading its replies.
         self.paused.connections().for_each(|connection| self.blocked.note_not_run(connection));

@@ -1,7 +1,9 @@
-//! The unanswered requests on the direct path, on which only the leader serves clients.
+//! The unanswered requests on the *direct path*. On this path, only the leader serves clients, and a follower redirects
+//! them. On the other path, a follower [forwards](crate::member::forwarding) its clients' requests to the leader.
 //!
-//! The leader batches many requests into one log entry; such a batch is a *proposal*. An unanswered request is in one
-//! of five states:
+//! The leader batches many requests into one log entry; such a batch is a *proposal*. The leader may first run a
+//! proposal tentatively, in a *trial*, and log the resulting writes instead, which can take several entries. An
+//! unanswered request is in one of five states:
 //!
 //! - *unconfirmed*: it is a read that waits for a *round* of heartbeats to confirm the leadership, because the leader has
 //!   no lease. Later requests of the same connection wait in this state too.
@@ -16,8 +18,9 @@
 //! It disconnects the clients that sent those writes, and drops their gathered and held requests.
 //!
 //! A connection's requests must not run with an unreported gap: if one is dropped without an error reply, no later one
-//! may run. A client that has disconnected cannot get an error. So its requests are not retried after a leader change,
-//! and if one of them times out, all later ones are dropped too.
+//! may run. The requests of a client that has disconnected still run, but that client cannot get an error. So its
+//! requests are not retried after a leader change. And if one of its requests times out, all its later ones are dropped
+//! too.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
@@ -73,7 +76,8 @@ impl Requests {
         self.proposed.iter().map(|in_flight| &in_flight.proposal)
     }
 
-    /// The size of the writes that are not in the log yet, plus the padding that all pending `SETRANGE` commands can add.
+    /// The size of the writes that are not in the log yet, plus the zeros with which all pending `SETRANGE` commands
+    /// can pad their values.
     pub(crate) fn unlogged_bytes(&self) -> usize {
         let proposals = self.in_flight().chain(&self.gathered);
         proposals.map(|proposal| proposal.writes.len() + proposal.gap_bytes).sum::<usize>()
@@ -107,7 +111,8 @@ impl Requests {
     }
 
     /// Whether a request must queue behind the unconfirmed reads, because its connection has a request among them. A
-    /// request that the server itself has made always must: it may end the `WATCH` of any connection.
+    /// request that the server itself has made always queues behind them. Such a request may remove the watches of any
+    /// connection, so it must not overtake that connection's `EXEC`.
     pub(crate) fn is_behind_unconfirmed(&self, request: &Submitted) -> bool {
         self.unconfirmed.first().is_some() && (!request.has_client() || self.unconfirmed.has(request.connection))
     }
@@ -129,8 +134,10 @@ impl Requests {
         self.unconfirmed.first().is_some_and(|first| first.is_write() || is_confirmed(first.arrived_at, core))
     }
 
-    /// Removes and returns all unconfirmed requests, and the connections among theirs whose clients have disconnected.
-    /// Dispatching a request can register its connection again, so the caller must remove those connections afterwards.
+    /// Removes and returns all unconfirmed requests, so that the caller can dispatch them again.
+    ///
+    /// Also returns the connections of those requests whose clients have disconnected. Dispatching a request registers
+    /// its connection in `clients` again, so the caller must remove these connections afterwards.
     pub(crate) fn take_unconfirmed(&mut self, clients: &mut Clients) -> (VecDeque<Packed>, BTreeSet<ConnectionId>) {
         let all = self.unconfirmed.take_all();
         let requests = all.iter().map(|(request, _)| request);
@@ -155,7 +162,8 @@ impl Requests {
         &self.gathered
     }
 
-    /// Removes the proposal for the next log entry, which may be empty. Its requests still count as waiting.
+    /// Removes the proposal for the next log entry, which may be empty. `Clients` still counts its requests as
+    /// unanswered.
     pub(crate) fn next_proposal(&mut self) -> Proposal {
         self.gathered.pop_front().unwrap_or_default()
     }
@@ -263,7 +271,8 @@ impl Requests {
         !self.held.is_empty()
     }
 
-    /// Restores the order in which held requests time out, after some were dispatched again.
+    /// Sorts the held requests by arrival time, because only the first one is checked for a timeout. Call this after
+    /// dispatching requests again, which can put an older request behind newer ones.
     pub(crate) fn sort_held(&mut self) {
         self.held.make_contiguous().sort_by_key(|(request, _)| request.arrived_at);
     }
@@ -298,8 +307,10 @@ impl Requests {
     /// Times out the requests that have waited too long for a commit or for a leader.
     ///
     /// If a request's entry is not committed in time, its outcome is unknown, so the connection is closed without a
-    /// reply. Such connections are closed first. Otherwise the client could get the refusal of a later request that
-    /// waits for a leader, and take it for the missing reply.
+    /// reply. A request that has not entered the log is refused with `CLUSTERDOWN`.
+    ///
+    /// The connections are closed before any request is refused. Otherwise a client could mistake the refusal of a
+    /// later request for the missing reply.
     pub(crate) fn handle_timeouts(&mut self, now: Time, options: &Options, progress: &Progress, clients: &mut Clients) {
         let mut lost = BTreeSet::new();
         let is_late =

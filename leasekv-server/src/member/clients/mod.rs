@@ -1,6 +1,10 @@
 //! The state that a member keeps for its clients: requests that wait, replies that the driver has not taken yet, and
 //! the keys that clients cache.
 //!
+//! The *driver* is the code that does the member's I/O, such as the server's event loop. A *trial* is the leader's
+//! tentative run of requests, before it logs the resulting writes. "Both ports" are `--listen`, whose clients are
+//! redirected to the leader, and the standalone port, whose clients stay at this member.
+//!
 //! | module | contents |
 //! | --- | --- |
 //! | `request` | a request, and the connection that it came from |

@@ -1,11 +1,12 @@
 //! Pauses a connection's reads until its client has taken earlier replies.
 //!
 //! A short pipeline of reads, such as many `GET`s of a large value, can produce more reply data than fits into memory.
-//! The driver limits the requests that it submits by estimating their replies, but an estimate can be far too low.
+//! The *driver*, which is the server's event loop, estimates the size of each reply and limits the requests that it
+//! submits to the member. But an estimate can be far too low.
 //!
 //! So a read that is about to run is *paused* if its connection, or all connections together, have produced too many
-//! bytes of replies in this turn of the event loop. It is also paused if the driver has no room for the connection's
-//! replies.
+//! bytes of replies in this *turn*, that is, in this iteration of the event loop. It is also paused if the driver has
+//! no room for the connection's replies.
 //!
 //! A paused read has had no effect, so it can later be dispatched like a new request. To keep the order, all later
 //! requests of the connection are queued behind it, and the driver submits no further ones.
@@ -16,7 +17,8 @@ use super::blocked::may_wait;
 use super::request::{ConnectionId, Packed, Submitted, packed};
 use crate::budget::Budget;
 
-/// The bytes of replies that a connection gets in one turn before its reads are paused.
+/// The bytes of replies that a connection gets in one turn before its reads are paused. The server uses the `usual`
+/// value; tests may lower the limit as far as `least`.
 pub(crate) const REPLY_BYTES_PER_TURN: Budget = Budget { usual: 16 << 20, least: 512 };
 
 /// The paused requests. Their number is bounded by each connection's limit on unanswered requests.
@@ -82,6 +84,7 @@ impl Paused {
         _ = if is_full { self.full.insert(connection) } else { self.full.remove(&connection) };
     }
 
+    /// Resets the connections' counts of reply bytes for the next turn.
     pub(super) fn end_turn(&mut self) {
         self.produced.clear();
     }

@@ -1,8 +1,14 @@
 //! A *proposal* is a batch of client requests that the leader puts into one log entry.
 //!
 //! Only the writes are stored in the entry. The reads wait for it, so that each request runs in the order of its
-//! arrival. The leader may instead run the requests first, in a *trial*, and log the resulting writes. A large result
-//! takes several entries.
+//! arrival.
+//!
+//! Some requests are *expensive*: they can take far more time or memory than their size shows, as a script can. The
+//! leader runs a proposal with such a request tentatively, in a *trial*, and logs the resulting writes instead of the
+//! requests. A large result takes several entries.
+//!
+//! A short `SETRANGE` can create a long value, because Redis fills the gap before the offset with zeros. The sizes in
+//! this module therefore include that *padding*.
 
 use std::ops::Range;
 
@@ -32,6 +38,7 @@ impl Load {
         Load::of_padded_write(spec, args, packed_bytes + padding_bytes(spec, args))
     }
 
+    /// Like [`of_write`](Self::of_write), if `bytes` already includes the padding.
     pub(crate) fn of_padded_write(spec: &Spec, args: &[&[u8]], bytes: usize) -> Load {
         Load { bytes, growth: bytes + args.len() * BYTES_PER_WORD, is_expensive: spec.is_costly(args) }
     }
@@ -52,8 +59,9 @@ pub(crate) struct Proposal {
     pub requests: Vec<Submitted>,
     /// The encoded arguments of all write requests. They are dropped when the entry is proposed.
     pub writes: Vec<u8>,
-    /// The byte range of this proposal's writes in the log entry. A [mark](crate::redis::marks) may precede them, and
-    /// requests that other members have forwarded may follow.
+    /// The byte range of this proposal's writes in the log entry. They need not fill the entry. A
+    /// [mark](crate::redis::marks), which is an internal record that changes no data, may precede them. Requests that
+    /// other members have forwarded may follow.
     pub logged: Range<usize>,
     /// The arguments of all read requests, encoded one after the other.
     reads: Vec<u8>,
@@ -69,6 +77,7 @@ pub(crate) struct Proposal {
     pub tried: Option<TriedReplies>,
 }
 
+/// The replies that a trial has prepared for the requests of one proposal.
 #[derive(Debug, Default)]
 pub(crate) struct TriedReplies {
     pub replies: Replies,

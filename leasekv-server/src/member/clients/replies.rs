@@ -21,7 +21,7 @@ const LONG_REPLY_BYTES: Budget = Budget { usual: 32 << 10, least: 8 };
 const KEPT_SLOTS: usize = 1 << 16;
 const KEPT_BYTES: usize = 1 << 20;
 
-/// The outcome of a request.
+/// The *outcome* of a request: what the event loop must send to the client, or do with the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outgoing<'a> {
     /// The encoded reply. A long one is owned, so the receiver can keep it without a copy.
@@ -69,7 +69,7 @@ pub(crate) struct Replies {
     /// All replies but the long ones, one after the other.
     shared: Vec<u8>,
     long_bytes: usize,
-    /// The connections that must be closed because the memory limit for replies was exceeded.
+    /// The *flooded* connections: those that must be closed because the memory limit for replies was exceeded.
     flooded: BTreeSet<ConnectionId>,
     closed: BTreeSet<ConnectionId>,
 }
@@ -100,9 +100,11 @@ impl Replies {
         self.slots.push((to, Slot::LongReply(long)));
     }
 
-    /// Like [`add`](Self::add), but closes the connection instead if the buffered replies already exceed `max_bytes`. A
-    /// short reply is still added, unless the previous item was for the same connection. So a client that sends one
-    /// small request at a time is not disconnected because of other clients' replies.
+    /// Like [`add`](Self::add), but closes the connection instead if the buffered replies already exceed `max_bytes`.
+    ///
+    /// There is one exception, so that a client that sends one small request at a time is not disconnected because of
+    /// other clients' replies: a reply of up to [`SHORT_REPLY_BYTES`] is still added, unless the previous item in the
+    /// buffer is for the same connection.
     pub(crate) fn add_within(
         &mut self,
         max_bytes: usize,
@@ -145,8 +147,8 @@ impl Replies {
         }
     }
 
-    /// Takes back the most recent reply if `is_withheld` returns `true` for it, and returns whether it has. This lets a
-    /// blocking command such as `BLPOP` wait instead of replying nil.
+    /// Removes the most recent reply if `is_withheld` returns `true` for it. Returns whether the reply was removed.
+    /// This lets a blocking command such as `BLPOP` wait instead of replying nil.
     pub(crate) fn withhold(&mut self, is_withheld: impl FnOnce(&[u8]) -> bool) -> bool {
         let (shared, long, reply) = match self.slots.last() {
             Some(&(_, Slot::Reply(length))) => (length, 0, &self.shared[self.shared.len() - length..]),
@@ -188,7 +190,7 @@ impl Replies {
         self.closed.insert(connection);
     }
 
-    /// Whether an instruction to close `connection` is buffered, which the driver has not taken yet.
+    /// Whether an instruction to close `connection` is buffered, which the event loop has not taken yet.
     #[inline]
     pub(crate) fn is_closed(&self, connection: ConnectionId) -> bool {
         !self.closed.is_empty() && self.closed.contains(&connection)

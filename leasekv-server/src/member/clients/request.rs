@@ -1,4 +1,10 @@
 //! A client's request, and the connection that it came from.
+//!
+//! Terms:
+//!
+//! - The *driver* is the code that does the member's I/O, such as the server's event loop.
+//! - A member has two ports for clients: see [`Port`].
+//! - A request is *forwarded* if the client's member passes it to the leader, instead of redirecting the client.
 
 use std::sync::Arc;
 
@@ -11,19 +17,23 @@ use leasekv::consensus::Time;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// A placeholder connection for a request that the server itself makes on behalf of a client of the standalone port.
-/// The reply is dropped.
+/// A placeholder connection for a request that the server itself makes, and that is forwarded to the leader. The reply
+/// is dropped. An example is the request that removes the watches of a client.
+///
+/// The server uses this ID if it acts for a client of the standalone port, whose own requests are forwarded too.
 pub const NOBODY: ConnectionId = ConnectionId(u64::MAX);
-/// Like [`NOBODY`], for a request that is not forwarded.
+/// Like [`NOBODY`], but the request is not forwarded, so only the leader runs it. The server uses this ID if it acts
+/// for a client whose own requests are not forwarded, such as a client of the `--listen` port.
 pub(crate) const NOBODY_DIRECT: ConnectionId = ConnectionId(0);
 
 /// The port at which a client has connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Port {
-    /// The `--listen` port. Its clients are redirected to the leader.
+    /// The `--listen` port. A follower redirects its clients to the leader.
     #[default]
     Listen,
-    /// The standalone port. Its clients stay at this member, and never see a redirect.
+    /// The *standalone port*, at which the cluster looks like a single Redis server. Its clients never see a redirect,
+    /// because the member forwards their requests.
     Standalone,
 }
 
@@ -42,7 +52,8 @@ pub struct Request {
     pub arrived_at: Time,
 }
 
-/// Which `MONITOR` clients may see a client's requests. An operator's requests are shown only to operators.
+/// Which `MONITOR` clients may see a client's requests. The requests of an *operator*, a client that may administer the
+/// cluster, are shown only to other operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Viewers {
     All,
@@ -61,11 +72,14 @@ pub(crate) struct Interest {
 }
 
 impl Interest {
+    /// Whether client tracking or `MONITOR` must observe the request. `tracks_reads` needs no test, because it is set
+    /// only for a client that has tracking on.
     #[inline]
     pub(crate) fn is_any(self) -> bool {
         self.is_of_tracker || self.shows_calls.is_some()
     }
 
+    /// Whether the commands that the request's scripts call must be recorded.
     pub(crate) fn needs_calls(self) -> bool {
         self.tracks_reads || self.shows_calls.is_some()
     }
@@ -103,9 +117,11 @@ impl Submitted {
         }
     }
 
-    /// Whether this is an `XREADGROUP` that only checks. In Redis, the command creates its consumer even if it finds no
-    /// data, so the server sends a separate write for that, the *poll*. The check is ordered behind the poll in the
-    /// log, so that the consumer exists when the client gets a reply.
+    /// Whether this is an `XREADGROUP` that finds no data, and so [runs as a read](Self::only_checks) before it blocks.
+    ///
+    /// In Redis, the command creates its consumer even if it finds no data. A read cannot do that, so the server first
+    /// submits a separate write that only creates the consumer. The code calls that write the *poll*. This read must
+    /// wait for the poll's log entry, so that the consumer exists when the client gets a reply.
     pub(crate) fn follows_poll(&self) -> bool {
         self.only_checks && self.spec.properties.group == Group::Stream
     }

@@ -1,4 +1,5 @@
-//! Holds the replies to blocked pops that the leader has *served*, until their log entry commits.
+//! Holds the replies to blocked pops, such as `BLPOP`, until their log entry commits. A pop is *served* once the leader
+//! has given it an element, which is not final before that commit.
 //!
 //! The leader may run writes tentatively, in a *trial*, and then log the result, the *outcome*. If a push in a trial
 //! gives a blocked client its element, the leader runs that client's pop right after the push, as Redis does. The push
@@ -24,6 +25,7 @@ use leasekv::consensus::{Index, LogId, Term, Time};
 /// another member.
 pub(crate) const SERVED_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A served pop, with its encoded arguments and the reply that its client gets after the commit.
 #[derive(Debug)]
 pub(crate) struct Pop {
     /// The request, with `arrived_at` set to the time of the trial.
@@ -62,13 +64,13 @@ impl Served {
         moves.map(|pop| (pop.request.connection, destination(&pop.args))).collect()
     }
 
-    /// The term in which the oldest pop was tried.
+    /// The term of the oldest pop's trial.
     #[cfg(test)]
     pub(crate) fn first_term(&self) -> Option<Term> {
         self.pops.front().map(|(_, term, _)| *term)
     }
 
-    /// When the oldest pop was tried.
+    /// The time of the oldest pop's trial.
     pub(crate) fn first_tried(&self) -> Option<Time> {
         self.pops.front().map(|(pop, ..)| pop.request.arrived_at)
     }
@@ -84,8 +86,9 @@ impl Served {
         unlogged.for_each(|(.., index)| *index = Some(last.index));
     }
 
-    /// Removes the oldest pop if applying the entry `applied` has decided its result. Also returns whether the pop has
-    /// committed, which is so only if `applied` is its own entry.
+    /// Removes the oldest pop if applying the entry `applied` has decided its result. The flag is `true` if the pop has
+    /// committed, that is, if `applied` is the last entry of the pop's outcome. It is `false` if a later leader has
+    /// replaced that entry.
     pub(super) fn take_settled(&mut self, applied: LogId) -> Option<(Pop, bool)> {
         // Terms never decrease along the log. So once an entry of a later term is applied, the pop's entry can no
         // longer commit, whatever its index.

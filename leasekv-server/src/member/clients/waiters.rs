@@ -4,8 +4,14 @@
 //! which indexes contain a waiter. Only [`Waiters::set_state`] changes a state, and it updates those indexes in the
 //! same step, so they cannot disagree.
 //!
-//! [`blocked`](super::blocked) decides when a state changes, and lists the transitions. A *pop* is a waiter that
-//! consumes an element; a *reader* (`XREAD`) does not.
+//! [`blocked`](super::blocked) decides when a state changes, and lists the transitions.
+//!
+//! Terms:
+//!
+//! - A *pop* is a waiter that consumes an element. A *reader* (`XREAD`) does not.
+//! - A new pop is *admitted* when `blocked` decides whether it goes through the log or only checks its arguments.
+//! - The queues at a key are *examined* when `blocked` looks for waiters that the key now has data for.
+//! - A *trial* is the leader's tentative run of requests, before it logs the resulting writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -23,25 +29,26 @@ pub(super) type Position = u64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// The waiter is in no queue, and no element is reserved for it. It is new, or paused, or left over from a request
-    /// that was refused, redirected or malformed.
+    /// The waiter is in no queue, and no element is reserved for it. It is new, or [paused](super::paused) until its
+    /// client has read earlier replies, or left over from a request that was refused, redirected or malformed.
     Arrived,
     /// A new pop for which there is no element. It runs [as a read](Submitted::only_checks), which only checks its
     /// arguments and the types of its keys.
     Checking,
     /// A new pop that is going through the log as a write.
     Running {
-        /// The value of the counter `log_epoch` of [`Blocked`](super::blocked::Blocked) when the pop was admitted. Once
-        /// that counter is higher, the pop is in the log. `None` if there was no element for the pop.
+        /// Shows whether the pop has been put into the log yet. This is the value that the counter `log_epoch` of
+        /// [`Blocked`](super::blocked::Blocked) had when the pop was admitted. The leader increments that counter each
+        /// time it has logged all pending requests. `None` if there was no element for the pop.
         admission_epoch: Option<u64>,
     },
     /// The waiter is in the queue at each of its keys.
     Queued {
-        /// Whether it has ever found its keys empty. If not, it only *makes way*: it waits because older pops get the
-        /// elements. It must not time out with a null reply while its keys have data.
+        /// Whether the waiter has ever found its keys empty. If not, it only *makes way*: it waits because older pops
+        /// get the elements. Such a waiter must not time out with a null reply while its keys have data.
         has_seen_empty: bool,
-        /// Whether it has joined its queues since the keys were last examined. It cannot time out until they are
-        /// examined, because they may have data for it.
+        /// Whether the waiter has joined its queues since they were last examined. Its keys may have data for it, so it
+        /// cannot time out before the next examination.
         is_new: bool,
     },
     /// The waiter has left its queues to run again. If it is a pop, it is going through the log.
@@ -106,7 +113,8 @@ impl Queue {
     }
 }
 
-/// A waiter's entry in one queue. In a sorted set of these, each queue is a contiguous range, oldest waiter first.
+/// A waiter's entry in one queue. In a `BTreeSet` of these entries, each queue is a contiguous range, oldest waiter
+/// first.
 type QueueSlot = (KeyId, Queue, Position);
 
 /// A blocking request, from its arrival to its reply.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use crate::member::log::Batch;
 use leasekv::consensus::{Consensus, Index, Time};
 
-/// The margin for outliers. Each latency sample is capped at four times the average, plus this margin.
+/// Each latency sample is capped at four times the average, plus this margin.
 const OUTLIER_MARGIN: Duration = Duration::from_millis(80);
 /// The minimum lease duration, as a multiple of the average commit latency.
 const COMMITS_PER_LEASE: u32 = 4;
@@ -33,15 +33,15 @@ const SLOW_COMMIT: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct CommitLatency {
     pub commit_time: Duration,
-    /// The number of samples that took at least [`SLOW_COMMIT`]. Only one entry is timed at once, so one stall adds at
-    /// most two, however many entries wait.
+    /// The number of samples that took at least [`SLOW_COMMIT`]. Only one entry is timed at once, so this is not a
+    /// count of all slow entries: one stall adds at most 2, however many entries wait.
     pub slow_commits: u64,
     /// The entry whose commit is being timed, and the time of its creation.
     timed: Option<(Index, Time)>,
 }
 
 impl CommitLatency {
-    /// Samples the commit latency, one entry at a time. Called at the end of each step.
+    /// Samples the commit latency, one entry at a time. The member calls this in each iteration of its event loop.
     pub(super) fn measure(&mut self, consensus: &Consensus<Batch>) {
         let (log, now) = (consensus.log(), consensus.now());
         // Measure only on a leader that has already committed in this term. The first commit would distort the average,
@@ -50,7 +50,8 @@ impl CommitLatency {
             self.timed = None;
             return;
         }
-        // A commit that has waited for a long command says nothing about disks and the network.
+        // Discard the sample if this leader or a follower has been busy with a long command since the entry was
+        // created. Such a commit says nothing about the disks and the network.
         let busy_at = consensus.busy_at().max(consensus.follower_busy_at());
         self.timed.take_if(|(_, since)| *since < busy_at);
         if let Some((_, since)) = self.timed.take_if(|(index, _)| *index <= log.commit_index()) {
@@ -68,9 +69,10 @@ impl CommitLatency {
     /// The earliest time at which the leader may create another entry without waiting for those in flight. `None` if
     /// commits are so fast that it should wait for them.
     ///
-    /// Entries are sent at even intervals, whether the latency comes from the disks or from the network. So when a
-    /// member begins its next sync, it has already received nearly all requests. The interval does not depend on the
-    /// state of any single disk, so one slow disk cannot hold back the others.
+    /// Entries are sent at even intervals, whether the latency comes from the disks or from the network. Whenever a
+    /// member begins a sync, it has then received nearly all requests that have reached the leader, and that one sync
+    /// covers them. The interval does not depend on the state of any single disk, so one slow disk cannot hold back the
+    /// others.
     pub(super) fn next_entry_at(&self, consensus: &Consensus<Batch>) -> Option<Time> {
         #[cfg(test)]
         if PACES_ONLY_IDLE_DISKS.get() {
@@ -80,7 +82,8 @@ impl CommitLatency {
         Some(log.held_since(log.last_index()).filter(|_| self.commit_time > QUICK_COMMIT)? + interval)
     }
 
-    /// Chooses a lease duration for the measured commit latency. `present` is the current duration.
+    /// Chooses a lease duration for the measured commit latency. `present` is the current duration. The three
+    /// candidates are `shortest`, twice `shortest`, and `longest`.
     ///
     /// To avoid flapping, a shorter duration is chosen only if it would be long enough even at twice the latency.
     pub(super) fn choose_lease(&self, present: Duration, shortest: Duration, longest: Duration) -> Duration {

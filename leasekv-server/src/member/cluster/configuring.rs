@@ -1,4 +1,12 @@
 //! How the leader changes the cluster's configuration: the members, their addresses, and the lease duration.
+//!
+//! Terms:
+//!
+//! - A [*goal*](super::goal) is a membership change that an operator has requested, such as "replace A by B". The
+//!   operator's command repeats the request until the goal is reached, and each request takes at most one step.
+//! - A *hand-over* is a transfer of the leadership to another voter, the *successor*.
+//! - A *link* is the outgoing connection from this member to a peer.
+//! - The leader *probes* its followers by appending entries only to see which followers acknowledge them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +23,7 @@ use crate::redis::LogVersion;
 use leasekv::consensus::{Change, Configuration, Time};
 use leasekv::id::Id;
 
-/// How long an idle leader keeps probing its followers after a request has had to wait for them.
+/// How long an idle leader keeps probing its followers, after an operator's request could not be completed.
 const PROBING: Duration = Duration::from_secs(10);
 
 /// The leader's state for changing the configuration, and for judging the health of its followers.
@@ -64,9 +72,9 @@ impl Configurator {
             format.require(LogVersion::MEMBERSHIP);
             return waiting("the cluster is switching to the current data format");
         };
-        // A removal is refused, not retried, if too many of the remaining voters are lost. So for a removal, a member
-        // counts as lost only if it has also stopped responding. A missing link alone proves nothing: a new leader may
-        // not have opened it yet.
+        // If too many of the remaining voters are `Lost`, a removal is refused for good, while other goals are retried.
+        // So a removal needs stronger evidence: a member counts as lost only if it has also stopped responding. A
+        // missing link alone proves nothing, because a new leader may not have opened it yet.
         let is_silent = |id| core.consensus.is_silent(id, self.health_timeout(core));
         let health = |id| match self.health(id, peers, core) {
             Health::Lost if matches!(goal, Goal::Remove(_)) && !is_silent(id) => Health::Behind,
@@ -149,8 +157,8 @@ impl Configurator {
         proposer.needs_entry = true;
     }
 
-    /// Keeps appending entries while probing is active and the log is idle. With only one entry, the followers'
-    /// acknowledgements could be too old by the time that an operator with a slow connection repeats the request.
+    /// Keeps appending entries while probing is active and the log is idle. One entry is not enough. If the operator's
+    /// connection is slow, the followers' acknowledgements of that entry are too old when the request is repeated.
     pub(crate) fn continue_probing(&self, core: &Core, proposer: &mut Proposer) {
         let (log, now) = (core.consensus.log(), core.now());
         if now < self.probes_until && core.is_leading() && log.commit_index() == log.last_index() {

@@ -2,13 +2,18 @@
 //!
 //! The leader does not store goals. The operator's command keeps resending its goal, and the leader works out the next
 //! step from the current configuration. So a goal can be retried after any failure, even with a new leader.
+//!
+//! A joining server has a *ticket*: a random number that identifies its join request. The configuration stores the
+//! ticket with the member. The cluster's initial members have none, so a ticket also shows that a member has joined
+//! later.
 
 use std::fmt;
 
 use leasekv::consensus::{Change, Configuration};
 use leasekv::id::Id;
 
-/// The reason to wait that a leader gives if the goal removes it. The operator's command recognizes this text.
+/// The text of the [`GoalError::Waiting`] with which a leader responds to a goal that removes the leader itself. The
+/// operator's command recognizes this text.
 pub(crate) const HANDING_OVER: &str = "the leader hands over to another member";
 
 /// A requested membership change.
@@ -74,8 +79,9 @@ pub(super) enum Step {
 }
 
 impl Goal {
-    /// The goal for the member `id` at `address`, which asks to become a voter. It replaces a lost member that has the
-    /// same address. If no other member has that address, it is simply added.
+    /// The goal for a *claim*: the request of the learner `id` at `address` to become a voter. If a lost member has the
+    /// same address, the learner replaces that member. If no other member has the address, the learner is simply
+    /// promoted.
     pub(crate) fn of_claim(
         id: Id,
         address: &str,
@@ -214,8 +220,9 @@ fn replacement_ticket(old: Id) -> u64 {
 
 /// Whether a replacement is half done: `new` was promoted in order to replace `old`, which is not removed yet.
 ///
-/// Normally the ticket of `new` shows that. But `member add` and earlier releases do not set such a ticket. So an even
-/// number of voters also counts as a half-done replacement, if `new` has the highest ID of the voters that joined.
+/// Normally the ticket of `new` shows that. But a promotion by `member add`, or by an earlier release, does not set
+/// that ticket. So the replacement also counts as half done if `new` looks like an extra voter: the number of voters is
+/// even, `old` is still one of them, and `new` has the highest ID of the voters that have a ticket.
 fn is_half_replaced(present: &Configuration, old: Id, new: Id) -> bool {
     let has_joined = |id: &Id| present.seats[id].ticket.is_some();
     present.seats[&new].ticket == Some(replacement_ticket(old))

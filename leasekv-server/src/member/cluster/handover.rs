@@ -4,16 +4,17 @@
 //! A hand-over is Raft's leadership transfer, with some preparation:
 //!
 //! 1. The leader stops proposing new requests, and answers those that are already in its log.
-//! 2. It logs the current time, so that its successor does not expire keys late.
+//! 2. It logs the current time. Keys expire by the timestamps in the log, so the successor could otherwise expire them
+//!    late.
 //! 3. It asks a voter that has the whole log to start an election, and gives up its lease. It repeats this until it is
 //!    replaced, or the hand-over times out.
 //!
 //! A leader with a low-bandwidth link may need minutes to send the whole log. If an operator asks such a leader to hand
-//! over, it *withdraws* instead: it steps down and closes its links, so that the others hold an election as after a
-//! crash. If the links stayed open, its queued appends would delay that election, and it would then win because it has
-//! the longest log.
+//! over, it *withdraws* instead: it steps down and closes its *links*, the connections to its peers, so that the others
+//! hold an election as after a crash. The links must close because the appends that are queued on them would delay that
+//! election. The old leader would then win again, because it has the longest log.
 //!
-//! Writes pause for up to seven round trips to the successor.
+//! During a hand-over, writes pause for up to seven round trips to the successor.
 
 use std::time::Duration;
 
@@ -27,18 +28,20 @@ use crate::member::peers::handshake::DiskState;
 use leasekv::consensus::{Index, Term, Time};
 use leasekv::id::Id;
 
-/// The retry interval for a leadership transfer. On fast disks, a near successor is usually elected within this time.
+/// The retry interval for a leadership transfer. With fast disks and a fast network, the successor is usually elected
+/// within this time.
 const RETRY_INTERVAL: Duration = Duration::from_millis(30);
 /// After asking a successor, the leader also waits for this many round trips before it retries. The successor needs
 /// that time to store its own vote and to request this member's. The age of the last entry serves as the estimate of a
 /// round trip.
 const ROUND_TRIPS_TO_WAIT: u32 = 3;
-/// For this long after a request to hand over to any voter, the member hands over again if it is re-elected.
+/// A *failover* is a hand-over to any voter, as opposed to a named one. If the old leader is re-elected within this
+/// time after a failover was requested, it hands over again.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The minimum time between two hand-overs because of the disk. Each failed attempt makes clients wait.
 const BROKEN_DISK_INTERVAL: Duration = Duration::from_secs(10);
-/// The minimum size of uncommitted entries that counts as a backlog. If fewer bytes are slow to commit, the cause is
-/// the followers and not the leader's bandwidth.
+/// A leader has a *backlog* if its link is too slow to deliver its uncommitted entries. This is the minimum size of
+/// those entries. If fewer bytes are slow to commit, the cause is the followers and not the leader's bandwidth.
 const MIN_BACKLOG_BYTES: usize = 16 << 10;
 /// How long a leader with a backlog tries to commit it, before it withdraws.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
@@ -55,8 +58,8 @@ pub(crate) fn commit_wait(core: &Core, now: Time) -> Duration {
     since.map_or(Duration::ZERO, |since| now.since(since))
 }
 
-/// If this leader has a backlog and may withdraw, returns the linked voters that could succeed it, each with its match
-/// index. Otherwise returns none.
+/// If this leader has a backlog and may withdraw, returns the voters that could succeed it, each with its match index.
+/// Those are the voters that are connected in both directions. Otherwise the result is empty.
 ///
 /// A leader may withdraw if its commits take longer than disk syncs can explain, and the others form a majority without
 /// it.
@@ -67,7 +70,8 @@ pub(crate) fn successors_despite_backlog(peers: &Peers, core: &Core) -> impl Ite
     let bytes: usize = uncommitted.filter_map(|entry| entry.command()).map(|batch| batch.requests.len()).sum();
     // Require a commit in this term, because a new leader's oldest entries may have waited under its predecessor.
     let has_backlog = consensus.is_up_to_date() && commit_wait(core, core.now()) >= limit && bytes >= MIN_BACKLOG_BYTES;
-    // Followers answer heartbeats while they sync, so a recent answer shows that the link has no queue.
+    // Followers answer heartbeats while they sync, so a recent answer shows that the delay comes from their disks, and
+    // not from the leader's link.
     let may_withdraw = has_backlog && !consensus.has_confirmed(core.now() - limit) && peers.are_others_a_majority();
     consensus
         .match_indices()
@@ -239,7 +243,8 @@ impl Succession {
             Some(_) => core.consensus.step_down(),
             None => {}
         }
-        // Try in every turn, so that a successor is asked as soon as it has acknowledged the last entry.
+        // Try in every iteration of the event loop, so that a successor is asked as soon as it has acknowledged the
+        // last entry.
         if !self.has_finished_work(core, requests) || self.asked_until > Some(now) {
             return;
         }
@@ -280,7 +285,7 @@ impl Succession {
             && log.held_since(log.last_index()) < Some(self.began_at)
     }
 
-    /// When the hand-over needs the next turn, for a retry or for its timeout.
+    /// When [`advance`](Self::advance) must next be called, for a retry or for the timeout. `None` without a hand-over.
     pub(crate) fn deadline(&self, core: &Core, requests: &Requests) -> Option<Time> {
         let now = core.now();
         let retry_at = self.asked_until.filter(|at| *at > now).unwrap_or(now + RETRY_INTERVAL);

@@ -20,7 +20,7 @@ const RECONNECT_TIME: Duration = Duration::from_millis(50);
 pub(crate) struct LostLeader {
     pub id: Id,
     pub since: Time,
-    /// The state of this member's link to the leader.
+    /// The state of this member's *link* to the leader, that is, of its own outgoing connection.
     pub link: LinkState,
 }
 

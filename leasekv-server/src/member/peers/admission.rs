@@ -2,7 +2,8 @@
 //!
 //! The network can delay a handshake, so it may arrive after a newer one from the same peer. The decision therefore
 //! applies only to the connection that carried it. Closing a rejected connection does not mark the peer as
-//! disconnected. And after a handshake is accepted, the peer's earlier connection stays open until the new one is used.
+//! disconnected. After a handshake is accepted, the peer's earlier connection stays open until a further message
+//! arrives on the new one.
 //!
 //! A member that restarts with an empty or outdated directory has forgotten votes and log entries, so it is rejected:
 //!
@@ -11,7 +12,9 @@
 //!   stamp, the member rejects it.
 //! - A leader also rejects a follower that has lost entries after acknowledging them.
 //!
-//! A member of another cluster is rejected, too (see [`lineage`](super::lineage)).
+//! A *stranger*, which is a member of another cluster with the same member IDs, is rejected too. Strangers are
+//! recognized by the [*lineage*](super::lineage) in their handshake: the random ID of their cluster, and the origins of
+//! the data directories that they know. A directory's *origin* is the random ID of its first startup.
 
 use super::handshake::{DiskState, Handshake, HandshakeResponse, Refusal};
 use super::lineage::Relation;
@@ -38,7 +41,8 @@ impl Peers {
 
     /// Accepts or rejects a peer's handshake, and returns the answer to send.
     ///
-    /// A peer that runs an old release sends no handshake. If it is accepted, it gets no answer.
+    /// A peer that runs the early 0.1.0 release sends no handshake, so `handshake` is `None`. If such a peer is
+    /// accepted, it gets no answer, and the result is `None`.
     pub fn receive_handshake(&mut self, from: Id, handshake: Option<&Handshake>) -> Option<HandshakeResponse> {
         let refusal = self.refusal_reason(from, handshake);
         let is_stale_handshake = handshake.is_some_and(|handshake| self.is_stale_handshake(from, handshake));
@@ -77,16 +81,19 @@ impl Peers {
         lost.or(is_foreign.then_some(Refusal::Stranger))
     }
 
-    /// Whether this server's log names no other member. Its directory may be an old copy from before its cluster grew,
-    /// and may have committed a cluster ID of its own since. So it does not treat a [forked](Relation::Forked) peer as
-    /// a stranger: that peer's rejection is how it learns that it is outdated.
+    /// Whether this server's log names no other member.
+    ///
+    /// Such a server may run on an old copy of its directory from before its cluster grew, and may have committed a new
+    /// cluster ID since. Its former peers then look [forked](Relation::Forked): they have another cluster ID, but know
+    /// its directory. The server must not treat them as strangers, because only their rejection shows it that it is
+    /// outdated.
     pub(super) fn is_single(&self) -> bool {
         self.members.is_sole_voter() && self.members.peers().is_empty()
     }
 
     /// Whether a sender without this cluster's committed ID may be a member that has not received it yet.
     fn may_lag(&self, from: Id, handshake: Option<&Handshake>) -> bool {
-        // A release that sends no lineage cannot read a log with a cluster ID, so it cannot be a member.
+        // Release 0.1.0 sends no lineage. It cannot read a log with a cluster ID, so such a sender cannot be a member.
         let Some(handshake) = handshake.filter(|sent| sent.lineage.is_some()) else {
             return false;
         };
@@ -115,8 +122,8 @@ impl Peers {
         })
     }
 
-    /// Whether a handshake is rejected for lost data, but comes from the same process that has since reported a newer
-    /// state on another connection.
+    /// Whether a handshake only seems to show lost data because it is stale: the process that sent it has since
+    /// reported a newer state on another connection.
     ///
     /// Usually the network has delayed such a handshake, and its sender has already abandoned the connection. It is
     /// rejected anyway, because a virtual machine that was rolled back together with its memory looks the same.
@@ -154,8 +161,8 @@ impl Peers {
         (peer.state, peer.disk) = (handshake.map(|it| it.state), DiskState::Works);
         let origin = handshake.and_then(|it| it.history.origin());
         if origin.is_some() && origin != peer.directory.origin {
-            // A peer with a different directory is accepted only if it lost the old one before there was a log. The
-            // stamp of the old directory no longer applies.
+            // The peer has a different directory than before. It was accepted, so it lost the old directory before the
+            // cluster had a log. Forget the stamp of the old directory.
             if peer.directory.origin.is_some() {
                 peer.directory.stamp = None;
                 let is_new_cluster = !self.state.has_log && peer.state.is_some_and(|it| !it.has_log);

@@ -3,6 +3,13 @@
 //! A peer's rejection takes this member out of Raft. But a rejection by a *stranger*, a member of another cluster with
 //! the same member IDs, must not do that, or a wrong address could stop a healthy cluster. So a stranger's response
 //! only fails the connection.
+//!
+//! Terms:
+//!
+//! - An *answer* is a peer's response to this member's handshake. It accepts or rejects this member.
+//! - A *lineage* is what a member sends to show which cluster it belongs to: the cluster's random ID, and the origins
+//!   of its own and its peers' data directories (`lineage.rs`). A directory's *origin* is the random ID of its first
+//!   startup.
 
 use super::former;
 use super::handshake::{Handshake, HandshakeResponse, Refusal};
@@ -24,8 +31,8 @@ impl Peers {
         }
     }
 
-    /// Handles a peer's answer to this member's handshake. `None` counts as acceptance, because an old release sends no
-    /// answer.
+    /// Handles a peer's answer to this member's handshake. `None` counts as acceptance, because the early 0.1.0 release
+    /// sends no answer.
     ///
     /// # Errors
     ///
@@ -43,8 +50,9 @@ impl Peers {
             Some(Relation::Strangers) => true,
             Some(Relation::Forked) => !self.is_single(),
             Some(Relation::SameCluster | Relation::Unknown) => false,
-            // The peer's release sends no lineage. It cannot read a log with a cluster ID, so it is a stranger if this
-            // cluster has one, or if its own handshake has shown that.
+            // The peer runs release 0.1.0, which sends no lineage and cannot read a log with a cluster ID. So the peer
+            // is a stranger if this cluster has an ID. It is also one if this member has rejected its handshake as a
+            // stranger's.
             None => self.committed_id.is_some() || self.peer(from).active_rejection() == Some(Refusal::Stranger),
         };
         let peer = self.peer(from);

@@ -1,5 +1,7 @@
-//! A member with an empty log may be new, or may have lost its data directory. So it may bootstrap a new cluster only if
-//! no other member has data.
+//! Decides whether this member may bootstrap a new cluster.
+//!
+//! A member with an empty log may be new, or may have lost its data directory. So it may bootstrap a new cluster only
+//! if no other member has data.
 
 use super::handshake::Status;
 use super::peer::{LinkState, Peer};
@@ -45,7 +47,7 @@ impl Peers {
     }
 
     /// Records whether a peer's Raft message shows that the peer has log entries. Has an effect only if the peer runs
-    /// an old release, which sends no status updates.
+    /// the early 0.1.0 release, which sends no status updates.
     pub fn note_message(&mut self, from: Id, has_log: bool) {
         let peer = self.peer(from);
         if peer.process.version.is_none() {

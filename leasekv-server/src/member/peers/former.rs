@@ -3,6 +3,9 @@
 //! `member recover` makes one member a new cluster. The other members of the old cluster may come back and form a
 //! majority, and then two clusters would serve. But they still connect to the recovered member, which recognizes them
 //! and responds that they were removed. That makes their processes exit, even if they run an earlier release.
+//!
+//! A former member is recognized by its [*lineage*](super::lineage), which it sends in its handshake: the random ID of
+//! its cluster, and the IDs of the data directories that it knows.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +15,7 @@ use super::lineage::Lineage;
 use super::metadata::{FORMER_CLUSTERS, HISTORY, LINEAGE, Metadata, read, write};
 use leasekv::id::Id;
 
-/// How many recoveries are remembered. The value must fit into one item of metadata.
+/// How many recoveries are remembered. The encoded list must fit into one item of metadata.
 const MAX_CLUSTERS: usize = 4;
 
 /// For each former cluster, oldest first: the cluster ID in its connection headers, and this member's last lineage in

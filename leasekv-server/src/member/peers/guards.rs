@@ -2,6 +2,12 @@
 //!
 //! This file records the signs of a second cluster. [`split_brain`](super::split_brain) decides from them whether to
 //! stop serving. A *stranger* is a member of another cluster with the same member IDs.
+//!
+//! More terms:
+//!
+//! - A member *takes part* in Raft if it may send and accept Raft messages.
+//! - A stranger *calls* when it opens a connection to this member.
+//! - `member recover` is the operator's command that turns one surviving member into a new cluster.
 
 use super::handshake::{Handshake, Refusal};
 use super::peer::{LinkState, Peer};
@@ -24,6 +30,7 @@ impl Peers {
         !awaits_answer && self.refused().is_none() && self.evidence.divergence.is_none()
     }
 
+    /// Whether this member may serve clients. `was_always_alone` is set if its log has never named another member.
     pub(crate) fn standing(&self, now: Time, was_always_alone: bool) -> Standing {
         let situation = Situation {
             was_always_alone,
@@ -49,9 +56,9 @@ impl Peers {
         }
     }
 
-    /// Returns an initial voter that has never taken part in this cluster, and keeps connecting with the data of
-    /// another one. It probably belongs to the original cluster, whose other members have lost their directories and
-    /// bootstrapped this one.
+    /// Detects that this cluster was bootstrapped by mistake, by members that have lost their directories. The sign is
+    /// an initial voter that has never taken part in this cluster, and keeps connecting with the data of another
+    /// cluster. That other cluster is probably the original one. Returns such a voter.
     ///
     /// Returns `None` once this cluster has a committed ID. By then all its initial voters have taken part, so a
     /// stranger cannot be one of them.
@@ -61,8 +68,9 @@ impl Peers {
         callers.find(|id| self.committed_id.is_none() && self.members.is_voter(*id) && !self.has_met(*id))
     }
 
-    /// Whether a connecting server, whose header names another `cluster`, was in the same cluster as this member before
-    /// `member recover`. If so, the caller must send it the [`dismissal`](super::former::dismissal).
+    /// Whether a connecting server was in the same cluster as this member before `member recover`. `cluster` is the
+    /// cluster ID in the header of its connection, which differs from this member's. If the result is `true`, the
+    /// caller must send the [`dismissal`](super::former::dismissal), a response that makes the server exit.
     pub(crate) fn is_former_member(&self, from: Id, cluster: u128, handshake: &Handshake) -> bool {
         self.former_clusters.include(self.members.own_id(), from, cluster, handshake)
     }

@@ -8,12 +8,13 @@
 //! which they remember. When it connects again, it sends its whole history, which must include that stamp.
 //!
 //! In an older copy of the directory, the record is missing or has a lower counter. For example, a peer remembers
-//! startup 3 with ID `a` and counter 50. A copy made earlier in that run has a counter below 50. A copy made before
-//! that run gets a different random ID for its startup 3. Both are rejected. The check misses a copy that is newer than
-//! the last stamp that the peer has stored.
+//! startup 3 with ID `a` and counter 50. A copy that was made soon after startup 3 has a counter below 50. A copy that
+//! was made before startup 3 lacks that record, and draws a different random ID when it is started. Both copies are
+//! rejected.
 //!
-//! So a peer that joined after the copy was made cannot detect it. A very recent copy is still refused while the
-//! original is running and connected.
+//! A peer can detect a copy only if it has stored a stamp that is newer than the copy. So it misses a very recent copy,
+//! unless the original is still running and connected. It also misses any copy if it has never stored a stamp of the
+//! member.
 
 use serde::{Deserialize, Serialize};
 
@@ -75,7 +76,8 @@ impl History {
         }
     }
 
-    /// The random ID of the directory's first startup; `None` if that is no longer listed.
+    /// The directory's *origin*: the random ID of its first startup, which all copies of the directory share. `None` if
+    /// that is no longer listed.
     pub fn origin(&self) -> Option<u32> {
         let first = self.starts.first().filter(|_| self.forgotten == 0);
         first.map(|start| start.mark)

@@ -3,8 +3,8 @@
 //! Raft would mix the logs of two such clusters, for example after an address is mistyped. The cluster ID in a
 //! directory's header does not help, because it is derived from the member IDs. So members compare two random values:
 //!
-//! - The *cluster's random ID*, which the leader logs with the switch to log version 5. Equal IDs prove that two
-//!   members are in the same cluster, and different committed IDs prove that they are not.
+//! - The *cluster's random ID*, which the leader logs when the cluster switches to version 5 of the log format. Equal
+//!   IDs prove that two members are in the same cluster, and different committed IDs prove that they are not.
 //! - A directory's *origin*, which is the random ID of its first startup. All copies of the directory share it, and
 //!   each member remembers the origins of its peers. Until both sides have committed a cluster ID, a peer with an
 //!   unexpected origin is a stranger.
@@ -13,15 +13,16 @@ use serde::{Deserialize, Serialize};
 
 use leasekv::id::Id;
 
-/// What a member knows about the cluster that its directory belongs to.
+/// A member's *lineage*: what it knows about the cluster that its directory belongs to. Members exchange it in their
+/// handshakes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
     /// The cluster's logged ID, if the member knows that it is committed.
     pub committed_id: Option<u64>,
     /// The cluster ID in the member's log, which may not be committed.
     pub logged_id: Option<u64>,
-    /// The origin of the member's directory. `None` if its log is empty, or its history no longer lists the first
-    /// startup.
+    /// The origin of the member's directory. `None` if its log is empty, or if the directory's list of startups has
+    /// grown so long that the first one was dropped.
     pub origin: Option<u32>,
     /// The origins of its peers' directories.
     pub peer_origins: Vec<(Id, u32)>,

@@ -1,4 +1,7 @@
 //! Which peers this member reaches, and at which addresses.
+//!
+//! A *link* is the outgoing connection from this member to a peer. Each peer also opens a connection in the other
+//! direction.
 
 use super::peer::{LinkState, Peer};
 use super::state::Peers;

@@ -10,7 +10,7 @@
 //! Raft assumes that a member never loses its disk, and that all peers belong to the same cluster. If either is false,
 //! two groups of servers may serve different data: a split brain. Four rules guard against that:
 //!
-//! - An empty member does not bootstrap a cluster while a peer may have data ([`Peers::may_bootstrap`]).
+//! - A member with an empty log does not bootstrap a cluster while a peer may have data ([`Peers::may_bootstrap`]).
 //! - A member rejects peers that have lost data, and *strangers*, which are members of another cluster with the same
 //!   member IDs ([`Peers::receive_handshake`]).
 //! - A member takes part in Raft only while no peer rejects it. At startup, it waits for the reachable peers to accept

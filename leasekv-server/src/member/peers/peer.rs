@@ -1,4 +1,14 @@
 //! What a member knows about one peer.
+//!
+//! Each pair of members has two connections, one in each direction. Each begins with a *handshake*, which the other
+//! side accepts or rejects in its *answer*. More terms:
+//!
+//! - A *version stamp* identifies a state of a data directory by the latest startup and a counter of writes. Peers
+//!   remember the stamp, so that they can detect an older copy of the directory (`history.rs`).
+//! - A *lineage* is what a member sends to show which cluster it belongs to: the cluster's random ID, and the origins
+//!   of its own and its peers' data directories (`lineage.rs`). A directory's *origin* is the random ID of its first
+//!   startup.
+//! - `member recover` is the operator's command that turns one surviving member into a new cluster.
 
 use super::handshake::{DiskState, LogEnd, Refusal, Status, TimeReport};
 use super::history::VersionStamp;
@@ -24,7 +34,7 @@ pub(super) struct Peer {
     pub state: Option<Status>,
     /// The last state that the peer has reported for its disk. Releases up to 0.3.0 report none.
     pub disk: DiskState,
-    /// The peer's report of the log time, and when it arrived.
+    /// The peer's report of the log time, which is the clock by which keys expire, and when the report arrived.
     pub time: Option<(TimeReport, Time)>,
 }
 
@@ -71,7 +81,8 @@ pub enum LinkState {
 pub(super) struct Answer {
     /// The reason why the peer has rejected this member's handshake; `None` if it has not.
     pub refusal: Option<Refusal>,
-    /// Whether the last answer had no lineage, as from an earlier release. It may then have come from another cluster.
+    /// Whether the last answer had no lineage, because the peer runs release 0.1.0. The answer may then have come from
+    /// another cluster.
     pub is_unproven: bool,
     /// Whether the last answer came from a member of another cluster.
     pub is_from_stranger: bool,
@@ -93,7 +104,7 @@ pub(super) struct Directory {
     pub acknowledged: LogEnd,
 }
 
-/// What a peer's process has announced in its handshake. All fields are empty if it has sent none.
+/// What a peer's process has announced in its handshake. All fields are empty if the peer has sent no handshake.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Process {
     /// The version stamp in the handshake, which identifies the process by its startup.
@@ -101,7 +112,7 @@ pub(super) struct Process {
     pub address: Option<String>,
     /// The highest log format version that it supports.
     pub version: Option<u32>,
-    /// Whether its release is later than e7062f87.
+    /// Whether the handshake had a lineage, which shows that the peer runs release 0.2.0 or later.
     pub has_lineage: bool,
 }
 

@@ -38,8 +38,9 @@ pub(super) struct SaveSchedule {
     /// The earliest time at which `count` may be incremented again.
     next_count_at: Time,
     is_saving: bool,
-    /// The start time of the save in progress, if it includes `count`. Only such saves cause a pause. A peer with a
-    /// faster disk causes frequent saves of its stamp, and a pause after each of those would delay `count` forever.
+    /// The start time of the save in progress, if it includes `count`. Only such a save is followed by a pause; see
+    /// [`COUNTING_SHARE`]. Saves of the peers' stamps are not, because a peer with a faster disk can cause them so
+    /// often that `count` would never be saved.
     counting_since: Option<Time>,
     /// The end of the pause after the last save of `count`; see [`COUNTING_SHARE`].
     paused_until: Time,

@@ -1,4 +1,8 @@
 //! The methods of [`Peers`] that return the metadata which the caller must save, and record when it is durable.
+//!
+//! The metadata lets members detect an outdated copy of a data directory. It consists of this member's startups, a
+//! *write counter* that grows with its disk writes, and the latest startup and counter (the *stamp*) of each peer. See
+//! [`history`](super::history).
 
 use super::metadata::{COUNT, HISTORY, LINEAGE, Metadata, STAMPS, write};
 use super::state::{HANDSHAKE_TIMEOUT, Peers};

@@ -5,32 +5,42 @@
 //! while its former peers still run.
 //!
 //! Stopping a healthy cluster by mistake is as bad as a split brain. So evidence from a server of another cluster can
-//! stop only a *single server* that has never had a peer. Any other member stops only on proof from its own cluster: a
-//! peer rejects its directory, or the leader's log contradicts a committed entry. [`Stop`] lists the cases.
+//! stop only a *single server*, that is, a cluster of one member, and only if it has never had a peer. Any other member
+//! stops only on proof from its own cluster: a peer rejects its directory, or the leader's log contradicts a committed
+//! entry. [`Stop`] lists the cases.
+//!
+//! Terms:
+//!
+//! - `--members` and the older `--peers` list the servers of a cluster. A server that is started with `--members`
+//!   checks who answers at the other addresses.
+//! - A *sole voter* is the only voter of its cluster. It may have a *standby*: a learner that keeps a copy of the data.
+//! - `member recover` is the operator's command that turns one surviving member into a new cluster.
 //!
 //! # Limits
 //!
 //! Detection takes time, and some cases are never detected. In each of these, both sides can grant the same lock:
 //!
 //! - A server with the directory of a single server gets `--members`, and no listed member answers within a second of
-//!   its start. It serves until it reaches a listed member that serves, or until a former peer connects to it. About
-//!   ten seconds after two such servers reach each other, at most one that is in use serves.
-//! - A server that began alone, and has got peers or a standby since, loses its directory while its options do not list
-//!   them. It serves until a former peer connects to it. That usually takes half a second, but up to 10 s after a
-//!   further restart. It serves again [`CALLER_TIMEOUT`] after the last such connection.
+//!   its start. It serves until it reaches a listed member that serves, or until a former peer connects to it. If two
+//!   such servers are both in use, at least one of them stops about ten seconds after they reach each other.
+//! - A server began alone and got peers later, but its options do not list those peers. It loses its directory, and so
+//!   bootstraps a new cluster. It serves until a former peer connects to it. That usually takes half a second, but up
+//!   to 10 s after a further restart. It serves again [`CALLER_TIMEOUT`] after the last such connection.
 //! - A sole voter starts from an older copy, and its standby does not answer within a second. It serves until the
 //!   standby answers.
 //! - After `member recover`, a majority of the former members returns behind a network partition. They serve until they
 //!   reach the recovered member, and then exit. The recovered cluster lacks the writes that they have acknowledged.
-//! - All members of an outdated `--members` list lose their directories, in a cluster that was recovered, shrunk or
-//!   enlarged. Or a majority loses its directories in a cluster with `--peers`. Both sides serve until an operator
-//!   stops one. A warning about unsafe options precedes these cases.
+//! - The `--members` list is outdated, because the cluster was recovered, shrunk or enlarged, and all listed servers
+//!   lose their directories. Or a majority of a cluster with `--peers` loses its directories. The emptied servers
+//!   bootstrap a second cluster, and both serve until an operator stops one. The server warns about such options
+//!   beforehand.
 //! - An old cluster returns after a restore elsewhere, or `member recover` is run on two survivors or with `--force`.
 //!   Both sides serve until an operator stops one.
-//! - All members start without their directories. No server can notice that, and only `leasekv_keys` drops.
-//! - An older copy of a directory goes unnoticed, and forms a majority with members that lack the same writes. A member
-//!   that has stored those writes as committed stops serving instead of overwriting them, with the gaps that
-//!   `member/log/divergence.rs` describes.
+//! - All members start without their directories. No server can notice that. The only sign is that the metric
+//!   `leasekv_keys` drops.
+//! - A member starts unnoticed from an older copy of its directory, and forms a majority with members that lack the
+//!   same writes. A member that has stored those writes as committed stops serving instead of overwriting them.
+//!   `member/log/divergence.rs` describes the cases that this check misses.
 
 use std::fmt;
 use std::time::Duration;
@@ -47,8 +57,9 @@ pub(super) const CALLER_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) const STOPPED_REPLY: &str =
     "CLUSTERDOWN this server has stopped serving, to prevent a split brain; see its log";
 /// Part of the message of a [`Stop`]. A single server matches this text when it checks the other addresses in its
-/// `--members`: a server that has itself stopped is no reason to stop. The message of [`Stop::Rejected`] omits the
-/// text, because the rejection shows that the rest of that member's cluster is still running.
+/// `--members`: a server that has itself stopped is no reason to stop. The message of [`Stop::Rejected`] omits the text
+/// on purpose. A rejected member has a running peer, so the single server must still treat it as part of a second
+/// cluster.
 pub(crate) const HAS_STOPPED: &str = "has stopped serving";
 /// The part of the message of [`Stop::ForgotPeer`] that the `status` tool matches.
 pub(crate) const REMEMBERS_ANOTHER: &str = "remembers another directory";

@@ -1,4 +1,13 @@
 //! The [`Peers`] struct, its initialization from stored metadata, and its updates from the Raft state.
+//!
+//! Terms:
+//!
+//! - A *handshake* is the first message on a connection between members. The peer's *answer* accepts or rejects it.
+//! - A *version stamp* identifies a state of a data directory by the latest startup and a counter of writes. Peers
+//!   remember the stamp, so that they can detect an older copy of the directory (`history.rs`).
+//! - A *lineage* is what a member sends to show which cluster it belongs to: the cluster's random ID, and the origins
+//!   of its own and its peers' data directories (`lineage.rs`). A directory's *origin* is the random ID of its first
+//!   startup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -47,7 +56,7 @@ pub struct Peers {
     /// Whether bootstrapping must wait for all peers, even if there is no sign of data.
     pub(super) awaits_all: bool,
     /// The peers that came back with a new, empty directory and were accepted, because neither side had a log yet. The
-    /// member passes them on to Raft, so that it accepts their loss of state too.
+    /// member passes these IDs on to the Raft core, which must also accept that those peers have lost their state.
     pub(in crate::member) emptied: Vec<Id>,
     /// The time when this member began to wait for its peers to answer its handshakes. `None` until this startup is
     /// recorded on disk, because no peer may be contacted before that.
@@ -197,7 +206,7 @@ impl Peers {
         self.peers.contains_key(&id)
     }
 
-    /// Whether this member has a version stamp of the peer, which shows that the peer has taken part in this cluster.
+    /// Whether the peer has ever taken part in this cluster, which is so if this member has a version stamp of it.
     pub(crate) fn has_met(&self, peer: Id) -> bool {
         self.peers.get(&peer).is_some_and(|peer| peer.directory.stamp.is_some())
     }
@@ -210,6 +219,7 @@ impl Peers {
         self.peers.get_mut(&id).expect("the peer is a member")
     }
 
+    /// Whether the time that this member waits at startup for answers to its handshakes has not run out yet.
     pub(super) fn is_in_startup_wait(&self, now: Time) -> bool {
         self.started_at.is_none_or(|started| now.since(started) < HANDSHAKE_TIMEOUT)
     }

@@ -1,8 +1,16 @@
 //! The reports between members: version stamps of their directories, the state of their disks, the log time, and
 //! requests for a failover.
 //!
-//! A rejected member reports no stamp in its status updates, so its peers keep the stamp that they had. An operator who
-//! has restored an old copy by mistake can therefore put the right directory back.
+//! A member whose handshake a peer has rejected reports no stamp in its status updates, so its peers keep the stamp of
+//! its original directory. An operator who has restored an old copy by mistake can therefore put the right directory
+//! back.
+//!
+//! Terms:
+//!
+//! - A *version stamp* identifies a state of a data directory by the latest startup and a counter of writes. Peers
+//!   remember the stamp, so that they can detect an older copy of the directory (`history.rs`).
+//! - The *log time* is the cluster's clock, by which keys expire.
+//! - A *failover* here is a voluntary transfer of the leadership to another voter.
 
 use std::time::Duration;
 
@@ -40,7 +48,8 @@ impl Peers {
             return;
         };
         let peer = self.peer(from);
-        // If the displaced process is still sending, the handshake that displaced it was a delayed one.
+        // A handshake from another process of the peer has displaced the connected process. If the displaced process is
+        // still sending, that handshake was an old, delayed one, so undo the replacement.
         if let Some(process) = peer.displaced.take_if(|it| it.has_sent(&stamp)) {
             peer.displaced = Some(std::mem::replace(&mut peer.process, process));
         }
@@ -96,8 +105,9 @@ impl Peers {
         self.members.is_quorum(|id| self.is_linked(id) && has_log(id) && self.disk(id) == DiskState::Works)
     }
 
-    /// Records the time report that came with a peer's acceptance of this member's handshake. A report of the log time
-    /// stays valid when the peer restarts, so a later report of its wall clock does not replace it.
+    /// Records the time report that came with a peer's acceptance of this member's handshake. A peer that has restarted
+    /// can report only its wall clock. That report does not replace the peer's earlier report of the log time, which is
+    /// still valid.
     pub(crate) fn note_time(&mut self, now: Time, from: Id, report: TimeReport) {
         let known = &mut self.peer(from).time;
         if !matches!((*known, report), (Some((TimeReport::Counted { .. }, _)), TimeReport::TimeOfDay { .. })) {

@@ -3,6 +3,15 @@
 //! The variables for the log, the role and the term are only guessed, and the meaning of the replicas' own messages is
 //! unknown. So each check gives the program the benefit of the doubt, and reports nothing where a correct design could
 //! explain the recording. Each finding names the variables on which it is based, so that the user can judge it.
+//!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. Terms:
+//!
+//! - A *read* is the receipt of one datagram.
+//! - A *point* is a moment in one replica's execution, between two recorded events.
+//! - A *reign* is a period in which a replica was leader, according to the variable that is taken for its role.
+//! - The *watched* time is the part of the run that was replayed under a tracer. Variables and conditions are recorded
+//!   only for that time.
+//! - A put is recognized in a variable by its value, which the bench has chosen (`puts.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,12 +48,14 @@ pub(super) struct Broken {
 }
 
 /// Checks that a replica had heard from a majority between the start of its election and becoming leader. Any message
-/// from another replica counts as a vote, so a violation is real whatever the messages mean.
+/// from another replica counts as a vote, so a violation is real whatever the messages mean. Returns the violation, or
+/// `None` if there is none or the recording cannot show one.
 pub(super) fn votes(view: &View<'_>, roles: &Roles<'_>, reign: &Reign) -> Option<Broken> {
     let (point, id) = (reign.start, reign.start.id);
     let began = view.before_change(id, roles.election(view, reign)?);
-    // If the change directly follows another replica's message, it need not be the start of the election: some programs
-    // raise their term only when they win, and the variable may be a copy of a message's term.
+    // `began` is the change of the term or role that seems to start the election. If that change directly follows
+    // another replica's message, the election may have started earlier. Some programs raise their term only when they
+    // win, and the variable may be a mere copy of a message's term.
     let mut just_read = view.reads_before(began).iter().rev().take_while(|read| began.time <= read.time + STEP);
     if just_read.any(|read| view.sender(read).is_some()) {
         return None;
@@ -101,11 +112,12 @@ struct Log<'a> {
     slots: Vec<Option<&'a str>>,
     /// When an entry was last removed or replaced.
     truncated_at: Duration,
-    /// The indices of the log's changes since the replica's last read.
+    /// The changes of the log since the replica's last read, as indices into the replica's recorded changes.
     step: Vec<usize>,
     /// The highest log index at which those changes added a put.
     added: Option<usize>,
-    /// The log's former first put, if those changes removed it together with several others, as a compaction does.
+    /// The log's former first put, if the changes since the last read removed it together with several others. That is
+    /// a sign of a compaction.
     dropped: Option<&'a str>,
 }
 
@@ -139,7 +151,8 @@ impl<'a> Log<'a> {
     }
 }
 
-/// Compares each follower's log with the sender's after each message that added a put to it.
+/// Compares each follower's log with the sender's after each message that added a put to the follower's log. Returns
+/// the periods in which they differed. The result is empty if no variable behaves like a plain log.
 pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> Vec<Difference<'a>> {
     let Some(name) = puts.log else { return Vec::new() };
     let histories = view.ids().filter_map(|id| Some((id, view.history(id, view.variable(id, name)?))));
@@ -187,7 +200,7 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> V
                 open.remove(&id).into_iter().for_each(|at| found[at].until = point.time);
             }
             Some(_) if open.contains_key(&id) => {}
-            // A leader may get a put from a follower that forwards it.
+            // A follower may forward a client's put to the leader. That is not replication, so the logs may differ.
             Some(_) if roles.reign_at(point).is_some() || Header::of(&sent.text).kind == "put" => {}
             Some(at) => {
                 let entry = |slots: &[Option<&str>]| entry(view, slots.get(at).copied());
@@ -242,9 +255,9 @@ pub(super) fn commit(view: &View<'_>, puts: &Puts<'_>, put: &Request) -> Option<
     let holders = |time: Duration| {
         view.ids().filter(move |&id| {
             puts.of(id).of(value).iter().any(|hold| {
-                // Date the change by the read that caused it, because a follower may reply first and append afterwards.
-                // A change without a call stack was noticed late and may be older than its timestamp, so it always
-                // counts.
+                // Use the time of the read that caused the change, because a follower may reply first and append
+                // afterwards. A change without a call stack always counts: the tracer noticed it late, so it may be
+                // older than its timestamp.
                 let (point, change) = (view.before_change(id, hold.gained), view.change(id, hold.gained));
                 (change.stack.is_none() || view.trigger(point).map_or(point.time, |read| read.time) <= time)
                     && view.replica(id).variables[hold.variable].scope != Scope::Local

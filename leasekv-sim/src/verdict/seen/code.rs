@@ -4,6 +4,9 @@
 //! A call stack is a list of [`SourceLocation`]s, innermost first. A *hub* is a function that all kinds of messages
 //! pass through, such as the main loop. A hub says little about any one message, so the report prefers
 //! other functions.
+//!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. A *path* is
+//! a dotted name such as `self.state.votes`. A *span* is a range of source text, such as one expression.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -23,8 +26,8 @@ pub(super) struct Code<'a> {
     lines: Vec<Vec<&'a str>>,
     /// The call stacks that sent messages, each with the types of those messages.
     senders: BTreeMap<StackNumber, BTreeSet<&'a str>>,
-    /// The hubs, by source file and name: the functions on a call stack that reads the socket or sends queued messages,
-    /// and those that lead to many types of messages.
+    /// The hubs, by source file and name. A function is a hub if it is on a call stack that reads the socket or sends
+    /// queued messages, or if it leads to at least [`HUB_TYPES`] types of messages.
     hubs: HashSet<(usize, &'a str)>,
 }
 
@@ -117,8 +120,10 @@ impl<'a> Code<'a> {
         self.made_at(sent, true)
     }
 
-    /// The call stack that created a message, without the inner frames of shared helpers such as `send(message)`. Inner
-    /// frames count as shared if a different caller has sent other types of messages through the same frames.
+    /// The call stack that created a message, without the inner frames of shared helpers such as `send(message)`.
+    ///
+    /// The innermost frames count as a shared helper if another line has also called them, to send other types of
+    /// messages. For example, if `vote` and `append` both call `send`, the result for a vote begins in `vote`.
     pub(super) fn makers(&self, sent: &Sent) -> &'a [SourceLocation] {
         let (locations, kinds) = (self.locations(origin(sent)), self.senders.get(&origin(sent)));
         let is_helper = |&depth: &usize| {
@@ -250,7 +255,8 @@ impl<'a> Code<'a> {
     }
 }
 
-/// The stack that made a message: the one that queued it, or else the one that sent it.
+/// The call stack that created a message. If the program put the message into a queue to send it later, this is the
+/// stack that queued it. Otherwise it is the stack that sent it.
 pub(super) fn origin(sent: &Sent) -> StackNumber {
     sent.queued.unwrap_or(sent.stack)
 }

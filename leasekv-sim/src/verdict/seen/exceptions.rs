@@ -2,6 +2,10 @@
 //!
 //! Correct programs catch exceptions too, as in `try: log[index] … except IndexError`. So an exception is reported
 //! before the other findings only if it may have caused the failure. Otherwise it is mentioned as background.
+//!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. A *finding*
+//! is a sentence in the report, often with an *excerpt* of the replica's source. A *background* finding only gives
+//! context.
 
 use std::time::Duration;
 
@@ -59,9 +63,9 @@ impl<'a> Caught<'a> {
 
     /// Whether the exception may explain why a get missed `put`. That is so in two cases:
     ///
-    /// - The replica that received the put from the client raised it before the put was acknowledged.
-    /// - `reader`, which answered the get wrongly, raised it while handling the put's key or value, and did not go on
-    ///   to change its log.
+    /// - The replica that received the put from the client raised the exception before the put was acknowledged.
+    /// - `reader`, which answered the get wrongly, raised the exception while handling the put's key or value, and did
+    ///   not go on to change its log.
     pub(super) fn concerns(self, view: &View<'a>, watched: &Watched<'_>, put: &Request, reader: Id) -> bool {
         let Some(value) = put.value.as_deref() else { return false };
         let handled = put.received.filter(|received| received.1 == self.id);
@@ -80,9 +84,9 @@ impl<'a> Caught<'a> {
 
     /// Whether the exception seems harmless, because replication has worked in spite of it. That is so in two cases:
     ///
-    /// - After it was last raised, the replica still changed its log for the same message.
-    /// - A put that was sent after it was first raised was acknowledged, and no put was acknowledged after `stalled`.
-    ///   So the exception is older than the stall.
+    /// - After the exception was last raised, the replica still changed its log for the same message.
+    /// - The exception is older than the lack of progress. That is, a put was sent after the exception was first
+    ///   raised, and was still acknowledged, and no put was acknowledged after the time `stalled`.
     pub(super) fn is_routine(self, view: &View<'a>, watched: &Watched<'_>, stalled: Duration) -> bool {
         let first = view.ids().filter_map(|id| self.raises(view, id).next()).map(|probe| probe.time).min();
         let mut acknowledged = view.requests().iter().filter(|put| put.value.is_some() && put.ok.is_some());

@@ -3,6 +3,16 @@
 //! An excerpt shows the highest-ranked statements of a [slice](super::slice), that is, those which best explain a
 //! symptom. Each has a *mark*, which points at the relevant expression and gives the outcome and the values that were
 //! recorded when it ran.
+//!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. Terms:
+//!
+//! - The *symptom* is the statement to be explained, such as the one that sent a wrong message.
+//! - A *slice* is the set of statements on which the symptom depends. Each has a *weight*, which estimates how likely
+//!   it is to hold the bug. The weights add up to at most 1.
+//! - A `Step` is one execution of a statement in a slice.
+//! - A *probe* is the record of one execution of a condition or an assignment, with the values that it used.
+//! - A *stall* is a lack of progress since some time, such as a put that is never applied. Its *blocker* is the
+//!   condition that keeps the needed statement from running.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +27,17 @@ use crate::verdict::causes::{Excerpt, Mark, seconds};
 use leasekv::id::Id;
 
 const MAX_MARKS: usize = 5;
-/// A statement with less of the slice's weight is left out.
+/// A statement whose weight is below this is left out.
 const MIN_WEIGHT: f64 = 0.025;
-/// `EPOCH` and `BOOT` are the values of `time.time()` and `time.monotonic()` at the start of a run. A float is taken
-/// for a clock reading if it is less than `HORIZON` seconds after one of them.
+/// `EPOCH` and `BOOT` are the values of `time.time()` and `time.monotonic()` at the start of a simulated run. A float
+/// is taken for a clock reading if it is less than `HORIZON` seconds after one of them.
 const EPOCH: f64 = 1_767_225_600.0;
 const BOOT: f64 = 1_000.0;
 const HORIZON: f64 = 1e5;
 /// A mark that spans more lines than this is left out.
 const MAX_LINES: u32 = 30;
-/// Of a statement with more lines, only the first and the marked ones are shown.
+/// A statement of up to this many lines is shown in full. Of a longer one, only the first line and the marked lines are
+/// shown.
 const WHOLE_LINES: u32 = 3;
 /// Longer lines are cut.
 const MAX_LINE_BYTES: usize = 400;
@@ -56,8 +67,8 @@ pub(super) fn field(view: &View<'_>, point: Point, sent: &Sent, field: &str) -> 
     draw(view, &found.or_else(maker)?, &[], None)
 }
 
-/// An excerpt that explains why a get was answered, and why its value does not reflect the put that arrived at the
-/// start of `stall`.
+/// An excerpt for a get that returned an outdated value. It explains why the answer was sent, and why the answer lacks
+/// a newer put. `stall` begins at the time of that put.
 pub(super) fn answered<'a>(
     view: &View<'a>,
     point: Point,
@@ -74,6 +85,7 @@ pub(super) fn probed<'a>(view: &View<'a>, id: Id, probe: &'a Probe) -> Option<Ex
     draw(view, &[start], &Slice::of(view, &[start], None), None)
 }
 
+/// An excerpt that explains the values in the statement that raised `exception`.
 pub(super) fn raised(view: &View<'_>, id: Id, exception: &Exception) -> Option<Excerpt> {
     let (point, locations) = (view.after(id, exception.time), view.code.locations(exception.stack));
     let location = locations.iter().find(|location| location.is_traced());
@@ -148,7 +160,7 @@ fn mark(view: &View<'_>, step: &Step<'_>, main: Point) -> Mark {
             || step.recorded.is_none() && step.span != step.statement.span());
     let mut words = Vec::from_iter(is_clear.then(|| change(view, point)).flatten());
     words.extend((point.id != main.id).then(|| format!("in {}", point.id)));
-    // The time is unknown for a statement that only produced a value and was not recorded.
+    // If a statement only computed a value and has no probe, the time at which it ran is unknown.
     let has_time = step.recorded.is_some() || !matches!(step.link, Link::Value);
     words
         .extend((has_time && point.time.abs_diff(main.time) > STEP / 2).then(|| format!("at {}", seconds(point.time))));

@@ -1,5 +1,17 @@
 //! Finds the source lines behind the events that a cause of a failure names: wrong messages, crashes and truncated
 //! datagrams. Most functions here handle one kind of cause, and add their findings to [`Notes`].
+//!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. Terms:
+//!
+//! - A *cause* is a reason for the failure that the bench has found in the messages alone. Its *evidence* names the
+//!   replicas, times and requests concerned.
+//! - A *finding* is a sentence that is added to a cause, often with an *excerpt*: annotated lines of the replica's
+//!   source.
+//! - The *watched* time is the part of the run that was replayed under a tracer. Variables and conditions are recorded
+//!   only for that time.
+//! - `hello` is the message with which a replica announces that it has started. `MID` is the ID of a client's message.
+//!
+//! A function that returns `Option<()>` returns `None` if it stops early, because the recording lacks what it needs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +33,7 @@ const MAX_EXCEPTION: usize = 200;
 /// For a message storm, at most this many of the source lines that sent the messages are reported.
 const STORM_LINES: usize = 2;
 
-/// The replica and the time that a cause is about, from its first piece of evidence that has both and is not a guess.
+/// The replica and the time that a cause is about, taken from the first recorded fact in its evidence that names both.
 pub(super) fn subject(view: &View<'_>, cause: &Diagnosis) -> Option<(Id, Duration)> {
     let mut evidence = cause.evidence.iter().filter(|item| !item.is_guess);
     evidence
@@ -103,15 +115,15 @@ pub(super) fn misdirected(view: &View<'_>, notes: &mut Notes) -> Option<()> {
     Some(())
 }
 
-/// The time up to which the line that created each message is known. If the program sends through a queue, that is only
-/// the watched time.
+/// The time up to which the recording shows the line that created each message. If the program puts its messages into a
+/// queue and sends them later, only the tracer sees that line, so the result is the end of the watched time.
 fn lines_known_until(view: &View<'_>) -> Duration {
     let has_queue = all_sends(view).any(|(_, sent)| sent.queued.is_some());
     view.watched_until.filter(|_| has_queue).unwrap_or(view.known_until)
 }
 
-/// Groups the messages between replicas by their type and the call stack that is printed for them. Returns each group's
-/// latest message and its size, the largest group first.
+/// Groups the messages between replicas by their type and by the call stack that created them. Returns the latest
+/// message of each group, with its sender and the size of the group, the largest group first.
 fn by_line<'a>(view: &View<'a>) -> Vec<(Id, &'a Sent, usize)> {
     let mut groups: BTreeMap<(String, &str), (Id, &Sent, usize)> = BTreeMap::new();
     let mut lines: BTreeMap<StackNumber, String> = BTreeMap::new();
@@ -200,8 +212,11 @@ pub(super) fn refusals(view: &View<'_>, cause: &Diagnosis, answer: &str, notes: 
     Some(())
 }
 
-/// Returns text to append to the description of a crash: the exception that was caught before the exit, the line of an
-/// uncaught exception if the quoted traceback does not show it, or the line of the exit.
+/// Returns text to append to the description of a crash. It names one of these:
+///
+/// - the exception that the replica caught just before it exited
+/// - the line of an uncaught exception, unless the quoted traceback already shows that line
+/// - the line at which the replica exited
 pub(super) fn ending(view: &View<'_>, cause: &Diagnosis) -> Option<String> {
     let (id, _) = subject(view, cause)?;
     let replica = view.replica(id);
@@ -271,7 +286,8 @@ pub(super) fn quoted(exception: &Exception) -> String {
 /// Reports the first datagram that was truncated because it was longer than the size that the program passed to `recv`.
 pub(super) fn cut(view: &View<'_>, notes: &mut Notes) -> Option<()> {
     let reads = view.ids().flat_map(|id| view.replica(id).reads.iter().map(move |read| (id, read)));
-    // A replay that hit no limit ends just after the failure. A datagram after that cannot have caused the failure.
+    // The watched time ends just after the failure, unless a limit on time or size cut it short. So if there was no
+    // such limit, a later datagram cannot have caused the failure.
     let until = view.watched_until.filter(|_| view.sight.gaps.is_empty()).unwrap_or(Duration::MAX);
     let cut = reads.filter(|(_, read)| read.text.len() > read.size && read.time <= until);
     let (id, first) = cut.min_by_key(|(_, read)| read.time)?;

@@ -1,14 +1,23 @@
 //! Adds evidence from inside Python replicas to the diagnosis of a failed run: source lines, values of variables, and
 //! violations of Raft's rules.
 //!
-//! The bench first diagnoses a failure from the messages alone, which gives a list of *causes*. This module adds
-//! *findings* to them: sentences with excerpts of the replica's source. Its input is a [`Sight`], which has the call
-//! stack of each send and read. If the run was also replayed under a tracer, in a *watched replay*, it has the changes
-//! of variables and the outcomes of conditions too.
+//! The *bench* runs a user's Raft replicas against simulated clients and faults. It first diagnoses a failure from the
+//! messages alone, which gives a list of *causes*. This module adds *findings* to them: sentences with excerpts of the
+//! replica's source. Its input is a [`Sight`], the recording from inside the replicas, which has the call stack of each
+//! send and read. If the run was also replayed under a tracer, in a *watched replay*, it has the changes of variables
+//! and the outcomes of conditions too.
 //!
 //! The replica can be any program, so the bench has to guess which variable is the log or the role. A wrong guess must
 //! not lead to a false statement. So each sentence reports only recorded facts, under the program's own names, and the
 //! guesses only select which sentences are printed. No sentence makes a claim about something that was not recorded.
+//!
+//! More terms:
+//!
+//! - The *main cause* is the one that the report presents first, as the reason for the failure.
+//! - A cause also has *guesses* about the bug, each of which makes *claims*. A claim is *settled* if the recording
+//!   confirms or disproves it. The guesses that make it are then dropped.
+//! - A *hint* is an entry in the list of causes that may be unrelated to the failure.
+//! - A cause is a *story* if its evidence is a sequence of requests that ends with a get's wrong value.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -149,8 +158,8 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
     Some(())
 }
 
-/// The replica and the time at which the debugger should stop: at a crash, or else at the read or the timer that began
-/// the work at `point`.
+/// The replica and the time at which the debugger should stop, if the user replays the run to inspect `cause`. That is
+/// the crash, if there is one with a traceback. Otherwise it is the read or the timer that began the work at `point`.
 fn stop(view: &View<'_>, cause: &Diagnosis, point: Option<Point>) -> Option<(Id, Duration)> {
     let subject = locations::subject(view, cause);
     let has_traceback =

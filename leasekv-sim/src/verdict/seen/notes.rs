@@ -1,5 +1,9 @@
 //! Collects the findings about one cause of a failure. A finding is a sentence for the user, with an optional source
 //! excerpt. Duplicates are dropped, and so are findings beyond a limit.
+//!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. A *cause* is
+//! a reason for the failure that the bench has found in the messages alone. It comes with *guesses* about the bug, each
+//! of which makes *claims*, such as "a follower answers gets".
 
 use super::checks::{Broken, Rule};
 use super::excerpts;
@@ -16,7 +20,7 @@ const MAX_STATES: usize = 4;
 /// The findings about one cause, the most important first.
 #[derive(Default)]
 pub(super) struct Notes {
-    /// Each finding with the point in the run at which the debugger shows it.
+    /// Each finding with the point in the run that it describes. A replay in the debugger can stop there.
     pub found: Vec<(Point, Finding)>,
     /// The rules that were found broken.
     pub rules: Vec<Rule>,

@@ -5,8 +5,15 @@
 //! variable contained a value.
 //!
 //! The *log* is a list, or a dict with keys such as indices, that held more than half of the acknowledged puts at once.
-//! If there are several, one with a name like `log` is preferred. The *store* is the dict that has the clients' keys as
-//! its keys and held the most puts, unless its name suggests pending writes.
+//! If there are several, one with a name like `log` is preferred. The *store* is a dict that is indexed by the clients'
+//! keys, and whose name does not suggest pending writes. If there are several, the one that held the most puts is
+//! chosen.
+//!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. Terms:
+//!
+//! - A *point* is a moment in one replica's execution, between two recorded events.
+//! - A *step* is the work that a replica does after a read, until its next read or for at most 2 ms. A *read* is the
+//!   receipt of one datagram.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -89,8 +96,11 @@ impl<'a> Holdings<'a> {
         self.holds.get(word).map_or(&[], |holds| holds)
     }
 
-    /// For each variable, its last hold of `word` that began before `point`. Temporary copies are left out: variables
-    /// that hold whole messages, holds that end within the same step, and holds by locals that end by the next message.
+    /// For each variable, its last hold of `word` that began before `point`. These temporary copies are left out:
+    ///
+    /// - holds by variables that store whole messages
+    /// - holds that end within the step in which they began
+    /// - holds by local variables that end, at the latest, while the next message is handled
     pub(super) fn kept(&self, view: &View<'_>, point: Point, word: &str) -> Vec<Hold> {
         let mut kept: Vec<Hold> = Vec::new();
         for hold in self.of(word).iter().filter(|hold| hold.gained < point.changes) {
@@ -192,9 +202,9 @@ impl<'a> Puts<'a> {
         let acknowledged = view.requests().iter().filter(|request| request.ok.is_some_and(|(time, _)| time <= until));
         let acknowledged: HashSet<&str> = acknowledged.filter_map(|put| put.value.as_deref()).collect();
         let keys: HashSet<&str> = view.requests().iter().map(|request| &*request.key).collect();
-        // For each candidate's name: the most puts that it held at once in any replica, the sum of that number over the
-        // replicas, and the sum of the times at which it got the puts. On a tie, the list that got them earlier is the
-        // log.
+        // `logs` has three numbers for each candidate variable. `most` is the largest number of puts that it held at
+        // once in any replica. `sum` adds up that number over the replicas. `late` is the sum of the times at which it
+        // got the puts. It breaks ties, because the log gets a put before other lists do.
         let mut logs: BTreeMap<&str, (usize, usize, Duration)> = BTreeMap::new();
         let mut stores: BTreeMap<&str, usize> = BTreeMap::new();
         for id in view.ids() {
@@ -251,7 +261,7 @@ impl<'a> Puts<'a> {
             && self.holds(view, point.id, name, put).iter().all(|hold| hold.gained >= point.changes)
     }
 
-    /// The value of the put in an entry of a log.
+    /// The value of the put in an entry of a log; `None` if the entry has no put.
     pub(super) fn in_entry(&self, entry: &Value) -> Option<&'a str> {
         words_in(entry, &self.values).first().copied()
     }

@@ -3,6 +3,10 @@
 //! The *term* is an integer variable that changes, and whose name contains `term` or `epoch`, but not a word like
 //! `last` or `commit`. The *role* is a variable with few distinct values, one of which marks the leader. That value is
 //! recognised by its name, or because the replicas have it when they acknowledge puts.
+//!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. The program
+//! can use any names, so the guess rests on a recording of each change of its variables. A *reign* is a period in which
+//! a replica was leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -77,8 +81,8 @@ impl<'a> Roles<'a> {
     pub(super) fn election(&self, view: &View<'_>, reign: &Reign) -> Option<usize> {
         let variable = view.variable(reign.start.id, self.term.or(self.role.map(|role| role.0))?)?;
         let history = view.history_before(reign.start, variable);
-        // Replacing an object records its attributes again with the same values. So take the first of the latest run of
-        // equal values.
+        // If the program replaces the object that contains the variable, the tracer records the variable again,
+        // although its value is the same. Skip such repetitions, and take the change that first set the current value.
         let sets = history.iter().filter_map(|&at| match &view.change(reign.start.id, at).edit {
             Edit::Set(value) => Some((at, value)),
             _ => None,
@@ -97,23 +101,35 @@ pub(super) fn has_any(text: &str, parts: &[&str]) -> bool {
     parts.iter().any(|part| text.contains(part))
 }
 
-/// Finds the role variable and its value in a leader. The variable must have few distinct values, and the value must
-/// meet one of two conditions:
+/// Finds the role variable and its value in a leader.
 ///
-/// - It is named like "leader", and most sampled puts, if there are any, were acknowledged by a replica with this
-///   value.
-/// - The variable is named like a role, most sampled puts were acknowledged by a replica with this value, and only a
-///   minority had the value at the first of them.
+/// A candidate variable has 2 to [`MAX_ROLES`] distinct values, and its name does not suggest a timer, an index or a
+/// term. A candidate value is one to which some replica changes the variable, and is neither a fraction nor a number
+/// above nine.
+/// The candidates are judged by three signs:
+///
+/// - The variable has a *role name* if its name contains a word such as `role`, `state` or `lead`.
+/// - The value *means leader* if it is `leader`, or a variant such as `L` in a variable with a role name. The value
+///   `leader` needs one of the other two signs as well.
+/// - The value *acknowledges puts* if, for most of the sampled puts, the replica that sent `ok` had this value.
+///
+/// A candidate is accepted in two cases:
+///
+/// - The value means leader, and acknowledges puts. If no put was acknowledged, the second sign is not required.
+/// - The variable has a role name, and the value acknowledges puts and is not a replica's ID. In addition, only a
+///   minority of the replicas had the value when the first sampled put was acknowledged.
+///
+/// Among the accepted candidates, a value that means leader is preferred, then a role name, and then the shortest name.
 fn role<'a>(view: &View<'a>, values: &BTreeMap<&'a str, Vec<&'a Value>>) -> Option<(&'a str, &'a Value)> {
     let puts = view.requests().iter().filter(|request| request.value.is_some());
     let oks = puts.filter_map(|put| view.ok_of(put)).map(|(id, sent)| view.before_send(id, sent));
     let oks: Vec<Point> = oks.filter(|point| view.is_watched(point.time)).take(SAMPLES).collect();
     let mut found = Vec::new();
     for (&name, values) in values.iter().filter(|entry| (2..=MAX_ROLES).contains(&entry.1.len())) {
-        let is_named = has_any(last_part(name), &["role", "state", "status", "mode", "lead"]);
+        let has_role_name = has_any(last_part(name), &["role", "state", "status", "mode", "lead"]);
         // A replica becomes leader by changing its role. So ignore a value to which no replica ever changes, such as a
         // timeout that is set once.
-        let is_taken = |value: &&Value| {
+        let is_ever_changed_to = |value: &&Value| {
             view.ids().any(|id| {
                 let history = view.variable(id, name).map_or(&[][..], |variable| view.history(id, variable));
                 let edits: Vec<&Edit> = history.iter().map(|at| &view.change(id, *at).edit).collect();
@@ -122,28 +138,36 @@ fn role<'a>(view: &View<'a>, values: &BTreeMap<&'a str, Vec<&'a Value>>) -> Opti
                     .any(|pair| matches!(pair, [Edit::Set(old), Edit::Set(new)] if new == *value && old != new))
             })
         };
-        let is_amount =
+        let is_fractional_or_large =
             |value: &Value| value.to_string().parse().is_ok_and(|amount: f64| amount.fract() != 0.0 || amount > 9.0);
-        let is_timer = has_any(last_part(name), &["time", "deadline", "beat", "commit", "index", "term"]);
-        for value in values.iter().copied().filter(|value| !is_timer && !is_amount(value)).filter(is_taken) {
+        let is_timer_or_counter = has_any(last_part(name), &["time", "deadline", "beat", "commit", "index", "term"]);
+        for value in values
+            .iter()
+            .copied()
+            .filter(|value| !is_timer_or_counter && !is_fractional_or_large(value))
+            .filter(is_ever_changed_to)
+        {
             let text = value.to_string();
             let has = |point: Point| {
                 view.variable(point.id, name).and_then(|variable| view.value(point, variable)).as_ref() == Some(value)
             };
-            let serves = !oks.is_empty() && 2 * oks.iter().filter(|point| has(**point)).count() > oks.len();
-            let is_rare = || view.ids().filter(|id| has(view.after(*id, oks[0].time))).count() < view.majority();
+            let acknowledges_puts = !oks.is_empty() && 2 * oks.iter().filter(|point| has(**point)).count() > oks.len();
+            let is_in_minority = || view.ids().filter(|id| has(view.after(*id, oks[0].time))).count() < view.majority();
             let word: String = last_part(&text).to_lowercase().chars().filter(char::is_ascii_alphabetic).collect();
-            let says_so = word == "leader" && (is_named || serves)
-                || is_named && ["l", "leaderstate", "leaderrole", "leading"].contains(&word.as_str());
+            let means_leader = word == "leader" && (has_role_name || acknowledges_puts)
+                || has_role_name && ["l", "leaderstate", "leaderrole", "leading"].contains(&word.as_str());
             let is_id = text.trim_matches('\'').parse::<Id>().is_ok();
-            if says_so && (serves || oks.is_empty()) || is_named && !is_id && serves && is_rare() {
-                found.push(((says_so, is_named, std::cmp::Reverse(name.len())), name, value));
+            if means_leader && (acknowledges_puts || oks.is_empty())
+                || has_role_name && !is_id && acknowledges_puts && is_in_minority()
+            {
+                found.push(((means_leader, has_role_name, std::cmp::Reverse(name.len())), name, value));
             }
         }
     }
     found.into_iter().max_by_key(|candidate| candidate.0).map(|(_, name, value)| (name, value))
 }
 
+/// The periods in which the variable `name` of the replica `id` had the value `leader`.
 fn reigns(view: &View<'_>, id: Id, (name, leader): (&str, &Value)) -> Vec<Reign> {
     let observed = view.report.observed.replicas.iter().find(|replica| replica.id == id);
     let end = observed.and_then(|replica| replica.down_since()).unwrap_or(Duration::MAX);

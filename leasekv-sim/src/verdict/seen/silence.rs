@@ -1,5 +1,10 @@
 //! Explains a replica that has stopped sending to the other replicas: reports its last message, and whether it still
 //! reads or where it waits.
+//!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. Terms:
+//!
+//! - To *read* is to receive a datagram. A *wait* is a call such as `select`, `recv` or `sleep`.
+//! - An *excerpt* is a few lines of the replica's source, with *marks* that show recorded values.
 
 use std::time::Duration;
 
@@ -14,19 +19,21 @@ use leasekv::id::Id;
 /// A replica is *silent* if it has sent nothing to other replicas for this long before it stops or the recording ends.
 const SILENCE: Duration = Duration::from_millis(1_500);
 
-/// Reports on `suspect` if it is silent. Otherwise, if all running replicas are silent, reports on the one that was the
-/// last to send on its own initiative. Returns `None` if it reports nothing.
+/// Reports on `suspect`, the replica that the diagnosis blames so far, if it is silent. Otherwise, if all running
+/// replicas are silent, reports on the one that was the last to send on its own initiative. Returns `None` if it
+/// reports nothing.
 pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, notes: &mut Notes) -> Option<()> {
     let end_of = |id: Id| {
         let replica = view.report.observed.replicas.iter().find(|replica| replica.id == id);
         replica.and_then(|replica| replica.down_since()).map_or(view.known_until, |time| time.min(view.known_until))
     };
-    // A message without a header may have been for a replica, too.
+    // The receiver of a malformed message is unknown, so assume that it was a replica.
     let last_of =
         |id: Id| view.replica(id).sends.iter().rfind(|sent| view.sight.is_for_replicas(sent) || sent.header.is_none());
     let is_silent = |id: &Id| last_of(*id).map_or(Duration::ZERO, |sent| sent.time) + SILENCE < end_of(*id);
     let living = view.ids().filter(|id| end_of(*id) == view.known_until);
-    // Ignore replies when choosing the replica. One that only replies is silent merely because the others are.
+    // Ignore replies when choosing the replica. A replica that only ever replies is silent merely because the others
+    // are silent.
     let last_unprompted_send = |id: &Id| {
         let mut sends = view.replica(*id).sends.iter().filter(|sent| view.sight.is_for_replicas(sent));
         sends.rfind(|sent| view.trigger(view.before_send(*id, sent)).is_none()).map(|sent| sent.time)
@@ -43,8 +50,9 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
         }
         None => format!("{id} sent nothing to any replica"),
     };
-    // A replica counts as blocked if its last wait is not for the socket, and it has been in that wait, or has not
-    // read, for a long time. A short wait alone proves nothing, because a replica that polls sleeps often.
+    // A replica counts as blocked if its last wait is for something other than the socket, and a long time has passed
+    // since that wait began or since its last read. A short wait alone proves nothing, because a replica that polls
+    // sleeps often.
     let is_blocked = |read: Duration| {
         let is_old = |time: Duration, limit: Duration| time + limit < end_of(id);
         replica
@@ -70,7 +78,8 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
     let point = last.map_or_else(|| view.after(id, since), |sent| view.before_send(id, sent));
     let end = if end_of(id) == view.report.duration { "the run ended at " } else { "" };
     let text = format!("{said} until {end}{}{reads}", seconds(end_of(id)));
-    // If the replica has been in its last wait for long, show that line. It explains more than any earlier condition.
+    // If the replica has been in its last wait for long, show that line. The wait explains more than any earlier
+    // condition.
     let wait = replica.wait.filter(|wait| wait.time + SILENCE / 2 < end_of(id));
     let point = wait.map_or(point, |wait| view.after(id, wait.time));
     let excerpt = wait.and_then(|wait| {

@@ -1,5 +1,7 @@
 //! Finds the statements that explain why a given statement ran with its values: a backward dynamic slice.
 //!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python.
+//!
 //! A statement depends on the conditions around it, and on the last assignments of the values that it reads. These
 //! dependencies are followed through locals, arguments, return values and the fields of messages, also into other
 //! replicas.
@@ -27,6 +29,16 @@
 //! | 3 | 1 | `COPY` | line 2: `GUARD_OF_ACTION` | 1 × 0.02 / (0.02 + 6) = 0.003 |
 //! | 2 | 0.997 | `ONE_OPERATION` | line 1: `OLD_COMPUTATION` | 0.997 × 0.5 / (0.5 + 0.5) = 0.498 |
 //! | 1 | 0.498 | `COMPUTATION` | none | 0.498 |
+//!
+//! Terms:
+//!
+//! - A *probe* is the record of one execution of a condition or an assignment, with the values that it used. A value is
+//!   *recorded* if a probe has it.
+//! - A *guard* of a statement is a condition around it.
+//! - A *stall* is a lack of progress since some time, such as a put that is never applied.
+//! - A *hub* is a function that all kinds of messages pass through, such as the main loop.
+//! - A *span* is a range of source text, and a *path* is a name such as `self.log` or `message.term`.
+//! - `View::is_same_step` uses "step" in another sense: the handling of one message or timer.
 
 use super::code::{assigns, last_part};
 use super::stalls::{Blocker, Stall, is_role_or_type};
@@ -83,8 +95,8 @@ pub(super) struct Step<'a> {
     pub link: Link<'a>,
     /// The calls that led to it, as far as they are known.
     callers: &'a [SourceLocation],
-    /// The recorded values of the statements that this step depends on: the assignments of its locals, and the
-    /// functions that it called.
+    /// Further values from this step's probe. They belong to statements that this step depends on: the assignments of
+    /// its locals, and the functions that it called.
     behind: &'a [Expression],
 }
 
@@ -124,6 +136,7 @@ impl<'a> Step<'a> {
         Step::new(blocker.test, blocker.point, Link::Blocks(blocker)).with(blocker.probe)
     }
 
+    /// Attaches the values of `probe`, and restricts the step to the expression that the probe recorded.
     pub(super) fn with(self, probe: Option<&'a Probe>) -> Step<'a> {
         let Some((first, behind)) = probe.and_then(|probe| probe.expressions.split_first()) else { return self };
         Step { span: first.span, recorded: Some(first), behind, ..self }
@@ -133,8 +146,8 @@ impl<'a> Step<'a> {
         Weighted { weight, step: self }
     }
 
-    /// The step for an earlier `statement` that this one depends on, with any values of it that were recorded together
-    /// with this step.
+    /// Returns the step for an earlier `statement` on which this step depends. If `behind` has values of that
+    /// statement, the new step gets them.
     fn back_to(self, statement: &'a Statement) -> Step<'a> {
         let mut behind = self.behind.iter().filter(|_| statement.source == self.statement.source);
         let recorded = behind.find(|expression| statement.span().contains(expression.span));
@@ -147,7 +160,8 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Whether both are the same statement. The fields of a message count separately.
+    /// Whether both steps are executions of the same statement. Two steps for different fields of one sent message
+    /// count as different.
     pub(super) fn is(&self, other: &Step<'_>) -> bool {
         let are_actions = matches!((self.link, other.link), (Link::Action, Link::Action));
         self.statement.is(other.statement) && (!are_actions || self.span == other.span)
@@ -171,6 +185,7 @@ impl<'a> Step<'a> {
             || self.parts(Role::Call).any(|call| ["recv", "recvfrom", "loads"].contains(&&*call.name))
     }
 
+    /// The step's own [`share`], which grows with the number of operations in its expression.
     fn own_share(&self) -> f64 {
         let (Statement { kind, writes, .. }, is_change) = (self.statement, matches!(self.link, Link::Change));
         let has_call = self.parts(Role::Call).any(|call| !MOVES.contains(&&*call.name));
@@ -202,7 +217,7 @@ impl<'v, 'a> Slice<'v, 'a> {
     pub(super) fn of(view: &'v View<'a>, starts: &[Step<'a>], stall: Option<Stall>) -> Vec<Weighted<'a>> {
         let mut slice = Slice { view, stall, found: Vec::new() };
         starts.iter().for_each(|start| slice.follow(1.0 / starts.len() as f64, *start, &mut Vec::new()));
-        // A `select` or `poll` is relevant only if the symptom followed its timeout, or if it keeps a statement from
+        // Drop calls of `select` and `poll`, unless a timeout led to the symptom, or such a call keeps a statement from
         // running.
         let is_timeout = |step: &Step<'a>| match step.link {
             Link::Blocks(_) => view.code.waits(step.statement),
@@ -301,8 +316,8 @@ impl<'v, 'a> Slice<'v, 'a> {
                     continue;
                 };
                 let mut changes = test.parts(Role::Read).filter_map(|read| self.last_change(test, &read.name));
-                // A condition that only looks up a request by its message ID does not decide when the request is
-                // answered.
+                // A condition that reads a message ID probably just looks up a request, and does not decide when that
+                // request is answered. So treat its outcome as unknown, which lowers its share.
                 let outcome = outcome_of(&test)
                     .filter(|_| test.parts(Role::Read).all(|read| !last_part(&read.name).eq_ignore_ascii_case("mid")));
                 match (outcome, changes.any(|change| self.view.is_same_step(change.point, test.point))) {
@@ -354,8 +369,8 @@ impl<'v, 'a> Slice<'v, 'a> {
             return self.shared(step, path);
         }
         let Some(field) = field else { return self.local(step, root) };
-        // If some function assigns to this path through a parameter, the parameter is the replica's state, and not a
-        // message.
+        // The path begins with a parameter or a local, which may hold a message or the replica's state. If some
+        // function assigns to this path through a parameter, assume that it is the state.
         let is_state = code.statements().any(|statement| {
             statement.writes.iter().any(|target| target == path) && code.is_parameter(statement, root)
         });
@@ -468,8 +483,8 @@ impl<'v, 'a> Slice<'v, 'a> {
         };
         let point = view.before_change(step.point.id, at.filter(|_| view.is_watched(step.point.time))?);
         let change = Step { link: Link::Change, ..Step::at(view, point, view.changers(point))? };
-        // A default value from a class body is first recorded when the object is assigned to a variable. That
-        // assignment did not produce the value, so it is not a dependency.
+        // An attribute may get its default value in a class body. The tracer first sees that attribute when the object
+        // is assigned to a variable. That assignment did not produce the attribute's value, so it is not a dependency.
         let is_default =
             |other: &Statement| other.scope != 0 && !other.is_silent && view.code.function(other).is_none();
         if view.history_before(point, view.change(point.id, point.changes).variable).is_empty()
@@ -483,8 +498,10 @@ impl<'v, 'a> Slice<'v, 'a> {
         Some(change.with(probes.find(|probe| view.is_probe_of(probe, change.statement))).narrowed(last_part(path)))
     }
 
-    /// The last assignment of an attribute or a global. In a stall, this also returns the assignments that run without
-    /// ever changing the variable, and the conditions that keep its other assignments from running.
+    /// The last assignment of an attribute or a global.
+    ///
+    /// In a stall, the question is why the variable does not change. The result then also has the assignments that run
+    /// without ever changing the variable, and the conditions that keep the other assignments from running.
     fn shared(&self, step: Step<'a>, path: &str) -> Vec<Weighted<'a>> {
         let (view, change) = (self.view, self.last_change(step, path));
         let mut writers: Vec<_> = view.code.writers(path).collect();

@@ -12,6 +12,15 @@
 //!
 //! For example, `ok` is sent under `if role == LEADER`, and that role is assigned under `if votes > 5`. If no replica
 //! assigns the role any more, the second condition is reported.
+//!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. Terms:
+//!
+//! - A *guard* of a statement is a condition that must have a certain outcome for the statement to run.
+//! - A *word* is a short string or a capitalized name in the source, such as `"ok"` or `LEADER`. A statement *produces*
+//!   a word if it sends or assigns it.
+//! - The *watched* time is the part of the run that was replayed under a tracer. Variables and conditions are recorded
+//!   only for that time. The lines that sent messages are known for the rest of the run too.
+//! - A *probe* is the record of one execution of a condition or an assignment, with the values that it used.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -59,8 +68,8 @@ impl Stall {
         self.last_run(view, statement).is_some_and(|last| last.0 >= self.since + GRACE)
     }
 
-    /// Whether a statement has led to a send after the watched replay ended. If so, it did run again, and was only
-    /// late.
+    /// Whether a statement has led to a send after the watched time. If so, the statement was only late, and is not
+    /// blocked.
     pub(super) fn ends_unwatched(self, view: &View<'_>, statement: &Statement) -> bool {
         let ids = view.ids().filter(|id| self.id.is_none_or(|only| only == *id));
         let sends = ids.flat_map(|id| &view.replica(id).sends).filter(|sent| !view.is_watched(sent.time));
@@ -91,6 +100,7 @@ impl Stall {
         text
     }
 
+    /// Finds the blockers of the `wanted` statements. A statement that still runs has none.
     pub(super) fn blockers<'a>(self, view: &View<'a>, wanted: &[&'a Statement]) -> Vec<Blocker<'a>> {
         // A process that ended abruptly has not reported which statements ran, so every statement would wrongly seem
         // blocked.
@@ -115,10 +125,13 @@ impl<'a> Search<'_, 'a> {
         wanted.iter().filter_map(|statement| self.one(stall, statement)).flatten().collect()
     }
 
+    /// Marks a statement as visited. `None` if it was visited before, or the search has reached its limit.
     fn visit(&mut self, statement: &Statement) -> Option<()> {
         (self.visited.len() < MAX_VISITED && self.visited.insert((statement.source, statement.line))).then_some(())
     }
 
+    /// The blockers of one statement. `None` if the statement still runs or was already visited, or if the recording
+    /// does not show why it does not run.
     fn one(&mut self, stall: Stall, wanted: &'a Statement) -> Option<Vec<Blocker<'a>>> {
         let (view, code) = (self.view, &self.view.code);
         self.visit(wanted).filter(|()| !stall.runs(view, wanted))?;
@@ -139,7 +152,7 @@ impl<'a> Search<'_, 'a> {
             }
         };
         self.visit(test)?;
-        // The last step of a replay may run slightly past the end of the watched time.
+        // A replica may still be handling a message when the watched time ends, so allow a margin.
         let (time, id) = stall.last_run(view, test).filter(|last| view.is_watched(last.0.saturating_sub(STEP)))?;
         let probe =
             view.replica(id).probes.iter().rfind(|probe| view.is_probe_of(probe, test) && view.is_watched(probe.time));
@@ -152,6 +165,8 @@ impl<'a> Search<'_, 'a> {
             .parts(Role::Choice, span)
             .flat_map(|choice| test.parts(Role::Word, choice.span))
             .map(|word| &*word.name);
+        // Whether the recorded value equals the word that the condition tests for. If so, the word has arrived, and
+        // another part of the condition must be blocking.
         let has_tested_word = matches!(values[..], [one, other] if one == other)
             || matches!(values[..], [one] if words.clone().any(|word| word == last_part(one)));
         // A test for a message type or a role only waits for the statements that send or assign it, so the search
@@ -163,8 +178,9 @@ impl<'a> Search<'_, 'a> {
         });
         let is_awaited = |word: &str| !has_tested_word && !tests_variable && words.clone().any(|tested| tested == word);
         let earlier = self.producers(stall, is_awaited);
-        // Do not blame the code that reads or dispatches messages if it has worked before, or if no suitable message
-        // has arrived.
+        // A condition that dispatches on the message type is not to blame if its branch has run before, or if no
+        // suitable message was ever sent. A condition that waits for the socket is not to blame if no message has
+        // arrived during the stall.
         let has_run = |statement: &Statement| stall.anywhere().last_run(view, statement).is_some();
         let picks_requests = ["get", "put"].iter().all(|op| words.clone().any(|word| word == *op));
         let is_blameless = if picks_requests || code.dispatches(test, span) {

@@ -11,6 +11,18 @@
 //!    that blocks it.
 //!
 //! If progress has stopped, the last exchange of messages between two replicas is added as background.
+//!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. Terms:
+//!
+//! - A *cause* is a reason for the failure that the bench has found in the messages alone.
+//! - A *finding* is a sentence that is added to a cause, often with an *excerpt*: annotated lines of the replica's
+//!   source. *Background* findings only give context.
+//! - A cause also has *guesses* about the bug, each of which makes *claims*. A claim is *settled* if the recording
+//!   confirms or disproves it. The guesses that make it are then dropped.
+//! - The *watched* time is the part of the run that was replayed under a tracer. Variables and conditions are recorded
+//!   only for that time.
+//! - A *reign* is a period in which a replica was leader, according to the variable that is taken for its role.
+//! - An *attempt* is one message of a client's request. A client that retries makes several.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -39,6 +51,8 @@ const MAX_READS_BACK: usize = 500;
 /// The greatest depth to which the callers of a statement are followed.
 const MAX_CALLS: usize = 3;
 
+/// Adds the findings for `cause` to `notes`. A caught exception comes first if it may have caused the failure, and last
+/// otherwise.
 pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, notes: &mut Notes) {
     let since = cause.time_ns().map_or(Duration::ZERO, Duration::from_nanos);
     let caught = exceptions::caught(view, since.saturating_sub(NEAR));
@@ -52,6 +66,7 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
     }
 }
 
+/// Looks for explanations 2 to 6 of the module's list. `since` is the time at which the failure began.
 fn explain_since(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, since: Duration, notes: &mut Notes) {
     let roles = &watched.roles;
     let suspect =
@@ -183,7 +198,8 @@ fn explain_ignored(
     let stall = Stall { id: Some(id), since: Duration::ZERO };
     let blockers = stall.blockers(view, &goal(view, stall, None, &["ok"]));
     let drops = |test: &Statement| test.kind == Kind::Function || view.code.dispatches(test, test.span());
-    // The test that drops the request may wait for a variable that never changes, such as the commit index.
+    // The condition that drops the request may wait for a variable that never changes, such as the commit index. So
+    // also report what keeps the assignments of that variable from running.
     let guard = last_test(view, view.after_read(id, read), step(view, id, read).1);
     let guard = guard.and_then(|(_, location)| view.code.statement(location)).filter(|test| !drops(test));
     let tested = guard.iter().flat_map(|test| test.names(Role::Read)).filter(|name| !is_role_or_type(name));
@@ -195,9 +211,11 @@ fn explain_ignored(
     stalled(view, &skipped, stall, notes);
 }
 
-/// The statements that must run to reach a goal, such as becoming leader or sending `ok`. If the goal was reached
-/// before, `last` is the call stack of that time, and the result is its innermost statement that no longer runs.
-/// Otherwise the result is all statements that produce one of `words`.
+/// The statements that must run to reach a goal, such as becoming leader or sending `ok`.
+///
+/// If the goal was reached before, `last` is the call stack that reached it. The result is then the innermost statement
+/// of that stack that no longer runs. Otherwise the result is all statements that send or assign a string or a constant
+/// named like one of `words`.
 fn goal<'a>(view: &View<'a>, stall: Stall, last: Option<&[SourceLocation]>, words: &[&str]) -> Vec<&'a Statement> {
     let is_goal = |word: &str| words.iter().any(|wanted_word| has_part(word, wanted_word));
     let statements = |locations: &[SourceLocation]| {
@@ -212,7 +230,7 @@ fn goal<'a>(view: &View<'a>, stall: Stall, last: Option<&[SourceLocation]>, word
 }
 
 /// Whether the program can send `ok` only for gets, and has received only puts. The clients send no get until a put is
-/// acknowledged, so it is no fault of that code that it never ran.
+/// acknowledged, so the code for gets cannot have run, and must not be blamed.
 fn answers_only_gets(view: &View<'_>) -> bool {
     let answers = view.code.producers(|word| has_part(word, "ok"));
     view.requests().iter().all(|request| request.op == Op::Put)
@@ -266,10 +284,12 @@ fn unanswered<'a>(view: &View<'a>, since: Duration) -> impl DoubleEndedIterator<
     open.filter(|attempt| view.is_watched(attempt.time + STEP) && attempt.to.is_some_and(|id| view.is_replica(id)))
 }
 
-/// Finds a request that a leader has ignored: the last unanswered one that it read, provided that the request appears
-/// in none of its variables or sent messages, and that no request of that kind ever got `ok`.
+/// Finds a request that a leader has ignored. The candidate is the last unanswered request that a leader read. It
+/// counts as ignored if it appears in none of that replica's variables or sent messages, and no request of the same
+/// kind (get or put) ever got `ok`.
 ///
-/// If there were many leaders and no replica ever answered a client, the reader need not have been leader.
+/// If there were many leaders and no replica ever answered a client, the replica that read the request need not have
+/// been leader at that time.
 fn ignored<'a>(view: &View<'a>, watched: &Watched<'_>, since: Duration) -> Option<(Id, &'a Request, &'a Read)> {
     let leads = |id: Id, time: Duration| watched.roles.reign_at(view.after(id, time)).is_some();
     let has_no_answers = watched.roles.reigns.len() >= MANY_ELECTIONS
@@ -293,7 +313,8 @@ fn ignored<'a>(view: &View<'a>, watched: &Watched<'_>, since: Duration) -> Optio
 }
 
 /// Finds a request that was never answered, with the replica that read it and the record of that read. The request must
-/// have gone to `suspect` if that is set. Otherwise there must be a `leader`, and a request to it is preferred.
+/// have gone to `suspect` if that is set. Otherwise there must be a `leader`, and a request to that leader is
+/// preferred. `named` is the request that the cause names, if any: the leader's request should be of the same kind.
 fn waiting<'a>(
     view: &View<'a>,
     named: Option<&'a Request>,
@@ -311,8 +332,8 @@ fn waiting<'a>(
     }?;
     let id = attempt.to?;
     let read_of = |mid: &str| view.replica(id).reads.iter().find(|read| read.text.contains(mid));
-    // If no variable holds the request, use the last request of that kind instead. The recording shows which lines ran
-    // only for that one.
+    // If no variable holds the request, use the last request of that kind instead. The recording has only the last time
+    // at which each line ran, so it shows the handling of the last request alone.
     let is_kept = {
         let (mid, end) = (attempt.mid.as_str(), view.after(id, view.watched_until?));
         !Holdings::new(view, id, &HashSet::from([mid])).kept(view, end, mid).is_empty()
@@ -322,7 +343,8 @@ fn waiting<'a>(
 }
 
 /// Reports what happened to an unanswered request: the answer that never arrived, the variables that stored the
-/// request, or else the replica's reaction to it. Returns whether it reported variables that stored it.
+/// request, or else the replica's reaction to it. Returns `Some(true)` if the finding names variables that stored the
+/// request.
 fn follow(
     view: &View<'_>,
     watched: &Watched<'_>,
@@ -407,8 +429,9 @@ fn term_increases(view: &View<'_>, watched: &Watched<'_>, since: Duration) -> Ve
     changes
 }
 
-/// Reports one of many elections. It prefers the last one that began while there was a leader, and then also reports
-/// the candidate's last message from that leader. Otherwise it reports the last election.
+/// Reports one of many elections, as an example. If some elections began while there was a leader, the example is the
+/// last of those, together with the last message that the candidate had from that leader. Otherwise the example is the
+/// last election.
 fn elections(view: &View<'_>, watched: &Watched<'_>, term_increases: &[(Point, i64)], notes: &mut Notes) -> Option<()> {
     let (name, reigns) = (watched.roles.term?, &watched.roles.reigns);
     let against = term_increases.iter().rev().find_map(|&(point, _)| {
@@ -440,7 +463,8 @@ fn elections(view: &View<'_>, watched: &Watched<'_>, term_increases: &[(Point, i
 }
 
 /// Reports, as background, the last message between replicas that got a reply, and how that reply was handled. It
-/// prefers a message from `leader`, and then one to a replica that is `behind`.
+/// prefers a message from `leader`, and then an exchange with a replica in `behind`, which lists those whose logs lack
+/// the unanswered put.
 fn round_trip(
     view: &View<'_>,
     leader: Option<Id>,

@@ -1,5 +1,14 @@
 //! Describes how a replica handled one message: which variables it changed, what it sent, and which condition it tested
-//! last. This work after a read is called a *step*.
+//! last.
+//!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. Terms:
+//!
+//! - A *read* is the receipt of one datagram. A *step* is the work that a replica does after a read, until its next
+//!   read or for at most 2 ms.
+//! - A *finding* is a sentence for the report, often with an *excerpt* of the replica's source.
+//! - The *watched* time is the part of the run that was replayed under a tracer. Variables and conditions are recorded
+//!   only for that time.
+//! - A *probe* is the record of one execution of a condition or an assignment, with the values that it used.
 
 use std::collections::HashSet;
 
@@ -57,13 +66,14 @@ pub(super) fn step<'a>(view: &View<'a>, id: Id, read: &Read) -> (&'a [Sent], Poi
 }
 
 /// Lists the variables that changed from `start` to `end`, such as "changed `self.term` (line 12 in `f`)". `None` if
-/// there are none, or that time was not watched. A queue through which `sends` went is omitted.
+/// there are none, or that time was not watched. If the program put the messages `sends` into a queue, that queue is
+/// not listed.
 pub(super) fn changed(view: &View<'_>, start: Point, end: Point, sends: &[Sent]) -> Option<String> {
     let (id, replica) = (start.id, view.replica(start.id));
     let changes = replica.changes.get(start.changes..end.changes).filter(|_| view.is_watched(end.time))?;
     let is_local = |change: &Change| replica.variables[change.variable].scope == Scope::Local;
-    // Report local variables only if the program changes no others after its start, and so keeps its state in the
-    // locals of its main loop.
+    // Local variables are usually temporaries, so omit them. The exception is a program that changes no other variables
+    // after its start, because it must keep its state in the locals of its main loop.
     let has_others = replica.changes.iter().any(|change| change.order > 1 && !is_local(change));
     let mut known = HashSet::new();
     let relevant =
@@ -93,8 +103,8 @@ pub(super) fn tested(view: &View<'_>, location: &SourceLocation, probe: Option<&
 }
 
 /// The last condition that was tested from `start` to `end`. Conditions in a main loop or dispatcher say little about a
-/// particular message. One of those is chosen only if there is no other, and if it was true and read a field of the
-/// message.
+/// particular message. Such a condition is chosen only as a last resort, and only if it was true and read a field of
+/// the message.
 pub(super) fn last_test<'a>(view: &View<'a>, start: Point, end: Point) -> Option<(&'a Probe, &'a SourceLocation)> {
     let probes = view.probes_before(end).take_while(|probe| probe.order >= start.order);
     let tests = probes

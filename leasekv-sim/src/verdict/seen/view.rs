@@ -1,7 +1,9 @@
 //! Queries on the recording of a run: what a replica had sent and read, and what its variables held, at a given point.
 //!
-//! The recording of a replica has four lists: sends, reads, changes of variables, and *probes*. A probe is one
-//! execution of a condition or an assignment, with the values that it used. Many events share a timestamp, so a
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python.
+//!
+//! The recording of a replica has four lists: sends and reads of datagrams, changes of variables, and *probes*. A probe
+//! is one execution of a condition or an assignment, with the values that it used. Many events share a timestamp, so a
 //! [`Point`] also has a position among the sends and reads, and among the changes.
 //!
 //! Changes and probes exist only for the *watched* part of the run, which was replayed under a tracer. A *step* is the
@@ -40,7 +42,8 @@ pub(super) struct Point {
     pub changes: usize,
 }
 
-/// The fields of a message that the course's protocol defines. A field that is missing or is not a string is empty.
+/// The fields of a message that the protocol between clients and replicas defines, such as `src`, `type` and `MID`. If
+/// a field is missing or is not a string, it is empty here.
 #[derive(Debug, Default)]
 pub(super) struct Header {
     pub src: Option<Id>,
@@ -74,13 +77,14 @@ impl Header {
     }
 }
 
+/// The recording of a run (`sight`) and its report, with indexes for the queries.
 pub(super) struct View<'a> {
     pub sight: &'a Sight,
     pub report: &'a Report,
     pub code: Code<'a>,
     /// The time up to which all sends and reads were recorded.
     pub known_until: Duration,
-    /// The time up to which the variables were recorded as well. `None` without a watched replay.
+    /// The time up to which the variables were recorded as well. `None` if the run was not replayed under the tracer.
     pub watched_until: Option<Duration>,
     /// For each replica and variable, the indices of its changes.
     histories: Vec<Vec<Vec<usize>>>,
@@ -222,8 +226,10 @@ impl<'a> View<'a> {
                 .is_some_and(|location| (location.source, location.line) == (statement.source, statement.line))
     }
 
-    /// The probes between the last read and `point`, the latest first. Probes just before that read are included if
-    /// they are in a function on the read's call stack, such as the main loop, and the replica has not waited since.
+    /// The probes between the last read and `point`, the latest first.
+    ///
+    /// The conditions that led to the read matter too. So earlier probes are included if they are at most [`STEP`]
+    /// before `point`, and in a function on the read's call stack, such as the main loop.
     pub(super) fn recent_probes(&self, point: Point) -> impl Iterator<Item = &'a Probe> {
         let read = self.reads_before(point).last();
         let is_after = move |probe: &Probe| read.is_none_or(|read| probe.order > read.order);
@@ -293,7 +299,7 @@ impl<'a> View<'a> {
         sent.header.as_ref().is_some_and(|header| &*header.1 == kind) && !self.sight.is_for_replicas(sent)
     }
 
-    /// The `ok` that completed a request.
+    /// The `ok` that completed a client's request, and the replica that sent it.
     pub(super) fn ok_of(&self, request: &Request) -> Option<(Id, &'a Sent)> {
         let (time, id) = request.ok.filter(|(_, id)| self.is_replica(*id))?;
         let earlier = self.sends_before(self.after(id, time)).iter().rev().take(MAX_IN_FLIGHT);
@@ -397,8 +403,8 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Whether a variable has ever held a whole message. It is then taken for a temporary, like the `message` of a main
-    /// loop, and not for a part of the replica's state.
+    /// Whether a variable has ever held a whole message. Such a variable is taken for a temporary, like the `message`
+    /// of a main loop, and not for a part of the replica's state.
     pub(super) fn holds_messages(&self, id: Id, variable: usize) -> bool {
         self.message_variables.contains(&(usize::from(id.0), variable))
     }

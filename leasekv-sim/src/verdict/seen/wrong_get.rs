@@ -9,6 +9,17 @@
 //! - A replica without the put became leader, or the answering replica still acted as leader beside another one.
 //!
 //! The last finding is the line that sent the answer.
+//!
+//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. Terms:
+//!
+//! - A *finding* is a sentence for the report, often with an *excerpt* of the replica's source.
+//! - The *log* and the *store* are the variables that are taken for the Raft log and the key-value map (`puts.rs`).
+//! - A put is *early* if the get returned its value, which it should not have done yet.
+//! - A *reign* is a period in which a replica was leader, according to the variable that is taken for its role.
+//! - The *watched* time is the part of the run that was replayed under a tracer. Variables and conditions are recorded
+//!   only for that time.
+//! - In the functions below, `point` is the moment just before the wrong answer was sent. A result of `None` only means
+//!   that the function stopped early.
 
 use std::time::Duration;
 
@@ -80,8 +91,8 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
     if let Some(suspect) = suspect {
         suspect.show(view, notes);
     }
-    // If the replica had not received the put when it became leader, its election is the more important finding, and
-    // comes first.
+    // Choose the order of two findings. Normally the put's path through the variables comes first. But if the replica
+    // had not received the put when it became leader, its election is more important.
     let before = view.reads_before(
         roles.reign_at(point).filter(|reign| reign.start.time < put.time).map_or(point, |reign| reign.start),
     );
@@ -167,9 +178,9 @@ fn trail(
     let holds = puts.of(id).since_arrival(view, point, value);
     let read = view.reads_before(point).iter().find(|read| read.text.contains(value));
     if holds.is_empty() {
-        // To say that the put was never stored, name the variable where it belongs: the log, the store, or one that
-        // holds it in another replica. If there is none, the program may keep puts where the recording cannot see them,
-        // so say nothing.
+        // No variable of this replica held the put. The finding must name a variable where the put belongs: the log,
+        // the store, or a variable that holds it in another replica. If there is no such variable, the program may keep
+        // puts where the recording cannot see them, so say nothing.
         let mut others = view.ids().flat_map(|other| {
             let holds = puts.of(other).kept(view, view.after(other, point.time), value);
             holds.into_iter().filter(|hold| hold.lost.is_none()).map(move |hold| view.name(other, hold.variable))
@@ -263,8 +274,8 @@ fn leaders(view: &View<'_>, watched: &Watched<'_>, point: Point, put: &Request, 
     Some(())
 }
 
-/// Reports how a replica became leader, with the text `more` appended, and how one of its voters handled the request
-/// for a vote. It prefers a voter that `had` the put.
+/// Reports how a replica became leader, with the text `more` appended. Also reports how one of its voters handled the
+/// request for a vote. `had` returns whether a voter had the put at a given point; such a voter is preferred.
 fn election(
     view: &View<'_>,
     watched: &Watched<'_>,

@@ -12,8 +12,8 @@ pub(super) struct Broadcasts {
     /// The number of prefixes of each length. A changed key needs one lookup for each length, instead of one comparison
     /// for each prefix.
     lengths: BTreeMap<usize, usize>,
-    /// By prefix, the keys that the current log entry has changed. A key has a client beside it if only that client has
-    /// changed it, and uses `NOLOOP`. That client gets no invalidation for the key.
+    /// By prefix, the keys that the current log entry has changed. The value for a key is the client to skip: one that
+    /// uses `NOLOOP`, and is the only client that has changed the key.
     changed: BTreeMap<Key, BTreeMap<Key, Option<ConnectionId>>>,
 }
 
@@ -40,6 +40,7 @@ impl Broadcasts {
         }
     }
 
+    /// Records that `key` has changed. `skipped` is the writer, if it uses `NOLOOP` and so wants no invalidation.
     pub(super) fn note_change(&mut self, key: &[u8], skipped: Option<ConnectionId>) {
         let mut shared = None;
         for (length, _) in self.lengths.range(..=key.len()) {

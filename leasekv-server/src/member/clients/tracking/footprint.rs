@@ -4,9 +4,15 @@
 //! order. For example, after `GET a`, `SET a 1`, `GET b` in one transaction, the reply shows the current value of `b`,
 //! which must be tracked, and an outdated value of `a`, which must be invalidated.
 //!
-//! For a script at a follower, the leader reports which keys it has used. That report is missing if a link or the
-//! leader fails at that moment, if the scripts of one log entry name more than 4 MiB of keys, or if the calls of one
-//! request have more than 16 MiB. The next write then invalidates the client's whole cache.
+//! If a follower's client sends a script that runs at the leader, the leader reports the keys that the script has used.
+//! That report is missing or incomplete in three cases:
+//!
+//! - The leader, or the connection to it, fails at that moment.
+//! - The scripts of one log entry name more than 4 MiB of keys.
+//! - The commands that the scripts of one request call take more than 16 MiB.
+//!
+//! The follower then does not know what the client has cached. So the next write of any key invalidates the client's
+//! whole cache.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +37,7 @@ pub(super) fn has_run(spec: &Spec, reply: &[u8]) -> bool {
     }
 }
 
-/// The keys that a command names. `args` may begin with a database prefix.
+/// The keys that a command names. `args` may begin with a database prefix, such as `#1` for database 1.
 fn keys<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
     let args = split_prefix(args).1;
     resolved(spec, args).keys(args)
@@ -79,13 +85,14 @@ impl Accesses {
     }
 }
 
+/// The keys that one request has read.
 #[derive(Debug, Default)]
 pub(super) struct Footprint {
     /// The keys whose current values the reply may show, in the order in which they were read.
     pub read: Vec<Key>,
     /// The keys that the request has changed after it has read them.
     pub overwritten: BTreeSet<Key>,
-    /// Whether a script may have read other keys.
+    /// Whether a script may have read keys that are not listed here.
     pub is_incomplete: bool,
     /// The keys in `read` that were not overwritten after their last read.
     current: BTreeSet<Key>,

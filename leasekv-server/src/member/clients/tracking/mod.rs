@@ -7,13 +7,15 @@
 //!
 //! 1. All changes before the request are turned into invalidations.
 //! 2. The request's own changes are turned into invalidations.
-//! 3. The keys that the request has read are added to the table, so that any later change finds them.
+//! 3. The keys that the request has read are added to the *table* of tracked keys and their readers, so that any later
+//!    change finds them.
 //!
 //! Invalidations go into the same stream as the replies, always after the replies that they invalidate.
 //!
-//! The leader may run requests in a *trial*, and log only the resulting writes, the *outcome*. The position of such a
-//! *tried* request is the byte range of its writes in the outcome. Its reply is released only when the whole outcome is
-//! applied, so the invalidations are held back until then.
+//! The leader may run requests in a *trial*, and log only the resulting writes, the *outcome*. Such a *tried* request
+//! is not in the log itself, so the three steps happen when its writes are applied. They are identified by their byte
+//! range in the outcome. The request's reply is released only when the whole outcome is applied, so the invalidations
+//! are held back until then.
 //!
 //! As in Redis, a key is tracked by its name alone, whatever its database.
 //!
@@ -54,8 +56,8 @@ const DEFAULT_MAX_KEYS: usize = 1_000_000;
 pub(crate) struct Mode {
     /// `NOLOOP`: the client gets no invalidations for its own writes.
     pub(crate) skips_own_writes: bool,
-    /// The prefixes for `BCAST` mode, which has at least one and ignores what the client reads. Empty in the default
-    /// mode.
+    /// The key prefixes for `BCAST` mode, in which it does not matter what the client reads. There is at least one in
+    /// that mode, and none in the default mode.
     pub(crate) prefixes: Vec<Key>,
 }
 
@@ -108,8 +110,8 @@ impl Tried {
 pub(super) struct Author {
     connection: ConnectionId,
     skips_own_writes: bool,
-    /// The keys that the request has changed, each with whether the table listed this client as a reader of the key.
-    /// Without `NOLOOP`, that means that its invalidation is already queued.
+    /// The keys that the request has changed, each with a flag. The flag is `true` if the table listed this client as a
+    /// reader of the key. Without `NOLOOP`, the client's invalidation for that key is then already queued.
     changed: BTreeMap<Box<[u8]>, bool>,
 }
 
@@ -131,7 +133,7 @@ pub(crate) struct Tracking {
     tried: VecDeque<Tried>,
     /// How many bytes of the current outcome are applied. `None` unless tried requests are waiting for their replies.
     applied_bytes: Option<usize>,
-    /// The commands that scripts have called, kept for `MONITOR` until the driver takes them.
+    /// The commands that scripts have called, kept for `MONITOR` until the event loop takes them.
     pub calls: Vec<(Viewers, Calls)>,
 }
 
@@ -194,8 +196,8 @@ impl Tracking {
         });
     }
 
-    /// Call this after the request's last write. Records the keys that the request has read. If it has scripts and
-    /// `scripts` is `None`, they are assumed to have read any key.
+    /// Call this after the request's last write. Records the keys that the request has read. If the request contains
+    /// scripts but `scripts` is `None`, it is assumed that they may have read any key.
     pub(crate) fn end_request(
         &mut self,
         request: &Submitted,
@@ -282,12 +284,12 @@ impl Tracking {
         }
     }
 
-    /// Call this once an entry is applied and its requests have their replies. Only the `served` pops, which are
-    /// blocked requests that ran in the entry's trial, are answered afterwards.
+    /// Call this once an entry is applied and its requests have their replies. The exception is `served`: the blocked
+    /// pops, such as `BLPOP`, that got an element in the entry's trial. They are answered after this call.
     ///
     /// As in Redis, the client of a served pop gets the invalidations for the entry's changes before it gets its
-    /// element. The exception is the destination key of its own move, such as `BLMOVE`: that invalidation is held back,
-    /// so that it follows the reply.
+    /// element. But if the pop is a move, such as `BLMOVE`, the invalidation of its destination key is held back, so
+    /// that it follows the reply.
     pub(crate) fn end_entry(&mut self, keyspace: &Keyspace, replies: &mut Replies, served: &Served) {
         if self.applied_bytes.take().is_some() {
             self.advance_to(usize::MAX, keyspace);
@@ -326,7 +328,8 @@ impl Tracking {
         }
     }
 
-    /// Call this before a blocked `reader` runs in the middle of an entry, and pass the result to [`resume`](Self::resume).
+    /// Call this before the blocked `XREAD` of the client `reader` runs in the middle of an entry, and pass the result
+    /// to [`resume`](Self::resume).
     ///
     /// The reader's pending invalidations are delivered now. That is safe because a blocked client has no tried request
     /// whose reply they could overtake.
