@@ -1,4 +1,7 @@
 //! Reads and checks the address options: where a server listens, and how it finds the other members of its cluster.
+//!
+//! There are three ways to name the other members. `--peers` gives the IDs and addresses for a new cluster. `--join`
+//! gives addresses of an existing cluster. `--members` lists the addresses of all voters, and serves both purposes.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -78,7 +81,7 @@ fn check_members(settings: &mut Settings) -> Result<(), String> {
     Ok(())
 }
 
-/// The number of other members in `--peers`.
+/// The number of other members in `--peers`. Without `--id`, this member's ID is taken to be 1.
 pub(super) fn other_peers(settings: &Settings) -> usize {
     settings.peers.keys().filter(|peer| **peer != settings.id.unwrap_or(Id(1))).count()
 }

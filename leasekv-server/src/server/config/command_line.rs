@@ -59,8 +59,8 @@ Exit status:
   0 stopped on request, or removed from the cluster
   1 failed
   2 an option, a file or an address cannot be used
-  75 under systemd, in place of 2 if a retry may help, as with a full disk
-  With --check-backup: 0 whole, 1 not whole, 2 unreadable,
+  75 like 2, but a retry may help, as with a full disk (only under systemd)
+  With --check-backup: 0 complete and intact, 1 truncated or damaged, 2 unreadable,
   3 made by an earlier release, without a checksum";
 
 const STATUS_NOTES: &str = "\
@@ -108,7 +108,8 @@ Environment:
 
 Exit status:
   0 all keys were imported
-  1 refused or not finished, keys were not carried over, or the sides differ
+  1 the import was refused or interrupted, some keys could not be copied,
+    or the source and the cluster differ
   2 an option or a file cannot be used";
 
 /// The headings in the server's `--help`, with their options.
@@ -142,10 +143,10 @@ const COMMAND_LINE_OPTIONS: &[OptionSpec] = &[
     option("at", "HOST:PORT,...", "With --dump: any members of the cluster; no directory is needed [default: the member in --data]"),
     option("user", "NAME", "With --dump: log in as this user, whose password is in --password-file"),
     option("timeout", "SECONDS", "With --dump: give up if no leader is found in this time [default: 30]"),
-    option("check-backup", "FILE", "Verify that a backup from --dump is whole, say when and where it was made, and exit; - is the standard input"),
+    option("check-backup", "FILE", "Verify that a backup from --dump is complete and intact, print when and where it was made, and exit; - is the standard input"),
     option("list-writes", "", "Print the writes in the history of --data, with index, time, database, command and keys, and exit"),
-    option("since", "TIME|INDEX", "With --list-writes: begin at this time or entry"),
-    option("until", "TIME|INDEX", "With --dump or --list-writes: stop before this entry, or before the first one that is later than this time"),
+    option("since", "TIME|INDEX", "With --list-writes: begin at this time or log index"),
+    option("until", "TIME|INDEX", "With --dump or --list-writes: stop at this time (inclusive), or before the log entry with this index (exclusive)"),
     SKIP_ENTRY,
 ];
 
@@ -168,7 +169,7 @@ const MEMBER_COMMANDS: [(&str, &[&str], &str); 7] = [
     ("list", &[], "Show all members"),
     ("add", &["NEW"], "Give the member NEW its vote, once it has caught up"),
     ("remove", &["OLD"], "Remove the member OLD; its process exits"),
-    ("replace", &["OLD", "NEW"], "Add NEW and remove OLD, in the order that is safe"),
+    ("replace", &["OLD", "NEW"], "Add NEW and remove OLD, in a safe order"),
     ("transfer", &["[ID]"], "Make the member ID the leader; without ID, any other member"),
     ("verify", &[], "Compare the keys of all members, and name the members that differ"),
     ("recover", &[], "Disaster recovery after quorum loss: make the stopped member in --data the only member of a new cluster. Acknowledged writes may be lost"),
@@ -193,16 +194,16 @@ const SHARED_WITH_MEMBER: [&str; 3] = ["data", "password-file", "tls-ca"];
 const IMPORT_OPTIONS: &[OptionSpec] = &[
     option("at", "HOST:PORT,...", "Any members of the cluster that gets the keys [default: the server at --listen]"),
     option("config", "FILE", "A server's config file, for its address, password and TLS files"),
-    option("timeout", "SECONDS", "Give up when either side is unavailable for this time [default: 120]"),
+    option("timeout", "SECONDS", "Give up if the source or the cluster is unavailable for this long [default: 120]"),
     option("user", "NAME", "Log in to the cluster as this user, whose password is in --password-file"),
-    option("follow", "", "Copy while the source is being written, and stay close behind until SIGUSR1 or Enter says to finish"),
-    option("database", "N", "Copy only this database; the cluster's other databases may have keys"),
-    option("into", "N", "With --database: put its keys into this database; the cluster may be in use"),
+    option("follow", "", "Copy a source that is in use, and keep copying its changes until you press Enter or send SIGUSR1"),
+    option("database", "N", "Copy only this database; the cluster's other databases need not be empty"),
+    option("into", "N", "With --database: copy into this database of the cluster; clients can keep using the other databases"),
     option("match", "PATTERN", "Copy only the keys that match this pattern, as in SCAN"),
     option(EXCLUDE, "PATTERN", "Leave out the keys of a running server that match this pattern; may be repeated"),
-    option("existing", "keep|replace", "Restore a backup into databases that have keys, and keep or replace those that both sides have"),
+    option("existing", "keep|replace", "Restore a backup into databases that are not empty; keep or replace each key that already exists"),
     option("source-password-file", "FILE", "Read the source's password from this file"),
-    option("source-ca", "FILE", "The authorities of the source's certificate, or that certificate [default: the system's authorities]"),
+    option("source-ca", "FILE", "The CA certificates for verifying the source, or the source's own certificate [default: the system's CA certificates]"),
     option("source-cert", "FILE", "A client certificate for the source"),
     option("source-key", "FILE", "The key of --source-cert"),
 ];
@@ -219,7 +220,7 @@ const EXCLUDE: &str = "exclude";
 const CLUSTER_OPTIONS: &[OptionSpec] = &[
     option("replicas", "N", "The number of servers, 1 to 9 [default: 3]"),
     option("port", "PORT", "The port of the first server; the others get the next ports [default: the first free ports from 7001]"),
-    option("standalone-port", "PORT", "The first server's port for a plain URL; the others get the next ports [default: the first free ports from 6381; with --port, any free ones]"),
+    option("standalone-port", "PORT", "The first server's standalone port, for clients without cluster support; the others get the next ports [default: the first free ports from 6381; with --port, any free ones]"),
     option("keep", "DIR", "Store the servers' data in this directory, and keep it [default: a temporary directory]"),
 ];
 
@@ -244,9 +245,10 @@ pub enum Invocation {
 /// The contents of a command line.
 #[derive(Debug, Default)]
 pub struct Arguments {
-    /// The options that a config file can set as well.
+    /// The server options, which a config file can set as well.
     pub given: GivenOptions,
-    /// The other options, by name. A flag has the value `yes`. The values of `--skip-entry` are joined with commas.
+    /// The options that exist only on this command's command line, by name. A flag has the value `yes`. The values of
+    /// `--skip-entry` are joined with commas.
     pub own: BTreeMap<&'static str, String>,
     /// The command of `member` and its operands, or the source of `import`.
     pub operands: Vec<String>,
@@ -323,8 +325,8 @@ fn parse_member(arguments: &[String]) -> Result<Arguments, String> {
     parsed.operands.push(name.to_owned());
     let ids = MEMBER_COMMANDS.iter().filter(|command| command.0 == name).flat_map(|command| command.1);
     for operand in ids.chain(&[SURPLUS]).flat_map(|id| after.get_many::<String>(id)).flatten() {
-        // Operands may begin with a hyphen, because an address may. As a result, clap treats an unknown option as an
-        // operand, and it must be rejected here.
+        // clap is set up to accept operands that begin with a hyphen, because `read_address` allows a hyphen anywhere
+        // in a host name. As a result, clap takes an unknown option for an operand, so reject such options here.
         if operand.starts_with("--") {
             return Err(unexpected(operand, &member(Scope::Accepted)));
         }
@@ -361,7 +363,7 @@ pub fn asks_for_help(arguments: &[String]) -> bool {
     arguments.iter().any(|argument| argument == "--help" || argument == "-h")
 }
 
-/// The text of `cluster --help`. The script `run` passes its own name in `LEASEKV_COMMAND`.
+/// The text of `cluster --help`. The repository's script `./run` passes its own name in `LEASEKV_COMMAND`.
 pub fn cluster_help() -> String {
     let program = std::env::var("LEASEKV_COMMAND").unwrap_or_else(|_| PROGRAM.to_owned());
     help(cluster(Scope::Documented).override_usage(format!("{} cluster [OPTIONS]", shown(&program))))

@@ -36,14 +36,14 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("listen-standalone", "IP:PORT", "The standalone port, for applications; here every member looks like one ordinary Redis server and hides failovers"),
     option("peers", "ID=HOST:PORT,...", "The other members of a new cluster. If this member is listed too, clients are sent the address given here. Prefer --members: with --peers, a majority that has lost its directories bootstraps a second cluster (split brain)"),
     option("join", "HOST:PORT,...", "If --data is empty, join the cluster of these members, at first without a vote"),
-    option("members", "HOST:PORT,...", "All voters of a cluster, the same list everywhere; it takes the place of --id, --peers and --join. If --data is empty, bootstrap a cluster once all of them are empty, or else join theirs and replace the member that had this address"),
-    option("learner", "", "This member is meant to stay without a vote, so /ready does not wait for one"),
+    option("members", "HOST:PORT,...", "All voters of the cluster; use the same list everywhere, instead of --id, --peers and --join. If --data is empty, join their cluster and replace any member that had this address; if none of them has data, bootstrap a new cluster"),
+    option("learner", "", "This member is meant to stay without a vote, so /ready does not require one"),
     option("advertise", "HOST:PORT", "The address at which clients and other members reach this member [default: --listen]"),
     option("data", "DIR", "The directory for all data; a server requires it"),
     option("password-file", "FILE", "The file with the password for clients and members, read again on SIGHUP; or set the variable LEASEKV_PASSWORD"),
-    option("second-password-file", "FILE", "The file with another password that is accepted while the first is being changed, or an empty one, read again on SIGHUP; or set the variable LEASEKV_SECOND_PASSWORD"),
+    option("second-password-file", "FILE", "The file with a second accepted password, for password rotation. It may be empty, and is read again on SIGHUP; or set the variable LEASEKV_SECOND_PASSWORD"),
     option("standalone-password-file", "FILE", "The file with one or two passwords for --listen-standalone, one per line, read again on SIGHUP; or set the variable LEASEKV_STANDALONE_PASSWORD [default: the password of --listen]"),
-    option("users-file", "FILE", "The file with named users and their permissions, in the syntax of Redis' ACL file, read again on SIGHUP; give it to all members"),
+    option("users-file", "FILE", "The file with named users and their permissions, in the syntax of Redis' ACL file, read again on SIGHUP; set this on all members"),
     option("reload-on-change", "", "Reload the files with passwords, users and certificates when they change, as SIGHUP does"),
     option("insecure", "", "Allow connections from other machines without a password"),
     option("tls-cert", "FILE", "This server's certificate chain (PEM). Clients and members must then use TLS"),
@@ -55,18 +55,19 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("max-request", "BYTES", "The maximum size of a request [default: 16777216]"),
     option("max-request-time", "SECONDS", "The time limit for one script, transaction or expensive command; beyond it, the request fails and changes nothing [default: 20]"),
     option("max-outcome", "BYTES", "The most that one script or transaction may write to the log; beyond it, the request fails and changes nothing [default: 512mb]"),
-    option("refuse-flush", "", "Refuse FLUSHALL and FLUSHDB, also in transactions and scripts; give it to all members"),
-    option("max-buffers", "BYTES", "The memory for unfinished requests of all clients, and as much again for unread replies [default: 268435456, or with --max-memory a sixth of the process's memory limit if that is less]"),
+    option("refuse-flush", "", "Refuse FLUSHALL and FLUSHDB, also in transactions and scripts; set this on all members"),
+    option("max-buffers", "BYTES", "The memory limit for all clients' unfinished requests, and separately for their unread replies [default: 268435456, or with --max-memory a sixth of the process's memory limit if that is less]"),
     option("max-memory", "BYTES", "Refuse writes that need memory while the keys use more than this, such as 2gb [default: 0, no limit]"),
     option("disk-reserve", "BYTES", "Refuse writes that need space while the free disk space is less than this plus the next snapshot [default: 128mb, or an eighth of a smaller disk]"),
-    option("keep-history", "TIME", "Keep replaced snapshots and log for this long, such as 90m, 24h or 7d, for point-in-time recovery with --dump --until; 0 keeps none [default: 24h]"),
-    option("max-history", "BYTES", "The disk space for the history of --keep-history, besides its oldest snapshot and log; 0 keeps no replaced files. It also gives way when the disk fills [default: 4gb, or four times the largest snapshot in it]"),
-    option("reads", "lease|quorum", "How a leader makes sure that a read is current. With quorum, it asks a majority each time, and trusts no clock; give it to all voters [default: lease]"),
+    option("keep-history", "TIME", "Keep old snapshots and log files for this long, such as 90m, 24h or 7d, for point-in-time recovery with --dump --until; 0 keeps none [default: 24h]"),
+    option("max-history", "BYTES", "The size limit for the history (--keep-history), not counting its oldest snapshot and log; 0 keeps no old files. A full disk also shortens the history [default: 4gb, or four times the largest snapshot in it]"),
+    option("reads", "lease|quorum", "How a leader makes sure that a read is current. With quorum, it asks a majority each time, and trusts no clock; set this on all voters [default: lease]"),
     option("hold-version", "", "Postpone the format upgrade, so that all members can be downgraded to the previous release; one member with this option is enough"),
     option("end-with-parent", "", "Stop when the parent process exits (Linux)"),
 ];
 
-/// The option of `--dump` and `member recover` that may be repeated. Its values are joined with commas.
+/// `--skip-entry`, which both `--dump` and `member recover` accept. It may be repeated, and its values are joined with
+/// commas.
 pub const SKIP_ENTRY: OptionSpec = option(
     "skip-entry",
     "INDEX",
@@ -79,7 +80,8 @@ pub const SKIP_ENTRY: OptionSpec = option(
 pub struct GivenOptions(BTreeMap<&'static str, (String, String)>);
 
 impl GivenOptions {
-    /// Parses a config file. Options from the command line take precedence.
+    /// Parses a config file, and adds its options. Options that are already present, from the command line, take
+    /// precedence.
     ///
     /// # Errors
     ///

@@ -1,4 +1,8 @@
-//! Reads and compares passwords. During a password rotation, a server accepts a second password besides its own.
+//! Reads and compares passwords.
+//!
+//! The main password protects `--listen`, and members also send it to each other. To rotate it without downtime, a
+//! server can accept a second password as well. The standalone port (`--listen-standalone`), which is for applications,
+//! can have one or two passwords of its own.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -25,6 +29,8 @@ pub struct Password {
     text: String,
     /// The user name that a command-line tool sends with this password (`--user`).
     pub(crate) user: Option<String>,
+    /// The file from which `text` was read; `None` if it came from an environment variable, or is a password of the
+    /// standalone port.
     file: Option<PathBuf>,
     /// Another password that is accepted, but never sent.
     second: Option<String>,
@@ -194,8 +200,9 @@ fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().flat_map(|line| line.trim_end_matches('\r').split('\r'))
 }
 
-/// Returns a warning about the first line of a password that is blank, or begins or ends with white space. Such white
-/// space is easy to miss in an editor. `first_line` is the line of `origin` on which the password begins.
+/// Returns a warning if a line of the password is blank, or begins or ends with white space. Only the first such line
+/// is reported. Such white space is easy to miss in an editor. `first_line` is the line of `origin` on which the
+/// password begins.
 pub(crate) fn white_space_warning(origin: &str, first_line: usize, password: &str) -> Option<String> {
     lines(password).zip(first_line..).find_map(|(line, number)| {
         let flaw = if line.trim().is_empty() {

@@ -16,10 +16,11 @@ use crate::redis::RequestLimits;
 impl Settings {
     /// Reads the settings from the options. `variable` returns the value of an environment variable.
     ///
-    /// To run a server, first remove the options of [`Safeguards`](super::safeguards::Safeguards) and
-    /// [`UsersFile`](super::users::UsersFile) from `given`, with their `take` functions. If they are left in,
-    /// `--users-file` causes an error, and each safeguard option is ignored with a warning. The warning goes to the
-    /// log, or to stderr if warnings are not logged.
+    /// A program that embeds the server must first remove the options of [`Safeguards`](super::safeguards::Safeguards)
+    /// and [`UsersFile`](super::users::UsersFile) from `given`, with their `take` functions. Those options are not part
+    /// of `Settings`, and are passed to the server separately. If they are left in, `--users-file` causes an error, and
+    /// each safeguard option is ignored with a warning. The warning goes to the log, or to stderr if warnings are not
+    /// logged.
     ///
     /// # Errors
     ///

@@ -1,5 +1,7 @@
 //! The settings that protect against operator mistakes and faulty clocks: the retention of the history,
 //! `--refuse-flush`, quorum reads, and `--reload-on-change`.
+//!
+//! The *history* consists of old snapshots and log files, which are kept for point-in-time recovery.
 
 use std::time::Duration;
 

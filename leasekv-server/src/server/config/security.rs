@@ -26,7 +26,8 @@ pub(super) fn read(
     let is_insecure = given.take("insecure", "yes or no", read_flag)?.unwrap_or(false);
     let password = Password::read(Source::Disk, first.as_deref(), variable(PASSWORD_VARIABLE));
     settings.tls = read_tls(given, purpose, settings)?;
-    // A command-line tool may not need the password, so an unreadable one is only reported later, if at all.
+    // A command-line tool may not need the password. So save a read error, which the tool shows only if the server
+    // rejects it.
     if purpose != Purpose::Serve {
         settings.password_error = password.as_ref().err().map(Fatal::to_string);
         settings.password = password.unwrap_or(None);

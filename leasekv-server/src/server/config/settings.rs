@@ -18,13 +18,13 @@ pub const NEEDS_AUTHORITIES: &str = "--tls-ca FILE is needed: members check each
 pub struct Settings {
     /// The ID of this member, if the options contain one.
     pub id: Option<Id>,
-    /// The address on which the server listens for clients and other members.
+    /// The cluster port, on which the server listens for clients and other members.
     pub listen: SocketAddr,
-    /// The address at which this member looks like an ordinary Redis server.
+    /// The standalone port, at which this member looks like a single Redis server and forwards requests to the leader.
     pub listen_standalone: Option<SocketAddr>,
-    /// The one or two passwords for that address. Empty if `password` applies there.
+    /// The one or two passwords for the standalone port. Empty if that port uses `password`.
     pub standalone_passwords: Vec<Password>,
-    /// The file from which those passwords were read.
+    /// The file from which `standalone_passwords` were read.
     pub standalone_password_file: Option<PathBuf>,
     /// The initial members of a new cluster, each with its "host:port". This server is a member even if not listed.
     pub peers: BTreeMap<Id, String>,
@@ -68,9 +68,10 @@ pub struct Settings {
     pub ends_with_parent: bool,
     /// Whether to keep the cluster's present data format, so that a rollback to the previous release stays possible.
     pub holds_version: bool,
-    /// The log entries that `--dump` and `member recover` skip. A server ignores this.
+    /// The log entries that the tools `--dump` and `member recover` skip (`--skip-entry`). A server ignores this.
     pub skipped_entries: BTreeSet<Index>,
-    /// Whether `member recover` continues even if a former member answers. A server ignores this.
+    /// Whether `member recover` continues even if another member of the old cluster still answers (`--force`). A server
+    /// ignores this.
     pub is_forced: bool,
 }
 
@@ -119,7 +120,7 @@ impl Settings {
         self.password.iter().chain(&self.standalone_passwords).flat_map(Password::warnings)
     }
 
-    /// Makes the tools send their password as that of a named user.
+    /// Makes the command-line tools log in as `user` (`--user`), with the password in these settings.
     ///
     /// # Errors
     ///

@@ -20,6 +20,19 @@
 //! Some replies must be buffered even beyond a client's share of `--max-buffers`: replies to writes that are already in
 //! the log, to reads sent before such writes, and to blocked readers that a write wakes. If these pile up to twice
 //! `--max-buffers` plus 32 MiB, the event loop disconnects the clients with the most unread data.
+//!
+//! Terms:
+//!
+//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
+//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
+//!   requests to the leader instead of redirecting clients.
+//! - An *operator slot* is one of a few connections allowed beyond `--max-clients`, for administrative commands only.
+//! - The *log version* determines which commands and features the Raft log may contain. Once all members support a
+//!   later version, the leader *switches* to it with a log entry. `--hold-version` postpones the switch.
+//! - An *expensive read* can take far more time or memory than the size of its request suggests.
+//! - The member *pauses* a client's submitted reads while that client has too many unsent replies. That is separate
+//!   from a paused connection, from which the server reads no more requests.
+//! - A *restricted user* is a user from `--users-file` who may not use all commands, keys and channels.
 
 use std::time::Duration;
 
@@ -38,8 +51,9 @@ use crate::redis::rights::Denial;
 use crate::redis::{self, Error, Kind, Spec};
 use leasekv::consensus::Time;
 
-/// The server pauses reading from a client that has this many requests in flight. Requests from all clients are batched
-/// into shared log entries, and this limit keeps one client from filling a whole batch.
+/// The server pauses reading from a client that has this many requests in flight. (A real server uses the `usual` value
+/// of a [`Budget`]; the simulation also tries values down to `least`.) Requests from all clients are batched into
+/// shared log entries, and this limit keeps one client from filling a whole batch.
 const MAX_WAITING: Budget = Budget { usual: 8_192, least: 2 };
 /// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
 const MAX_EXPECTED_BYTES: Budget = Budget { usual: 16 << 20, least: 256 };
@@ -57,7 +71,7 @@ pub(super) struct Request<'a> {
     /// The command name and arguments as the client sent them.
     pub sent: &'a [&'a [u8]],
     /// The command name and arguments to run. They differ from `sent` if `EVALSHA` was rewritten to `EVAL`, or if the
-    /// token of `ONCE` was replaced by a per-user token.
+    /// token of `ONCE` (leasekv's at-most-once wrapper) was replaced by a per-user token.
     pub args: &'a [&'a [u8]],
     /// The request's command. It is an error if the command does not exist at the client's port, or if the number of
     /// arguments is wrong.
@@ -82,7 +96,8 @@ pub(super) enum Hold {
     Memory { reply_bytes: usize },
     /// The switch of a new cluster to a log version with several databases.
     Databases,
-    /// The end of the server's [startup check](Facts::is_starting).
+    /// The end of the [startup check](Facts::is_starting), in which a sole voter gives other servers a second to report
+    /// that its data is outdated.
     Start,
     /// This leader must first apply its proposed switch to a later log version.
     Switch,
@@ -165,7 +180,8 @@ pub(super) fn decide<'a>(
             );
         }
         // A restricted user's script needs a log version in which the leader checks the script's permissions. A new
-        // cluster enables those checks and its databases in the same switch, so wait just as `SELECT` does.
+        // cluster starts at log version 1, and soon switches to the latest one. That switch enables both these checks
+        // and databases other than 0, so the script waits for it just as `SELECT 1` does.
         if server.needs_rights(client, spec, sent)
             && client.awaits_databases_until.is_none()
             && server.awaits_databases()
@@ -173,12 +189,15 @@ pub(super) fn decide<'a>(
             return Decision::Hold(Hold::Databases);
         }
     }
+    // If the memory for replies is used up, hold a request with a long reply once, so that `admit` can compare its
+    // estimate with the client's share. A nonzero `wanted_bytes` means that the request has already passed that check.
     if load.is_full(server)
         && client.wanted_bytes == 0
         && let Some(reply_bytes) = long_reply_bytes(client, sent, server)
     {
         return Decision::Hold(Hold::Memory { reply_bytes });
     }
+    // In a new cluster, a request such as `SELECT 1` waits for the switch that enables more databases.
     if client.awaits_databases_until.is_none() && server.selects_awaited(sent) {
         return Decision::Hold(Hold::Databases);
     }

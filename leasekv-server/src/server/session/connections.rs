@@ -1,4 +1,12 @@
 //! The connections that were opened by clients, other members and HTTP clients.
+//!
+//! Terms:
+//!
+//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
+//!   requests to the leader instead of redirecting clients.
+//! - A *slot* is a connection's place under one of the connection limits. It is unrelated to the connection's index in
+//!   the table, and to Redis Cluster's hash slots.
+//! - An *operator* is an administrator or a command-line tool that connects to `--listen`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,8 +22,8 @@ use leasekv::id::Id;
 
 /// The number of low bits in `Connection::id` that hold the connection's index in the table.
 const INDEX_BITS: u32 = 20;
-/// The largest serial number. The high bits of an ID hold the serial number, and this limit keeps IDs below 2^53, so
-/// that JavaScript clients can represent them exactly.
+/// The largest serial number. Connections are numbered consecutively, and the high bits of an ID hold that serial
+/// number. This limit keeps IDs below 2^53, so that JavaScript clients can represent them exactly.
 const MAX_SERIAL: u64 = (1 << (f64::MANTISSA_DIGITS - INDEX_BITS)) - 1;
 
 /// An idle connection's output buffer shrinks to this capacity. It is small, because thousands of connections may be

@@ -1,5 +1,16 @@
 //! The facts about the server on which the admission of a request depends. They are behind a trait, so that `admission`
 //! can be tested without a running server.
+//!
+//! Terms:
+//!
+//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
+//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
+//!   requests to the leader instead of redirecting clients.
+//! - The *log version* determines which commands and features the Raft log may contain. Once all members support a
+//!   later version, the leader *switches* to it with a log entry. `--hold-version` postpones the switch.
+//! - A *catch-up read* is a dummy read that the server submits as a barrier. Once it is answered, this member has
+//!   applied every entry that was committed before the read.
+//! - A *restricted user* is a user from `--users-file` who may not use all commands, keys and channels.
 
 use super::client::Client;
 use super::commands::versions::{self, Verdict};
@@ -31,7 +42,8 @@ pub(super) trait Facts {
     fn has_room(&self) -> bool;
     /// Whether this is a new cluster that may soon switch to a log version with several databases.
     fn awaits_databases(&self) -> bool;
-    /// Whether a request, such as `SELECT 1`, needs that switch, and the switch may happen soon.
+    /// Whether [`awaits_databases`](Self::awaits_databases) is true, and the request needs that switch, as `SELECT 1`
+    /// does.
     fn selects_awaited(&self, args: &[&[u8]]) -> bool;
     /// The memory limit for the replies to all clients, in bytes.
     fn max_buffer_bytes(&self) -> usize;

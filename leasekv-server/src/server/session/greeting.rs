@@ -8,6 +8,17 @@
 //! 3. It names this cluster and this member as its destination, and the sender may be a member of the cluster.
 //! 4. No other running process is connected under the same member ID. Otherwise two processes could vote as one member.
 //! 5. The sender's data directory passes the checks in `member::peers`. For example, it must not be an outdated copy.
+//!
+//! Terms:
+//!
+//! - The *hello* is the first frame from a member, with its ID, cluster ID and password. The *handshake* in the same
+//!   frame describes its data directory; the earliest server release sends none.
+//! - A *stranger* is a member of another cluster that has the same member IDs.
+//! - A handshake's *lineage* holds the random IDs by which strangers are recognized.
+//! - `member recover` is the disaster recovery tool that turns one member into a new cluster. The other members of the
+//!   old cluster are *former members*.
+//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
+//!   requests to the leader instead of redirecting clients.
 
 use std::net::SocketAddr;
 
@@ -107,8 +118,9 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
         )),
     };
     let refusal = match checked {
-        // Either a copy of a running member's directory was started, or the member's machine has just restarted. Give no
-        // answer, so that the sender soon tries again.
+        // Either a copy of a running member's directory was started, or the member's machine has just restarted. Close
+        // the connection without a response, so that the sender soon tries again. After a restart, the old connection
+        // will have gone silent by then.
         Ok((from, Some(handshake)))
             if shared.node.peers.would_displace(from, &handshake) && is_running(from, shared, now) =>
         {
@@ -121,12 +133,13 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
             let answer = peers.receive_handshake(from, handshake.as_ref());
             let has_lineage = handshake.as_ref().is_some_and(|sent| sent.lineage.is_some());
             match &answer {
-                // A sender without a lineage runs an earlier release, which cannot decode `Refusal::Stranger`. Send the
+                // A sender without a lineage runs release 0.1.0, which cannot decode `Refusal::Stranger`. Send the
                 // reason as text instead.
                 Some(answer) if answer.refusal == Some(Refusal::Stranger) && !has_lineage => {
                     let reason = peers::refusal_message(from, Refusal::Stranger);
                     frames::write_refusal(&reason, connection.output.buffer_mut());
                 }
+                // The sender has sent no handshake. To such a sender, an empty refusal means that it is accepted.
                 None => frames::write_refusal("", connection.output.buffer_mut()),
                 Some(answer) => {
                     let time = shared.node.member.time_report(now);
@@ -161,7 +174,7 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
     Ok(bytes.len())
 }
 
-/// Sends the response that makes a member of the cluster from before `member recover` shut down.
+/// Sends the response that makes a former member shut down.
 fn dismiss(connection: &mut Connection, from: Id) {
     warn!(
         "shutting down member {from} at {}: it belongs to the cluster from before `member recover`. If the \

@@ -1,4 +1,6 @@
 //! Counters and durations for `/metrics` and `INFO`.
+//!
+//! The *history* consists of old snapshots and log files, which are kept for point-in-time recovery.
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::AtomicU64;
@@ -25,7 +27,8 @@ use leasekv::id::Id;
 /// A gauge with a value for each member.
 type ByMember = Family<[(&'static str, String); 1], Gauge<f64, AtomicU64>>;
 
-/// The counters that `INFO` shows, and `CONFIG RESETSTAT` resets.
+/// The connection and traffic counters that `INFO` shows, and `CONFIG RESETSTAT` resets. The keyspace has a separate
+/// type of the same name for the per-command statistics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Statistics {
     pub connections: u64,
@@ -77,7 +80,8 @@ pub fn voters_and_learners(node: &Node) -> (usize, usize) {
     (members.voters().len(), learners.count())
 }
 
-/// The server's request count and latency histograms since startup.
+/// The server's counters and latency histograms since startup, and the other state that `/metrics` and `INFO` report,
+/// such as the TLS certificate and failed reloads.
 #[derive(Debug)]
 pub struct Metrics {
     /// The number of requests from clients.
@@ -97,7 +101,7 @@ pub struct Metrics {
     /// A random ID for this process, which `INFO` shows as `run_id`.
     pub run_id: [u8; 20],
     pub delays: RefCell<Delays>,
-    /// The peak memory use of the keyspace, in bytes. It is sampled at the end of each turn of the event loop.
+    /// The peak memory use of the keyspace, in bytes. It is sampled at the end of each iteration of the event loop.
     pub peak_bytes: Cell<usize>,
     /// The keyspace's count of expired keys at the start, or at the last `CONFIG RESETSTAT`.
     expired_at_reset: Cell<u64>,
@@ -251,12 +255,20 @@ impl Metrics {
             ("logins_failed", "Logins with a wrong user or password", audit.failed_logins),
             (
                 "commands_denied",
-                "Commands that their user had no right to",
+                "Commands that were denied by the permissions in --users-file",
                 audit.denied_commands + audit.denied_keys + audit.denied_channels,
             ),
-            ("commits_slow", "Commits that took a second or more, timed one at a time", node.member.slow_commits()),
+            (
+                "commits_slow",
+                "Sampled commits that took a second or more; the leader samples one log entry at a time",
+                node.member.slow_commits(),
+            ),
             ("frames_damaged", "Frames from members with a wrong checksum", self.damaged_frames + links.damaged_frames),
-            ("log_lines_dropped", "Lines of the log that stderr has not taken", logging::dropped_lines()),
+            (
+                "log_lines_dropped",
+                "Log messages that were dropped because stderr was full or broken",
+                logging::dropped_lines(),
+            ),
         ];
         let lines = counters.map(|(name, help, value)| {
             let name = format!("leasekv_{name}_total");
@@ -286,16 +298,16 @@ impl Metrics {
             ("leader", "1 if this member leads", f64::from(u8::from(node.leads()))),
             ("leader_known", "1 if a leader is known", f64::from(u8::from(node.claimed_leader().is_some()))),
             ("term", "The current term", consensus.term().0 as f64),
-            ("lease_seconds", "The time for which reads may still be served without messages to other members", lease.as_secs_f64()),
-            ("age_seconds", "How much older the keys here may be than the leader's", age),
-            ("last_index", "The last entry of the log", log.last_index().0 as f64),
-            ("commit_index", "The last entry that is known to be committed", log.commit_index().0 as f64),
+            ("lease_seconds", "Time left on the leader's lease, during which it serves reads without asking other members", lease.as_secs_f64()),
+            ("age_seconds", "Staleness: how far this member's data may lag behind the leader's; infinite until it has caught up after a start", age),
+            ("last_index", "The index of the last entry in the Raft log", log.last_index().0 as f64),
+            ("commit_index", "The index of the last entry that is known to be committed", log.commit_index().0 as f64),
             ("commit_wait_seconds", "At the leader: the age of the oldest entry that is not committed", member.commit_wait(node.now()).as_secs_f64()),
-            ("applied_index", "The last entry that is applied to the keys", numbers.applied.0 as f64),
-            ("requests_waiting", "Requests that wait for the log, or for a majority to confirm the leader", numbers.waiting as f64),
-            ("requests_held", "Requests that wait for a leader", numbers.held as f64),
+            ("applied_index", "The index of the last entry that is applied to the keyspace", numbers.applied.0 as f64),
+            ("requests_waiting", "Requests in progress, which wait for a log entry to be applied or for a majority to confirm the leader", numbers.waiting as f64),
+            ("requests_held", "Requests that are held back until a leader with a quorum is known", numbers.held as f64),
             ("writes_unsynced", "Writes that were passed to the disk and are not durable yet", node.directory.unsynced() as f64),
-            ("sync_wait_seconds", "The time for which writes have waited without the disk completing one", node.sync_wait(node.now()).as_secs_f64()),
+            ("sync_wait_seconds", "Time since the disk last made progress on pending writes; 0 if none are pending", node.sync_wait(node.now()).as_secs_f64()),
             ("links", "Open connections to other members", open as f64),
             ("link_bytes", "Bytes that wait to be sent to members", waiting_for_members as f64),
             ("clients", "Clients that are connected", connections.clients as f64),
@@ -303,25 +315,25 @@ impl Metrics {
             ("client_buffer_bytes", "Memory for the buffers of clients", buffers as f64),
             ("connections_accepted", "The same as connections_accepted_total", connections.total as f64),
             ("commands_served", "The same as commands_served_total", self.commands as f64),
-            ("keys", "Keys", member.keyspace().len() as f64),
+            ("keys", "The number of keys", member.keyspace().len() as f64),
             ("keys_bytes", "Approximate memory for keys and values, which --max-memory limits", member.keyspace().used_memory() as f64),
             ("max_memory_bytes", "The value of --max-memory; 0 if there is no limit", member.max_memory.unwrap_or(0) as f64),
             ("resident_bytes", "The memory of the process that is in RAM", resident),
             ("disk_free_bytes", "Disk space that is free for the log and the next snapshot", space.free_bytes() as f64),
             ("disk_needed_bytes", "The free disk space below which the disk counts as low on space", space.needed_bytes() as f64),
             ("disk_short", "1 if the disk is low on space", f64::from(u8::from(node.directory.is_low_on_space))),
-            ("history_seconds", "How far back --dump --until reaches with this member's history", space.history().reach(machine::unix_time()).as_secs() as f64),
-            ("history_bytes", "Disk space for the history's replaced snapshots and log", space.history().bytes as f64),
+            ("history_seconds", "How far back in time this member can restore with --dump --until", space.history().reach(machine::unix_time()).as_secs() as f64),
+            ("history_bytes", "Disk space used by old snapshots and log files that are kept for point-in-time recovery", space.history().bytes as f64),
             ("certificate_expiry_seconds", "The time until the certificate in use or one of its issuers expires; infinite without TLS", expiry),
-            ("reload_failed", "1 if the last reload could not read or use a file", f64::from(u8::from(!self.failed_reloads.is_empty()))),
+            ("reload_failed", "1 if the last reload of a password, user or TLS file failed or is hanging", f64::from(u8::from(!self.failed_reloads.is_empty()))),
             ("users_digest", "A digest of the users' names and rights; 0 without --users-file", connections.users.as_ref().map_or(0, Users::digest).into()),
             ("ready", "1 if /ready returns 200", f64::from(u8::from(node.problem().is_none()))),
             ("voter", "1 if this member has a vote", f64::from(u8::from(consensus.members().is_voter(member.id())))),
             ("voters", "Members that have a vote", voters as f64),
             ("learners", "Members that have no vote", learners as f64),
             ("data_format", "The format of the data directory", f64::from(member.disk_format())),
-            ("log_version", "The version of the log's entries", f64::from(member.version())),
-            ("latest_log_version", "The latest version of the log that this release knows", f64::from(LATEST_VERSION)),
+            ("log_version", "The format version of the Raft log", f64::from(member.version())),
+            ("latest_log_version", "The latest format version of the Raft log that this release supports", f64::from(LATEST_VERSION)),
         ]
     }
 }

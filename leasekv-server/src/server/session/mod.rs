@@ -21,6 +21,8 @@
 //! | `look_ahead` | prefetches the keys of a pipeline |
 //! | [`serving`] | parses a client's requests, and carries out the decision on each |
 //! | `released` | deprecated methods that earlier releases made public |
+//!
+//! The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
 
 mod admission;
 pub mod client;

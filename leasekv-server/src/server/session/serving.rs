@@ -1,10 +1,21 @@
 //! The path of a client's request. [`serve`] repeats these steps for each request of a pipeline:
 //!
 //! 1. `admit` checks whether the client must wait, whatever its next request is. If so, the connection is paused.
-//! 2. The request is parsed. A script's SHA-1 and the token of `ONCE` are rewritten where necessary.
+//! 2. The request is parsed. Where necessary, `EVALSHA` is rewritten to `EVAL`, and the token of `ONCE` is made
+//!    specific to the user.
 //! 3. `decide` determines whether the request runs, is held or is refused.
 //! 4. The decision is carried out. A held request is not consumed: it stays in the input, and is parsed and decided
 //!    again when the client no longer has to wait.
+//!
+//! Terms:
+//!
+//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
+//! - An *operator slot* is one of a few connections allowed beyond `--max-clients`, for administrative commands only.
+//! - `ONCE token command` is leasekv's wrapper that runs a write at most once. A retry with the same token gets the
+//!   stored reply.
+//! - A *catch-up read* is a dummy read that the server submits as a barrier. Once it is answered, this member has
+//!   applied every entry that was committed before the read.
+//! - An *expensive read* can take far more time or memory than the size of its request suggests.
 
 use std::mem::take;
 use std::time::Duration;
@@ -107,7 +118,8 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                 is_closing = dispatch::run(caller, spec, args, sent, shared, now);
                 shared.metrics.commands += 1;
                 // For a blocking `XREAD`, the ID `$` refers to the moment at which the request reached the socket. If
-                // this follower was busy, that was some time ago, so pass the delay to the member.
+                // this follower was busy, it may have applied new stream entries since then, which the client must not
+                // miss. So pass the delay to the member.
                 if spec.may_block() && spec.kind == Kind::Read && !shared.member().is_leader() {
                     let (delay, now) = (system::time_since_input(stream.socket()), shared.node.now());
                     shared.node.member.note_read_late(ConnectionId(caller.connection_id), delay, now);
@@ -133,13 +145,13 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     if at < bytes.len() || bytes.len() >= LONG_READ_BYTES {
         caller.client.pipelined_at = Some(now);
     }
-    // This comes after the loop, so that every request in the pipeline still gets a reply.
+    // Check for ignored redirects only after the loop, so that every request in the pipeline still gets a reply.
     connection.is_closing |= is_closing || ignores_redirects(caller.client, now);
     at
 }
 
-/// If this is a `ONCE` request from a named user, returns the per-user token that replaces the one in the request. This
-/// keeps one user from getting another user's stored reply by sending the same token.
+/// If this is a `ONCE` request from a user of `--users-file`, returns the per-user token that replaces the one in the
+/// request. This keeps one user from getting another user's stored reply by sending the same token.
 fn own_token(client: &Client, sent: &[&[u8]]) -> Option<Vec<u8>> {
     client.user().filter(|_| sent[0].eq_ignore_ascii_case(b"once"))?.own_token(sent.get(1)?)
 }
@@ -206,7 +218,8 @@ fn refuse(
             shared.statistics().note_rejected(request.sent, NO_ROOM.text());
             let limit = shared.settings.max_buffer_bytes;
             // If replies are off (`CLIENT REPLY`), an unexpected error would make the client match all later replies to
-            // the wrong requests. A refused `CLIENT REPLY` has the same effect. So close the connection instead.
+            // the wrong requests. Refusing `CLIENT REPLY` itself would also break that matching. In both cases, close
+            // the connection instead.
             match caller.client.reply_mode.is_silent()
                 || request.spec.as_ref().is_ok_and(|spec| spec.op == Op::ClientReply)
             {

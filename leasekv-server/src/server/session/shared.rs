@@ -1,4 +1,6 @@
 //! The state that all connections share.
+//!
+//! An *operator* is a client of `--listen` that is not logged in as a user from `--users-file`.
 
 use super::connections::Connections;
 use super::metrics::Metrics;

@@ -13,6 +13,10 @@
 //! - When all operator slots are taken, a new connection evicts an old one whose grace period is over (see
 //!   [`evictable_at`]). The same rule applies to the slots for HTTP.
 //! - A connection in an operator slot is closed after [`IDLE_TIMEOUT`] without a command.
+//!
+//! An *operator* here is an administrator or a command-line tool that connects to `--listen`. The standalone port
+//! (`--listen-standalone`) is only for applications. Its *surplus* slots hold a connection just long enough to reply
+//! that there are too many clients.
 
 use std::time::Duration;
 

@@ -13,6 +13,18 @@
 //! | `transaction` | its commands since `MULTI` |
 //! | `wait` | its unanswered `WAIT` |
 //! | this one | [`Client`], which keeps the replies in order |
+//!
+//! Terms:
+//!
+//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
+//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
+//!   requests to the leader instead of redirecting clients.
+//! - An *operator* is a client of `--listen` that is not logged in as a user from `--users-file`.
+//! - An *operator slot* is one of a few connections allowed beyond `--max-clients`, for administrative commands only.
+//! - The *log version* determines which commands and features the Raft log may contain. Once all members support a
+//!   later version, the leader *switches* to it with a log entry. `--hold-version` postpones the switch.
+//! - An *expensive read* can take far more time or memory than the size of its request suggests.
+//! - A *named user* is a user from `--users-file`.
 
 mod replying;
 pub(super) mod subscriptions;
@@ -46,7 +58,8 @@ pub(super) const NO_ROOM: Error = Error::constant("ERR not run: clients must rea
 /// The maximum number of `NO_ROOM` errors that are added to a connection's output buffer at once. Further errors follow
 /// when the buffer is empty again.
 const REFUSED_AT_ONCE: usize = 10_000;
-/// A publisher waits for its replies after causing this many messages for subscribers, so that other clients get a turn.
+/// Once a client's unanswered `PUBLISH` requests have caused this many messages, its further requests wait for the
+/// replies. This keeps one publisher from starving the other clients.
 const MAX_DELIVERIES: Budget = Budget { usual: 100_000, least: 2 };
 
 /// The error [`NO_ROOM`], extended with the value of the limit.
@@ -64,10 +77,11 @@ pub struct Client {
     pub is_authenticated: bool,
     /// The user from `--users-file` that the client has logged in as.
     user: Option<Arc<User>>,
-    /// Which of the members' passwords the client logged in with at `--listen`, if two were configured at that time.
+    /// Whether the client logged in at `--listen` with the main or the second password. `None` unless both were
+    /// configured at that time, as they are during a password rotation.
     pub(super) login_password: Option<Position>,
-    /// The client's label and permissions, which are passed along with its scripts. Created when the first script is
-    /// sent.
+    /// The client's description for the log and its permissions, which are passed along with its scripts. Created when
+    /// the first script is sent.
     requester: Option<Arc<Requester>>,
     /// Whether the client has connected to the standalone port.
     pub is_standalone: bool,
@@ -80,7 +94,8 @@ pub struct Client {
     pub is_catching_up: bool,
     /// Whether the client's requests wait while this leader switches to a later log version.
     pub(super) awaits_switch: bool,
-    /// Whether the client's requests wait until the server's startup check is over.
+    /// Whether the client's requests wait until the startup check is over, in which a sole voter gives other servers a
+    /// second to report that its data is outdated.
     pub(super) awaits_start: bool,
     /// Whether the client has sent `READONLY`, which allows a follower to answer its reads.
     pub is_readonly: bool,
@@ -89,7 +104,7 @@ pub struct Client {
     /// The time since which all of the client's reads and writes have been redirected to the leader; `None` if the last
     /// one was not redirected.
     pub redirected_since: Option<Time>,
-    /// Whether more than one request has been redirected since then.
+    /// Whether more than one request has been redirected since `redirected_since`.
     pub(super) is_redirected_again: bool,
     /// Whether the client has sent `CLUSTER` or `READONLY`. Only libraries that understand `MOVED` send these commands.
     pub(super) follows_redirects: bool,
@@ -107,12 +122,13 @@ pub struct Client {
     /// Set while a transaction that changes the selected database is unanswered. If the transaction runs, this database
     /// becomes the selected one. Later requests wait until the outcome is known.
     pub next_database: Option<usize>,
-    /// The deadline of the client's wait for a new cluster to enable several databases. It is never reset, so a
-    /// connection waits at most once.
+    /// A new cluster has only database 0 until its first switch, so `SELECT` waits for that switch. This is the
+    /// deadline of the wait. It is never reset, so a connection waits at most once.
     pub awaits_databases_until: Option<Time>,
     /// The estimated length of the reply to a request that waits for memory; 0 if there is no such request.
     pub wanted_bytes: usize,
-    /// Whether the client's last `SELECT` was refused because the store had only one database.
+    /// Whether the client's last `SELECT` was refused because the store had only one database. Flushes are then
+    /// refused, because they would empty the wrong database.
     pub is_in_wrong_database: bool,
     /// Whether the client treats this server as a Sentinel; `None` until a command has shown it.
     pub is_for_sentinel: Option<bool>,
@@ -145,15 +161,15 @@ pub struct Client {
     /// The last error that was passed to [`reply`](Self::reply), in its encoded form. It is cleared once the statistics
     /// have counted it.
     pub(super) error: Vec<u8>,
-    /// A pending export of the whole keyspace to this client. It is sent after all earlier replies.
+    /// A dump of the whole keyspace that this client has requested (`--dump`). It is sent after all earlier replies.
     pub export: Option<Export>,
     pub(super) reply_mode: ReplyMode,
     /// The reason to log for closing the connection. Once it is set, no further request runs.
     pub(crate) closing_reason: Option<String>,
     /// A deadline at which the connection is closed, even if some replies have not been sent.
     pub(crate) closes_at: Option<Time>,
-    /// The number of bytes that were sent early, during a burst of messages, and not at the end of the event loop's
-    /// turn. The event loop counts and resets it when it next flushes the connection.
+    /// The number of bytes that were written to the socket during a burst of pushed messages, ahead of the event loop's
+    /// regular flush. The next flush counts these bytes as sent, and resets the field.
     pub(crate) sent_early: usize,
     backlog: Backlog,
 }
@@ -188,8 +204,8 @@ struct Backlog {
     refusal: Option<Error>,
     /// The number of requests that have left `pending`.
     answered: usize,
-    /// The unanswered transactions whose outcome `MONITOR` needs. Each is identified by the value that `answered` will
-    /// have after its reply.
+    /// The unanswered transactions whose outcome `MONITOR` needs. Each transaction is identified by the value that the
+    /// counter `answered` will have after its reply.
     observed: VecDeque<(usize, HasRun)>,
 }
 
@@ -205,8 +221,8 @@ struct Unanswered {
 }
 
 /// The outcome of a transaction, shared between its client and the queued `MONITOR` lines. The reply to `EXEC` sets it
-/// to whether the transaction ran. If the request is dropped without a reply, it stays unset, and the client's
-/// reference is dropped.
+/// to whether the transaction ran. If the request is dropped without a reply, the outcome stays unset, and `MONITOR`
+/// detects that by holding the only remaining reference.
 pub(super) type HasRun = Arc<OnceLock<bool>>;
 
 impl Backlog {
@@ -335,8 +351,8 @@ impl Client {
         }
     }
 
-    /// Whether the client is connected to `--listen`, and is not logged in as a user from `--users-file`. So it has
-    /// either sent the members' password, or has not logged in yet.
+    /// Whether the client is connected to `--listen`, and is not logged in as a user from `--users-file`. Such a client
+    /// has either sent the password that members also use with each other, or has not logged in yet.
     pub(super) fn is_operator(&self) -> bool {
         !self.is_standalone && self.user.is_none()
     }
@@ -354,7 +370,8 @@ impl Client {
         (self.user, self.requester) = (user, None);
     }
 
-    /// Whether `rights` still allow the client's current subscriptions, `MONITOR` and `CLIENT TRACKING`.
+    /// Whether the user's new `rights`, after a reload of `--users-file`, still allow the client's current
+    /// subscriptions, `MONITOR` and `CLIENT TRACKING`.
     pub(crate) fn may_stay_with(&self, rights: &Rights) -> bool {
         let may_run = |args: &[&[u8]]| look_up(args).is_ok_and(|spec| rights.check(spec, args).is_ok());
         self.subscriptions.channels.iter().all(|name| may_run(&[b"subscribe", name]))
@@ -561,7 +578,8 @@ impl Client {
     }
 
     /// Calls `run` as if the client had no unanswered requests and replies were on. Its replies are therefore written
-    /// at once, so `run` must write them to a separate buffer, not to the connection's output.
+    /// at once, so `run` must write them to a separate buffer, not to the connection's output. `EXEC` uses this to
+    /// capture the replies of queued commands such as `INFO`.
     pub fn out_of_turn(&mut self, run: impl FnOnce(&mut Client)) {
         let before = (std::mem::take(&mut self.backlog.pending), std::mem::take(&mut self.reply_mode));
         run(self);
@@ -615,6 +633,8 @@ impl Client {
         if let Some((_, has_run)) = self.backlog.observed.pop_front_if(|entry| entry.0 == answered) {
             has_run.get_or_init(|| Shape::of(&reply) == Shape::Array);
         }
+        // Once all requests are answered, later ones may run. A transaction's `SELECT` takes effect only if the
+        // transaction ran, which an array reply shows.
         self.must_drain &= !self.backlog.pending.is_empty();
         if self.backlog.pending.is_empty()
             && let Some(database) = self.next_database.take()

@@ -1,4 +1,7 @@
 //! The commands that a client has queued since `MULTI`.
+//!
+//! The commands are kept *packed*, which is the compact encoding of requests in the Raft log. `EXEC` submits them to
+//! the keyspace as one request. An *own* command is one that the server must answer itself, such as `INFO`.
 
 use std::mem::take;
 
@@ -92,8 +95,8 @@ impl Transaction {
         Ok((spec, args))
     }
 
-    /// Like [`replace_commands`](Self::replace_commands), but replaces exactly the commands for which [`is_own`] is
-    /// true.
+    /// Replaces each command for which [`is_own`] is true. `replace` appends the packed replacement to the buffer, and
+    /// returns whether the replacement is a write.
     pub(crate) fn replace_own_commands(&mut self, mut replace: impl FnMut(&Spec, &[&[u8]], &mut Vec<u8>) -> bool) {
         if self.has_own {
             self.replace_commands(|args, packed| {
@@ -145,8 +148,9 @@ impl Transaction {
             Kind::Read | Kind::Write => self.database,
         };
         match (spec.op, spec.kind) {
-            // In a log version without functions, `FUNCTION FLUSH` only replies `OK`. Queue that reply instead of the
-            // command, because the keyspace would look the command up by name and find the write of later log versions.
+            // Until the cluster's log is upgraded to version 6, which adds functions, `FUNCTION FLUSH` only replies
+            // `OK`. The keyspace looks queued commands up by name, and would find the real `FUNCTION FLUSH`. So queue
+            // the finished reply instead, in the internal form `ECHO "" reply`.
             (Op::FunctionFlush, Kind::Connection) => pack(&[b"echo", b"", b"+OK\r\n"], &mut self.packed),
             _ if database == 0 => pack(args, &mut self.packed),
             _ => pack(&with_prefix(database, args), &mut self.packed),

@@ -17,6 +17,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
 pub struct Wait {
     /// For `WAITAOF`, whether the writes must also be on this member's own disk. `None` for `WAIT`.
     local: Option<bool>,
+    /// The number of other members that must store the writes.
     replicas: i64,
     pub since: Time,
     pub deadline: Option<Time>,

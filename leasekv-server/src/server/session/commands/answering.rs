@@ -1,4 +1,8 @@
-//! Answers the commands about connections, the server and the cluster. They never change keys.
+//! Answers the commands about connections, the server and the cluster. They never change keys, so the server answers
+//! them itself, without the Raft log. This file only selects the handler for each command.
+//!
+//! The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards requests
+//! to the leader instead of redirecting clients.
 
 use super::caller::Caller;
 use super::{
@@ -34,6 +38,8 @@ pub fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Sha
                 let watches = caller.client.take_watches();
                 transactions::unwatch_for(caller.client, &watches, &mut shared.node.member, now);
             }
+            // A connection that has requested a dump also leaves the event loop, because a separate thread sends the
+            // dump.
             matches!(spec.op, Op::Quit | Op::Shutdown) || caller.client.export.is_some()
         }
         Err(error) => {
@@ -43,7 +49,7 @@ pub fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Sha
     }
 }
 
-/// Runs a command that needs only read access to `shared`, and writes its reply unless there is an error. `EXEC` also
+/// Runs a command that needs no `&mut` access to `shared`, and writes its reply unless there is an error. `EXEC` also
 /// calls this for the commands in a transaction.
 ///
 /// # Errors
@@ -184,7 +190,7 @@ fn ping(caller: &mut Caller<'_>, text: Option<&[u8]>) {
     });
 }
 
-/// Replies to a subcommand of `SENTINEL`, if `name` is that of this cluster.
+/// Replies to a subcommand of `SENTINEL`, if `name` is the master name under which Sentinel clients find this cluster.
 fn for_master(caller: &mut Caller<'_>, name: &[u8], write: impl FnOnce(&mut Reply<'_>)) -> Result<(), Error> {
     sentinel::check_name(name).map(|()| caller.reply(write))
 }

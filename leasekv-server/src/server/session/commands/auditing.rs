@@ -11,7 +11,8 @@ use crate::server::session::shared::Shared;
 
 const MAX_SHOWN_WORDS: usize = 8;
 
-/// Logs the request if it is an audited command. For `ONCE`, this looks at the wrapped command.
+/// Logs the request if it is an audited command. For `ONCE token command`, leasekv's at-most-once wrapper, this looks
+/// at the wrapped command.
 #[inline]
 pub(super) fn note_request(caller: &Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &Shared) {
     let (spec, args) = match spec.op {
@@ -35,6 +36,7 @@ fn topic(spec: &Spec, args: &[&[u8]]) -> Option<Topic> {
     })
 }
 
+/// Whether this subcommand of the internal command `LEASEKV.MEMBER` changes the membership or the leader.
 fn changes_members(request: &[u8]) -> bool {
     matches!(request, b"ADD" | b"CLAIM" | b"JOIN" | b"MOVE" | b"REMOVE" | b"REPLACE" | b"TRANSFER")
 }

@@ -2,6 +2,13 @@
 //!
 //! When the leader changes, the server publishes the same messages as a Redis Sentinel. Sentinel clients then connect
 //! to the new leader, even if the old leader is frozen or cut off and has not closed their connections.
+//!
+//! Terms:
+//!
+//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
+//!   requests to the leader instead of redirecting clients.
+//! - An *announcement* is one of those Sentinel messages, as opposed to a message from `PUBLISH`.
+//! - `dirty` is the event loop's list of connections to flush or close, by their index in the connection table.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +35,8 @@ const MAX_NAME_BYTES: usize = 4_096;
 const OVERHEAD_BYTES: usize = 200;
 /// A subscriber is disconnected if its unread messages exceed this many bytes. Redis has the same limit.
 const MAX_UNREAD_BYTES: usize = 32 << 20;
-/// During a burst of messages, a connection's output is flushed each time it has grown by at most this many bytes.
+/// During a burst of messages, a connection's output is flushed each time it has grown by this many bytes, or by half
+/// of the client's fair share of `--max-buffers` if that is less.
 const BURST_STEP_BYTES: usize = 64 << 10;
 /// A message of at least this size is encoded once and shared by all subscribers, instead of being copied for each.
 const MIN_SHARED_BYTES: usize = 16 << 10;
@@ -147,7 +155,7 @@ pub(super) fn describe(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared:
     }
 }
 
-/// Informs the subscribed clients that a new leader has replaced `before`.
+/// Informs the subscribed clients that a new leader has replaced the member `before`.
 pub fn announce(before: Id, shared: &Shared) {
     for (channel, text) in sentinel::messages(before, shared) {
         let mut all = shared.keyspace().channels();
@@ -220,7 +228,8 @@ impl PushBudget {
             0 => client.invalidation_bytes.min(output.len()),
             _ => output.len() + client.finished_bytes(),
         };
-        // Of a payload that several subscribers share, count only this client's part.
+        // A long payload is stored once for all its subscribers. For the fair share, count only this client's fraction
+        // of it.
         let own = unread.saturating_sub(output.len() - output.own_len());
         let limit = match unread > MAX_UNREAD_BYTES {
             true => format!("the limit is {MAX_UNREAD_BYTES}"),
@@ -234,8 +243,8 @@ impl PushBudget {
 }
 
 /// Writes newly published messages to the subscribers' connections, and adds the connections' indices to `dirty`.
-/// Returns the connections that must be closed because their unread messages take too much memory, or because they have
-/// missed one.
+/// Returns the indices of the connections that must be closed, because their unread messages take too much memory, or
+/// because a message for them was dropped before it got here.
 pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     let (mut all, connections) = (shared.node.member.keyspace().channels(), &mut shared.connections);
     let mut budget = PushBudget::new(connections, &shared.settings);
@@ -245,12 +254,14 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             budget.slow.insert(Connections::index_of(number));
         }
     }
+    // Announcements are at the end of the queue, after all published messages.
     let published = all.messages.len().saturating_sub(std::mem::take(&mut all.announcements));
     for (position, (kind, channel, text)) in all.take_messages().enumerate() {
         let (is_announcement, is_event) =
             (position >= published, kind == ChannelKind::Ordinary && sentinel::is_event(&channel));
-        // Each receiver is charged the size of a shared payload divided by the number of references to it. Create all
-        // references first, so that the first receiver is charged as little as the last.
+        // A long payload is encoded once, and each receiver's output holds a reference to it. A receiver is charged the
+        // payload's size divided by the current number of references. Create all references first, so that the first
+        // receiver is charged as little as the last.
         let mut references = Vec::new();
         if text.len() >= MIN_SHARED_BYTES {
             let mut encoded = Vec::new();

@@ -5,6 +5,8 @@
 //! Clients stop working if a slot has no master. So while there is no leader, the last known leader is reported.
 //!
 //! Some clients do not start until they have connected to every replica. So `CLUSTER SLOTS` omits unreachable replicas.
+//!
+//! A member is *cut off* if it is not connected to a majority, and has been without a working leader for a while.
 
 use crate::redis::{Error, Reply};
 use crate::server::process::node::Node;
@@ -17,6 +19,7 @@ const LAST_SLOT: i64 = 16_383;
 /// The details of a member that are reported to Redis clients.
 pub(super) struct NodeInfo {
     pub(super) id: Id,
+    /// The Redis Cluster node ID.
     pub(super) name: String,
     pub(super) host: String,
     pub(super) port: u16,
@@ -24,7 +27,7 @@ pub(super) struct NodeInfo {
 }
 
 /// Returns the members to report to clients, the leader first. Learners are omitted, because they may have no data yet.
-/// But a server always lists itself.
+/// The exception is this server, which always lists itself.
 pub(super) fn members(shared: &Shared) -> Vec<NodeInfo> {
     let (node, leader) = (&shared.node, shared.node.leader());
     let mut ids = [node.member.members().voters(), &[leader, node.identity.id]].concat();

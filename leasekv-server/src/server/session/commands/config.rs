@@ -1,4 +1,7 @@
 //! `CONFIG GET` and `CONFIG SET`: settings under their Redis names.
+//!
+//! `is_standalone` says that the client is connected to `--listen-standalone`, where every member looks like a single
+//! Redis server.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -81,7 +84,8 @@ impl Number {
 ///
 /// - The settings in [`NUMBERS`] are changed here.
 /// - `notify-keyspace-events` is only validated here. It is replicated, so the caller must submit the
-///   [`new_event_setting`] as a write.
+///   [`new_event_setting`] as a write. The Raft log can hold that write only from log version 5 on, which all members
+///   must support.
 /// - The settings in [`ENCODINGS`] accept any value, and are ignored.
 /// - All other settings are immutable, and accept only their current value.
 pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Result<(), Error> {

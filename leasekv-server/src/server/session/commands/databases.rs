@@ -1,4 +1,11 @@
-//! Implements `SELECT`, and determines how many databases clients can use.
+//! Implements `SELECT`, determines how many databases clients can use, and refuses flushes that are forbidden or would
+//! hit the wrong database.
+//!
+//! The *log version* determines which commands and features the Raft log may contain. Once all members support a later
+//! version, the leader *switches* to it with a log entry. `--hold-version` postpones the switch.
+//!
+//! A new store starts at log version 1, which has only database 0. A store that was created as a single server gets
+//! more databases with version 2, and a cluster with version 5.
 
 use super::caller::Caller;
 use crate::redis::database::{DATABASES, parse_number};
@@ -10,7 +17,7 @@ use crate::server::session::shared::Shared;
 
 /// Returns the number of databases that clients can select. It is 1 in two cases:
 /// - The store was created as a cluster, and has not switched to log version 5 yet.
-/// - The Raft log is held at format version 1 (`--hold-version`), for compatibility with the first release.
+/// - The Raft log is held at log version 1 (`--hold-version`), for compatibility with the first release.
 pub(super) fn count(shared: &Shared) -> usize {
     match !has_databases(shared) || is_held_back(shared) {
         true => 1,
@@ -27,12 +34,13 @@ pub(super) fn mode(shared: &Shared) -> &'static str {
     }
 }
 
-/// Whether all members support log version 5. The leader then switches to it before it runs any request.
+/// Whether all members support log version 5. If so, the leader switches to version 5 or later before it runs any
+/// request.
 pub(super) fn supports_version_5(shared: &Shared) -> bool {
     shared.member().stored_log_version().max(shared.node.peers.log_version()).has_databases()
 }
 
-/// Whether the store supports several databases. Before log version 5, only one that was created as a single server
+/// Whether the store supports several databases. Before log version 5, only a store that was created as a single server
 /// does.
 fn has_databases(shared: &Shared) -> bool {
     let node = &shared.node;
@@ -80,8 +88,8 @@ pub(super) fn select(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -
     Ok(())
 }
 
-/// Refuses to delete all keys for a client whose `SELECT` was refused. Some libraries go on after that error, and would
-/// empty database 0 instead of their own.
+/// Returns an error if the request may flush a database, and the client's last `SELECT` was refused. Some libraries
+/// continue after a failed `SELECT`, and would empty database 0 instead of their own.
 pub fn flush_refusal(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
     if !client.is_in_wrong_database {
         return None;

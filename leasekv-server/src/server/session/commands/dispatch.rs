@@ -1,4 +1,6 @@
 //! Routes an admitted request: queues it in the client's transaction, submits it to the member, or answers it directly.
+//!
+//! The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
 
 use super::caller::Caller;
 use super::submitting::submit;
@@ -10,7 +12,8 @@ use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
 /// Runs a request, and returns whether the connection must be closed after the reply. `sent` is the request as the
-/// client sent it, and `args` is the request to run, which may have been rewritten.
+/// client sent it, and `args` is the request to run, which may have been rewritten, for example from `EVALSHA` to
+/// `EVAL`.
 pub(crate) fn run(
     caller: &mut Caller<'_>,
     spec: &'static Spec,
@@ -69,7 +72,7 @@ pub(crate) fn reject(caller: &mut Caller<'_>, args: &[&[u8]], error: &Error, sha
     shared.statistics().note_rejected(args, error.text());
 }
 
-/// Runs a command that the server answers itself.
+/// Runs a command that the server answers itself. Returns whether the connection must be closed after the reply.
 fn run_own(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Shared, now: Time) -> bool {
     let timer = shared.statistics().start(spec);
     let ends =

@@ -3,6 +3,12 @@
 //! The keyspace cannot run commands about the server or the connection, such as `INFO`. So they run here first, and
 //! each is replaced in the transaction by its finished reply, in the internal form `ECHO "" reply`. The keyspace copies
 //! that reply to the right position in the result of `EXEC`.
+//!
+//! Terms:
+//!
+//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
+//! - To *pack* a command is to encode it as the Raft log stores it.
+//! - *Tracking* is Redis' client-side caching (`CLIENT TRACKING`).
 
 use std::mem::take;
 
@@ -69,11 +75,14 @@ impl Transaction {
                 scripts::restore_name(&mut sent);
             }
             let spec = look_up(&sent).ok()?;
+            // Abort if this is a script that the user's new permissions restrict, but the cluster cannot enforce
+            // permissions inside scripts yet.
             must_abort |= versions::needs_rights(caller.client, spec, &sent, shared);
             let denial = user.rights.check(spec, &sent).err()?;
             shared.statistics().audit().note_denial(caller.label(), spec.name, denial);
             // Abort the whole transaction in two cases. If `SELECT` is denied, the later commands would use the wrong
-            // database. And old log versions cannot store a finished reply in place of a command.
+            // database. And until the cluster's log is upgraded to version 5 (`has_trials`), it cannot store a finished
+            // reply in place of a command.
             must_abort |= spec.op == Op::Select || !shared.member().has_trials();
             pack(&[b"echo", b"", format!("-{}\r\n", denial.error_at_exec(&user.rights)).as_bytes()], packed);
             Some(false)

@@ -5,6 +5,14 @@
 //!
 //! The thread encodes a snapshot of the keyspace as Redis commands. It sends them in chunks, and holds only one chunk
 //! in memory at a time.
+//!
+//! Terms:
+//!
+//! - An *export* is one such transfer.
+//! - A backup's *label* is a text that says when and where the backup was made. Backup format 1 has no label; formats 2
+//!   and 3 have one.
+//! - A member *may hold the last copy* of the data in its memory if files were removed from its data directory, and the
+//!   other members cannot commit without it.
 
 use std::fs;
 use std::io::{self, BufWriter, Write};
@@ -58,20 +66,11 @@ pub fn directory_id(directory: &Path) -> io::Result<String> {
 ///   series of bulk strings that ends with an empty one. Earlier releases of `--dump` store this reply as backup format
 ///   1, so it must not change.
 /// - `LEASEKV.DUMP FULL n` does the same for backup formats 2 and 3. The first bulk string contains the format and the
-///   backup's label. Only the leader accepts it, or a member whose files were removed and whose memory may hold the
-///   last copy of the data.
+///   backup's label. Only the leader accepts this form, or a member that may hold the last copy.
 /// - `LEASEKV.DUMP BACKUP n` is like `FULL`, but omits the format. Earlier releases of `--dump` send it, and always
-///   mark the result as format 2. They still get all data, because a backup that only a later release can import is
-///   better than no backup.
+///   mark the result as format 2. They get all data even if it needs format 3. Only a later release can import such a
+///   backup, but that is better than no backup.
 /// - `LEASEKV.DUMP LAST` returns the applied index if this member's memory may hold the last copy, and otherwise `no`.
-///   `id` is the [`directory_id`] of this server's data directory.
-/// - `LEASEKV.DUMP KEYS n` exports all keys as Redis commands, of at most `n` bytes each where possible. The reply is a
-///   series of bulk strings that ends with an empty one. Released programs seal it as format 1, so it must not change.
-/// - `LEASEKV.DUMP FULL n` is the same for formats 2 and 3. The first bulk string has the format and the label. Only a
-///   leader answers it, and a member whose memory may be the last copy, because files were removed.
-/// - `LEASEKV.DUMP BACKUP n` leaves out the format, because released programs seal it as format 2. They still get all
-///   data, since a backup that only a later release can import is better than none.
-/// - `LEASEKV.DUMP LAST` returns the applied index of such a member, and `no` at all others.
 ///
 /// Once the client [has an export](crate::server::session::client::Client::export), the caller must take the
 /// connection out of the event loop.
@@ -118,7 +117,7 @@ fn begin(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
     export.ok_or_else(|| Error::new(format!("ERR too many dumps are under way: the limit is {MAX_EXPORTS}")))
 }
 
-/// Starts an export for format 2 or 3.
+/// Starts an export with a label, for backup format 2 or 3.
 fn begin_backup(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
     let Node { member, identity, peers, .. } = &shared.node;
     let origin = match member.is_leader() {

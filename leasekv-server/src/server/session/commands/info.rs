@@ -1,5 +1,11 @@
 //! The `INFO` command. It reports the Redis fields that have a meaningful value in this server, plus some that only
 //! leasekv has.
+//!
+//! Terms:
+//!
+//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
+//!   requests to the leader instead of redirecting clients.
+//! - `mode` is the value of `redis_mode` for this client: `standalone`, `cluster` or `sentinel`.
 
 use std::fmt::{self, Display, Write};
 
@@ -101,6 +107,8 @@ fn server(mode: &str, caller: &Client, shared: &Shared, to: &mut Lines) {
     }
 }
 
+/// Adds the `Clients` section. `is_counted` is false if the caller has one of the extra connections that are reserved
+/// for operators beyond `--max-clients`. Only such a caller sees `maxclients_reached:1`.
 fn clients(is_counted: bool, shared: &Shared, to: &mut Lines) {
     let numbers = shared.member().stats();
     let count = |is_meant: fn(&Client) -> bool| {
@@ -238,6 +246,9 @@ fn keyspace(shared: &Shared, to: &mut Lines) {
     }
 }
 
+/// Adds the `Replication` section: first Redis' fields, with the leader as the master and log indices as offsets, and
+/// then the Raft state. At the standalone port, every member reports itself as a master without replicas, and omits the
+/// fields about other members' addresses and problems with the configuration.
 fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
     let node = &shared.node;
     let consensus = node.member.consensus();
@@ -312,6 +323,7 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
         let addresses =
             peers.iter().chain([&node.identity.id]).filter_map(|id| Some(format!("{id}={}", node.address(*id)?)));
         to.add("member_addresses", addresses.collect::<Vec<_>>().join(","));
+        // A peer is *linked* if it and this member are connected in both directions.
         let unlinked = peers.iter().filter(|id| !node.peers.is_linked(**id)).map(ToString::to_string);
         let unlinked = unlinked.collect::<Vec<_>>().join(",");
         to.add("unlinked_members", if unlinked.is_empty() { "-" } else { &unlinked });
@@ -328,6 +340,7 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
     if !is_standalone && !shared.metrics.failed_reloads.is_empty() {
         to.add("reload_failed", shared.metrics.failed_reloads.join(" and "));
     }
+    // Warnings about addresses in `--members` at which a server answers, but its cluster cannot be determined.
     let unchecked = &node.peers.evidence.unchecked;
     if !is_standalone && !unchecked.is_empty() {
         to.add(UNCHECKED_FIELD, format!("the server at {} {}", node.peers.own_address(), unchecked.join("; it ")));

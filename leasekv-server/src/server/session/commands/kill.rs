@@ -1,4 +1,6 @@
 //! `CLIENT KILL`. It closes only clients of this member, never the connections between members.
+//!
+//! An *operator* is a client of `--listen` that is not logged in as a user from `--users-file`.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,6 @@
 //! The commands `SLOWLOG` and `LATENCY`, which report slow requests and latency spikes at this member.
+//!
+//! An *operator* is a client of `--listen` that is not logged in as a user from `--users-file`.
 
 use std::fmt::Write;
 
@@ -22,6 +24,8 @@ pub(crate) fn complete_slow_log(shared: &Shared, caller: Option<&Caller<'_>>) {
         let other = shared.connections.get(Connections::index_of(id)).filter(|connection| connection.id == id);
         let found = own.or(other.and_then(|connection| Some((connection.from, connection.client()?))));
         let (address, name) = found.map(|(from, client)| (from.to_string(), client.name.clone())).unwrap_or_default();
+        // If applications have their own credentials, they must not see operators' requests. An entry is then public
+        // only if its client is still connected, and is not an operator.
         let is_public = !shared.hides_operators() || found.is_some_and(|(_, client)| !client.is_operator());
         (Sender { unix_seconds: unix_time().as_secs(), address, name }, is_public)
     });

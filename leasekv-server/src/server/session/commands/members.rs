@@ -11,7 +11,7 @@
 //! | `ADD new`, `REMOVE old`, `REPLACE old new` | a sentence for the operator |
 //! | `MOVE id address cluster`, from a learner that has received nothing | empty |
 //! | `CLAIM id address cluster`, from a learner with `--members` | a message for its log, once it is a voter |
-//! | `STATE`, from an empty server with `--members` | `member`, or `empty ADDRESS LIST` with its address and that list |
+//! | `STATE`, from an empty server with `--members` | `member`, or `empty`, its address and its `--members` |
 //! | `SUCCESSOR` | the ID of a voter that could take over |
 //! | `TRANSFER id` | a sentence for the operator, once that member is the leader |
 //! | `CHECKPOINT id` | a line with the ID and the address of each member |
@@ -25,6 +25,19 @@
 //! given ID to the log, and `DIGEST` queries one member's keys as of that checkpoint. Its `question` is `SUMMARY`, a
 //! comma-separated list of bucket numbers whose keys are to be listed, or `FORGET` to release the checkpoint. The reply
 //! is `busy` while the answer is being computed, and `applied` if the member does not have that checkpoint.
+//!
+//! `CLAIM` asks for a vote: the learner replaces an unreachable member that has the same address, or else is added.
+//! `MOVE` changes a learner's address in the configuration. In both, `cluster` is the sender's cluster ID, which must
+//! match.
+//!
+//! Terms:
+//!
+//! - A *goal* is the membership that a request asks for. The leader works towards it one configuration change at a
+//!   time.
+//! - A *checkpoint* is a log entry at which every member keeps a snapshot of its keys, so that all members are compared
+//!   at the same index.
+//! - A *bucket* is a group of keys, chosen by hash. `SUMMARY` returns a digest for each bucket.
+//! - A peer is *linked* if it and this member are connected in both directions.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -75,6 +88,8 @@ impl State {
 
     fn of(shared: &Shared) -> State {
         let member = shared.member();
+        // A founder is a server that has bootstrapped a cluster from `--members`. As long as its log is empty, it still
+        // reports `empty`, so that the other listed servers can bootstrap too.
         let is_founder = !shared.settings.members.is_empty() && !shared.node.identity.initial_members.is_empty();
         // A candidate does not report itself as empty, even without a log. It may be counting a vote that the asking
         // server cast before losing its data directory. If that server bootstrapped again, it could vote twice in one
@@ -126,8 +141,9 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
         None => id(text),
     };
     let own = format!("{:032x}", shared.node.identity.cluster);
-    // A server that is not serving refuses most requests. `REMOVE` is allowed, so that a sole voter can remove the
-    // learner whose rejection has stopped it.
+    // A server does not serve during its startup check, or after it has found that its data may be wrong. It then
+    // refuses most requests. `REMOVE` is allowed for this case: a learner reports a sole voter's directory as outdated,
+    // which stops that voter, and the operator wants to remove the learner.
     if shared.node.standing != Standing::Serving && !matches!(words, ["STATE" | "LIST" | "REMOVE", ..]) {
         let (address, reason) = (shared.node.peers.own_address(), shared.node.problem().unwrap_or_default());
         return Err(GoalError::Waiting(format!("the server at {address} says: {reason}")));

@@ -6,6 +6,12 @@
 //!
 //! One slow transaction must not stall all output. So later lines overtake it after [`MAX_HOLD`], or once the queue
 //! exceeds [`MAX_HELD_BYTES`].
+//!
+//! Terms:
+//!
+//! - *Viewers* says which monitors may see a line. An operator's requests are shown only to operators, who are the
+//!   clients of `--listen` that are not logged in as a user from `--users-file`.
+//! - `dirty` is the event loop's list of connections to flush or close, by their index in the connection table.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -167,7 +173,8 @@ fn send(lines: &Lines, shared: &mut Shared) {
     shared.connections.monitors = monitors;
 }
 
-/// Adds the monitors that have new lines to `dirty`. Returns the indices of the connections that must be closed.
+/// Called at the end of each iteration of the event loop. Sends the lines that are due, and adds the monitors that have
+/// new lines to `dirty`. Returns the indices of the connections that must be closed.
 pub(crate) fn end_turn(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     show_calls(shared);
     release(shared);

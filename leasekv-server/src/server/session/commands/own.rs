@@ -1,4 +1,10 @@
 //! Commands about client connections: `HELLO`, `RESET` and `CLIENT`.
+//!
+//! Terms:
+//!
+//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
+//!   requests to the leader instead of redirecting clients.
+//! - A member is *cut off* if it is not connected to a majority, and has been without a working leader for a while.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -153,6 +159,7 @@ pub(super) fn list(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now
             lines.push((other.id, line));
         }
     }
+    // A connection that is receiving a dump has moved to its own thread, and is no longer in `shared.connections`.
     for dump in super::export::receivers().iter() {
         if is_wanted(dump.id, &dump.client) && standalone::may_see(caller.client, &dump.client, shared) {
             lines.push((dump.id, line(dump.id, dump.from, dump.since, BufferUsage::default(), 0, &dump.client, now)));

@@ -3,6 +3,16 @@
 //! Up to log version 4, every member runs the scripts in the log, so the log must contain a script's source. `EVALSHA`
 //! is then rewritten to `EVAL` before it enters the log or a transaction. An `EVALSHA` with an unknown SHA-1 is left
 //! unchanged, and fails when it is run.
+//!
+//! Terms:
+//!
+//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
+//! - The *log version* determines which commands and features the Raft log may contain. Once all members support a
+//!   later version, the leader *switches* to it with a log entry. `--hold-version` postpones the switch.
+//! - A *trial* is the leader's execution of a script or transaction before it is logged. Only the resulting writes
+//!   enter the log. `has_trials` is true from log version 5 on.
+//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
+//!   requests to the leader instead of redirecting clients.
 
 use std::sync::Arc;
 
@@ -21,10 +31,11 @@ fn name_position(args: &[&[u8]]) -> usize {
     }
 }
 
-/// Returns the source of the script that an `EVALSHA` request names, if the request must be rewritten. Returns `None`
-/// if the script is not cached, or for any other command.
+/// Returns the source of the script that an `EVALSHA` request names, if the request must be rewritten to `EVAL`.
+/// Returns `None` if the script is not cached, or for any other command.
 ///
-/// As a side effect, the script of an `EVAL` request is added to the cache, if requests are rewritten.
+/// Up to log version 4, this also adds the script of an `EVAL` request to the cache, so that a later `EVALSHA` can be
+/// rewritten.
 pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
     // Rule out most requests by their first letter. A script call starts with `EVAL`, or with `ONCE`, our prefix for
     // running a command at most once.
@@ -76,9 +87,9 @@ pub(super) fn restore_name(args: &mut [&[u8]]) {
     args[position] = if args[position] == b"eval" { b"evalsha" } else { b"evalsha_ro" };
 }
 
-/// Whether a `SCRIPT` subcommand must be submitted to the member, which runs it in order with the connection's reads
-/// and writes. The leader appends `SCRIPT LOAD` and `SCRIPT FLUSH` to the log, so that they reach all members.
-/// `SCRIPT EXISTS` is submitted if it could otherwise miss an earlier `SCRIPT LOAD`.
+/// Whether a `SCRIPT` subcommand must be submitted to the member instead of being answered at once. The member runs it
+/// in order with the connection's reads and writes. The leader appends `SCRIPT LOAD` and `SCRIPT FLUSH` to the log, so
+/// that they reach all members. `SCRIPT EXISTS` is submitted if it could otherwise miss an earlier `SCRIPT LOAD`.
 pub fn is_for_member(spec: &Spec, caller: &Caller<'_>, shared: &Shared) -> bool {
     let member = shared.member();
     let is_ordered = match spec.op {

@@ -6,6 +6,14 @@
 //!
 //! `SENTINEL` does not list followers as replicas, because many client libraries would send reads to them. A follower
 //! would answer with a redirect, which only Redis Cluster clients understand.
+//!
+//! Terms:
+//!
+//! - A *working leader* is a leader that can reach a majority, as far as this member can tell.
+//! - A member is *cut off* if it is not connected to a majority, and has been without a working leader for a while.
+//! - A peer is *linked* if it and this member are connected in both directions.
+//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
+//!   requests to the leader instead of redirecting clients.
 
 use super::caller::Caller;
 use super::cluster::{self, NodeInfo};
@@ -34,8 +42,9 @@ pub(super) fn note_command(client: &mut Client, spec: &Spec) {
     }
 }
 
-/// The server's mode in `INFO`. A Sentinel client gets `sentinel`, because StackExchange.Redis checks the mode after
-/// its first `SENTINEL` command, and rejects a Sentinel that reports any other mode.
+/// The server's mode in `INFO`. A Sentinel client gets `sentinel`, unless it has also sent requests on keys. The reason
+/// is that StackExchange.Redis checks the mode after its first `SENTINEL` command, and rejects a Sentinel that reports
+/// any other mode.
 pub(super) fn mode(client: &Client, shared: &Shared) -> &'static str {
     match client.is_for_sentinel == Some(true) && !client.needs_leader {
         _ if client.is_standalone => "standalone",

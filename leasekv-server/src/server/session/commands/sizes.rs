@@ -1,7 +1,8 @@
 //! Refuses a value or a bit offset that exceeds the maximum size of a string, before the request enters the Raft log.
 //!
-//! The commands themselves also check these limits, but their errors do not state the limit. Those texts cannot change,
-//! because `ONCE` and scripts can store them in the replicated state, which must be the same on all releases.
+//! The commands themselves also check these limits, but their errors do not state the limit. Those error texts cannot
+//! change, because they can become part of the replicated state, which must be the same on all releases. A script can
+//! store an error in a key, and leasekv's at-most-once wrapper `ONCE` stores every reply.
 
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::redis::number::integer;

@@ -1,5 +1,7 @@
 //! The behaviour that is specific to the standalone port (`--listen-standalone`). At that port, every member looks like
 //! a single Redis server without cluster support, and forwards requests to the leader when necessary.
+//!
+//! An *operator* is a client of `--listen` that is not logged in as a user from `--users-file`.
 
 use std::net::SocketAddr;
 
@@ -12,7 +14,7 @@ use crate::server::session::client::Client;
 use crate::server::session::shared::Shared;
 
 /// At a follower, a write that follows this many unanswered reads must first wait for the member to catch up (see
-/// [`must_catch_up`]). The number is chosen so that this many values of the maximum size fit into
+/// [`must_catch_up`]). With fewer reads there is no risk, because this many values of the maximum size fit into
 /// [`max_reply_bytes`](crate::member::Options::max_reply_bytes).
 const UNCHECKED_READS: Budget = Budget { usual: 32, least: 1 };
 
@@ -39,7 +41,8 @@ pub(crate) fn check(client: &Client, spec: &'static Spec, args: &[&[u8]]) -> Res
     }
 }
 
-/// Whether `caller` may list and close the connection of `other`.
+/// Whether `caller` may list and close the connection of `other`. If applications have their own credentials, they
+/// cannot see operators.
 pub(super) fn may_see(caller: &Client, other: &Client, shared: &Shared) -> bool {
     caller.is_operator() || !other.is_operator() || !shared.hides_operators()
 }
@@ -50,15 +53,12 @@ pub(super) fn may_see(caller: &Client, other: &Client, shared: &Shared) -> bool 
 /// - The request changes subscriptions, or is a subscriber's `PING`. Clients rely on its reply to separate earlier
 ///   messages from later ones. A lagging follower could otherwise deliver a message that was published before
 ///   `SUBSCRIBE`, or miss one that was published before `UNSUBSCRIBE`.
-/// - The request may write, and follows many unanswered reads at a follower. Once the write is submitted, those reads
-///   can no longer be paused. Their replies were estimated from values that may be outdated, so they could take far
-///   more memory than expected.
+/// - The request may write, and follows many unanswered reads at a follower. Normally the server pauses a client's
+///   reads while their replies take too much memory. Once a later write is submitted, the reads must run before it, and
+///   can no longer be paused. The sizes of their replies were estimated from this follower's data, so with outdated
+///   data they could take far more memory than expected.
 /// - The request is a `CONFIG GET` of `notify-keyspace-events`, which is replicated.
 /// - The request is `PUBSUB`, which counts the subscribers of all members.
-///   subscription, or withhold one from before its end.
-/// - It may write, and follows many reads. These could then no longer be paused, and were admitted by sizes of keys that
-///   may be outdated.
-/// - It asks for the replicated setting.
 pub(crate) fn must_catch_up(client: &Client, args: &[&[u8]], is_leader: impl FnOnce() -> bool) -> bool {
     if !client.is_standalone || !client.is_authenticated {
         return false;

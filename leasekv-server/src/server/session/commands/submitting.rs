@@ -4,6 +4,15 @@
 //! Otherwise it joins the client's queue of unanswered requests, with an estimate of its reply's size. That estimate
 //! counts towards `--max-buffers` until the reply exists, so that a pipeline of short requests with long replies is
 //! slowed down before it exhausts the memory.
+//!
+//! Terms:
+//!
+//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
+//! - The *cluster port* (`--listen`) redirects clients to the leader with `MOVED`. The *standalone port*
+//!   (`--listen-standalone`) looks like a single Redis server, and forwards requests to the leader.
+//! - An *expensive read* can take far more time or memory than the size of its request suggests.
+//! - A request's *interest* says what the member must record for `CLIENT TRACKING` and `MONITOR` while it runs the
+//!   request.
 
 use super::caller::Caller;
 use super::{databases, sizes, tracking};
@@ -43,8 +52,9 @@ pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared
 /// Like [`refusal`], but does not update the client's state.
 fn obstacle(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
     let member = shared.member();
-    // A member whose files were removed stores no more entries, so it refuses writes. It also refuses reads that must
-    // be up to date, because it may fall behind. A sole voter cannot fall behind, so it still answers reads.
+    // `may_hold_last_copy` means that files were removed from this member's data directory, and that the others cannot
+    // commit without this member. It stores no more entries, so it refuses writes. It also refuses reads that must be
+    // up to date, because it may fall behind. A sole voter cannot fall behind, so it still answers reads.
     let needs_commit = || spec.kind == Kind::Write || !client.is_readonly && !member.is_sole_voter();
     let refusal = if shared.node.may_hold_last_copy() && needs_commit() {
         Some(LOST_FILES)
@@ -80,7 +90,7 @@ pub(super) fn submit(
     submit_with(caller, spec, args, tracking::interest(caller.client, shared), shared, now)
 }
 
-/// Like [`submit`], but takes the `interest` from the caller, and does not check the sizes of values.
+/// Like [`submit`], but takes the `interest` as an argument, and does not check the sizes of values.
 pub(super) fn submit_with(
     caller: &mut Caller<'_>,
     spec: &'static Spec,
@@ -129,8 +139,9 @@ fn pass_on(
     };
     let is_write = spec.kind == Kind::Write;
     let keyspace = shared.keyspace();
-    // A read that is answered at once needs no estimate, because its actual reply is counted. A read behind unanswered
-    // writes may return one of their values, so its estimate is at least the size of the longest write.
+    // A read that the member answers at once needs no estimate, because the actual size of its reply is counted right
+    // away. A read behind unanswered writes may return one of their values, so its estimate is at least the size of the
+    // longest write.
     let has_long_reply = match is_write {
         true => returns_values,
         false => client.longest_write() > 0 || !shared.member().reads_at_once(),

@@ -1,5 +1,11 @@
 //! Client-side caching: `CLIENT TRACKING`, `CLIENT CACHING` and related commands, and the delivery of invalidation
 //! messages. The member decides which keys to invalidate.
+//!
+//! Terms:
+//!
+//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
+//! - A *tracker* is a client that has tracking on.
+//! - `dirty` is the event loop's list of connections to flush or close, by their index in the connection table.
 
 use super::caller::Caller;
 use super::channels::PushBudget;
@@ -39,7 +45,7 @@ pub(crate) fn interest(client: &Client, shared: &Shared) -> Interest {
 }
 
 /// Passes a change of the client's tracking options to the member. The command handlers cannot do this themselves,
-/// because they have only read access to `shared`.
+/// because they have no `&mut` access to `shared`.
 pub(crate) fn update_member(caller: &mut Caller<'_>, shared: &mut Shared) {
     if std::mem::take(&mut caller.client.has_changed_tracking) {
         let mode = caller.client.tracking.as_ref().map(|tracking| tracking.mode.clone());
@@ -121,7 +127,8 @@ pub(super) fn switch(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -
     Ok(())
 }
 
-/// Checks the argument of `REDIRECT`.
+/// Parses the argument of `REDIRECT`, and returns that connection ID. The connection must exist, and be visible to the
+/// caller in `CLIENT LIST`.
 fn receiver(word: &[u8], caller: &Caller<'_>, shared: &Shared) -> Result<u64, Error> {
     let id = integer(word).ok_or(Error::NOT_INTEGER)?.cast_unsigned();
     let other = shared
@@ -253,6 +260,7 @@ pub(crate) fn deliver(
                 keys.iter().for_each(|key| reply.bulk(key));
             }
         }
+        // Earlier invalidations that are still unsent cannot be larger than the output before this message.
         client.invalidation_bytes = client.invalidation_bytes.min(before) + output.len() - before;
     });
     mark_dirty(connection, dirty);

@@ -2,6 +2,18 @@
 //! submits them as a single [request](crate::redis::transaction), together with the watched keys.
 //!
 //! As in Redis, the reply to a command that cannot be queued is an error, and then `EXEC` runs nothing.
+//!
+//! Watches are part of the replicated state, because every member must reach the same decision on whether a transaction
+//! runs. So `WATCH` is a write, which stores its keys under a random ID. `EXEC` repeats the client's `WATCH` requests
+//! with their IDs, and the keyspace checks that those watches are still intact.
+//!
+//! Terms:
+//!
+//! - The *member* is this server's Raft state machine with its keyspace ([`crate::member`]). It runs reads and writes.
+//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
+//!   requests to the leader instead of redirecting clients.
+//! - The *log version* determines which commands and features the Raft log may contain. Once all members support a
+//!   later version, the leader *switches* to it with a log entry. `--hold-version` postpones the switch.
 
 use super::caller::Caller;
 use super::{channels, databases, submitting};
@@ -20,7 +32,8 @@ pub use crate::server::session::client::transaction::{Transaction, discarded};
 /// The maximum total length of one client's watched keys, in bytes. They are sent in the same Raft message as the
 /// client's transaction.
 const MAX_WATCHED_BYTES: usize = 1 << 20;
-/// The maximum number of keys that one client may watch. It is half of the limit for a whole database.
+/// The maximum number of keys that one client may watch. It is half of the number of watched keys that a database
+/// stores for all clients together.
 const MAX_WATCHED_KEYS: usize = 32_768;
 
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
@@ -113,8 +126,8 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
         return Err(NO_WATCH_INSIDE);
     }
     let ((watched, count), keys) = (&client.watched, &args[1..]);
-    // Skip a `WATCH` that adds no new keys. The exception is a cluster that still uses log format 1. That format has no
-    // watches, so every `WATCH` must be passed on to get its error reply.
+    // Skip a `WATCH` that adds no new keys. The exception is a cluster that still uses log version 1. That version has
+    // no watches, so every `WATCH` must be passed on to get its error reply.
     if shared.member().has_upgraded_format()
         && keys.iter().all(|key| watched.contains(&(client.database, key.to_vec())))
     {
@@ -189,13 +202,14 @@ fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now:
             Op::Ping | Op::Echo | Op::Select | Op::Unwatch => Ok(()),
             // All commands of a transaction must run as the same user.
             Op::Auth if shared.connections.users.is_some() => Err(NOT_ALLOWED),
-            // These change how replies are encoded, or have no single reply.
+            // These commands change how replies are encoded, have no single reply, or act on the server or the cluster.
             Op::Hello | Op::Shutdown | Op::SentinelFailover | Op::LeasekvDump | Op::LeasekvMember => Err(NOT_ALLOWED),
             Op::ClientReply | Op::Monitor => Err(NOT_ALLOWED),
             op if channels::changes_subscriptions(op) => Err(NOT_ALLOWED),
-            // The remaining commands are replaced by their replies at `EXEC`. That needs a log version in which the
-            // leader runs a transaction first and logs only its writes. In earlier versions, the transaction is logged
-            // unchanged, and members on older releases could not run it.
+            // The remaining commands, such as `INFO`, are run by the server at `EXEC`, and replaced by their replies.
+            // That needs log version 5 (`has_trials`), in which the leader runs a transaction first and logs only its
+            // writes. In earlier versions, the transaction is logged unchanged, and members on older releases could not
+            // run it.
             _ if shared.member().has_trials() => Ok(()),
             _ => Err(NOT_ALLOWED),
         };

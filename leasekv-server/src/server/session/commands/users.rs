@@ -1,4 +1,10 @@
 //! The commands `AUTH` and `ACL`. Users are defined in `--users-file`, so `ACL` has only subcommands that read them.
+//!
+//! Terms:
+//!
+//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
+//!   requests to the leader instead of redirecting clients.
+//! - The *members' password* is the password of `--listen`, which members also use with each other.
 
 use super::caller::Caller;
 use super::latency;
@@ -54,7 +60,8 @@ pub(super) fn log_in(caller: &mut Caller<'_>, name: &[u8], password: &[u8], shar
                 "ERR a client cannot change its user while it is subscribed, monitors or tracks keys",
             ));
         }
-        // Attribute the client's new slow log entries before its user changes.
+        // New slow log entries have only a connection ID, and who may see them depends on the client's user. So
+        // complete them before the user changes.
         latency::complete_slow_log(shared, Some(caller));
     }
     let of_members = shared.settings.password.as_ref().filter(|_| has_port_password && !client.is_standalone);

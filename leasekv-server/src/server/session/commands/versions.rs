@@ -4,6 +4,14 @@
 //! once the cluster has switched to a log version that includes it. The switch is a log entry, and members apply it at
 //! different times. A client that has seen the switch at one member must not get an error from another member that lags
 //! behind. So a member that may have missed the switch first catches up, or leaves the decision to the leader.
+//!
+//! Terms:
+//!
+//! - The *log version* is the version of the Raft log's contents. Each version adds commands or features.
+//! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
+//!   requests to the leader instead of redirecting clients.
+//! - A *restricted user* is a user from `--users-file` who may not use all commands, keys and channels.
+//! - A member has *caught up* once it has applied every entry that was committed when the request arrived.
 
 use crate::redis::op::Op;
 use crate::redis::transaction::EMPTY_FUNCTION_FLUSH;
@@ -75,11 +83,12 @@ pub(crate) fn check(
     // Tools send `FUNCTION FLUSH` to clear a server. Before the log version with functions, there are no libraries to
     // delete, so it succeeds without doing anything.
     let is_flush = spec.op == Op::FunctionFlush;
-    // Whether this member is sure that the cluster's log version, and not just its own view of it, lacks the command.
+    // Whether this member is sure that it has missed no switch, so that the whole cluster really lacks the command.
     let knows_version = match client.is_standalone {
         true => has_caught_up,
         false => {
-            // A new cluster switches as soon as all members have connected, so its current version is about to change.
+            // A new cluster switches as soon as all members have connected, so its current version is about to change,
+            // and is no reason to refuse a command.
             let is_new = !member.has_upgraded_format() && !shared.settings.holds_version;
             let is_current = member.is_fresh(now) || member.is_leader();
             is_current && (is_flush || !is_new) && spec.check_version(args, member.stored_log_version()).is_err()
@@ -100,8 +109,8 @@ pub(crate) fn needs_rights(client: &Client, spec: &Spec, args: &[&[u8]], shared:
     spec.is_script(args) && client.restrictions().is_some() && !LogVersion::new(shared.member().version()).has_rights()
 }
 
-/// The verdict for a request for which [`needs_rights`] is true. Unlike a new command, it is never left to the leader,
-/// because a leader on an earlier release would run the script without checking permissions.
+/// The verdict for a script for which [`needs_rights`] is true. Unlike a new command, such a script is never passed on
+/// for the leader to decide, because a leader on an earlier release would run the script without checking permissions.
 fn before_rights(client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool, shared: &Shared) -> Verdict {
     let member = shared.member();
     let error = match client.is_standalone || member.is_leader() && !member.stored_log_version().has_rights() {
