@@ -1,6 +1,6 @@
 //! The reasons why a member is not ready, and their messages. A member is *ready* if it can serve clients, and can also
 //! stand in for another member in the quorum, as a rolling upgrade requires. The messages appear in the log, in `INFO`
-//! and at `/ready`.
+//! and at `/ready`, where programs read them, so keep their wording.
 
 use std::fmt;
 use std::time::Duration;
@@ -69,13 +69,13 @@ impl fmt::Display for Unready {
                  Check the MTU, packet loss and bandwidth at both ends"
             ),
             Unready::LostFiles => f.write_str(
-                "files of the data directory were removed or replaced, so this member stores nothing more. It exits if the other members are a working majority. \
-                 Otherwise do not stop it, because its memory may be the last copy: save the data with \
+                "files of the data directory were removed or replaced, so this member stores nothing more. It ends if the other members work. \
+                 Otherwise do not stop it, because its memory may be the last copy: save that with \
                  `leasekv-server --dump --at HOST:PORT > backup.resp`",
             ),
             Unready::DiskHangs => write!(
                 f,
-                "the disk hangs: it has completed no write for {} s or more, so this member does not count towards a majority. Do not stop another member until the disk works again",
+                "the disk hangs: it has completed no write for {} s or more, so this member counts for no majority. Stop no other member until this has ended",
                 DISK_HANGS_AFTER.as_secs()
             ),
         }
@@ -110,7 +110,7 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Problem::NotAdmitted(problem) => problem.fmt(f),
-            Problem::Joining => f.write_str("this member is new, and waits for the leader's data. If this persists, check its address and state in `leasekv-server member list`"),
+            Problem::Joining => f.write_str("this member is new, and waits for the leader's data. If this lasts, see its address and state in `leasekv-server member list`"),
             Problem::NoLeader(missed) => write!(f, "there is no leader{}", RefusedPeer(*missed)),
             Problem::NoMajority(missed) => write!(
                 f,
@@ -118,7 +118,7 @@ impl fmt::Display for Problem {
                 RefusedPeer(*missed)
             ),
             Problem::Behind => f.write_str("this member has not caught up with its leader"),
-            Problem::Learner => f.write_str("this member is a learner, and does not count towards a majority. Give it a vote with `leasekv-server member add` or `member replace`, or start it with --learner if it should remain a learner. With --members, do neither: it asks for its vote by itself, and its log says why it waits"),
+            Problem::Learner => f.write_str("this member is a learner, and counts for no majority. Give it a vote with `leasekv-server member add` or `member replace`, or start it with --learner if it is to stay one. With --members, do neither: it asks for its vote by itself, and its log says why it waits"),
             Problem::Unlinked(id) => write!(f, "this member and member {id} are not connected in both directions"),
         }
     }
@@ -132,7 +132,7 @@ impl fmt::Display for RefusedPeer {
         match self.0 {
             Some(id) => write!(
                 f,
-                ". Member {id} is refused, because it has lost its latest directory: put that directory back, or start the members that are down. \
+                ". Member {id} is refused, because it has lost its latest directory: put that back, or start the members that do not run. \
                  If most directories are lost, stop this member and run `leasekv-server member recover`, or print its data with --dump"
             ),
             None => Ok(()),
