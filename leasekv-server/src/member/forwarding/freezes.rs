@@ -12,7 +12,8 @@
 //!
 //! A client sends `SET k 1` to a frozen member, times out, and then writes `SET k 2` through another member. When the
 //! first member resumes, `SET k 1` is still in its socket. Running it would overwrite the newer value. So after a long
-//! freeze, a member must close its standalone connections without running their requests.
+//! freeze, a member must close its standalone connections without running their requests. That includes the
+//! connections that its kernel has accepted during the freeze.
 //!
 //! If the member's clock kept running, the driver sees the gap and reports the freeze. This module covers the other
 //! case, in which the clock was paused too, so that only the other members can tell that time has passed.

@@ -315,6 +315,8 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
     if let Some(problem) = node.problem() {
         to.add("not_ready_reason", problem);
     }
+    // The `status` tool, also that of other releases, reads `not_ready_reason`, `commit_wait_ms`, `cluster_id`, and the
+    // fields below on members' addresses, links, warnings, certificates and reloads. So their names must not change.
     to.add("commit_wait_ms", node.member.commit_wait(node.now()).as_millis());
     to.add("voters", voters);
     to.add("learners", learners);
