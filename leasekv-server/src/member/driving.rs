@@ -21,7 +21,7 @@ impl Member {
     /// waits out the old leader's lease, counting from the arrival of the last entry; with an earlier time, it would
     /// stop waiting too soon.
     ///
-    /// Once a leader's log is found to [contradict](divergence) this member's committed entries, all Raft messages are
+    /// Once a leader's log is found to contradict this member's committed entries, all Raft messages are
     /// dropped, so that those entries are not overwritten.
     pub fn receive(&mut self, now: Time, from: Id, message: Message<Batch>) {
         let found = divergence::find(&message, &self.core.consensus, self.highest_commit());
