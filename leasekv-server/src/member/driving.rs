@@ -32,8 +32,11 @@ impl Member {
         // Find a lower bound for when the message was sent. A follower sends the leader probes, which the leader
         // echoes. Messages arrive in order, so this one was sent after the last echoed probe. Old log versions have no
         // probes; there, assume that the message had no delay.
-        let echoed =
-            if forwarding::has_probes(&self.core) { self.forwarding.health.echoed(message.term) } else { Some(now) };
+        let echoed = if forwarding::has_probes(&self.core) {
+            self.forwarding.health.echoed_probe_sent_at(message.term)
+        } else {
+            Some(now)
+        };
         self.freshness.note_message(now, &message, echoed, &self.core.consensus);
         let incoming = self.core.consensus.incoming_snapshot();
         self.core.consensus.receive(now, from, message);

@@ -85,14 +85,14 @@ pub struct Parcel {
 /// as parcels without requests, which earlier releases ignore. In such a parcel, `first` selects the kind of message,
 /// and `run` holds its value. The exception is `Accesses`, which is recognized by its appendix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Meaning {
+pub(super) enum ParcelContent {
     /// To the leader: requests for the log.
     Requests(Parcel),
     /// From the leader: the answer to [`Appendix::Tracked`].
     Accesses(Vec<(u64, u64, Accesses)>),
-    /// To the other followers: a health report, which says that the sender is serving its clients. `has_queue` means
+    /// To the other followers: a health report, which says that the sender is serving its clients. `has_delay` means
     /// that it sees queueing delay on its link to the leader. See [`health`](super::health).
-    HealthReport { has_queue: bool },
+    HealthReport { has_delay: bool },
     /// To the leader: a probe that is padded, so that it needs full-size packets.
     PaddedProbe { number: u64 },
     /// From the leader: the echo of such a probe, with the same padding.
@@ -103,26 +103,26 @@ pub(super) enum Meaning {
     FormerTime { ms: u64 },
 }
 
-impl Meaning {
-    pub(super) fn of(parcel: Parcel) -> Meaning {
+impl ParcelContent {
+    pub(super) fn of(parcel: Parcel) -> ParcelContent {
         match (parcel.items.is_empty(), parcel) {
-            (_, Parcel { appendix: Some(Appendix::Accesses(all)), .. }) => Meaning::Accesses(all),
-            (true, Parcel { first: 1, run, .. }) => Meaning::HealthReport { has_queue: run != 0 },
-            (true, Parcel { first: 2, run, .. }) => Meaning::PaddedProbe { number: run },
-            (true, Parcel { first: 3, run, .. }) => Meaning::PaddedEcho { number: run },
-            (true, Parcel { first: 4, run, .. }) => Meaning::FormerTime { ms: run },
-            (_, parcel) => Meaning::Requests(parcel),
+            (_, Parcel { appendix: Some(Appendix::Accesses(all)), .. }) => ParcelContent::Accesses(all),
+            (true, Parcel { first: 1, run, .. }) => ParcelContent::HealthReport { has_delay: run != 0 },
+            (true, Parcel { first: 2, run, .. }) => ParcelContent::PaddedProbe { number: run },
+            (true, Parcel { first: 3, run, .. }) => ParcelContent::PaddedEcho { number: run },
+            (true, Parcel { first: 4, run, .. }) => ParcelContent::FormerTime { ms: run },
+            (_, parcel) => ParcelContent::Requests(parcel),
         }
     }
 
     pub(super) fn encode(self, term: Term) -> Message {
         let (first, run, padding, appendix) = match self {
-            Meaning::Requests(parcel) => return Message::Parcel(Parcel { term, ..parcel }),
-            Meaning::Accesses(all) => (0, 0, 0, Some(Appendix::Accesses(all))),
-            Meaning::HealthReport { has_queue } => (1, has_queue.into(), 0, None),
-            Meaning::PaddedProbe { number } => (2, number, PADDING_BYTES, None),
-            Meaning::PaddedEcho { number } => (3, number, PADDING_BYTES, None),
-            Meaning::FormerTime { ms } => (4, ms, 0, None),
+            ParcelContent::Requests(parcel) => return Message::Parcel(Parcel { term, ..parcel }),
+            ParcelContent::Accesses(all) => (0, 0, 0, Some(Appendix::Accesses(all))),
+            ParcelContent::HealthReport { has_delay } => (1, has_delay.into(), 0, None),
+            ParcelContent::PaddedProbe { number } => (2, number, PADDING_BYTES, None),
+            ParcelContent::PaddedEcho { number } => (3, number, PADDING_BYTES, None),
+            ParcelContent::FormerTime { ms } => (4, ms, 0, None),
         };
         Message::Parcel(Parcel { term, run, first, items: Vec::new(), writes: vec![0; padding], appendix })
     }
@@ -184,7 +184,7 @@ impl Restrictions {
 pub(super) enum Item {
     /// A placeholder for a request that only needs a position in the log, such as a read that follows a write. Its
     /// arguments are not sent.
-    Place,
+    Placeholder,
     Resp2Write,
     Resp3Write,
 }
@@ -200,7 +200,7 @@ impl Item {
     /// The protocol of a write's reply; `None` if the request is not a write.
     pub(super) fn protocol(self) -> Option<Protocol> {
         match self {
-            Item::Place => None,
+            Item::Placeholder => None,
             Item::Resp2Write => Some(Protocol::Resp2),
             Item::Resp3Write => Some(Protocol::Resp3),
         }
@@ -214,15 +214,15 @@ mod tests {
     #[test]
     fn signals_are_the_parcels_of_release_0_7_0() {
         for (meaning, first, run, padding) in [
-            (Meaning::HealthReport { has_queue: false }, 1, 0, 0),
-            (Meaning::HealthReport { has_queue: true }, 1, 1, 0),
-            (Meaning::PaddedProbe { number: 77 }, 2, 77, 16_384),
-            (Meaning::PaddedEcho { number: 77 }, 3, 77, 16_384),
+            (ParcelContent::HealthReport { has_delay: false }, 1, 0, 0),
+            (ParcelContent::HealthReport { has_delay: true }, 1, 1, 0),
+            (ParcelContent::PaddedProbe { number: 77 }, 2, 77, 16_384),
+            (ParcelContent::PaddedEcho { number: 77 }, 3, 77, 16_384),
         ] {
             let parcel = Parcel { term: Term(5), run, first, items: vec![], writes: vec![0; padding], appendix: None };
-            assert_eq!(Meaning::of(parcel.clone()), meaning);
-            let requests = Parcel { items: vec![Item::Place], ..parcel.clone() };
-            assert_eq!(Meaning::of(requests.clone()), Meaning::Requests(requests));
+            assert_eq!(ParcelContent::of(parcel.clone()), meaning);
+            let requests = Parcel { items: vec![Item::Placeholder], ..parcel.clone() };
+            assert_eq!(ParcelContent::of(requests.clone()), ParcelContent::Requests(requests));
             assert_eq!(meaning.encode(Term(5)), Message::Parcel(parcel));
         }
     }
@@ -231,14 +231,14 @@ mod tests {
     fn accesses_are_the_appendix_of_an_empty_parcel() {
         let appendix = Some(Appendix::Accesses(Vec::new()));
         let parcel = Parcel { term: Term(5), run: 0, first: 0, items: vec![], writes: vec![], appendix };
-        assert_eq!(Meaning::of(parcel.clone()), Meaning::Accesses(Vec::new()));
-        assert_eq!(Meaning::Accesses(Vec::new()).encode(Term(5)), Message::Parcel(parcel));
+        assert_eq!(ParcelContent::of(parcel.clone()), ParcelContent::Accesses(Vec::new()));
+        assert_eq!(ParcelContent::Accesses(Vec::new()).encode(Term(5)), Message::Parcel(parcel));
     }
 
     #[test]
     fn a_former_time_comes_back_with_its_term() {
-        let Message::Parcel(parcel) = Meaning::FormerTime { ms: 77 }.encode(Term(5)) else { panic!("no parcel") };
-        assert_eq!((parcel.term, Meaning::of(parcel)), (Term(5), Meaning::FormerTime { ms: 77 }));
+        let Message::Parcel(parcel) = ParcelContent::FormerTime { ms: 77 }.encode(Term(5)) else { panic!("no parcel") };
+        assert_eq!((parcel.term, ParcelContent::of(parcel)), (Term(5), ParcelContent::FormerTime { ms: 77 }));
     }
 
     #[test]

@@ -132,9 +132,9 @@ impl Member {
 
     /// Records that the read which was just submitted had reached its socket `delay` before `now`. An `XREAD` with `$`
     /// needs this, so that it does not miss the stream entries that were added while it was unread.
-    pub(crate) fn note_read_late(&mut self, connection: ConnectionId, delay: Duration, now: Time) {
+    pub(crate) fn note_socket_delay(&mut self, connection: ConnectionId, delay: Duration, now: Time) {
         let now_ms = self.core.log_time.us_at(now) / 1_000;
-        self.forwarding.origin.note_read_late(connection, delay, now_ms);
+        self.forwarding.origin.note_socket_delay(connection, delay, now_ms);
     }
 
     /// Routes a request again after it has waited.
@@ -190,7 +190,7 @@ impl Member {
         // `is_next_read` means that the request is a read, and no earlier request of its connection waits. `SCRIPT`
         // needs a log entry even then, because the log carries its changes to the other members.
         let is_logged = request.spec.op == Op::Script && core.has_trials();
-        let as_leader = if !is_next_read || is_logged || request.follows_poll() {
+        let as_leader = if !is_next_read || is_logged || request.follows_consumer_creation() {
             Way::JoinEntry { needs_later_time: false }
         } else if !is_confirmed(request.arrived_at, core) || is_new && core.is_behind() {
             // A new read also waits until this turn has applied the committed entries. If the turn cannot apply them

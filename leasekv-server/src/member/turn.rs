@@ -152,7 +152,7 @@ impl Member {
             // updated.
             let has_caught_up = has_caught_up || core.leadership.term() == Some(entry.term);
             let (proposal, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
-            origin.fix_stream_starts(core);
+            origin.resolve_stream_starts(core);
             let mut answering =
                 Answering { clients, origin, proposal, now_ms, has_caught_up, readers: Readers::default() };
             bytes += core.apply(&mut answering, observer);

@@ -312,8 +312,8 @@ impl Member {
 
     /// Returns the leader's ID if this voter is degraded: its link to the leader is too poor to serve clients, while
     /// the other members serve theirs.
-    pub(crate) fn degraded_link(&self) -> Option<Id> {
-        self.forwarding.health.degraded_link()
+    pub(crate) fn leader_if_degraded(&self) -> Option<Id> {
+        self.forwarding.health.leader_if_degraded()
     }
 
     /// Whether a round trip to the leader is slow compared with a pop's `timeout`. The pop should then be sent as a

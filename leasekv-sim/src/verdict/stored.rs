@@ -77,7 +77,7 @@ fn fact_of(text: &str) -> &str {
 }
 
 /// Marks the end of a fact as one that may quote the program.
-pub(super) fn seen(text: &str) -> String {
+pub(super) fn quoted_suffix(text: &str) -> String {
     format!("; {SEEN}{text}")
 }
 
@@ -85,7 +85,7 @@ pub(super) fn seen(text: &str) -> String {
 pub(crate) fn without_seen(text: &str) -> String {
     let clear = |cause: &str| {
         let fact = fact_of(cause);
-        format!("{}{}", fact.split_once(&seen("")).map_or(fact, |it| it.0), &cause[fact.len()..])
+        format!("{}{}", fact.split_once(&quoted_suffix("")).map_or(fact, |it| it.0), &cause[fact.len()..])
     };
     text.split(ALSO).map(clear).collect::<Vec<_>>().join(ALSO)
 }

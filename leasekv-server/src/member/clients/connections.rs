@@ -239,7 +239,7 @@ impl Clients {
         mut keyspace: K,
         command: impl FnOnce(&mut K, &mut Reply<'_>),
     ) {
-        if request.interest.is_any() {
+        if request.interest.is_observed() {
             self.tracking.begin_request(request, &keyspace);
             self.tracking.deliver(&mut self.replies);
             request.interest.needs_calls().then(|| keyspace.record_calls());
@@ -248,7 +248,7 @@ impl Clients {
         self.add_reply(request, |reply| command(&mut keyspace, reply));
         request.stop_timer(timer, args, &keyspace);
         self.block_if_empty(request, args, &keyspace);
-        if request.interest.is_any() {
+        if request.interest.is_observed() {
             let scripts = keyspace.take_calls().map(Scripts::Recorded);
             self.tracking.end_request(request, args, self.replies.last(), scripts, &keyspace);
             self.tracking.deliver(&mut self.replies);

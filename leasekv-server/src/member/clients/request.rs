@@ -64,7 +64,7 @@ pub(crate) enum Viewers {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Interest {
     /// Whether the request's client has `CLIENT TRACKING` on.
-    pub(crate) is_of_tracker: bool,
+    pub(crate) has_tracking_on: bool,
     /// Whether the client may cache the reply, so that the keys which the request reads must be tracked.
     pub(crate) tracks_reads: bool,
     /// The `MONITOR` clients that must see the commands which the request's scripts call.
@@ -75,8 +75,8 @@ impl Interest {
     /// Whether client tracking or `MONITOR` must observe the request. `tracks_reads` needs no test, because it is set
     /// only for a client that has tracking on.
     #[inline]
-    pub(crate) fn is_any(self) -> bool {
-        self.is_of_tracker || self.shows_calls.is_some()
+    pub(crate) fn is_observed(self) -> bool {
+        self.has_tracking_on || self.shows_calls.is_some()
     }
 
     /// Whether the commands that the request's scripts call must be recorded.
@@ -120,9 +120,9 @@ impl Submitted {
     /// Whether this is an `XREADGROUP` that finds no data, and so [runs as a read](Self::only_checks) before it blocks.
     ///
     /// In Redis, the command creates its consumer even if it finds no data. A read cannot do that, so the server first
-    /// submits a separate write that only creates the consumer. The code calls that write the *poll*. This read must
-    /// wait for the poll's log entry, so that the consumer exists when the client gets a reply.
-    pub(crate) fn follows_poll(&self) -> bool {
+    /// submits a separate write that only creates the consumer. This read must wait for that write's log entry, so that
+    /// the consumer exists when the client gets a reply.
+    pub(crate) fn follows_consumer_creation(&self) -> bool {
         self.only_checks && self.spec.properties.group == Group::Stream
     }
 

@@ -5,7 +5,9 @@
 //!
 //! A joining server has a *ticket*: a random number that identifies its join request. The configuration stores the
 //! ticket with the member. The cluster's initial members have none, so a ticket also shows that a member has joined
-//! later.
+//! later. The same field has a second use: when a learner is promoted in order to replace a member, its ticket is
+//! overwritten with a value that encodes that member's ID. A later leader can then see that the replacement is half
+//! done.
 
 use std::fmt;
 
@@ -27,7 +29,7 @@ pub enum Goal {
         /// A random ID for the join request, so that a retry does not add the server twice.
         ticket: u64,
     },
-    /// Promote a learner to a voter.
+    /// Promote a learner to a voter, as `member add` does. The server must have joined before.
     Add(Id),
     Remove(Id),
     /// Promote a learner to a voter, and remove another member.
@@ -79,38 +81,38 @@ pub(super) enum Step {
 }
 
 impl Goal {
-    /// The goal for a *claim*: the request of the learner `id` at `address` to become a voter. If a lost member has the
+    /// The goal for `CLAIM`, the request of the learner `id` at `address` to become a voter. If a lost member has the
     /// same address, the learner replaces that member. If no other member has the address, the learner is simply
     /// promoted.
-    pub(crate) fn of_claim(
+    pub(crate) fn for_promotion_request(
         id: Id,
         address: &str,
-        present: &Configuration,
+        committed: &Configuration,
         health: impl Fn(Id) -> Health,
     ) -> Result<Goal, GoalError> {
-        let Some(learner) = present.seats.get(&id).filter(|it| !it.is_voter) else {
+        let Some(learner) = committed.seats.get(&id).filter(|it| !it.is_voter) else {
             return Ok(Goal::Add(id));
         };
         if learner.address != address {
             return Err(GoalError::Waiting(format!("member {id} has another address")));
         }
-        match present.seats.iter().find(|(other, member)| **other != id && member.address == address) {
+        match committed.seats.iter().find(|(other, member)| **other != id && member.address == address) {
             None => Ok(Goal::Add(id)),
             Some((&old, _)) if health(old) == Health::Lost => Ok(Goal::Replace { old, new: id }),
             Some((old, _)) => Err(GoalError::Waiting(format!("member {old} still responds at {address}"))),
         }
     }
 
-    /// Returns the next step from the committed configuration, `present`, towards this goal.
+    /// Returns the next step from the committed configuration, `committed`, towards this goal.
     ///
     /// A new configuration is returned only if a majority of its voters have caught up with the leader. Otherwise,
     /// switching to it would stall writes.
-    pub(super) fn step(&self, present: &Configuration, health: impl Fn(Id) -> Health) -> Result<Step, GoalError> {
-        if let Some(id) = self.reached(present) {
+    pub(super) fn step(&self, committed: &Configuration, health: impl Fn(Id) -> Health) -> Result<Step, GoalError> {
+        if let Some(id) = self.reached(committed) {
             return Ok(Step::Reached(id));
         }
-        let change = self.change(present, &health)?;
-        let mut next = present.with_change(&change).map_err(GoalError::Refused)?;
+        let change = self.change(committed, &health)?;
+        let mut next = committed.with_change(&change).map_err(GoalError::Refused)?;
         if let (Goal::Replace { old, .. }, Change::Promote(new)) = (self, &change)
             && let Some(seat) = next.seats.get_mut(new)
         {
@@ -135,28 +137,28 @@ impl Goal {
         })
     }
 
-    /// If `present` fulfils this goal, returns the ID for [`Step::Reached`].
-    fn reached(&self, present: &Configuration) -> Option<Id> {
-        let is_removed = |id| present.removed.contains(&id);
+    /// If `committed` fulfils this goal, returns the ID for [`Step::Reached`].
+    fn reached(&self, committed: &Configuration) -> Option<Id> {
+        let is_removed = |id| committed.removed.contains(&id);
         match *self {
             Goal::Join { ticket, .. } => {
-                let mut members = present.seats.iter();
+                let mut members = committed.seats.iter();
                 members.find_map(|(id, member)| (member.ticket == Some(ticket)).then_some(*id))
             }
-            Goal::Add(id) => is_voter(present, id).then_some(id),
+            Goal::Add(id) => is_voter(committed, id).then_some(id),
             Goal::Remove(id) => is_removed(id).then_some(id),
             Goal::Replace { old, new } => {
-                let has_joined = present.seats.get(&new).is_some_and(|it| it.ticket.is_some());
-                (is_removed(old) && is_voter(present, new) && has_joined).then_some(new)
+                let has_joined = committed.seats.get(&new).is_some_and(|it| it.ticket.is_some());
+                (is_removed(old) && is_voter(committed, new) && has_joined).then_some(new)
             }
         }
     }
 
     /// Chooses the next single change. The caller checks that the resulting configuration has a working majority.
-    fn change(&self, present: &Configuration, health: impl Fn(Id) -> Health) -> Result<Change, GoalError> {
+    fn change(&self, committed: &Configuration, health: impl Fn(Id) -> Health) -> Result<Change, GoalError> {
         let promote = |id| {
             let change = Change::Promote(id);
-            present.with_change(&change).map_err(GoalError::Refused)?;
+            committed.with_change(&change).map_err(GoalError::Refused)?;
             match health(id) {
                 Health::Current => Ok(change),
                 Health::Behind => Err(GoalError::Waiting(format!("member {id} is catching up"))),
@@ -165,12 +167,12 @@ impl Goal {
         };
         match *self {
             Goal::Join { id, ref address, ticket } => {
-                if let Some(id) = id.filter(|id| present.has_used(*id)) {
+                if let Some(id) = id.filter(|id| committed.has_used(*id)) {
                     return Err(GoalError::Refused(format!(
                         "the ID {id} belongs to a present or removed member; start without --id to get a new one"
                     )));
                 }
-                for (&other, member) in present.seats.iter().filter(|(_, member)| member.address == *address) {
+                for (&other, member) in committed.seats.iter().filter(|(_, member)| member.address == *address) {
                     if health(other) != Health::Lost {
                         return Err(GoalError::Waiting(format!("member {other} still responds at {address}")));
                     }
@@ -179,7 +181,7 @@ impl Goal {
                         return Ok(Change::Remove(other));
                     }
                 }
-                let id = id.unwrap_or_else(|| present.unused_id());
+                let id = id.unwrap_or_else(|| committed.unused_id());
                 Ok(Change::Join { id, address: address.clone(), ticket })
             }
             Goal::Add(id) => promote(id),
@@ -187,13 +189,13 @@ impl Goal {
             Goal::Replace { old, new } if old == new => {
                 Err(GoalError::Refused(format!("member {old} cannot replace itself")))
             }
-            Goal::Replace { old, .. } if !present.has_used(old) => {
+            Goal::Replace { old, .. } if !committed.has_used(old) => {
                 Err(GoalError::Refused(format!("there is no member {old}")))
             }
-            Goal::Replace { new, .. } if present.seats.get(&new).is_some_and(|member| member.ticket.is_none()) => {
+            Goal::Replace { new, .. } if committed.seats.get(&new).is_some_and(|member| member.ticket.is_none()) => {
                 Err(GoalError::Refused(format!("member {new} is not new: it is one of the cluster's first members")))
             }
-            Goal::Replace { old, new } if is_voter(present, new) && !is_half_replaced(present, old, new) => {
+            Goal::Replace { old, new } if is_voter(committed, new) && !is_half_replaced(committed, old, new) => {
                 Err(GoalError::Refused(format!(
                     "member {new} is not new: it has a vote already. The order is `member replace OLD NEW`; to remove member {old} without a replacement, use `member remove`"
                 )))
@@ -202,8 +204,8 @@ impl Goal {
                 let promotion = promote(new)?;
                 // If the old member has failed, remove it first. Promoting the new member first could raise the quorum
                 // size while a voter is down.
-                let is_lost = present.seats.contains_key(&old) && health(old) == Health::Lost;
-                match is_lost || is_voter(present, new) {
+                let is_lost = committed.seats.contains_key(&old) && health(old) == Health::Lost;
+                match is_lost || is_voter(committed, new) {
                     true => Ok(Change::Remove(old)),
                     false => Ok(promotion),
                 }
@@ -221,14 +223,19 @@ fn replacement_ticket(old: Id) -> u64 {
 /// Whether a replacement is half done: `new` was promoted in order to replace `old`, which is not removed yet.
 ///
 /// Normally the ticket of `new` shows that. But a promotion by `member add`, or by an earlier release, does not set
-/// that ticket. So the replacement also counts as half done if `new` looks like an extra voter: the number of voters is
-/// even, `old` is still one of them, and `new` has the highest ID of the voters that have a ticket.
-fn is_half_replaced(present: &Configuration, old: Id, new: Id) -> bool {
-    let has_joined = |id: &Id| present.seats[id].ticket.is_some();
-    present.seats[&new].ticket == Some(replacement_ticket(old))
-        || is_voter(present, old)
-            && present.voters().count().is_multiple_of(2)
-            && present.voters().filter(has_joined).max() == Some(new)
+/// that ticket. So the replacement also counts as half done if `new` looks like an extra voter:
+///
+/// - `old` is still a voter.
+/// - The number of voters is even. Clusters normally have an odd number.
+/// - `new` has the highest ID of the voters that have a ticket. IDs normally increase, so `new` has joined last.
+///
+/// This is a heuristic: it can be wrong for a cluster of even size, or for an ID that was chosen with `--id`.
+fn is_half_replaced(committed: &Configuration, old: Id, new: Id) -> bool {
+    let has_joined = |id: &Id| committed.seats[id].ticket.is_some();
+    committed.seats[&new].ticket == Some(replacement_ticket(old))
+        || is_voter(committed, old)
+            && committed.voters().count().is_multiple_of(2)
+            && committed.voters().filter(has_joined).max() == Some(new)
 }
 
 fn is_voter(configuration: &Configuration, id: Id) -> bool {
@@ -249,21 +256,21 @@ mod tests {
 
     fn three_and_a_learner() -> Configuration {
         let addresses = (1..=3).map(|id| (Id(id), format!("old:{id}")));
-        let mut present = Configuration::initial(addresses, Duration::from_secs(1));
-        assert_eq!(reach(&mut present, &join(7), &[]), Ok(vec![3]));
-        present
+        let mut committed = Configuration::initial(addresses, Duration::from_secs(1));
+        assert_eq!(reach(&mut committed, &join(7), &[]), Ok(vec![3]));
+        committed
     }
 
     /// Applies configuration changes until `goal` is reached, and returns the number of voters after each change.
-    fn reach(present: &mut Configuration, goal: &Goal, lost: &[u16]) -> Result<Vec<usize>, GoalError> {
+    fn reach(committed: &mut Configuration, goal: &Goal, lost: &[u16]) -> Result<Vec<usize>, GoalError> {
         let health = |id: Id| match lost.contains(&id.0) {
             true => Health::Lost,
             false => Health::Current,
         };
         let mut sizes = Vec::new();
-        while let Step::Configure(next) = goal.step(present, health)? {
+        while let Step::Configure(next) = goal.step(committed, health)? {
             sizes.push(next.voters().count());
-            *present = next;
+            *committed = next;
         }
         Ok(sizes)
     }
@@ -276,47 +283,49 @@ mod tests {
 
     #[test]
     fn no_member_is_removed_before_its_replacement_has_caught_up() {
-        let mut present = three_and_a_learner();
-        assert!(matches!(reach(&mut present, &REPLACE, &[2, 4]), Err(GoalError::Waiting(_))));
-        assert_eq!(present, three_and_a_learner());
+        let mut committed = three_and_a_learner();
+        assert!(matches!(reach(&mut committed, &REPLACE, &[2, 4]), Err(GoalError::Waiting(_))));
+        assert_eq!(committed, three_and_a_learner());
     }
 
     #[test]
     fn a_voter_is_new_only_in_a_replacement_that_has_begun() {
         let replace = |old, new| Goal::Replace { old: Id(old), new: Id(new) };
-        let mut present = Configuration::initial([(Id(1), "old:1".to_owned())], Duration::from_secs(1));
-        let grow = |present: &mut Configuration, id: u16, has_vote: bool| {
+        let mut committed = Configuration::initial([(Id(1), "old:1".to_owned())], Duration::from_secs(1));
+        let grow = |committed: &mut Configuration, id: u16, has_vote: bool| {
             let join = Goal::Join { id: None, address: format!("new:{id}"), ticket: id.into() };
-            reach(present, &join, &[]).expect("it joins");
+            reach(committed, &join, &[]).expect("it joins");
             if has_vote {
-                reach(present, &Goal::Add(Id(id)), &[]).expect("it has caught up");
+                reach(committed, &Goal::Add(Id(id)), &[]).expect("it has caught up");
             }
         };
-        (2..=4).for_each(|id| grow(&mut present, id, id < 4));
+        (2..=4).for_each(|id| grow(&mut committed, id, id < 4));
         for mistake in [replace(4, 2), replace(4, 3), replace(2, 3), replace(1, 3)] {
-            let refused = reach(&mut present, &mistake, &[]);
+            let refused = reach(&mut committed, &mistake, &[]);
             assert!(matches!(refused, Err(GoalError::Refused(_))), "{mistake:?}");
         }
-        assert_eq!(reach(&mut present, &replace(2, 4), &[]), Ok(vec![4, 3]));
-        assert_eq!(reach(&mut present, &replace(2, 4), &[]), Ok(vec![]));
-        assert!(reach(&mut present, &replace(2, 1), &[]).is_err());
+        assert_eq!(reach(&mut committed, &replace(2, 4), &[]), Ok(vec![4, 3]));
+        assert_eq!(reach(&mut committed, &replace(2, 4), &[]), Ok(vec![]));
+        assert!(reach(&mut committed, &replace(2, 1), &[]).is_err());
         // Two voters are three in the middle of a replacement.
-        assert_eq!(reach(&mut present, &Goal::Remove(Id(1)), &[]), Ok(vec![2]));
-        grow(&mut present, 5, false);
-        assert_eq!(reach(&mut present, &replace(3, 5), &[]), Ok(vec![3, 2]));
+        assert_eq!(reach(&mut committed, &Goal::Remove(Id(1)), &[]), Ok(vec![2]));
+        grow(&mut committed, 5, false);
+        assert_eq!(reach(&mut committed, &replace(3, 5), &[]), Ok(vec![3, 2]));
     }
 
     #[test]
     fn a_claim_replaces_only_a_lost_member_with_the_same_address() {
-        let claim = |present: &Configuration, address, health| Goal::of_claim(Id(4), address, present, |_| health);
-        let present = three_and_a_learner();
-        assert_eq!(claim(&present, "new:1", Health::Lost), Ok(Goal::Add(Id(4))));
-        assert!(matches!(claim(&present, "old:2", Health::Lost), Err(GoalError::Waiting(_))));
-        let present = present.with_change(&Change::Move(Id(4), "old:2".to_owned())).expect("a member");
-        assert!(matches!(claim(&present, "old:2", Health::Behind), Err(GoalError::Waiting(_))));
-        assert_eq!(claim(&present, "old:2", Health::Lost), Ok(REPLACE));
-        let present = present.with_change(&Change::Promote(Id(4))).expect("a member");
-        assert_eq!(claim(&present, "old:2", Health::Lost), Ok(Goal::Add(Id(4))));
+        let claim = |committed: &Configuration, address, health| {
+            Goal::for_promotion_request(Id(4), address, committed, |_| health)
+        };
+        let committed = three_and_a_learner();
+        assert_eq!(claim(&committed, "new:1", Health::Lost), Ok(Goal::Add(Id(4))));
+        assert!(matches!(claim(&committed, "old:2", Health::Lost), Err(GoalError::Waiting(_))));
+        let committed = committed.with_change(&Change::Move(Id(4), "old:2".to_owned())).expect("a member");
+        assert!(matches!(claim(&committed, "old:2", Health::Behind), Err(GoalError::Waiting(_))));
+        assert_eq!(claim(&committed, "old:2", Health::Lost), Ok(REPLACE));
+        let committed = committed.with_change(&Change::Promote(Id(4))).expect("a member");
+        assert_eq!(claim(&committed, "old:2", Health::Lost), Ok(Goal::Add(Id(4))));
     }
 
     #[test]
@@ -327,9 +336,9 @@ mod tests {
 
     #[test]
     fn a_server_that_joins_again_without_its_directory_gets_another_id() {
-        let mut present = three_and_a_learner();
-        assert_eq!(reach(&mut present, &join(7), &[4]), Ok(vec![]));
-        assert_eq!(reach(&mut present, &join(8), &[4]), Ok(vec![3, 3]));
-        assert!(present.removed.contains(&Id(4)) && present.seats.contains_key(&Id(5)));
+        let mut committed = three_and_a_learner();
+        assert_eq!(reach(&mut committed, &join(7), &[4]), Ok(vec![]));
+        assert_eq!(reach(&mut committed, &join(8), &[4]), Ok(vec![3, 3]));
+        assert!(committed.removed.contains(&Id(4)) && committed.seats.contains_key(&Id(5)));
     }
 }

@@ -381,7 +381,7 @@ impl Inbox {
 /// Checks the contents of a parcel, and returns their load. `None` if they are invalid.
 fn measure(items: &[Item], mut writes: &[u8]) -> Option<Load> {
     let mut load = Load { bytes: items.len(), ..Load::default() };
-    for _ in items.iter().filter(|item| **item != Item::Place) {
+    for _ in items.iter().filter(|item| **item != Item::Placeholder) {
         let (args, rest) = unpack(writes).ok()?;
         let (spec, mut bytes) = (spec_of(&args)?, writes.len() - rest.len());
         let mut add_padding = |spec: &Spec, args: &[&[u8]]| bytes += padding_bytes(spec, args);
@@ -420,7 +420,14 @@ mod tests {
     fn parcel(term: u64, first: u64, line: &str) -> Parcel {
         let mut writes = Vec::new();
         pack(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &mut writes);
-        Parcel { term: Term(term), run: 9, first, items: vec![Item::Place, Item::Resp2Write], writes, appendix: None }
+        Parcel {
+            term: Term(term),
+            run: 9,
+            first,
+            items: vec![Item::Placeholder, Item::Resp2Write],
+            writes,
+            appendix: None,
+        }
     }
 
     #[test]

@@ -61,9 +61,9 @@ use std::time::Duration;
 use ::log::{info, warn};
 
 use super::clients::{Clients, ConnectionId, Requests};
-use super::health::{Health, Turn};
+use super::health::{HealthCheck, Turn};
 use super::log::{Core, Format, Freshness, Leadership, Reads, is_confirmed};
-use super::message::Meaning;
+use super::message::ParcelContent;
 use super::peers::Peers;
 use super::peers::handshake::DiskState;
 use availability::{Closing, PortState, Situation};
@@ -100,7 +100,7 @@ pub(super) fn has_probes(core: &Core) -> bool {
 pub(super) struct Forwarding {
     pub origin: Origin,
     pub inbox: Inbox,
-    pub health: Health,
+    pub health: HealthCheck,
     /// Whether the standalone port is open, and the timers that close it.
     port: PortState,
     freezes: Freezes,
@@ -130,7 +130,7 @@ impl Forwarding {
         Forwarding {
             origin: Origin::new(id, seed),
             inbox: Inbox::default(),
-            health: Health::new(seed),
+            health: HealthCheck::new(seed),
             port: PortState::new(if may_be_behind { Availability::Closed } else { Availability::Starting }, now),
             freezes: Freezes::default(),
             informed: subscribers::Informed::default(),
@@ -156,7 +156,7 @@ impl Forwarding {
         if let Some((term, ms)) = self.freezes.former_time(now) {
             // Send this first. The peer must be able to detect a freeze before it gets a ReadIndex response that is
             // still in the outbox, because that response lets it forward requests again.
-            self.outbox.insert(0, (peer, Meaning::FormerTime { ms }.encode(term)));
+            self.outbox.insert(0, (peer, ParcelContent::FormerTime { ms }.encode(term)));
         }
     }
 
@@ -225,16 +225,16 @@ impl Forwarding {
         let Forwarding { origin, inbox, health, reported, .. } = self;
         let accepts_requests = accepts_requests && inbox.term.is_some();
         match message {
-            Message::Parcel(parcel @ Parcel { term, .. }) => match Meaning::of(parcel) {
-                Meaning::Requests(_) | Meaning::PaddedProbe { .. } if !accepts_requests => {}
-                Meaning::Requests(parcel) => inbox.accept(from, parcel),
-                Meaning::Accesses(all) => origin.note_accesses(all),
-                Meaning::HealthReport { has_queue } => health.note_report(from, term, has_queue, core.now()),
-                Meaning::PaddedProbe { number } => {
-                    self.outbox.push((from, Meaning::PaddedEcho { number }.encode(term)))
+            Message::Parcel(parcel @ Parcel { term, .. }) => match ParcelContent::of(parcel) {
+                ParcelContent::Requests(_) | ParcelContent::PaddedProbe { .. } if !accepts_requests => {}
+                ParcelContent::Requests(parcel) => inbox.accept(from, parcel),
+                ParcelContent::Accesses(all) => origin.note_accesses(all),
+                ParcelContent::HealthReport { has_delay } => health.note_report(from, term, has_delay, core.now()),
+                ParcelContent::PaddedProbe { number } => {
+                    self.outbox.push((from, ParcelContent::PaddedEcho { number }.encode(term)))
                 }
-                Meaning::PaddedEcho { number } => health.note_echo(from, number, core.now()),
-                Meaning::FormerTime { ms } => self.freezes.note_time(term, ms, core.now()),
+                ParcelContent::PaddedEcho { number } => health.note_echo(from, number, core.now()),
+                ParcelContent::FormerTime { ms } => self.freezes.note_time(term, ms, core.now()),
             },
             Message::Probe { .. } | Message::Question { .. } if !accepts_requests => {}
             Message::Probe { run, sent } => {
@@ -251,7 +251,7 @@ impl Forwarding {
             Message::Question { serial } if serial & ONLY_TIME != 0 => self.answer(from, serial, core, clients),
             Message::Question { serial } => inbox.read_index_requests.add(from, serial, core.now()),
             Message::Answer { serial, commit, at_ms } => {
-                origin.note_answer(serial, commit.index, at_ms);
+                origin.note_read_index(serial, commit.index, at_ms);
                 *reported = commit.max(*reported);
                 let serial = serial & !ONLY_TIME;
                 if origin.has_issued(serial) && commit.term == core.consensus.term() {
@@ -323,7 +323,7 @@ impl Forwarding {
         if has_skipped {
             self.has_skipped = true;
             match makes(Mistake::ResendAfterSnapshot) {
-                true => self.origin.forget_run(),
+                true => self.origin.end_run(),
                 false => self.origin.close_writers(clients),
             }
         }
@@ -340,7 +340,7 @@ impl Forwarding {
         self.send_requests(core, clients);
         self.answer_read_index_requests(core, clients, reads);
         let keyspace = core.keyspace();
-        self.origin.run_reads(core.applied(), keyspace, clients);
+        self.origin.answer_ready_reads(core.applied(), keyspace, clients);
         if let Some(connection) = self.turn_filled_by.take() {
             self.origin.postpone_expensive_reads(connection);
         } else {
@@ -438,7 +438,7 @@ impl Forwarding {
         // Send the keys that scripts have used before `Message::Committed`. The origin needs them for client-side
         // caching when it applies the scripts' entry.
         for (member, accesses) in std::mem::take(&mut self.inbox.accesses) {
-            self.send(member, Meaning::Accesses(accesses).encode(core.consensus.term()), core, clients);
+            self.send(member, ParcelContent::Accesses(accesses).encode(core.consensus.term()), core, clients);
         }
         self.inbox.calls.drain(..).for_each(|(ticket, calls)| self.origin.note_calls(ticket, calls));
         let (Forwarding { inbox, outbox, .. }, commit) = (&mut *self, core.last_committed());
@@ -499,7 +499,7 @@ impl Forwarding {
             },
             is_held_back: !has_switched && matches!(core.leadership, Leadership::Following(_)),
             is_stuck: self.origin.first_arrival().is_some_and(has_timed_out),
-            is_degraded: self.health.degraded_link().is_some(),
+            is_degraded: self.health.leader_if_degraded().is_some(),
             must_close_after_freeze: self.freezes.must_close(core),
         };
         self.freezes.has_detected_freeze = false;
@@ -528,7 +528,7 @@ impl Forwarding {
         let served = clients.served.connections();
         let others = clients.standalone().filter(|it| closing == Closing::All && !served.contains(it));
         let connections = self.origin.busy().chain(others).collect();
-        self.origin.forget(&connections);
+        self.origin.drop_connections(&connections);
         requests.close(&connections, clients);
     }
 

@@ -1,6 +1,30 @@
 //! The origin's side of [forwarding](super): holds the requests of this member's standalone clients until they are
 //! answered.
 //!
+//! This member, the *origin*, sends writes to the leader in a numbered sequence, a *run*. The leader logs them with
+//! *marks* that name the run and the number, so the origin recognizes its own requests when it applies the log. The end
+//! of this comment defines these terms in full.
+//!
+//! A request waits in one of three queues:
+//!
+//! - `queue` has the requests that need a position in the log: writes, and reads that must run after a pending write.
+//!   They are sent to the leader in order, and the log contains them in the same order. So each mark of the current run
+//!   refers to the front of this queue, and [`Origin::intercept`] answers the request when it applies the mark.
+//! - `reads` has the other reads. Each waits for a *read index*, which is the leader's commit index in its response to
+//!   a ReadIndex request, and runs once that index is applied.
+//! - `expensive` has the expensive reads that are ready to run. They run between entries, within a time budget.
+//!
+//! For example, a client pipelines `GET a`, `SET a 1` and `GET a`. The first `GET` goes into `reads`, and the other two
+//! requests go into `queue`. If the `SET` is about to be applied before the read index has arrived, the first `GET`
+//! runs right before it. That is linearizable: the `SET` was logged after the `GET` arrived, so all writes that were
+//! acknowledged before the `GET` are earlier in the log.
+//!
+//! A write must not be applied twice. So it is sent again in a new run only if it can no longer commit in the old one.
+//! If that cannot be known, its connection is closed instead.
+//!
+//! A blocking request, such as `BLPOP`, that finds no data leaves these queues and waits in [`Clients`]. When an
+//! applied write makes its key ready, the request is *woken*: it is added here again, like a new request.
+//!
 //! Terms:
 //!
 //! - The *origin* of a forwarded request is the member to which its client is connected.
@@ -17,20 +41,6 @@
 //!   its size suggests.
 //! - The *log time* is the cluster-wide clock by which keys expire. The leader writes it into each entry.
 //! - A *turn* is one iteration of the server's event loop.
-//!
-//! A request waits in one of three queues:
-//!
-//! - `queue` has the requests that need a position in the log: writes, and reads that must run after a pending write.
-//!   They are sent to the leader in order, and the log contains them in the same order. So each mark of the current run
-//!   refers to the front of this queue, and [`Origin::intercept`] answers the request when it applies the mark.
-//! - `reads` has the other reads. Each waits for a *read index*, which is the leader's commit index in its response to
-//!   a ReadIndex request, and runs once that index is applied.
-//! - `expensive` has the expensive reads that are ready to run. They run between entries, within a time budget.
-//!
-//! For example, a client pipelines `GET a`, `SET a 1` and `GET a`. The first `GET` goes into `reads`, and the other two
-//! requests go into `queue`. If the `SET` is about to be applied before the read index has arrived, the first `GET`
-//! runs right before it. That is linearizable: the `SET` was logged after the `GET` arrived, so all writes that were
-//! acknowledged before the `GET` are earlier in the log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -64,8 +74,10 @@ const MAX_SPARE_BYTES: usize = 512;
 /// keys that a script has used, for client-side caching.
 const MAX_BYTES_WITH_ACCESSES: Budget = Budget { usual: 64 << 20, least: 64 };
 
-/// The margin of error for the time that an `XREAD` has waited in its socket. The kernel measures the delay in coarse
-/// ticks, and a follower's estimate of the log's time lags behind the leader's.
+/// `XREAD` with `$` must return the stream entries that are added after the request has arrived, even if the request
+/// then waits unread in its socket. So the server asks the kernel for that delay (see
+/// [`Origin::resolve_stream_starts`]). This is the margin of error for the delay. The kernel measures the delay in
+/// coarse ticks, and a follower's estimate of the log's time lags behind the leader's.
 const ARRIVAL_MARGIN: Duration = Duration::from_millis(50);
 
 /// What the origin does when it reaches a request's position in the log.
@@ -75,8 +87,8 @@ enum Role {
     Read,
     /// A blocking request whose client disconnected before the request could be sent. It times out, and pops nothing.
     Abandoned,
-    /// Nothing. A barrier only makes the leader log an entry with a new timestamp, which earlier reads need in order to
-    /// see that a key has expired.
+    /// A request without a client, for which the origin does nothing. A barrier only makes the leader log an entry with
+    /// a new timestamp, which earlier reads need in order to see that a key has expired.
     Barrier,
 }
 
@@ -136,9 +148,10 @@ pub(crate) struct Origin {
     /// The other reads, oldest first. Each runs when its read index is applied, or right before a later request from
     /// `queue` is applied, whichever comes first.
     reads: VecDeque<Pending>,
-    /// The serial numbers of the `XREAD`s in `reads` whose `$` is not resolved yet. If such a request waited in its
-    /// socket, the second value is an upper bound on its arrival, in the log's time. An entry with a later timestamp
-    /// was certainly created after the request arrived.
+    /// The serial numbers of the `XREAD`s in `reads` whose `$` is not resolved yet. `$` must be resolved before this
+    /// member applies a log entry that was created after the request arrived, or the client would miss what that entry
+    /// adds. The second value identifies such entries: it is the latest log time at which the request can have arrived.
+    /// It is known only if the request waited in its socket.
     stream_reads: VecDeque<(u64, Option<u64>)>,
     /// The expensive reads that are ready to run. They do not run while an entry is applied, because the work for one
     /// entry must be bounded.
@@ -155,17 +168,17 @@ pub(crate) struct Origin {
     first_serial: u64,
     next_serial: u64,
     /// The serial number in the last ReadIndex request. That request covers all reads with lower numbers.
-    asked: u64,
+    requested_below: u64,
     /// The requests with a lower serial number have been queued for more than one turn.
     old_below: u64,
-    /// One more than the serial number of the last request that needs a record of the commands that their scripts call,
-    /// for `MONITOR` or client-side caching.
+    /// `MONITOR` and client-side caching need a record of the commands that some requests' scripts call. All those
+    /// requests have a serial number below this one.
     observed_below: u64,
     /// Generates the IDs of runs.
     random: SipHasher13,
     /// While an entry is applied: how many of the requests that the last mark announced are still to run. They are at
     /// the front of the queue.
-    placed: u64,
+    announced_left: u64,
     /// Whether the outcome of the first request in the queue is being applied.
     is_in_outcome: bool,
 }
@@ -186,11 +199,11 @@ impl Origin {
             spare: Vec::new(),
             first_serial,
             next_serial: first_serial,
-            asked: first_serial,
+            requested_below: first_serial,
             old_below: first_serial,
             observed_below: first_serial,
             random,
-            placed: 0,
+            announced_left: 0,
             is_in_outcome: false,
         }
     }
@@ -200,7 +213,7 @@ impl Origin {
         self.queue.len() + self.reads.len() + self.expensive.len()
     }
 
-    /// When the oldest request at the front of the three queues arrived.
+    /// The earliest arrival time among the first requests of the three queues.
     pub(super) fn first_arrival(&self) -> Option<Time> {
         [&self.queue, &self.reads, &self.expensive]
             .into_iter()
@@ -227,7 +240,7 @@ impl Origin {
     pub(crate) fn add(&mut self, request: Submitted, args: &[&[u8]], keyspace: &Keyspace, clients: &mut Clients) {
         let role = if needs_leader(&request) { Role::Write } else { Role::Read };
         let needs_log_position =
-            role == Role::Write || request.follows_poll() || self.awaits_pop(&request, args, keyspace);
+            role == Role::Write || request.follows_consumer_creation() || self.awaits_pop(&request, args, keyspace);
         let is_queued = clients.add_forwarded(request.connection, role == Role::Write, needs_log_position);
         let mut packed = self.spare.pop().unwrap_or_default();
         packed.reserve_exact(args.iter().map(|arg| arg.len() + 2).sum::<usize>() + 4);
@@ -251,9 +264,14 @@ impl Origin {
         Pending { request, args, role, serial: self.next_serial - 1, read_index: None, took: None, scripts: None }
     }
 
-    /// Begins a new run if there is none, or if `term` is later than the run's and none of the run's requests can still
-    /// commit. No request can commit if none was sent, or once an entry of a later term has been applied, because terms
-    /// never decrease along the log.
+    /// Begins a new run if there is none, or if the current run is over. All queued requests are then sent again.
+    ///
+    /// A run is over if `term` is later than the run's term, and none of its requests can still commit. The second
+    /// condition keeps a write from being applied twice. It holds in two cases:
+    ///
+    /// - No queued request has been sent.
+    /// - An entry of a later term has been applied. Terms never decrease along the log, so no entry of the run's term
+    ///   can follow.
     pub(super) fn follow_term(&mut self, term: Term, applied_term: Term) {
         self.run.take_if(|run| run.term < term && (run.ever_sent == 0 || run.term < applied_term));
         if self.run.is_none() {
@@ -285,9 +303,9 @@ impl Origin {
             // exceptions. A request from this turn is sent anyway, because a client may close its sending side right
             // after the request and still expect the reply. A request that was sent before is sent again, because it
             // may already be in the log.
-            let is_late = pending.serial < self.old_below && run.sent >= run.ever_sent;
+            let is_old_and_unsent = pending.serial < self.old_below && run.sent >= run.ever_sent;
             let is_abandoned = || may_wait(request.spec, &pending.args()) && !is_waiting(request.connection);
-            if pending.role == Role::Write && is_late && is_abandoned() {
+            if pending.role == Role::Write && is_old_and_unsent && is_abandoned() {
                 pending.role = Role::Abandoned;
             }
             if pending.role == Role::Write {
@@ -300,9 +318,10 @@ impl Origin {
                 if let Some(requester) = &request.requester {
                     padding += restrictions.add(run.first + run.sent as u64, requester);
                 }
+                // Only the simulation turns this deliberate bug on, to prove that its checks find it.
                 pending.request.requester.take_if(|_| makes(Mistake::RightsOnlyOnce));
             } else {
-                items.push(Item::Place);
+                items.push(Item::Placeholder);
             }
             run.sent += 1;
             if writes.len() + padding >= max_bytes {
@@ -370,7 +389,8 @@ impl Origin {
         }
     }
 
-    /// Records which keys the scripts of requests have used at the leader. A request is tried only once in its run.
+    /// Records which keys the scripts of requests have used at the leader. A request has only one trial in its run, so
+    /// a record that it already has is complete, and is kept.
     pub(super) fn note_accesses(&mut self, all: Vec<(u64, u64, Accesses)>) {
         for (run, number, accesses) in all {
             let bytes = self.bytes + accesses.bytes();
@@ -391,13 +411,16 @@ impl Origin {
     /// Returns a ReadIndex request if reads have arrived since the last one. With `repeats`, also returns one if the
     /// last request is still unanswered.
     pub(super) fn read_index_request(&mut self, repeats: bool) -> Option<Message> {
-        self.reads.back().filter(|last| last.read_index.is_none() && (repeats || last.serial >= self.asked))?;
-        self.asked = self.next_serial;
-        Some(Message::Question { serial: self.asked })
+        self.reads
+            .back()
+            .filter(|last| last.read_index.is_none() && (repeats || last.serial >= self.requested_below))?;
+        self.requested_below = self.next_serial;
+        Some(Message::Question { serial: self.requested_below })
     }
 
-    /// Returns the serial number for an additional ReadIndex request, which asks for the leader's time. The number is
-    /// higher than all earlier ones. Also returns whether any reads wait for the response.
+    /// Returns the serial number for a ReadIndex request that is sent even if no read needs one. A follower sends these
+    /// periodically to learn the leader's time, by which it detects that it was frozen. The number is higher than all
+    /// earlier ones. Also returns whether any reads wait for the response.
     pub(super) fn extra_read_index_request(&mut self) -> (u64, bool) {
         self.next_serial += 1;
         (self.next_serial, self.read_index_request(true).is_some())
@@ -410,8 +433,8 @@ impl Origin {
 
     /// Handles a ReadIndex response: assigns the read index to the reads that arrived before the request `serial` was
     /// sent.
-    pub(super) fn note_answer(&mut self, serial: u64, index: Index, at_ms: u64) {
-        if (self.first_serial..=self.asked).contains(&serial) {
+    pub(super) fn note_read_index(&mut self, serial: u64, index: Index, at_ms: u64) {
+        if (self.first_serial..=self.requested_below).contains(&serial) {
             let answered = self.reads.partition_point(|read| read.read_index.is_some());
             for read in self.reads.range_mut(answered..).take_while(|read| read.serial < serial) {
                 read.read_index = Some((index, at_ms));
@@ -421,7 +444,7 @@ impl Origin {
 
     /// Records that the last read, if it is an `XREAD` with `$` from `connection`, reached its socket `delay` ago.
     /// `now_ms` is the log's current time.
-    pub(crate) fn note_read_late(&mut self, connection: ConnectionId, delay: Duration, now_ms: u64) {
+    pub(crate) fn note_socket_delay(&mut self, connection: ConnectionId, delay: Duration, now_ms: u64) {
         let last = self.reads.back().filter(|last| last.request.connection == connection).map(|last| last.serial);
         if let Some((_, limit_ms)) = self.stream_reads.back_mut().filter(|(serial, _)| Some(*serial) == last)
             && let Some(surely) = delay.checked_sub(ARRIVAL_MARGIN)
@@ -436,7 +459,7 @@ impl Origin {
     /// that applies many log entries at once would skip the stream entries that they add. So `$` is resolved as soon as
     /// the request's read index is applied. It is resolved earlier if the next log entry was certainly created after
     /// the request arrived.
-    pub(crate) fn fix_stream_starts(&mut self, core: &Core) {
+    pub(crate) fn resolve_stream_starts(&mut self, core: &Core) {
         while let Some(&(serial, limit_ms)) = self.stream_reads.front() {
             if let Ok(position) = self.reads.binary_search_by_key(&serial, |read| read.serial) {
                 let (read, next) = (&mut self.reads[position], core.consensus.log().entry(core.applied().next()));
@@ -459,7 +482,7 @@ impl Origin {
     ///
     /// Only log entries expire keys. So if a key of a read has expired since the last entry, the read waits for a later
     /// request in `queue`, and runs at that request's entry. If there is no such request, a barrier is queued.
-    pub(super) fn run_reads(&mut self, applied: Index, keyspace: &Keyspace, clients: &mut Clients) {
+    pub(super) fn answer_ready_reads(&mut self, applied: Index, keyspace: &Keyspace, clients: &mut Clients) {
         let mut count = 0;
         while let Some(read) = self.reads.front()
             && let Some((index, at_ms)) = read.read_index
@@ -539,9 +562,11 @@ impl Origin {
     ///
     /// This member's requests appear in the log in one of two forms:
     ///
-    /// - `Mark::Place` with a count above 0, followed by the writes among that many requests. The origin runs these
-    ///   requests itself, including the reads between them, and so computes their replies.
-    /// - `Mark::Place` with a count of 0, the outcome of one request's trial, and `Mark::Reply` with its reply.
+    /// - Without a trial, `Mark::Place` announces a number of consecutive requests. Only the writes among them follow
+    ///   in the log. The origin runs all the announced requests itself, including the reads, and so computes their
+    ///   replies.
+    /// - After a trial, one request takes three parts: `Mark::Place`, the request's outcome, and `Mark::Reply` with its
+    ///   reply. The count in this `Mark::Place` is 0, because the origin has no request to run.
     pub(crate) fn intercept(
         &mut self,
         keyspace: &mut Keyspace,
@@ -550,15 +575,17 @@ impl Origin {
         clients: &mut Clients,
     ) -> bool {
         match Mark::decode(spec, args) {
-            Some(Mark::Place(ticket, count)) if self.is_next(ticket, count, clients) => {
+            Some(Mark::Place(ticket, count)) if self.accept_ticket(ticket, count, clients) => {
                 self.run_earlier_reads(keyspace, clients);
-                (self.placed, self.is_in_outcome) = (count, count == 0);
+                (self.announced_left, self.is_in_outcome) = (count, count == 0);
                 // The writes up to the next mark are the outcome of one request.
-                if let Some(first) = self.queue.front().filter(|first| count == 0 && first.request.interest.is_any()) {
+                if let Some(first) =
+                    self.queue.front().filter(|first| count == 0 && first.request.interest.is_observed())
+                {
                     clients.tracking.begin_request(&first.request, keyspace);
                 }
             }
-            Some(Mark::Reply(ticket, bytes)) if self.is_next(ticket, 1, clients) => {
+            Some(Mark::Reply(ticket, bytes)) if self.accept_ticket(ticket, 1, clients) => {
                 self.is_in_outcome = false;
                 let mut write = self.take_first(keyspace, clients);
                 if let Some(took) = write.took.filter(|_| write.request.has_client()) {
@@ -568,7 +595,7 @@ impl Origin {
                 if self.finish(&write, clients) {
                     clients.answer(&write.request, &write.args(), keyspace, bytes);
                 }
-                if write.request.interest.is_any() {
+                if write.request.interest.is_observed() {
                     let scripts = write.scripts.take().map(|scripts| *scripts);
                     clients.tracking.end_request(&write.request, &write.args(), bytes, scripts, keyspace);
                     clients.tracking.deliver(&mut clients.replies);
@@ -576,7 +603,7 @@ impl Origin {
                 self.recycle(write);
             }
             Some(_) => {}
-            None if self.placed == 0 => {
+            None if self.announced_left == 0 => {
                 if self.is_in_outcome
                     && spec.is_flush()
                     && let Some(requester) = self.queue.front().and_then(|first| first.request.requester.as_ref())
@@ -586,7 +613,7 @@ impl Origin {
                 return false;
             }
             None => {
-                self.placed -= 1;
+                self.announced_left -= 1;
                 let write = self.take_first(keyspace, clients);
                 self.finish(&write, clients);
                 clients.run(&write.request, args, &mut *keyspace, |keyspace, reply| {
@@ -596,8 +623,8 @@ impl Origin {
             }
         }
         // Reads, barriers and abandoned requests are not written to the log. Handle those that come next.
-        while self.placed > 0 && self.queue.front().is_some_and(|next| next.role != Role::Write) {
-            self.placed -= 1;
+        while self.announced_left > 0 && self.queue.front().is_some_and(|next| next.role != Role::Write) {
+            self.announced_left -= 1;
             let next = self.take_first(keyspace, clients);
             match next.role {
                 Role::Read => self.read_or_defer(next, keyspace, clients),
@@ -608,10 +635,10 @@ impl Origin {
         true
     }
 
-    /// Whether `ticket`, the run and number in a mark, belongs to the first request in the queue. Any other ticket of
-    /// the current run means that the leader has a bug. The connections with writes that may be in the log are then
-    /// closed.
-    fn is_next(&mut self, ticket: Ticket, count: u64, clients: &mut Clients) -> bool {
+    /// Checks `ticket`, the run and number in a mark. Returns whether it belongs to the first request in the queue. Any
+    /// other ticket of the current run means that the leader has a bug. The connections with writes that may be in the
+    /// log are then closed.
+    fn accept_ticket(&mut self, ticket: Ticket, count: u64, clients: &mut Clients) -> bool {
         let Some(run) = self.run.filter(|run| run.id == ticket.run) else {
             return false;
         };
@@ -648,7 +675,7 @@ impl Origin {
         let ever_sent = self.queue.iter().take(self.run.map_or(0, |run| run.ever_sent));
         let writers = ever_sent.filter(|pending| pending.role == Role::Write).map(|write| write.request.connection);
         let writers = writers.collect();
-        self.forget(&writers);
+        self.drop_connections(&writers);
         writers.into_iter().for_each(|connection| clients.close(connection));
     }
 
@@ -658,18 +685,24 @@ impl Origin {
     }
 
     /// Drops the requests of connections that are being closed. The other requests go on in a new run.
-    pub(super) fn forget(&mut self, connections: &BTreeSet<ConnectionId>) {
+    ///
+    /// `connections` must include every connection with a write that was sent, because that write may still commit in
+    /// the old run. [`close_writers`](Self::close_writers) passes exactly those connections, and the other caller
+    /// passes all [`busy`](Self::busy) ones. So only reads and unsent writes remain, which are safe to send in a new
+    /// run.
+    pub(super) fn drop_connections(&mut self, connections: &BTreeSet<ConnectionId>) {
         self.bytes = 0;
         for queue in [&mut self.queue, &mut self.reads, &mut self.expensive] {
             queue.retain(|pending| !connections.contains(&pending.request.connection));
             self.bytes += queue.iter().map(Pending::bytes).sum::<usize>();
         }
-        self.forget_run();
+        self.end_run();
     }
 
-    /// Ends the run, so that all queued requests are sent again in a new one.
-    pub(super) fn forget_run(&mut self) {
-        (self.run, self.placed, self.is_in_outcome) = (None, 0, false);
+    /// Ends the run, so that all queued requests are sent again in a new one. The queue must hold no write that was
+    /// sent, or that write could be applied twice.
+    pub(super) fn end_run(&mut self) {
+        (self.run, self.announced_left, self.is_in_outcome) = (None, 0, false);
     }
 }
 
@@ -732,7 +765,7 @@ mod tests {
             [(1, 49, None), (1, 50, Some(10_000)), (1, 850, Some(9_200)), (2, 850, None)]
         {
             let mut origin = origin_with(&[(Protocol::Resp2, "xread block 0 streams s $")]);
-            origin.note_read_late(ConnectionId(client), Duration::from_millis(delay_ms), 10_000);
+            origin.note_socket_delay(ConnectionId(client), Duration::from_millis(delay_ms), 10_000);
             assert_eq!(origin.stream_reads[0].1, limit_ms, "client {client}, {delay_ms} ms");
         }
     }
@@ -747,7 +780,7 @@ mod tests {
         let (serial, has_reads) = origin.extra_read_index_request();
         assert!(has_reads);
         for (serial, read_index) in [(serial + 1, None), (serial, Some((Index(5), 77)))] {
-            origin.note_answer(serial, Index(5), 77);
+            origin.note_read_index(serial, Index(5), 77);
             assert_eq!(origin.reads[0].read_index, read_index);
         }
     }

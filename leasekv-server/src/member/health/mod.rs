@@ -8,6 +8,10 @@
 //!   [forwards](crate::member::forwarding) their requests to the leader.
 //! - A member's data is *fresh* if it was up to date with the leader's within the last five seconds.
 //! - A *turn* is one iteration of the server's event loop.
+//! - An echo is *late* after 1.5 s, and *overdue* after 5 s. Both limits grow with the load (see below).
+//! - A follower's own state is *healthy*, *suspect* or *degraded*. Healthy only means that it is neither of the others.
+//! - A follower is *well* while its data is fresh and its echoes are prompt, which is stricter than healthy. A *healthy
+//!   peer* is another follower that has recently reported that it is well and serves clients.
 //!
 //! # Problem
 //!
@@ -30,19 +34,23 @@
 //!    It is also healthy again once it has received 5 s worth of load (415 kB) since it became suspect, because the
 //!    link is then busy and not faulty.
 //! 2. A suspect follower becomes degraded after another 5 s. That timer runs only while the follower is connected to
-//!    the leader, and the leader and the healthy peers form a majority. Peers whose own probes are delayed by a queue
-//!    do not count here, because the leader's own link may be saturated.
+//!    the leader, and the leader and the healthy peers form a majority. Peers that report queueing delay do not count
+//!    here. Their delay suggests that the leader's network interface is saturated. TCP can then share the bandwidth so
+//!    unevenly that one follower starves although its link has no fault.
 //! 3. After five reconnects without an echo, load no longer explains anything: the allowance is zero, and peers with
-//!    queueing delay count too. A saturated link stays connected, whereas a stall of 2 s causes a reconnect.
-//! 4. With a wrong MTU, small probes get through although requests do not. So a follower that is degraded, or has
-//!    reconnected after a stall and had no echo since, probes only once a second, and adds a probe that is padded to 16
-//!    KiB. The padded probe goes first, so a wrong MTU blocks both.
+//!    queueing delay count too. The reason is that load alone causes no reconnects: a connection is replaced only after
+//!    it has delivered nothing for 2 s.
+//! 4. With a wrong MTU, small probes get through although requests do not. So a follower changes its probing in two
+//!    cases: while it is degraded, and after a stall and a reconnect, until the next echo. It then probes only once a
+//!    second, and sends a probe that is padded to 16 KiB before the small one. TCP delivers in order, so if a wrong MTU
+//!    blocks the padded probe, the small one is not echoed either.
 //! 5. A degraded follower recovers after 5 s in which its data was fresh and its last echoed probe was under 3 s old.
 //!    It also recovers when the cluster needs it: when it is elected, or when the majority of step 2 has been missing
 //!    for 20 s.
 //!
 //! For example, take a follower that stays connected, but gets no more echoes and little other data. With no requests
-//! queued, it is suspect after 5 s and degraded after 10 s. With 830 kB queued, each step comes 10 s later.
+//! queued, it is suspect after 5 s and degraded after 10 s. With 830 kB queued, the allowance is 10 s, so it is suspect
+//! after 15 s and degraded after 20 s.
 //!
 //! # Why it is safe
 //!
@@ -63,9 +71,9 @@
 //!   If the bandwidth is too low only for the requests of this member's own clients, the port opens again once those
 //!   clients have left.
 //!
-//! A slow disk and long commands do not make a member degraded. Nor does a network partition: when it heals, the port
-//! opens as soon as the member has caught up. A learner is never degraded, because its clients may have no other
-//! member.
+//! A slow disk and long commands do not make a member degraded. Nor does a network partition. A partition closes the
+//! port by another rule, because the member has no leader. When it heals, the port opens as soon as the member has
+//! caught up, without the 5 s of step 5. A learner is never degraded, because its clients may have no other member.
 
 mod probes;
 #[cfg(test)]
@@ -76,10 +84,10 @@ use std::mem::replace;
 use std::time::Duration;
 
 use super::log::LONGEST_STEP;
-use super::message::{Meaning, Message};
+use super::message::{Message, ParcelContent};
 use leasekv::consensus::{Members, Term, Time};
 use leasekv::id::Id;
-use probes::Link;
+use probes::LinkMeasurements;
 
 /// An echo is *late* after this long. This is less than the 2 s after which a stalled connection is replaced.
 const LATE_AFTER: Duration = Duration::from_millis(1_500);
@@ -101,7 +109,7 @@ const RECOVERY_ECHO_AGE: Duration = Duration::from_secs(3);
 /// How long a follower stays degraded while it has too few healthy peers. It does not recover at once, because a poor
 /// network also loses their health reports.
 const DEGRADED_WITHOUT_HEALTHY_PEERS: Duration = Duration::from_secs(20);
-/// How long a follower counts as [late](Health::is_late) at most. If it is not degraded by then, it may stay slow
+/// How long a follower counts as [late](HealthCheck::is_late) at most. If it is not degraded by then, it may stay slow
 /// indefinitely, and its blocked clients must not wait forever.
 const MAX_LATE: Duration = Duration::from_secs(15);
 
@@ -141,9 +149,9 @@ enum State {
     /// An echo is overdue. `overdue_for` is the time counted towards degradation so far. `bytes_before` is the link's
     /// `received_bytes` at the moment when this state began.
     Suspect { overdue_for: Duration, bytes_before: u64 },
-    /// The follower is degraded. `failed_at` is the last time at which it did not meet the conditions for recovery.
+    /// The follower is degraded. `last_unfit_at` is the last time at which it did not meet the conditions for recovery.
     /// `had_healthy_peers_at` is the last time at which the leader and the healthy peers formed a majority.
-    Degraded { failed_at: Time, had_healthy_peers_at: Time },
+    Degraded { last_unfit_at: Time, had_healthy_peers_at: Time },
 }
 
 /// Whether the leader and the healthy peers form a majority without this voter.
@@ -154,24 +162,32 @@ enum HealthyPeers {
     TooFew,
     /// They do, but only if peers that report queueing delay are counted. The leader's link may then be saturated, and
     /// TCP can share its bandwidth very unevenly.
-    Loaded,
+    EnoughButDelayed,
     /// They do.
     Enough,
 }
 
 impl State {
     /// Returns the state after a turn. `step` is the time since the previous turn.
-    fn next(self, link: &Link, healthy_peers: HealthyPeers, is_fresh: bool, step: Duration, now: Time) -> State {
+    fn next(
+        self,
+        link: &LinkMeasurements,
+        healthy_peers: HealthyPeers,
+        is_fresh: bool,
+        step: Duration,
+        now: Time,
+    ) -> State {
         match self {
-            State::Degraded { failed_at, had_healthy_peers_at } => {
-                let failed_at = if is_fresh && link.has_echo_within(RECOVERY_ECHO_AGE, now) { failed_at } else { now };
+            State::Degraded { last_unfit_at, had_healthy_peers_at } => {
+                let last_unfit_at =
+                    if is_fresh && link.has_echo_within(RECOVERY_ECHO_AGE, now) { last_unfit_at } else { now };
                 let had_healthy_peers_at =
                     if healthy_peers == HealthyPeers::TooFew { had_healthy_peers_at } else { now };
-                match now.since(failed_at) >= RECOVERY_TIME
+                match now.since(last_unfit_at) >= RECOVERY_TIME
                     || now.since(had_healthy_peers_at) >= DEGRADED_WITHOUT_HEALTHY_PEERS
                 {
                     true => State::Healthy,
-                    false => State::Degraded { failed_at, had_healthy_peers_at },
+                    false => State::Degraded { last_unfit_at, had_healthy_peers_at },
                 }
             }
             // A long step means that this process was paused, so the echoes may simply be waiting unread in a socket.
@@ -190,22 +206,22 @@ impl State {
             State::Suspect { overdue_for, bytes_before } if overdue_for + step < DEGRADED_AFTER => {
                 State::Suspect { overdue_for: overdue_for + step, bytes_before }
             }
-            State::Suspect { .. } => State::Degraded { failed_at: now, had_healthy_peers_at: now },
+            State::Suspect { .. } => State::Degraded { last_unfit_at: now, had_healthy_peers_at: now },
         }
     }
 }
 
-fn keeps_breaking(link: &Link) -> bool {
+fn keeps_breaking(link: &LinkMeasurements) -> bool {
     link.reconnects >= MAX_RECONNECTS
 }
 
 /// The allowance for a load of `bytes`: how much delay that load explains.
-fn allowance(link: &Link, bytes: u64) -> Duration {
+fn allowance(link: &LinkMeasurements, bytes: u64) -> Duration {
     if keeps_breaking(link) { Duration::ZERO } else { TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX) }
 }
 
 /// Whether the oldest unanswered probe has waited for `time`, plus the allowance for the requests ahead of it.
-fn has_waited(link: &Link, time: Duration, now: Time) -> bool {
+fn has_waited(link: &LinkMeasurements, time: Duration, now: Time) -> bool {
     link.oldest_unanswered().is_some_and(|probe| now.since(probe.sent_at) >= time + allowance(link, probe.bytes_ahead))
 }
 
@@ -213,16 +229,16 @@ fn has_waited(link: &Link, time: Duration, now: Time) -> bool {
 #[derive(Debug)]
 struct HealthReport {
     at: Time,
-    has_queue: bool,
+    has_delay: bool,
 }
 
 /// This member's health check.
 #[derive(Debug, Default)]
-pub(crate) struct Health {
+pub(crate) struct HealthCheck {
     seed: u64,
     state: State,
     /// The link to the last known leader; `None` if this member was the last leader, or has known none.
-    link: Option<Link>,
+    link: Option<LinkMeasurements>,
     reports: BTreeMap<Id, HealthReport>,
     healthy_peers: HealthyPeers,
     /// When this member's next health report is due.
@@ -232,13 +248,13 @@ pub(crate) struct Health {
     last_well: (Time, u64),
 }
 
-impl Health {
-    pub(super) fn new(seed: u64) -> Health {
-        Health { seed, ..Health::default() }
+impl HealthCheck {
+    pub(super) fn new(seed: u64) -> HealthCheck {
+        HealthCheck { seed, ..HealthCheck::default() }
     }
 
     /// Returns the leader's ID if this member is degraded.
-    pub(crate) fn degraded_link(&self) -> Option<Id> {
+    pub(crate) fn leader_if_degraded(&self) -> Option<Id> {
         self.link.as_ref().filter(|_| matches!(self.state, State::Degraded { .. })).map(|link| link.leader)
     }
 
@@ -249,9 +265,14 @@ impl Health {
         self.link_in(term).is_some_and(|link| link.round_trip >= limit || has_waited(link, limit, now))
     }
 
-    /// Whether this voter may soon be degraded: it has enough healthy peers, and an echo is late by more than load
-    /// explains. The member then wakes no blocked pop, such as `BLPOP`, because the popped element would be lost if the
-    /// connection were closed before the reply.
+    /// Whether this voter may soon be degraded. The member then wakes no blocked pop, such as `BLPOP`, because the
+    /// popped element would be lost if the connection were closed before the reply. All of these must hold:
+    ///
+    /// - The voter has enough healthy peers.
+    /// - An echo is late by more than the queued requests explain.
+    /// - The time since the voter was last well is at least the allowance for the bytes received since then. Otherwise
+    ///   the link is merely busy with data from the leader.
+    /// - That time is less than [`MAX_LATE`].
     pub(crate) fn is_late(&self, term: Term, now: Time) -> bool {
         let (well_at, bytes_before) = self.last_well;
         self.link_in(term).is_some_and(|link| {
@@ -261,9 +282,10 @@ impl Health {
         })
     }
 
-    /// When this member sent the last probe that the leader of `term` has echoed; `None` before the first echo.
-    /// Messages arrive in order, so any message that arrives from now on was sent after that time.
-    pub(crate) fn echoed(&self, term: Term) -> Option<Time> {
+    /// When this member sent the last probe that the leader of `term` has echoed; `None` before the first echo. The
+    /// leader's messages arrive in order, so the leader sent each later Raft message after that time. The member uses
+    /// this to bound how stale its data is.
+    pub(crate) fn echoed_probe_sent_at(&self, term: Term) -> Option<Time> {
         self.link_in(term)?.echoed_sent_at
     }
 
@@ -276,16 +298,16 @@ impl Health {
     /// may be at its own end of the link.
     pub(super) fn follow(&mut self, leader: Id, term: Term, now: Time) {
         if self.link_in(term).is_none() {
-            (self.link, self.last_well) = (Some(Link::new(leader, term, self.seed)), (now, 0));
+            (self.link, self.last_well) = (Some(LinkMeasurements::new(leader, term, self.seed)), (now, 0));
         }
     }
 
-    fn link_in(&self, term: Term) -> Option<&Link> {
+    fn link_in(&self, term: Term) -> Option<&LinkMeasurements> {
         self.link.as_ref().filter(|link| link.term == term)
     }
 
     /// Calls `note` with the link if `peer` is the leader. Links to other peers are not measured.
-    fn measure(&mut self, peer: Id, note: impl FnMut(&mut Link)) {
+    fn measure(&mut self, peer: Id, note: impl FnMut(&mut LinkMeasurements)) {
         self.link.iter_mut().filter(|link| link.leader == peer).for_each(note);
     }
 
@@ -306,9 +328,9 @@ impl Health {
         self.measure(from, |link| link.note_echo(number, now));
     }
 
-    pub(super) fn note_report(&mut self, from: Id, term: Term, has_queue: bool, now: Time) {
+    pub(super) fn note_report(&mut self, from: Id, term: Term, has_delay: bool, now: Time) {
         if self.link_in(term).is_some() {
-            self.reports.insert(from, HealthReport { at: now, has_queue });
+            self.reports.insert(from, HealthReport { at: now, has_delay });
         }
     }
 
@@ -345,21 +367,25 @@ impl Health {
         if is_healthy_peer && self.report_at <= now {
             self.report_at = now + REPORT_INTERVAL;
             let others = members.peers().iter().filter(|id| **id != link.leader && members.is_voter(**id));
-            let has_queue = link.queue_time > REPORTED_QUEUE_TIME;
-            outbox.extend(others.map(|id| (*id, Meaning::HealthReport { has_queue }.encode(link.term))));
+            let has_delay = link.queue_time > REPORTED_QUEUE_TIME;
+            outbox.extend(others.map(|id| (*id, ParcelContent::HealthReport { has_delay }.encode(link.term))));
         }
     }
 }
 
-fn count_healthy_peers(reports: &BTreeMap<Id, HealthReport>, members: &Members, link: &Link) -> HealthyPeers {
+fn count_healthy_peers(
+    reports: &BTreeMap<Id, HealthReport>,
+    members: &Members,
+    link: &LinkMeasurements,
+) -> HealthyPeers {
     let is_majority = |counts: fn(&HealthReport) -> bool| {
         members.is_quorum(|id| id == link.leader || reports.get(&id).is_some_and(counts))
     };
     if !members.is_voter(members.own_id()) || !is_majority(|_| true) {
         HealthyPeers::TooFew
-    } else if keeps_breaking(link) || is_majority(|report| !report.has_queue) {
+    } else if keeps_breaking(link) || is_majority(|report| !report.has_delay) {
         HealthyPeers::Enough
     } else {
-        HealthyPeers::Loaded
+        HealthyPeers::EnoughButDelayed
     }
 }

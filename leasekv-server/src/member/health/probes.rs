@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::mem::replace;
 use std::time::Duration;
 
-use crate::member::message::{Meaning, Message};
+use crate::member::message::{Message, ParcelContent};
 use leasekv::consensus::{Term, Time};
 use leasekv::id::Id;
 
@@ -32,7 +32,7 @@ pub(super) struct Probe {
 
 /// The measurements of the link to the leader of one term.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct LinkMeasurements {
     pub leader: Id,
     pub term: Term,
     /// Whether there is a connection in each direction.
@@ -56,9 +56,9 @@ pub(super) struct Link {
     seed: u64,
 }
 
-impl Link {
-    pub(super) fn new(leader: Id, term: Term, seed: u64) -> Link {
-        Link {
+impl LinkMeasurements {
+    pub(super) fn new(leader: Id, term: Term, seed: u64) -> LinkMeasurements {
+        LinkMeasurements {
             leader,
             term,
             is_open: true,
@@ -119,7 +119,7 @@ impl Link {
         let number = self.seed.wrapping_add(now.since_epoch().as_millis() as u64);
         if is_padded {
             self.probe_at = now + PADDED_INTERVAL;
-            outbox.push((self.leader, Meaning::PaddedProbe { number }.encode(self.term)));
+            outbox.push((self.leader, ParcelContent::PaddedProbe { number }.encode(self.term)));
         }
         // The small probe reuses a message that detects lost forwarded requests. That message names a *run* (a numbered
         // sequence of requests), and says how many of them were sent. Here it claims one request in a run that does not

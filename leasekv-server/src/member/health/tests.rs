@@ -38,11 +38,11 @@ const LATE: Second = Second { has_echoes: false, ..WELL };
 
 /// Runs each phase for its number of seconds. Returns the seconds in which the follower becomes degraded, or recovers.
 fn changes(phases: &[(usize, Second)]) -> Vec<u64> {
-    changes_of(|health, _| health.degraded_link().is_some(), phases)
+    changes_of(|health, _| health.leader_if_degraded().is_some(), phases)
 }
 
-fn changes_of(verdict: fn(&Health, Time) -> bool, phases: &[(usize, Second)]) -> Vec<u64> {
-    let (members, mut health) = (Members::new(Id(1), &[LEADER, PEER]), Health::new(u64::MAX - 7));
+fn changes_of(verdict: fn(&HealthCheck, Time) -> bool, phases: &[(usize, Second)]) -> Vec<u64> {
+    let (members, mut health) = (Members::new(Id(1), &[LEADER, PEER]), HealthCheck::new(u64::MAX - 7));
     let mut changes = Vec::new();
     let tenths = phases.iter().flat_map(|(seconds, second)| std::iter::repeat_n(second, 10 * seconds));
     for (tenth, second) in (0..).zip(tenths).filter(|(_, second)| second.runs) {
@@ -196,8 +196,8 @@ fn a_healthy_peer_with_a_queue_counts_only_against_a_broken_link_or_a_degraded_m
 #[test]
 fn a_healthy_peer_distinguishes_queueing_from_distance() {
     // The echoes take these times in turn. Returns what the last health report says.
-    let has_queue = |round_trips_ms: &[u64]| {
-        let (members, mut health) = (Members::new(Id(1), &[LEADER, PEER]), Health::new(0));
+    let has_delay = |round_trips_ms: &[u64]| {
+        let (members, mut health) = (Members::new(Id(1), &[LEADER, PEER]), HealthCheck::new(0));
         let (mut round_trips, mut echoes, mut last) = (round_trips_ms.iter().cycle(), Vec::new(), None);
         for ms in (0..20_000).step_by(10) {
             let (now, mut outbox) = (Time::from_epoch(Duration::from_millis(ms)), Vec::new());
@@ -215,16 +215,16 @@ fn a_healthy_peer_distinguishes_queueing_from_distance() {
             for (_, message) in outbox {
                 match message {
                     Message::Probe { run, .. } => echoes.push((ms + round_trips.next().expect("a cycle"), run)),
-                    Message::Parcel(parcel) => last = Some(Meaning::of(parcel)),
+                    Message::Parcel(parcel) => last = Some(ParcelContent::of(parcel)),
                     _ => {}
                 }
             }
         }
-        last.expect("a health report") == Meaning::HealthReport { has_queue: true }
+        last.expect("a health report") == ParcelContent::HealthReport { has_delay: true }
     };
-    assert!(!has_queue(&[300, 340]));
-    assert!(!has_queue(&[10, 10, 10, 10, 10, 10, 10, 200]));
-    assert!(has_queue(&[10, 200, 300, 150]));
+    assert!(!has_delay(&[300, 340]));
+    assert!(!has_delay(&[10, 10, 10, 10, 10, 10, 10, 200]));
+    assert!(has_delay(&[10, 200, 300, 150]));
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn a_link_is_slow_once_a_round_trip_takes_the_given_time_or_one_and_a_half_secon
     for (limit_ms, ms, is_slow) in [(500, 499, false), (500, 501, true), (30_000, 1_499, false), (30_000, 1_501, true)]
     {
         let (limit, now) = (Duration::from_millis(limit_ms), Time::from_epoch(Duration::from_millis(ms)));
-        let mut health = Health::new(0);
+        let mut health = HealthCheck::new(0);
         health.follow(LEADER, Term(1), Time::ZERO);
         health.measure(LEADER, |link| link.probe(false, 0, Time::ZERO, &mut Vec::new()));
         assert_eq!(health.is_slow(limit, Term(1), now), is_slow, "no echo for {ms} ms");
@@ -247,8 +247,8 @@ fn at(ms: u64) -> Time {
 }
 
 /// A link whose only probe was sent at time 0.
-fn probed(bytes_ahead: u64) -> Link {
-    let mut link = Link::new(LEADER, Term(1), 0);
+fn probed(bytes_ahead: u64) -> LinkMeasurements {
+    let mut link = LinkMeasurements::new(LEADER, Term(1), 0);
     link.probe(false, bytes_ahead, Time::ZERO, &mut Vec::new());
     link
 }
@@ -303,9 +303,9 @@ fn a_member_recovers_after_five_good_seconds_or_twenty_without_healthy_peers() {
         (2_000, HealthyPeers::Enough, 5_000, false),
         (0, HealthyPeers::TooFew, 19_999, false),
         (0, HealthyPeers::TooFew, 20_000, true),
-        (0, HealthyPeers::Loaded, 20_000, false),
+        (0, HealthyPeers::EnoughButDelayed, 20_000, false),
     ] {
-        let (mut link, degraded) = (probed(0), State::Degraded { failed_at: at(0), had_healthy_peers_at: at(0) });
+        let (mut link, degraded) = (probed(0), State::Degraded { last_unfit_at: at(0), had_healthy_peers_at: at(0) });
         link.note_echo(echoed_ms, at(now_ms));
         let state = degraded.next(&link, healthy_peers, true, Duration::ZERO, at(now_ms));
         assert_eq!(matches!(state, State::Healthy), has_recovered, "{echoed_ms}, {healthy_peers:?}, {now_ms}");
@@ -314,14 +314,14 @@ fn a_member_recovers_after_five_good_seconds_or_twenty_without_healthy_peers() {
 
 #[test]
 fn pops_are_delayed_from_one_and_a_half_seconds_without_an_echo_until_fifteen() {
-    let health = Health { link: Some(probed(0)), healthy_peers: HealthyPeers::Enough, ..Health::new(0) };
+    let health = HealthCheck { link: Some(probed(0)), healthy_peers: HealthyPeers::Enough, ..HealthCheck::new(0) };
     assert_eq!([1_499, 1_500, 14_999, 15_000].map(|ms| health.is_late(Term(1), at(ms))), [false, true, true, false]);
 }
 
 #[test]
 fn probes_leave_every_200_ms_and_padded_ones_every_second_up_to_a_limit() {
     for (is_padded, expected) in [(false, &[0, 200, 400, 600, 800, 1_000][..]), (true, &[0, 1_000])] {
-        let (mut link, mut outbox) = (Link::new(LEADER, Term(1), 0), Vec::new());
+        let (mut link, mut outbox) = (LinkMeasurements::new(LEADER, Term(1), 0), Vec::new());
         (0..1_200).for_each(|ms| link.probe(is_padded, 0, at(ms), &mut outbox));
         let sent_ms =
             outbox.into_iter().filter_map(|(_, it)| if let Message::Probe { run, .. } = it { Some(run) } else { None });
@@ -351,7 +351,7 @@ fn a_link_ignores_an_echo_for_another_process_and_counts_each_byte_once() {
 fn a_healthy_peer_serves_its_clients_and_reports_a_queue_of_over_50_ms() {
     let members = Members::new(Id(1), &[LEADER, PEER]);
     let aged = |ms| Turn { request_age: Duration::from_millis(ms), ..turn(&members, 1_499) };
-    for (turn, queue_ms, has_queue) in [
+    for (turn, queue_ms, has_delay) in [
         (aged(4_999), 50, Some(false)),
         (aged(0), 51, Some(true)),
         (aged(5_000), 0, None),
@@ -361,8 +361,8 @@ fn a_healthy_peer_serves_its_clients_and_reports_a_queue_of_over_50_ms() {
     ] {
         let (mut link, mut outbox) = (probed(0), Vec::new());
         (link.echoed_sent_at, link.queue_time) = (Some(at(0)), Duration::from_millis(queue_ms));
-        Health { link: Some(link), ..Health::new(0) }.update(turn, &mut outbox);
-        let expected = has_queue.map(|has_queue| (PEER, Meaning::HealthReport { has_queue }.encode(Term(1))));
+        HealthCheck { link: Some(link), ..HealthCheck::new(0) }.update(turn, &mut outbox);
+        let expected = has_delay.map(|has_delay| (PEER, ParcelContent::HealthReport { has_delay }.encode(Term(1))));
         assert_eq!(outbox.into_iter().find(|(to, _)| *to != LEADER), expected, "{turn:?}");
     }
 }
@@ -373,7 +373,7 @@ fn a_health_report_counts_for_three_seconds_in_its_term() {
     for (term, ms, expected) in
         [(1, 2_999, HealthyPeers::Enough), (1, 3_000, HealthyPeers::TooFew), (2, 0, HealthyPeers::TooFew)]
     {
-        let mut health = Health { link: Some(probed(0)), ..Health::new(0) };
+        let mut health = HealthCheck { link: Some(probed(0)), ..HealthCheck::new(0) };
         health.note_report(PEER, Term(term), false, at(0));
         health.update(turn(&members, ms), &mut Vec::new());
         assert_eq!(health.healthy_peers, expected, "term {term} after {ms} ms");

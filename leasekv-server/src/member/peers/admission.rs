@@ -108,7 +108,7 @@ impl Peers {
     fn lost_data(&self, from: Id, handshake: &Handshake) -> Option<Refusal> {
         let peer = self.peers.get(&from)?;
         // Both logs are empty, so there is no sign that the cluster ever had data that the peer could have lost.
-        if !self.state.has_log && !handshake.state.has_log {
+        if !self.status.has_log && !handshake.state.has_log {
             return None;
         }
         let lacks_stamp = peer.directory.stamp.is_some_and(|stamp| !handshake.history.includes(&stamp));
@@ -165,11 +165,11 @@ impl Peers {
             // cluster had a log. Forget the stamp of the old directory.
             if peer.directory.origin.is_some() {
                 peer.directory.stamp = None;
-                let is_new_cluster = !self.state.has_log && peer.state.is_some_and(|it| !it.has_log);
+                let is_new_cluster = !self.status.has_log && peer.state.is_some_and(|it| !it.has_log);
                 self.emptied.extend(is_new_cluster.then_some(from));
             }
             peer.directory.origin = origin;
-            self.save_schedule.schedule_stamps(Time::ZERO);
+            self.save_schedule.schedule_stamps_and_lineage(Time::ZERO);
         }
     }
 

@@ -22,9 +22,9 @@ impl Peers {
     /// Returns the handshake message that this member sends on a new connection.
     pub fn handshake(&self) -> Handshake {
         Handshake {
-            version: self.version,
+            version: self.offered_version,
             history: self.history.clone(),
-            state: self.state,
+            state: self.status,
             log: self.log,
             address: self.is_configured.then(|| self.address.clone()),
             lineage: Some(self.lineage()),

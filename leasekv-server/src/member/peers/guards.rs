@@ -85,7 +85,7 @@ impl Peers {
         if let Some(refused) = self.refused() {
             return Some(refused);
         }
-        if self.state.has_log {
+        if self.status.has_log {
             let stranger = self.peers.iter().find_map(|(id, peer)| {
                 let has_called = peer.active_rejection() == Some(Refusal::Stranger);
                 (has_called || peer.answer.is_from_stranger).then_some(Problem::Stranger(*id))

@@ -74,8 +74,9 @@ impl SaveSchedule {
         }
     }
 
-    /// Schedules a save of the peers' write counters for `at`, unless an earlier save is already scheduled.
-    pub(super) fn schedule_stamps(&mut self, at: Time) {
+    /// Schedules a save of the peers' version stamps and of the lineage, which includes the cluster ID, for `at`,
+    /// unless an earlier save is already scheduled.
+    pub(super) fn schedule_stamps_and_lineage(&mut self, at: Time) {
         self.save_stamps_at = Some(self.save_stamps_at.map_or(at, |before| before.min(at)));
     }
 

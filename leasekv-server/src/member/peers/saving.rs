@@ -5,7 +5,7 @@
 //! [`history`](super::history).
 
 use super::metadata::{COUNT, HISTORY, LINEAGE, Metadata, STAMPS, write};
-use super::state::{HANDSHAKE_TIMEOUT, Peers};
+use super::state::{Peers, STARTUP_WAIT};
 use leasekv::consensus::{Index, Time};
 
 impl Peers {
@@ -65,7 +65,7 @@ impl Peers {
     /// The next time at which the caller must wake up, either to save metadata or to stop waiting for handshake
     /// answers.
     pub fn deadline(&self, now: Time) -> Option<Time> {
-        let timeout_at = self.started_at.map(|started| started + HANDSHAKE_TIMEOUT);
+        let timeout_at = self.started_at.map(|started| started + STARTUP_WAIT);
         let timeout_at = timeout_at.filter(|end| *end > now);
         self.save_schedule.deadline().into_iter().chain(timeout_at).min()
     }

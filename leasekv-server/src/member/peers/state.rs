@@ -5,9 +5,10 @@
 //! - A *handshake* is the first message on a connection between members. The peer's *answer* accepts or rejects it.
 //! - A *version stamp* identifies a state of a data directory by the latest startup and a counter of writes. Peers
 //!   remember the stamp, so that they can detect an older copy of the directory (`history.rs`).
-//! - A *lineage* is what a member sends to show which cluster it belongs to: the cluster's random ID, and the origins
-//!   of its own and its peers' data directories (`lineage.rs`). A directory's *origin* is the random ID of its first
-//!   startup.
+//! - A data directory's *origin* is the random ID of its first startup. It has nothing to do with the origin of a
+//!   forwarded request.
+//! - A *lineage* is what a member sends to show which cluster it belongs to (`lineage.rs`). It contains the cluster's
+//!   random ID, and the origins of the member's own directory and of its peers' directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,20 +26,21 @@ use leasekv::id::Id;
 
 /// How long a member waits at startup for answers to its handshakes. The wait needs a limit because a peer's machine
 /// may be switched off.
-pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const STARTUP_WAIT: Duration = Duration::from_secs(1);
 
 /// This member's view of its peers: their addresses, versions, connection states and so on.
 #[derive(Debug)]
 pub struct Peers {
     /// The highest log format version that this member offers to use. The operator can lower it with `--hold-version`.
-    pub(super) version: u32,
+    pub(super) offered_version: u32,
     /// The startups recorded in this member's data directory. If a peer remembers a startup that is missing here, the
     /// directory is an outdated copy.
     pub(super) history: History,
-    /// The status that this member reports to its peers: whether it has a log, and whether its disk is nearly full.
-    pub(super) state: Status,
+    /// The status that this member reports to its peers: whether it has a log, and whether it is low on disk space.
+    pub(super) status: Status,
+    /// Whether this member's disk works, hangs or has lost files. This is reported to the peers too.
     pub(super) disk: DiskState,
-    /// This member's last log index and current term.
+    /// This member's last log index and its current term, which may be later than the term of the last entry.
     pub(super) log: LogEnd,
     /// The membership according to this member's log.
     pub(super) members: Members,
@@ -53,7 +55,8 @@ pub struct Peers {
     /// Whether any peer was ever seen with a non-empty log, which proves that the cluster has been bootstrapped.
     /// Survives restarts.
     pub(super) is_bootstrapped: bool,
-    /// Whether bootstrapping must wait for all peers, even if there is no sign of data.
+    /// Whether this member may bootstrap a cluster only after every peer has reported an empty log. `--members` sets
+    /// this. Otherwise, an unreachable peer does not delay bootstrapping, unless `is_bootstrapped` is set.
     pub(super) awaits_all: bool,
     /// The peers that came back with a new, empty directory and were accepted, because neither side had a log yet. The
     /// member passes these IDs on to the Raft core, which must also accept that those peers have lost their state.
@@ -105,9 +108,9 @@ impl Peers {
             }
         }
         Ok(Peers {
-            version,
+            offered_version: version,
             history,
-            state: Status::default(),
+            status: Status::default(),
             disk: DiskState::Works,
             log: LogEnd::default(),
             members: members.clone(),
@@ -142,15 +145,15 @@ impl Peers {
             // Keep a peer that is not in the configuration if it has connected before and was not removed. It may be a
             // new member whose configuration entry has not arrived here yet.
             self.peers.retain(|id, peer| {
-                let was_met = peer.process.version.is_some() || peer.directory.stamp.is_some();
-                members.is_peer(*id) || was_met && !self.removed.contains(id)
+                let has_connected_before = peer.process.version.is_some() || peer.directory.stamp.is_some();
+                members.is_peer(*id) || has_connected_before && !self.removed.contains(id)
             });
             for id in members.peers() {
                 self.peers.entry(*id).or_default();
             }
         }
         let end = |index: Index| LogEnd { term: consensus.term().0, index: index.0 };
-        self.state.has_log = consensus.has_log();
+        self.status.has_log = consensus.has_log();
         self.set_log(end(log.last_index()));
         for (id, index) in consensus.match_indices() {
             self.note_acknowledged(id, end(index));
@@ -172,7 +175,7 @@ impl Peers {
         self.logged_id = logged;
         if applied.is_some() && applied != self.committed_id {
             self.committed_id = applied;
-            self.save_schedule.schedule_stamps(Time::ZERO);
+            self.save_schedule.schedule_stamps_and_lineage(Time::ZERO);
         }
     }
 
@@ -187,7 +190,7 @@ impl Peers {
         Lineage {
             committed_id: self.committed_id,
             logged_id: self.logged_id,
-            origin: self.history.origin().filter(|_| self.state.has_log),
+            origin: self.history.origin().filter(|_| self.status.has_log),
             peer_origins: origins.collect(),
         }
     }
@@ -219,8 +222,8 @@ impl Peers {
         self.peers.get_mut(&id).expect("the peer is a member")
     }
 
-    /// Whether the time that this member waits at startup for answers to its handshakes has not run out yet.
+    /// Whether this member is still within its [`STARTUP_WAIT`] for answers to its handshakes.
     pub(super) fn is_in_startup_wait(&self, now: Time) -> bool {
-        self.started_at.is_none_or(|started| now.since(started) < HANDSHAKE_TIMEOUT)
+        self.started_at.is_none_or(|started| now.since(started) < STARTUP_WAIT)
     }
 }

@@ -29,7 +29,7 @@ impl Peers {
     pub fn take_status_update(&mut self, now: Time) -> Option<StatusUpdate> {
         let update = StatusUpdate {
             moment: self.history.stamp().filter(|_| self.takes_part(now)),
-            state: self.state,
+            state: self.status,
             failover_term: self.failover_to_send.take(),
         };
         let has_changed = self.last_sent_status != Some(update);
@@ -43,7 +43,7 @@ impl Peers {
         self.note_log(update.state.has_log);
         self.failover_received = self.failover_received.max(update.failover_term);
         // Before the first election, a peer has no vote or entry that it could lose, so its stamp is not recorded.
-        let has_raft_state = self.log.term > 0 || self.state.has_log || update.state.has_log;
+        let has_raft_state = self.log.term > 0 || self.status.has_log || update.state.has_log;
         let Some(stamp) = update.moment.filter(|_| has_raft_state) else {
             return;
         };
@@ -55,15 +55,15 @@ impl Peers {
         }
         let before = peer.directory.stamp.replace(stamp);
         if before.is_none_or(|before| !before.is_of_same_start(&stamp)) {
-            self.save_schedule.schedule_stamps(now);
+            self.save_schedule.schedule_stamps_and_lineage(now);
         } else if before != Some(stamp) {
-            self.save_schedule.schedule_stamps(now + STORING_INTERVAL);
+            self.save_schedule.schedule_stamps_and_lineage(now + STORING_INTERVAL);
         }
     }
 
     /// Sets the status that this member reports to its peers.
     pub fn set_state(&mut self, state: Status) {
-        self.state = state;
+        self.status = state;
     }
 
     /// Whether writes must be refused because disks are nearly full: the reachable voters with enough space are not a
@@ -72,7 +72,7 @@ impl Peers {
     pub fn lacks_disk_space(&self) -> bool {
         let is_low_on_space = |id: Id| match self.peers.get(&id) {
             Some(peer) => peer.is_reachable().then(|| peer.state.is_some_and(|state| state.lacks_room)),
-            None => Some(self.state.lacks_room),
+            None => Some(self.status.lacks_room),
         };
         self.members.voters().iter().any(|id| is_low_on_space(*id) == Some(true))
             && !self.members.is_quorum(|id| is_low_on_space(id) == Some(false))

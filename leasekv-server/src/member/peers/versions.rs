@@ -11,7 +11,7 @@ impl Peers {
     pub fn version(&self) -> u32 {
         let others = self.peers.values();
         let others = others.map(|peer| peer.process.version.unwrap_or(FIRST_VERSION));
-        others.fold(self.version, u32::min)
+        others.fold(self.offered_version, u32::min)
     }
 
     pub(crate) fn log_version(&self) -> LogVersion {
@@ -23,7 +23,7 @@ impl Peers {
         let version = version.number();
         let is_below = |peer: &Peer| peer.process.version.map_or(peer.is_reachable(), |supported| supported < version);
         let other = self.peers.iter().find_map(|(id, peer)| is_below(peer).then_some(*id));
-        other.or((self.version < version).then_some(self.members.own_id()))
+        other.or((self.offered_version < version).then_some(self.members.own_id()))
     }
 
     /// Whether a peer's release understands [`request_failover`](Self::request_failover).

@@ -12,13 +12,17 @@
 //! the element. To match that, the leader uses a trial for each write to a key on which one of its own clients has a
 //! blocked pop. The pop runs right after the write, in the same trial. Both then commit together.
 //!
-//! The leader never pops for a client of another member, because that member may have failed, and the element would be
-//! lost. For such clients, the leader only adds marks that show where requests end. Each member can then answer its own
-//! blocked `XREAD`s between two requests.
+//! The leader never pops for a client of another member on its own initiative, because that member may have failed, and
+//! the element would be lost. That member applies the write, sees that the key is ready, and then forwards its client's
+//! pop as a new request, which goes into a later entry. For such clients, the leader only adds marks that show where
+//! requests end. Each member can then answer its own blocked `XREAD`s between two requests.
 //!
-//! A trial serves pops up to 16 MiB of replies, 1 MiB of log or 50 ms of work. The remaining pops run in later entries,
-//! like the pops of a follower's clients. If a forwarded pop runs in a trial, its reply is stored in the log. So a
-//! forwarded `XREADGROUP` in a later entry costs one disk sync for each MiB of replies.
+//! A trial serves pops up to 16 MiB of replies, 1 MiB of log or 50 ms of work. The remaining pops are woken once the
+//! entry is applied, and run in later entries.
+//!
+//! If a forwarded pop runs in a trial, its reply is stored in the log, and counts towards the entry's limit of 1 MiB.
+//! Each entry needs a disk sync. So forwarded pops with long replies, as `XREADGROUP` often has, cost one sync for each
+//! MiB of replies.
 
 use std::collections::VecDeque;
 
@@ -33,7 +37,8 @@ use crate::redis::{Keyspace, Reply, pack, unpack};
 use leasekv::consensus::{Term, Time};
 
 /// Whether any of these `writes` may make the key of a blocked pop ready. `writes` must not include an expensive
-/// request, such as a script.
+/// request, such as a script: its arguments do not show what it writes, so the result could be wrong. Such a request
+/// gets a trial anyway.
 pub(super) fn may_serve_pops(writes: &[u8], blocked: &Blocked, keyspace: &Keyspace) -> bool {
     any_write(writes, |spec, args| keyspace.may_fill(spec, args, |key| blocked.has_pop_at(key)))
 }
@@ -42,10 +47,13 @@ pub(super) fn may_serve_pops(writes: &[u8], blocked: &Blocked, keyspace: &Keyspa
 ///
 /// Stops at an entry's limits of bytes and time. The other pops stay queued, and are woken once the entry is applied.
 /// The request's own size and duration do not count, so a large push or a slow script is still followed by its pop.
+///
+/// `options.max_gathered_bytes` limits the replies that are held until the entry commits. A pop that client tracking or
+/// `MONITOR` must see is added to `observed_requests`.
 pub(super) fn serve_pops(
     trial: &mut Trial<'_>,
     clients: &mut Clients,
-    observed: &mut Vec<Tried>,
+    observed_requests: &mut Vec<Tried>,
     options: &Options,
     term: Term,
     now: Time,
@@ -77,8 +85,8 @@ pub(super) fn serve_pops(
                 None => trial.request(request.spec, &args, reply),
             }
             request.stop_timer(timer, &args, trial.keyspace());
-            if request.interest.is_any() {
-                observed.push(Tried::new(request.clone(), &args, &bytes, None, start..trial.outcome_bytes()));
+            if request.interest.is_observed() {
+                observed_requests.push(Tried::new(request.clone(), &args, &bytes, None, start..trial.outcome_bytes()));
             }
             drop(args);
             clients
@@ -89,8 +97,8 @@ pub(super) fn serve_pops(
 }
 
 /// Prepares the leader's own requests for an entry without a trial. If any request but the last may add to a stream, a
-/// blocked `XREAD` may have to be answered between two of them. In that case, puts a mark before the writes, which says
-/// that each write is a whole request. Returns the mark's length in bytes, or 0.
+/// blocked `XREAD` may have to be answered between two of them. In that case, this function puts a mark before the
+/// writes. The mark says that each write is a whole request. Returns the mark's length in bytes, or 0.
 pub(super) fn mark_requests(proposal: &mut Proposal) -> usize {
     let mut mark = Vec::new();
     if proposal.requests.split_last().is_some_and(|(_, earlier)| earlier.iter().any(|it| may_add_entries(it.spec))) {

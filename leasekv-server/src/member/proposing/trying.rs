@@ -92,7 +92,7 @@ pub(super) fn try_proposal(
         let (key_bytes, memory) = (trial.keyspace().key_bytes(), trial.keyspace().used_memory());
         (trial.lacks_disk, trial.disk_room) = (space.lacks_disk, space.disk_room(trial.keyspace()));
         for (request, args) in proposal.each(&proposal.writes) {
-            let start = request.interest.is_any().then(|| trial.outcome_bytes());
+            let start = request.interest.is_observed().then(|| trial.outcome_bytes());
             request.interest.needs_calls().then(|| trial.keyspace().record_calls());
             let timer = trial.keyspace().statistics().start(request.spec);
             let run = |reply: &mut Reply| match request.only_checks {

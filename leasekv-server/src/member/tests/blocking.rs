@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::machines::{Machines, SECOND, upgraded_cluster};
 use crate::member::forwarding::Message;
-use crate::member::health::Health;
+use crate::member::health::HealthCheck;
 use crate::member::{ConnectionId, Member};
 use crate::redis::Protocol::{self, Resp2, Resp3};
 use crate::redis::{RequestLimits, Stopwatch};
@@ -214,7 +214,7 @@ fn a_follower_sends_a_new_pop_to_the_log_only_if_a_round_trip_takes_over_half_of
         let (leader_id, position) = (machines.member_mut(leader).id(), (leader + 1) % 3);
         machines.step();
         let follower = machines.member_mut(position);
-        let (mut health, now) = (Health::new(0), follower.core.now());
+        let (mut health, now) = (HealthCheck::new(0), follower.core.now());
         health.follow(leader_id, follower.term(), now);
         health.note_echo(leader_id, now.since_epoch().as_millis() as u64 - 400, now);
         follower.forwarding.health = health;

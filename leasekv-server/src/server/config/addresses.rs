@@ -33,9 +33,9 @@ pub(super) fn read(given: &mut GivenOptions, settings: &mut Settings) -> Result<
 
 /// Checks that the options for the cluster are consistent, and that the other members can reach this server. Also sorts
 /// `--members`, so that all members derive the same IDs from it.
-pub(super) fn check(settings: &mut Settings, purpose: Purpose) -> Result<(), String> {
+pub(super) fn check_and_normalize(settings: &mut Settings, purpose: Purpose) -> Result<(), String> {
     if !settings.members.is_empty() && purpose == Purpose::Serve {
-        check_members(settings)?;
+        check_and_adopt_members(settings)?;
     }
     settings.members.sort_unstable();
     match other_peers(settings) + 1 {
@@ -47,7 +47,7 @@ pub(super) fn check(settings: &mut Settings, purpose: Purpose) -> Result<(), Str
 
 /// Checks a server's `--members`. The list must contain this member's own address, which is then stored in
 /// `settings.advertise`.
-fn check_members(settings: &mut Settings) -> Result<(), String> {
+fn check_and_adopt_members(settings: &mut Settings) -> Result<(), String> {
     let Settings { members, listen, .. } = &*settings;
     let conflicts = [
         (settings.id.is_some(), "--id: the ID is chosen at the first start, and kept in the directory"),

@@ -1,7 +1,7 @@
 //! In-memory copies of the files with passwords, users and certificates.
 //!
 //! A reload compares the files with their previous contents, and then parses them. If it read them twice, a file could
-//! change in between. So it reads each file once into [`Copies`], and uses those bytes for both steps.
+//! change in between. So it reads each file once into [`FileContents`], and uses those bytes for both steps.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,7 +15,7 @@ use rustix::fs::OFlags;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Source<'a> {
     Disk,
-    Memory(&'a Copies),
+    Memory(&'a FileContents),
 }
 
 impl Source<'_> {
@@ -34,7 +34,7 @@ impl Source<'_> {
 /// The contents of several files, or the errors from reading them. The debug output shows only the paths, because the
 /// contents are secret.
 #[derive(PartialEq, Eq)]
-pub(crate) struct Copies(BTreeMap<PathBuf, Found>);
+pub(crate) struct FileContents(BTreeMap<PathBuf, Found>);
 
 #[derive(PartialEq, Eq)]
 enum Found {
@@ -45,12 +45,12 @@ enum Found {
     Error(String),
 }
 
-impl Copies {
+impl FileContents {
     /// Reads all `paths`. Symbolic links are resolved again at each call. A file with more than `max_bytes` is recorded
     /// as unreadable.
-    pub(crate) fn read<'a>(paths: impl IntoIterator<Item = &'a PathBuf>, max_bytes: u64) -> Copies {
+    pub(crate) fn read<'a>(paths: impl IntoIterator<Item = &'a PathBuf>, max_bytes: u64) -> FileContents {
         let found = |path| find(path, max_bytes).unwrap_or_else(|error| Found::Error(error.to_string()));
-        Copies(paths.into_iter().map(|path| (path.clone(), found(path))).collect())
+        FileContents(paths.into_iter().map(|path| (path.clone(), found(path))).collect())
     }
 
     /// Returns the copies as a [`Source`] for the parsers. Fails if any path was not a regular file, such as a pipe, a
@@ -82,7 +82,7 @@ fn find(path: &Path, max_bytes: u64) -> io::Result<Found> {
     Ok(Found::Bytes(bytes))
 }
 
-impl std::fmt::Debug for Copies {
+impl std::fmt::Debug for FileContents {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.0.keys()).finish()
     }
@@ -97,7 +97,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("file");
         std::fs::write(&path, "secret").expect("a file");
-        let copies = [6, 5].map(|max_bytes| Copies::read([&path], max_bytes));
+        let copies = [6, 5].map(|max_bytes| FileContents::read([&path], max_bytes));
         std::fs::write(&path, "other").expect("a file");
         let found = copies.each_ref().map(|it| Source::Memory(it).read(&path).map_err(|error| error.to_string()));
         assert_eq!(found, [Ok(b"secret".to_vec()), Err("it has more than 5 bytes".to_owned())]);

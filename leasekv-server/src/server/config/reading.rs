@@ -60,7 +60,7 @@ impl Settings {
         settings.ends_with_parent = given.take("end-with-parent", "yes or no", read_flag)?.unwrap_or(false);
         settings.holds_version = given.take("hold-version", "yes or no", read_flag)?.unwrap_or(false);
 
-        addresses::check(&mut settings, purpose)?;
+        addresses::check_and_normalize(&mut settings, purpose)?;
         security::read(&mut given, variable, purpose, &mut settings)?;
         if purpose == Purpose::Serve {
             addresses::check_ports_differ(&settings)?;

@@ -13,7 +13,7 @@ use crate::server::session::connections::{Connection, Connections, Remote};
 
 /// Returns the indices of the connections for which `is_selected` is true. The result does not borrow `shared`, so the
 /// caller can close connections while it iterates.
-pub(super) fn select(shared: &Shared, is_selected: impl Fn(&Connection) -> bool) -> Vec<usize> {
+pub(super) fn indices_where(shared: &Shared, is_selected: impl Fn(&Connection) -> bool) -> Vec<usize> {
     shared
         .connections
         .iter()

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::closing::{cut_off, select};
+use super::closing::{cut_off, indices_where};
 use super::full_memory::FullMemory;
 use super::output::Output;
 use super::ports::Ports;
@@ -105,7 +105,7 @@ impl Housekeeping {
 /// published message, and each is charged an equal part of it. When some subscribers have received the message and
 /// released the buffer, the share of the remaining ones grows.
 fn recount_shared_messages(shared: &mut Shared) {
-    for index in select(shared, |connection| connection.stuck_since.is_some()) {
+    for index in indices_where(shared, |connection| connection.stuck_since.is_some()) {
         if let Some(mut connection) = shared.connections.take(index) {
             connection.output.recount();
             shared.connections.put_back(connection);
@@ -121,15 +121,15 @@ fn recount_shared_messages(shared: &mut Shared) {
 /// - connections that were accepted beyond `--max-clients`, so that operators can still connect, and have been idle for
 ///   too long.
 fn disconnect_overdue(now: Time, shared: &mut Shared) {
-    for index in
-        select(shared, |connection| connection.client().and_then(|client| client.closes_at).is_some_and(|at| at <= now))
-    {
+    for index in indices_where(shared, |connection| {
+        connection.client().and_then(|client| client.closes_at).is_some_and(|at| at <= now)
+    }) {
         cut_off(index, shared);
     }
     let is_stuck = |since: Time| now.since(since) > STALL_TIMEOUT;
-    for index in
-        select(shared, |connection| connection.stuck_since.is_some_and(is_stuck) || slots::is_overdue(connection, now))
-    {
+    for index in indices_where(shared, |connection| {
+        connection.stuck_since.is_some_and(is_stuck) || slots::is_overdue(connection, now)
+    }) {
         if let Some(from) = shared.connections.get(index).filter(|it| it.stuck_since.is_some()).map(|it| it.from) {
             shared.connections.closings.log(from, &format!("it has read nothing for {} s", STALL_TIMEOUT.as_secs()));
         }

@@ -5,14 +5,15 @@
 //! cannot starve the others. Socket events are edge-triggered, so a connection that may have more data stays in the
 //! `ready` list for the next turn. If the server cannot run more of a client's requests for now, for example because
 //! their replies would not fit into the buffers, the client moves to the `paused` list. It is then not read until it
-//! can continue (backpressure).
+//! can continue (backpressure). The exception is a blocked client, whose disconnect must be noticed (see
+//! [`must_read_ahead`]).
 //!
 //! A connection is identified by its *index* in the table of [`Connections`].
 
 use std::io::{ErrorKind, Read};
 use std::sync::{Arc, Mutex};
 
-use super::closing::{close, cut_off, select, unblock_if_closed};
+use super::closing::{close, cut_off, indices_where, unblock_if_closed};
 use super::copies::Waiters;
 use super::members;
 use super::output::Output;
@@ -75,7 +76,7 @@ impl Input {
     /// `waiters`.
     pub(super) fn read_ready(&mut self, shared: &mut Shared, output: &mut Output, waiters: &mut Waiters) {
         for index in std::mem::take(&mut self.ready) {
-            self.read(index, shared, output, waiters);
+            self.serve_ready_connection(index, shared, output, waiters);
         }
     }
 
@@ -83,10 +84,10 @@ impl Input {
     /// command. Call this before checking timeouts or serving clients. Otherwise, peers would seem silent although
     /// their messages have arrived.
     pub(super) fn read_members(&mut self, shared: &mut Shared, output: &mut Output, waiters: &mut Waiters) {
-        for index in select(shared, |connection| matches!(connection.remote, Remote::Member(_))) {
+        for index in indices_where(shared, |connection| matches!(connection.remote, Remote::Member(_))) {
             for _ in 0..CATCH_UP_READS {
                 self.ready.retain(|other| *other != index);
-                self.read(index, shared, output, waiters);
+                self.serve_ready_connection(index, shared, output, waiters);
                 let connection = shared.connections.get(index);
                 if !connection.is_some_and(|connection| connection.is_ready) {
                     break;
@@ -113,13 +114,20 @@ impl Input {
         }
     }
 
-    /// Reads once from a connection, and processes the input.
-    fn read(&mut self, index: usize, shared: &mut Shared, output: &mut Output, waiters: &mut Waiters) {
+    /// Takes a connection out of the table, and calls [`read_socket`](Self::read_socket). Then closes the connection,
+    /// or puts it back and adds it to the lists in which it now belongs.
+    fn serve_ready_connection(
+        &mut self,
+        index: usize,
+        shared: &mut Shared,
+        output: &mut Output,
+        waiters: &mut Waiters,
+    ) {
         let Some(mut connection) = shared.connections.take(index) else {
             return;
         };
         connection.is_ready = false;
-        let read = self.read_from(&mut connection, shared);
+        let read = self.read_socket(&mut connection, shared);
         if let Remote::Client(client) = &mut connection.remote {
             if client.wait.is_some() {
                 waiters.add(connection.id);
@@ -152,13 +160,13 @@ impl Input {
     /// # Errors
     ///
     /// The reason to close the connection.
-    fn read_from(&mut self, connection: &mut Connection, shared: &mut Shared) -> Result<(), String> {
+    fn read_socket(&mut self, connection: &mut Connection, shared: &mut Shared) -> Result<(), String> {
         if connection.is_closing {
             self.discard_input(connection);
             return Ok(());
         }
         if std::mem::take(&mut connection.is_paused) {
-            self.feed(connection, &[], shared)?;
+            self.process_with_leftover(connection, &[], shared)?;
             if connection.is_closing || connection.is_paused && !must_read_ahead(connection, &shared.node) {
                 return Ok(());
             }
@@ -199,7 +207,7 @@ impl Input {
         if connection.is_half_closed || connection.stream.may_have_more(count, READ_BYTES.get()) {
             self.mark_ready(connection);
         }
-        self.feed(connection, &self.buffer[..count], shared)
+        self.process_with_leftover(connection, &self.buffer[..count], shared)
     }
 
     /// Reads once from a closing connection, and discards the bytes. Some clients read no replies until they have sent
@@ -213,7 +221,12 @@ impl Input {
 
     /// Processes the `fresh` bytes that were just read. Leftover input from earlier reads goes first. Whatever cannot be
     /// processed yet is saved in `connection.input`.
-    fn feed(&self, connection: &mut Connection, fresh: &[u8], shared: &mut Shared) -> Result<(), String> {
+    fn process_with_leftover(
+        &self,
+        connection: &mut Connection,
+        fresh: &[u8],
+        shared: &mut Shared,
+    ) -> Result<(), String> {
         let mut kept = std::mem::take(&mut connection.input);
         if kept.is_empty() {
             let used = self.process(connection, fresh, shared)?;
@@ -270,6 +283,6 @@ impl Input {
 /// after all earlier bytes have been read. The bytes that are read ahead count towards `--max-buffers`.
 fn must_read_ahead(connection: &Connection, node: &Node) -> bool {
     let is_blocked = || connection.is_blocking() && node.member.is_blocked(ConnectionId(connection.id));
-    let awaits_copies = || connection.client().is_some_and(|client| client.wait.is_some() && client.waiting() == 0);
-    !connection.is_drained && (is_blocked() || awaits_copies())
+    let awaits_replicas = || connection.client().is_some_and(|client| client.wait.is_some() && client.waiting() == 0);
+    !connection.is_drained && (is_blocked() || awaits_replicas())
 }

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 
 use mio::Token;
 
-use super::closing::{close, select};
+use super::closing::{close, indices_where};
 use crate::server::process::frames::{self, Frame};
 use crate::server::process::keep_alive::lock;
 use crate::server::process::links::Links;
@@ -39,7 +39,7 @@ pub(super) fn send(links: &Mutex<Links>, polled_at: Time, node: &mut Node) {
     if node.member.is_withdrawn() {
         lock(links).suspend(now, &mut node.peers);
     }
-    lock(links).advance_as_of(now, polled_at, &mut node.peers);
+    lock(links).flush_and_reconnect(now, polled_at, &mut node.peers);
 }
 
 /// Handles a socket event of the link with this `token`, and notifies the member if that link has just opened.
@@ -111,7 +111,7 @@ pub(super) fn disconnect_silent(polled_at: Time, shared: &mut Shared) {
         let sends_echoes = shared.node.echo_request(id, polled_at).is_some();
         connection.liveness.is_dead(connection.since, polled_at, sends_echoes)
     };
-    for index in select(shared, is_dead) {
+    for index in indices_where(shared, is_dead) {
         if let Some(mut connection) = shared.connections.take(index) {
             connection.stream.abort();
             close(&connection, "nothing was received for too long", shared);
@@ -121,7 +121,8 @@ pub(super) fn disconnect_silent(polled_at: Time, shared: &mut Shared) {
 
 /// Closes those connections from another member that `is_selected` selects, without reporting that member as failed.
 fn disconnect(member: Id, reason: &str, is_selected: impl Fn(&Connection) -> bool, shared: &mut Shared) {
-    for index in select(shared, |it| matches!(it.remote, Remote::Member(id) if id == member) && is_selected(it)) {
+    for index in indices_where(shared, |it| matches!(it.remote, Remote::Member(id) if id == member) && is_selected(it))
+    {
         let Some(mut old) = shared.connections.take(index) else {
             continue;
         };

@@ -131,7 +131,7 @@ impl Output {
             metrics.note_delay(event, delay);
         }
         metrics.peak_bytes.set(metrics.peak_bytes.get().max(node.member.keyspace().used_memory()));
-        latency::complete_slow_log(shared, None);
+        latency::add_clients_to_slow_log(shared, None);
         for index in budget.slow.into_iter().chain(monitor::end_turn(shared, &mut self.dirty)) {
             cut_off(index, shared);
         }

@@ -25,7 +25,7 @@ use super::closing::unblock_if_closed;
 use super::output::Output;
 use crate::member::ConnectionId;
 use crate::redis::rights::Users;
-use crate::server::config::files::Copies;
+use crate::server::config::files::FileContents;
 use crate::server::config::password::{Password, standalone_passwords};
 use crate::server::config::settings::Settings;
 use crate::server::config::users::UsersFile;
@@ -105,7 +105,7 @@ pub(super) struct Reload {
 #[derive(Debug)]
 struct Reading {
     /// The raw bytes of the group's files, or the errors from reading them.
-    copies: Arc<Copies>,
+    copies: Arc<FileContents>,
     /// `None` if a check for changes has found nothing to apply.
     outcome: Option<Outcome>,
 }
@@ -136,7 +136,7 @@ impl Group {
         names.join(" or ")
     }
 
-    fn parse(&self, copies: &Copies, settings: &Settings) -> Outcome {
+    fn parse(&self, copies: &FileContents, settings: &Settings) -> Outcome {
         let source = copies.source()?;
         match (self, &settings.tls, &settings.password, &settings.standalone_password_file) {
             (Group::Tls, Some(files), ..) => Ok(Some(Contents::Tls(Tls::read_from(source, files)?))),
@@ -154,9 +154,9 @@ impl Group {
 #[derive(Clone, Debug, Default)]
 struct Seen {
     /// The file contents that the latest read returned.
-    last: Option<Arc<Copies>>,
+    last: Option<Arc<FileContents>>,
     /// The file contents that were last applied or rejected.
-    judged: Option<Arc<Copies>>,
+    judged: Option<Arc<FileContents>>,
     /// Whether the `judged` contents could be parsed, but were rejected when they were applied. The same contents may
     /// be accepted later. For example, a certificate may not be valid yet, or it may be rejected only while this member
     /// has peers.
@@ -166,7 +166,7 @@ struct Seen {
 impl Seen {
     /// Whether a check for changes that has read `copies` must try to apply them. The contents must equal those of the
     /// previous read. They must also differ from the `judged` contents, unless those may be accepted later.
-    fn is_due(&self, copies: &Copies) -> bool {
+    fn is_due(&self, copies: &FileContents) -> bool {
         self.last.as_deref() == Some(copies) && (self.judged.as_deref() != Some(copies) || self.may_be_accepted_later)
     }
 }
@@ -279,7 +279,7 @@ impl Reloader {
         self.abandoned.extend(self.reader.take());
         let (group, settings, seen) = (self.group.clone(), settings.clone(), self.seen.clone());
         let read = move || {
-            let copies = Arc::new(Copies::read(group.files(&settings), max_bytes));
+            let copies = Arc::new(FileContents::read(group.files(&settings), max_bytes));
             let is_due = trigger == Trigger::Signal || seen.is_due(&copies);
             Reading { outcome: is_due.then(|| group.parse(&copies, &settings)), copies }
         };
@@ -408,7 +408,7 @@ impl Reloads {
     }
 
     /// The time until [`advance`](Self::advance) must be called again. `None` if no timer is running.
-    pub(super) fn pause(&self) -> Option<Duration> {
+    pub(super) fn time_until_due(&self) -> Option<Duration> {
         self.reloaders.iter().filter_map(Reloader::time_until_due).min()
     }
 
@@ -502,7 +502,7 @@ mod tests {
             sender,
             thread::spawn(move || Reading {
                 outcome: receiver.recv().ok().and(None),
-                copies: Arc::new(Copies::read([], 0)),
+                copies: Arc::new(FileContents::read([], 0)),
             }),
         )
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use log::{error, info};
 
-use super::closing::select;
+use super::closing::indices_where;
 use super::housekeeping::Housekeeping;
 use super::lingering::Lingering;
 use crate::member::peers::REJOIN;
@@ -65,7 +65,7 @@ impl Shutdown {
     pub(super) fn end(self, mut lingering: Lingering, shared: &mut Shared) -> Ending {
         let left = self.deadline.map_or(TIMEOUT, |at| at.since(shared.node.now()));
         let deadline = system::now() + left;
-        let clients = select(shared, |connection| connection.client().is_some());
+        let clients = indices_where(shared, |connection| connection.client().is_some());
         for connection in clients.into_iter().filter_map(|index| shared.connections.take(index)) {
             lingering.add(connection.stream, false);
         }

@@ -362,7 +362,7 @@ impl Server {
             self.inquiry.as_ref().and_then(Inquiry::deadline),
         ];
         let next = deadlines.into_iter().flatten().fold(self.housekeeping.next_tick, Time::min);
-        let pauses = self.reloads.pause().into_iter().chain(self.output.lingering.pause());
+        let pauses = self.reloads.time_until_due().into_iter().chain(self.output.lingering.pause());
         pauses.fold(next.since(now), Duration::min)
     }
 

@@ -16,6 +16,10 @@
 //! A *turn* is one iteration of the event loop. While an expensive command makes a turn long, a member reads nothing. A
 //! background thread then sends its *keep-alives* (repeated Raft heartbeats or empty responses), and `Busy` frames,
 //! which ask the peers not to time out their links.
+//!
+//! A peer sends only two things back on a link: its *response* to the handshake, and an *acknowledgement* of each ping.
+//! Release 0.1.0 has no pings. For such a peer, a Raft message on the peer's own link stands in for the
+//! acknowledgement. The code calls that message an *echo*, and either sign of life an *answer*.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -35,7 +39,7 @@ use super::node::{FIRST_START, Node};
 use super::stream::{Output, Stream};
 use super::system::{self, Registry, TcpStream, Waker};
 use super::tls::{self, Tls};
-use crate::member::peers::LinkState as Contact;
+use crate::member::peers::LinkState;
 use crate::member::peers::handshake::{DiskState, StatusUpdate};
 use crate::member::{Batch, Peers};
 use crate::server::config::settings::Settings;
@@ -47,7 +51,8 @@ use leasekv::id::Id;
 const MAX_WAITING_BYTES: usize = 64 << 20;
 /// The capacity that a link's buffer keeps when it is empty.
 const KEPT_BYTES: usize = 1 << 20;
-/// The pause before a broken link is opened again. It doubles with each failure.
+/// The pause before a broken link is opened again. It doubles each time that one of the peer's addresses has failed,
+/// which for a host name means all its IP addresses. The link pauses only at the end of a round.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// The upper limit for the reconnect backoff.
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
@@ -61,9 +66,10 @@ const STABLE_AFTER: Duration = Duration::from_millis(100);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 /// The timeout for a whole attempt, up to the peer's handshake response. It restarts when the peer reports that it is
 /// busy.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_200);
-/// The extended timeout for a whole attempt. It applies in a round with long timeouts, and for this long after the peer
-/// has connected to this member. Such a peer is running, so a late response only means that it is slow.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_200);
+/// The extended timeout for a whole attempt. It applies in a round with long timeouts. It also applies if the peer has
+/// recently connected to this member: such a peer is running, so a late response only means that it is slow. The same
+/// duration defines how long a connection counts as recent.
 const EXTENDED_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this many failed rounds over a peer's addresses, one round gets longer timeouts, because the peer may be far away.
 const QUICK_ROUNDS: u8 = 3;
@@ -136,15 +142,17 @@ struct Link {
     problem: String,
     /// The level at which `problem` was logged.
     problem_level: Level,
-    /// Until this time, failures that may be transient are logged as information and not as warnings. It is set only
-    /// for a peer that has never taken part in the cluster, because that peer may simply not have been started yet.
-    awaited_until: Time,
+    /// The end of the grace period for a peer that has never taken part in the cluster, and may simply not have been
+    /// started yet. Until then, failures that may be transient are logged as information and not as warnings. A refusal
+    /// may also be retried after the short backoff, instead of [`REFUSED_BACKOFF`].
+    startup_grace_until: Time,
 }
 
 #[derive(Debug)]
 enum State {
-    /// The link is closed, and will be opened again at this time.
-    Broken(Time),
+    /// The link is closed, and the next attempt to open it begins at this time. A new link starts in this state, and a
+    /// link returns to it after a DNS lookup.
+    Closed(Time),
     /// The link has been waiting for a DNS lookup since this time.
     Resolving(Time),
     /// The link is connecting, or waiting for the peer's handshake response.
@@ -175,7 +183,7 @@ impl Attempt {
                 (true, _) => EXTENDED_TIMEOUT,
                 (false, true) if self.is_long => EXTENDED_TIMEOUT,
                 (false, false) if self.is_long => LONG_CONNECT_TIMEOUT,
-                (false, true) => HANDSHAKE_TIMEOUT,
+                (false, true) => ATTEMPT_TIMEOUT,
                 (false, false) => CONNECT_TIMEOUT,
             }
     }
@@ -252,7 +260,7 @@ impl Links {
     pub(crate) fn set_password(&mut self, password: &str, now: Time) {
         password.clone_into(&mut self.password);
         for link in &mut self.links {
-            if let State::Broken(until) = &mut link.state {
+            if let State::Closed(until) = &mut link.state {
                 *until = now.min(*until);
             }
         }
@@ -276,7 +284,7 @@ impl Links {
                 let token = token.expect("the number of links fits into a token");
                 let mut link = Link::new(to, addresses.map(str::to_owned).collect(), token);
                 if !node.peers.has_met(to) {
-                    link.awaited_until = node.now() + FIRST_START;
+                    link.startup_grace_until = node.now() + FIRST_START;
                 }
                 self.links.push(link);
                 continue;
@@ -285,7 +293,7 @@ impl Links {
             if link.addresses[0] != first && link.address != first {
                 first.clone_into(&mut link.address);
                 link.untried.clear();
-                link.state = State::Broken(Time::ZERO);
+                link.state = State::Closed(Time::ZERO);
             }
             if addresses.clone().ne(&link.addresses) {
                 link.addresses = addresses.map(str::to_owned).collect();
@@ -318,9 +326,9 @@ impl Links {
         frame.shrink_to(KEPT_BYTES);
     }
 
-    /// Flushes the buffers of the open links. If `messages` is given, also sends each peer a `Busy` frame. A peer whose
-    /// link has nothing else to send also gets its keep-alive from `messages`. Returns whether some link has made
-    /// progress and has more to send.
+    /// Flushes the buffers of the open links. `messages` is `None` if no keep-alives are due. Otherwise it holds each
+    /// peer's keep-alive, which is sent if the link has nothing else to send. Each peer that supports pings then also
+    /// gets a `Busy` frame. Returns whether some link has made progress and has more to send.
     ///
     /// The keep-alive thread calls this during a long turn. It does not open or close links: the event loop notices a
     /// broken connection after the turn.
@@ -340,8 +348,8 @@ impl Links {
                 }
             }
             let before = link.output.len();
-            let is_out = link.output.send(stream).unwrap_or(true);
-            is_sending |= !is_out && link.output.len() < before;
+            let is_finished = link.output.send(stream).unwrap_or(true);
+            is_sending |= !is_finished && link.output.len() < before;
         }
         is_sending
     }
@@ -357,7 +365,9 @@ impl Links {
         }
     }
 
-    /// Records that member `to` has sent a ping on its own link, which shows that it has completed a turn.
+    /// Records that a ping has arrived from the peer `to`, on that peer's own link. A member sends pings only at the
+    /// end of a turn. So a peer that was busy has had a chance to acknowledge this link's ping, and the link counts the
+    /// turns in which it does not.
     pub(crate) fn note_ping(&mut self, to: Id) {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
             if let State::Open(_, liveness, _) = &mut link.state {
@@ -366,8 +376,9 @@ impl Links {
         }
     }
 
-    /// Records that member `to` has [answered](frames::Frame::is_answer) on its own link. For a peer that runs release
-    /// 0.1.0, which has no pings, this counts as the acknowledgement of a ping. For other peers, it has no effect.
+    /// Records that the peer `to` has sent a Raft message which [shows](frames::Frame::is_answer) that it receives this
+    /// member's messages. For a peer that runs release 0.1.0, which has no pings, this counts as the acknowledgement of
+    /// a ping. For other peers, it has no effect.
     pub fn note_echo(&mut self, to: Id, now: Time) {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
             if let State::Open(_, liveness, _) = &mut link.state
@@ -378,8 +389,8 @@ impl Links {
         }
     }
 
-    /// Appends a ping to the buffer of each link whose ping is due. A peer without pings gets a Raft message that it
-    /// must respond to instead.
+    /// Appends a ping to the buffer of each link whose ping is due. Release 0.1.0 has no pings, so such a peer instead
+    /// gets a Raft message that requires a response.
     pub fn ping(&mut self, node: &Node) {
         let now = node.now();
         for link in &mut self.links {
@@ -402,7 +413,7 @@ impl Links {
 
     /// Sends a status update to the other members. It reports facts that Raft does not track, such as the state of this
     /// member's disk. Skips members whose release is too old to understand it.
-    pub(crate) fn broadcast_status_with(&mut self, update: &StatusUpdate, disk: DiskState) {
+    pub(crate) fn broadcast_status_and_disk(&mut self, update: &StatusUpdate, disk: DiskState) {
         let links = self.links.iter_mut();
         for link in links.filter(|link| link.takes_status_updates && link.has_room(self.max_waiting_bytes)) {
             push(&mut link.output, link.takes_checksums, |to| frames::write_status_with(update, disk, to));
@@ -428,10 +439,10 @@ impl Links {
             link.backoff = MIN_BACKOFF;
             link.peer_up_until = now + EXTENDED_TIMEOUT;
             match &mut link.state {
-                State::Broken(until) => *until = now.min(*until),
+                State::Closed(until) => *until = now.min(*until),
                 State::Opening(_, attempt) if !attempt.is_peer_up && now.since(attempt.since) >= STALE_AFTER => {
                     link.untried.clear();
-                    link.state = State::Broken(now);
+                    link.state = State::Closed(now);
                 }
                 _ => {}
             }
@@ -442,11 +453,11 @@ impl Links {
     /// every turn to keep them closed.
     pub(crate) fn suspend(&mut self, now: Time, peers: &mut Peers) {
         for link in &mut self.links {
-            if let State::Open(mut stream, ..) = std::mem::replace(&mut link.state, State::Broken(now + MIN_BACKOFF)) {
+            if let State::Open(mut stream, ..) = std::mem::replace(&mut link.state, State::Closed(now + MIN_BACKOFF)) {
                 stream.abort();
             }
             link.output = Output::with_idle_capacity(KEPT_BYTES);
-            peers.note_link(link.to, Contact::Connecting);
+            peers.note_link(link.to, LinkState::Connecting);
         }
     }
 
@@ -454,7 +465,7 @@ impl Links {
     ///
     /// Timeouts are measured only up to `polled_at`, when the event loop last polled its sockets. A response that
     /// arrived later has not been read yet.
-    pub(crate) fn advance_as_of(&mut self, now: Time, polled_at: Time, peers: &mut Peers) {
+    pub(crate) fn flush_and_reconnect(&mut self, now: Time, polled_at: Time, peers: &mut Peers) {
         while let Ok((to, address, found)) = self.lookups.1.try_recv() {
             if let Some(link) = self.links.iter_mut().find(|link| link.to == to) {
                 link.finish_lookup(address, found, now, peers);
@@ -465,8 +476,8 @@ impl Links {
             let advanced = match link.state {
                 State::Opening(..) | State::Open(..) => link.flush(now, polled_at, peers),
                 _ if link.deadline() > now => Ok(()),
-                State::Broken(_) if link.untried.is_empty() => self.resolve(index, now, peers),
-                State::Broken(_) => self.open(index, now, peers),
+                State::Closed(_) if link.untried.is_empty() => self.resolve(index, now, peers),
+                State::Closed(_) => self.open(index, now, peers),
                 State::Resolving(_) => {
                     link.use_found(now);
                     Ok(())
@@ -478,7 +489,7 @@ impl Links {
         }
     }
 
-    /// The time by which [`ping`](Self::ping) and `advance_as_of` must be called again.
+    /// The time by which [`ping`](Self::ping) and `flush_and_reconnect` must be called again.
     pub fn deadline(&self) -> Option<Time> {
         self.links.iter().map(Link::deadline).min()
     }
@@ -529,8 +540,7 @@ impl Links {
         let socket = TcpStream::connect(address.expect("an address is left"))?;
         // Disable Nagle's algorithm. It would hold each message back until the previous one is ACKed, and on a one-way
         // connection the peer delays its ACKs by about 40 ms.
-        let at_once = socket.set_nodelay(true);
-        at_once?;
+        socket.set_nodelay(true)?;
         let mut stream = match &self.tls {
             Some(tls) => tls.open(socket, &link.address)?,
             None => Stream::Plain(socket),
@@ -574,7 +584,7 @@ impl Link {
             is_looking_up: false,
             peer_up_until: Time::ZERO,
             token,
-            state: State::Broken(Time::ZERO),
+            state: State::Closed(Time::ZERO),
             output: Output::with_idle_capacity(KEPT_BYTES),
             takes_status_updates: false,
             takes_checksums: false,
@@ -582,7 +592,7 @@ impl Link {
             failed_rounds: 0,
             problem: String::new(),
             problem_level: Level::Warn,
-            awaited_until: Time::ZERO,
+            startup_grace_until: Time::ZERO,
         }
     }
 
@@ -597,7 +607,7 @@ impl Link {
 
     fn deadline(&self) -> Time {
         match &self.state {
-            State::Broken(until) => *until,
+            State::Closed(until) => *until,
             State::Resolving(since) if self.has_found() => *since + LOOKUP_TIMEOUT,
             State::Resolving(_) => Time::NEVER,
             State::Opening(_, attempt) => attempt.fails_at(),
@@ -617,7 +627,7 @@ impl Link {
             self.untried = all.iter().rev().copied().collect();
             self.untried.sort_by_key(|address| Some(*address) == self.reached);
         }
-        self.state = State::Broken(now);
+        self.state = State::Closed(now);
     }
 
     fn finish_lookup(&mut self, name: String, found: io::Result<Vec<SocketAddr>>, now: Time, peers: &mut Peers) {
@@ -656,7 +666,7 @@ impl Link {
                 }
                 if !attempt.is_connected && stream.socket().peer_addr().is_ok() {
                     attempt.is_connected = true;
-                    peers.note_link(self.to, Contact::Unaccepted);
+                    peers.note_link(self.to, LinkState::Unaccepted);
                 }
                 if polled_at >= attempt.fails_at() {
                     return Err(match attempt.is_connected {
@@ -668,7 +678,7 @@ impl Link {
             State::Open(stream, ..) => {
                 self.output.send(stream)?;
             }
-            State::Broken(_) | State::Resolving(_) => {}
+            State::Closed(_) | State::Resolving(_) => {}
         }
         if is_dead(&self.state) {
             // Read once more before giving up: an acknowledgement may have arrived whose event has not been handled
@@ -687,7 +697,7 @@ impl Link {
         loop {
             let stream = match &mut self.state {
                 State::Opening(stream, _) | State::Open(stream, ..) => stream,
-                State::Broken(_) | State::Resolving(_) => return Ok(()),
+                State::Closed(_) | State::Resolving(_) => return Ok(()),
             };
             let count = match stream.read(&mut buffer) {
                 Ok(0) => {
@@ -717,15 +727,15 @@ impl Link {
                 self.takes_checksums = frames::offers_checksums(frame).map_err(Problem::Invalid)?;
                 let liveness = Outgoing::new(frames::offers_pings(frame), now);
                 let response = frames::read_response_with_time(frame);
-                // A peer may refuse this member only because this member is new, and the peer does not know it yet.
+                // The reason for a refusal may simply be that this member is new, and the peer does not know it yet.
                 // Such a refusal counts as temporary, so that the link retries after the usual short backoff. But the
-                // peer logs each refusal, so the quick retries end at `awaited_until`.
-                if response.is_err() && now < self.awaited_until {
+                // peer logs each refusal, so the quick retries end at `startup_grace_until`.
+                if response.is_err() && now < self.startup_grace_until {
                     peers.note_unrecognised(self.to);
                 }
                 let (answer, time) = response.map_err(Problem::Refused)?;
-                let heard = peers.receive_response(self.to, answer.as_ref());
-                heard.map_err(Problem::Refused)?;
+                let accepted = peers.receive_response(self.to, answer.as_ref());
+                accepted.map_err(Problem::Refused)?;
                 // The response also carries the peer's estimate of the cluster's clock, by which keys expire.
                 time.inspect(|time| peers.note_time(now, self.to, *time));
                 self.takes_status_updates = answer.is_some();
@@ -736,14 +746,14 @@ impl Link {
 
     fn note_open(&mut self, liveness: Outgoing, now: Time, peers: &mut Peers) {
         info!("linked to member {} at {}", self.to, self.address);
-        peers.note_link(self.to, Contact::Open);
+        peers.note_link(self.to, LinkState::Open);
         peers.note_reached_address(self.to, &self.address);
         self.backoff = MIN_BACKOFF;
         self.failed_rounds = 0;
         self.problem.clear();
-        self.awaited_until = Time::ZERO;
+        self.startup_grace_until = Time::ZERO;
         self.untried.clear();
-        let opening = std::mem::replace(&mut self.state, State::Broken(now));
+        let opening = std::mem::replace(&mut self.state, State::Closed(now));
         if let State::Opening(mut stream, _) = opening {
             self.reached = stream.socket().peer_addr().ok();
             if !liveness.takes_pings {
@@ -761,7 +771,7 @@ impl Link {
     /// new round. Only problems with `addresses[0]` are logged, and the same problem is not logged twice in a row.
     fn close_and_retry(&mut self, now: Time, problem: &Problem, peers: &mut Peers) {
         let was_open = self.is_open();
-        let mut state = std::mem::replace(&mut self.state, State::Broken(now));
+        let mut state = std::mem::replace(&mut self.state, State::Closed(now));
         self.output = Output::with_idle_capacity(KEPT_BYTES);
         if let (Problem::Silent, State::Open(stream, ..)) = (problem, &mut state) {
             stream.abort();
@@ -773,7 +783,7 @@ impl Link {
         let text = problem.to_string();
         let is_refusal_temporary = matches!(problem, Problem::Refused(_)) && peers.take_temporary_refusal(self.to);
         let may_be_transient = is_refusal_temporary || matches!(problem, Problem::Unreachable(_) | Problem::Silent);
-        let level = if may_be_transient && now < self.awaited_until { Level::Info } else { Level::Warn };
+        let level = if may_be_transient && now < self.startup_grace_until { Level::Info } else { Level::Warn };
         if (self.problem != text || self.problem_level != level) && self.address == self.addresses[0] {
             log!(level, "no link to member {} at {}: {text}", self.to, self.address);
             peers.note_link_problem(self.to, &text);
@@ -782,23 +792,23 @@ impl Link {
         let (began, is_stable) = match state {
             State::Opening(_, attempt) => (attempt.since, false),
             State::Open(_, _, since) => (now, now.since(since) >= STABLE_AFTER),
-            State::Broken(_) | State::Resolving(_) => (now, false),
+            State::Closed(_) | State::Resolving(_) => (now, false),
         };
-        let (contact, retry_at) = match problem {
+        let (link_state, retry_at) = match problem {
             // A single reset of a stable link does not prove that the peer is down. Reconnect immediately to find out.
-            Problem::Unreachable(_) | Problem::Invalid(_) if is_stable => (Contact::Connecting, now),
-            Problem::Unreachable(_) | Problem::Invalid(_) => (Contact::Unreachable, began + self.backoff),
-            Problem::Silent => (Contact::Unaccepted, began + self.backoff),
-            Problem::Refused(_) if is_refusal_temporary => (Contact::Unaccepted, now + self.backoff),
-            Problem::Refused(_) => (Contact::Unaccepted, now + REFUSED_BACKOFF),
+            Problem::Unreachable(_) | Problem::Invalid(_) if is_stable => (LinkState::Connecting, now),
+            Problem::Unreachable(_) | Problem::Invalid(_) => (LinkState::Unreachable, began + self.backoff),
+            Problem::Silent => (LinkState::Unaccepted, began + self.backoff),
+            Problem::Refused(_) if is_refusal_temporary => (LinkState::Unaccepted, now + self.backoff),
+            Problem::Refused(_) => (LinkState::Unaccepted, now + REFUSED_BACKOFF),
         };
-        peers.note_link(self.to, contact);
+        peers.note_link(self.to, link_state);
         let mut later = self.addresses.iter().skip_while(|address| **address != self.address);
         let next = later.nth(1).filter(|_| !was_open);
         if next.is_none() && !was_open {
             self.failed_rounds = (self.failed_rounds + 1) % (QUICK_ROUNDS + 1);
         }
-        self.state = State::Broken(next.map_or(retry_at, |_| now));
+        self.state = State::Closed(next.map_or(retry_at, |_| now));
         self.address = next.unwrap_or(&self.addresses[0]).clone();
         self.backoff = MAX_BACKOFF.min(self.backoff * 2);
     }
@@ -825,7 +835,7 @@ mod tests {
             link.close_and_retry(now, &"refused".to_owned().into(), &mut peers);
         }
         assert_eq!(tried, [all[1], all[0], all[2]]);
-        assert_eq!(peers.link(Id(2)), Contact::Unreachable);
+        assert_eq!(peers.link(Id(2)), LinkState::Unreachable);
     }
 
     fn at(ms: u64) -> Time {
@@ -844,9 +854,9 @@ mod tests {
 
     /// Lets the next attempt time out. Returns how long it has taken, in milliseconds.
     fn time_out(links: &mut Links, peers: &mut Peers, now: &mut Time) -> u128 {
-        links.advance_as_of(*now, *now, peers);
+        links.flush_and_reconnect(*now, *now, peers);
         let began = std::mem::replace(now, links.deadline().expect("there is a link"));
-        links.advance_as_of(*now, *now, peers);
+        links.flush_and_reconnect(*now, *now, peers);
         now.since(began).as_millis()
     }
 
@@ -933,7 +943,7 @@ mod tests {
     fn a_call_of_the_peer_restarts_a_stale_attempt_and_makes_those_of_three_seconds_patient() {
         for (called_ms, deadline_ms) in [(299, 700), (300, 300)] {
             let (mut links, mut peers) = links_to(&["192.0.2.2:1"]);
-            links.advance_as_of(at(0), at(0), &mut peers);
+            links.flush_and_reconnect(at(0), at(0), &mut peers);
             links.reset_backoff(Id(2), at(called_ms));
             assert_eq!(links.deadline(), Some(at(deadline_ms)));
         }

@@ -56,7 +56,7 @@ impl Node {
         // the peers can later recognize and refuse an older backup of the directory. Such a backup lacks the vote, and
         // would let this member vote twice in one term.
         if let Some(notice) = self.peers.take_status_update(now) {
-            (*lock(links)).borrow_mut().broadcast_status_with(&notice, self.peers.disk(self.identity.id));
+            (*lock(links)).borrow_mut().broadcast_status_and_disk(&notice, self.peers.disk(self.identity.id));
         }
         let takes_part = self.peers.takes_part(now);
         let mut send = |to: Id, write: &dyn Fn(&mut Vec<u8>)| {

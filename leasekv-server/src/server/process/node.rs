@@ -597,7 +597,7 @@ impl Node {
             refused_peer: peers.refused_peer_without_majority(),
             unlinked_leader: member.leader().filter(|id| *id != member.id() && !peers.is_linked(*id)),
             half_linked_voter: peers.half_linked_voter(),
-            degraded_link: member.degraded_link(),
+            degraded_link: member.leader_if_degraded(),
         };
         (facts.problem(), facts.unready(|| peers.rival(self.now())))
     }

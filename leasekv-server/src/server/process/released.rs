@@ -48,7 +48,7 @@ impl Links {
 
     #[deprecated = "it always reports a working disk"]
     pub fn broadcast_status(&mut self, update: &StatusUpdate) {
-        self.broadcast_status_with(update, DiskState::Works);
+        self.broadcast_status_and_disk(update, DiskState::Works);
     }
 
     #[deprecated = "it does not report that a link has opened"]
@@ -58,7 +58,7 @@ impl Links {
 
     #[deprecated = "it counts a long turn as the peers' silence"]
     pub fn advance(&mut self, now: Time, peers: &mut Peers) {
-        self.advance_as_of(now, now, peers);
+        self.flush_and_reconnect(now, now, peers);
     }
 }
 

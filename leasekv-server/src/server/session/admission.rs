@@ -223,7 +223,7 @@ pub(super) fn decide<'a>(
         Verdict::CatchUp(error) | Verdict::Refuse(error) => return Decision::Refuse(Refusal::Invalid(error)),
     };
     if client.is_monitor && spec.kind != Kind::Connection {
-        return Decision::Refuse(Refusal::Invalid(monitor::NO_KEYS));
+        return Decision::Refuse(Refusal::Invalid(monitor::KEY_ACCESS_FORBIDDEN));
     }
     // Expensive reads wait in a separate queue of the member, and any other request would overtake them. So only a
     // limited number of further expensive reads may follow before the replies arrive.

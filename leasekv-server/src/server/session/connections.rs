@@ -47,7 +47,8 @@ pub struct Connection {
     pub output: Output,
     /// The program on the other side, such as a Redis client or another member.
     pub remote: Remote,
-    /// Whether the server has finished reading from the connection, and will close it once all replies are sent.
+    /// Whether the server runs no more requests from the connection, and will close it once all replies are sent.
+    /// Further input is read and discarded.
     pub is_closing: bool,
     /// Whether the other side has closed its sending direction. Bytes that it sent before may still have to be read.
     pub is_half_closed: bool,
@@ -59,8 +60,8 @@ pub struct Connection {
     pub is_dirty: bool,
     /// Whether the server has paused reading from this connection, because too many requests or replies are pending.
     pub is_paused: bool,
-    /// The start of the current stall, or `None` if all output is sent. A connection is stalled while it has output
-    /// waiting and no bytes move in either direction.
+    /// While output is waiting to be sent: the last time at which bytes moved in either direction, or at which the wait
+    /// began. `None` if all output is sent. The connection counts as stalled once this time is long ago.
     pub stuck_since: Option<Time>,
     /// The memory that the connection used when it was last measured.
     pub measured_usage: BufferUsage,
@@ -146,7 +147,7 @@ impl Connection {
     }
 
     /// Writes the error replies for requests that were refused for lack of memory, but only once all earlier replies
-    /// are sent. Returns whether there is output to send.
+    /// are sent. Returns whether there is any output to send, whether or not it contains refusals.
     pub fn write_refusals(&mut self) -> bool {
         if let Remote::Client(client) = &mut self.remote {
             client.write_refusals(&mut self.output);
@@ -189,7 +190,7 @@ impl SlotUsage {
 }
 
 /// All connections that clients and other members have opened. Each has an index, which is used again after the
-/// connection is closed.
+/// connection is closed. The struct also holds state that all connections share, such as the users and the monitors.
 #[derive(Debug, Default)]
 pub struct Connections {
     table: Vec<Option<Box<Connection>>>,

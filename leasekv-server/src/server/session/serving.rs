@@ -122,7 +122,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                 // miss. So pass the delay to the member.
                 if spec.may_block() && spec.kind == Kind::Read && !shared.member().is_leader() {
                     let (delay, now) = (system::time_since_input(stream.socket()), shared.node.now());
-                    shared.node.member.note_read_late(ConnectionId(caller.connection_id), delay, now);
+                    shared.node.member.note_socket_delay(ConnectionId(caller.connection_id), delay, now);
                 }
             }
             Decision::Hold(reason) => {

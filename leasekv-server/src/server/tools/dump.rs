@@ -8,11 +8,11 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `asking` | copies the keys from the leader |
+//! | `from_leader` | copies the keys from the leader |
 //! | `files` | reads the keys from a directory without changing it |
 
-mod asking;
 mod files;
+mod from_leader;
 
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
@@ -52,7 +52,7 @@ pub fn dump(settings: &Settings, to: impl Write) -> Result<(), String> {
 pub fn from_member(settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
     let Stored { keys, identity, index } = match files::open(settings)? {
         Source::Files(stored) => *stored,
-        Source::Server => return asking::through_own_server(settings, timeout)?.copy(to),
+        Source::Server => return from_leader::through_own_server(settings, timeout)?.copy(to),
         Source::History => return from_history(settings, "now", to),
     };
     let path = std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone());
@@ -114,7 +114,7 @@ fn write_keys(keys: &Keyspace, label: String, settings: &Settings, to: impl Writ
 /// An error message: the addresses belong to different clusters, no leader is found within `timeout`, a server refuses
 /// the request, or the copy is interrupted.
 pub fn from_cluster(at: Vec<String>, settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
-    asking::through_members(leaders::of_one_cluster(at, settings)?, settings, timeout)?.copy(to)
+    from_leader::through_members(leaders::of_one_cluster(at, settings)?, settings, timeout)?.copy(to)
 }
 
 /// Writes a backup whose requests are produced by `write`. The closing checksum is appended only if `write` succeeds,

@@ -127,12 +127,12 @@ pub(crate) struct Client {
     line: Vec<u8>,
     /// The approximate memory needed for the last reply. It includes list items that were dropped because of
     /// [`Limits::reply_bytes`].
-    pub reply_bytes: usize,
+    pub reply_bytes_so_far: usize,
 }
 
 impl Client {
     pub(crate) fn new(wire: impl Wire + 'static) -> Client {
-        Client { wire: BufReader::with_capacity(1 << 16, Box::new(wire)), line: Vec::new(), reply_bytes: 0 }
+        Client { wire: BufReader::with_capacity(1 << 16, Box::new(wire)), line: Vec::new(), reply_bytes_so_far: 0 }
     }
 
     pub(crate) fn send(&mut self, words: &[&[u8]]) -> io::Result<()> {
@@ -147,13 +147,13 @@ impl Client {
     }
 
     pub(crate) fn reply(&mut self, limits: &Limits) -> io::Result<Value> {
-        self.reply_bytes = 0;
+        self.reply_bytes_so_far = 0;
         let value = self.read_value(limits, 0)?;
-        Ok(if self.reply_bytes > limits.reply_bytes { Value::LongReply } else { value })
+        Ok(if self.reply_bytes_so_far > limits.reply_bytes { Value::LongReply } else { value })
     }
 
     /// Copies a reply that is a bulk string of any size into `to`, and returns its length.
-    pub(super) fn copy_text(&mut self, to: &mut impl Write) -> io::Result<u64> {
+    pub(super) fn copy_bulk_string(&mut self, to: &mut impl Write) -> io::Result<u64> {
         let (b'$', _, Some(length @ 0..)) = self.read_line(&Limits::text(0))? else {
             return Err(io::Error::other(String::from_utf8_lossy(self.line.trim_ascii_end())));
         };
@@ -173,7 +173,7 @@ impl Client {
                 self.line.last() != Some(&b'\n') && self.line.first().is_none_or(|it| b"+-:$*>%_".contains(it));
             return Err(if is_cut { closed() } else { invalid() });
         };
-        self.reply_bytes = self.reply_bytes.saturating_add(size_of::<Value>() + text.len());
+        self.reply_bytes_so_far = self.reply_bytes_so_far.saturating_add(size_of::<Value>() + text.len());
         Ok((*mark, text, str::from_utf8(text).ok().and_then(|text| text.parse().ok())))
     }
 
@@ -189,7 +189,7 @@ impl Client {
                 let mut items = Vec::with_capacity(count.min(1_024) as usize);
                 for _ in 0..count {
                     let item = self.read_value(limits, depth + 1)?;
-                    if self.reply_bytes <= limits.reply_bytes {
+                    if self.reply_bytes_so_far <= limits.reply_bytes {
                         items.push(item);
                     }
                 }
@@ -206,7 +206,7 @@ impl Client {
         self.wire
             .read_exact(&mut text)
             .map_err(|error| if error.kind() == ErrorKind::UnexpectedEof { closed() } else { error })?;
-        self.reply_bytes = self.reply_bytes.saturating_add(text.len());
+        self.reply_bytes_so_far = self.reply_bytes_so_far.saturating_add(text.len());
         self.copy_rest(length - text.len() as u64, &mut io::sink())?;
         Ok(if is_long { Value::LongText(text) } else { Value::Text(text) })
     }
@@ -306,13 +306,13 @@ mod tests {
     #[test]
     fn only_whole_strings_are_copied() {
         let (mut whole, mut copy) = (client("$1;a;$3;bcd;$0;;"), Vec::new());
-        assert_eq!([(); 3].map(|()| whole.copy_text(&mut copy).expect("a string")), [1, 3, 0]);
+        assert_eq!([(); 3].map(|()| whole.copy_bulk_string(&mut copy).expect("a string")), [1, 3, 0]);
         assert_eq!(copy, b"abcd");
         let closed = "the server has closed the connection";
         for (reply, error) in
             [("-ERR no;", "-ERR no"), ("$-1;", "$-1"), (":0;", ":0"), ("$3;ab", closed), ("$1;abc", closed)]
         {
-            assert_eq!(client(reply).copy_text(&mut copy).expect_err(reply).to_string(), error);
+            assert_eq!(client(reply).copy_bulk_string(&mut copy).expect_err(reply).to_string(), error);
         }
     }
 

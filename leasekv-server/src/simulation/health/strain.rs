@@ -70,7 +70,7 @@ fn writes(count: usize, bytes: usize) -> Vec<Request> {
 fn is_stale(world: &World, index: usize) -> bool {
     world.cluster.machines[index].node().is_some_and(|node| {
         let (log, now) = (node.member.consensus().log(), enter(world.cluster.machines[index].host, || node.now()).0);
-        node.member.degraded_link().is_none()
+        node.member.leader_if_degraded().is_none()
             && log.held_since(log.last_index()).is_some_and(|at| now.since(at) >= 5 * SECOND)
     })
 }
@@ -110,7 +110,7 @@ impl Strain {
             }
             if was_in_doubt {
                 signs.retain(|(index, sign)| {
-                    *sign != Sign::Unready || world.cluster.member(*index).degraded_link().is_some()
+                    *sign != Sign::Unready || world.cluster.member(*index).leader_if_degraded().is_some()
                 });
             }
             for (index, sign) in signs.into_iter().filter(|(index, sign)| !self.explains(world, *index, *sign)) {

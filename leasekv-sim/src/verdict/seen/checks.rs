@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use super::puts::{MIN_PUTS, Puts, is_named_log};
 use super::roles::{Reign, Roles};
-use super::view::{Header, Point, STEP, View, list, shown};
+use super::view::{Header, Point, REACTION_TIME, View, list, shown};
 use crate::record::exchange::Request;
 use crate::record::sight::{Edit, Scope, SourceLocation, Value};
 use crate::verdict::causes::{join_with_and, refuses, seconds};
@@ -56,7 +56,8 @@ pub(super) fn votes(view: &View<'_>, roles: &Roles<'_>, reign: &Reign) -> Option
     // `began` is the change of the term or role that seems to start the election. If that change directly follows
     // another replica's message, the election may have started earlier. Some programs raise their term only when they
     // win, and the variable may be a mere copy of a message's term.
-    let mut just_read = view.reads_before(began).iter().rev().take_while(|read| began.time <= read.time + STEP);
+    let mut just_read =
+        view.reads_before(began).iter().rev().take_while(|read| began.time <= read.time + REACTION_TIME);
     if just_read.any(|read| view.sender(read).is_some()) {
         return None;
     }

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use super::code::{assigns, origin};
 use super::slice::{Link, Slice, Step, Weighted};
 use super::stalls::{Blocker, Stall};
-use super::view::{Point, STEP, View, shown};
+use super::view::{Point, REACTION_TIME, View, shown};
 use crate::record::sight::{Edit, Exception, Probe, Sent, SourceLocation, Value};
 use crate::record::syntax::{Kind, Statement};
 use crate::record::time::nanoseconds;
@@ -43,7 +43,7 @@ const WHOLE_LINES: u32 = 3;
 const MAX_LINE_BYTES: usize = 400;
 
 /// An excerpt that explains why the innermost statement of the call stack `locations` ran as it did.
-pub(super) fn ran<'a>(view: &View<'a>, point: Point, locations: &'a [SourceLocation]) -> Option<Excerpt> {
+pub(super) fn why_it_ran<'a>(view: &View<'a>, point: Point, locations: &'a [SourceLocation]) -> Option<Excerpt> {
     let start = Step::at(view, point, locations)?;
     let slice = Slice::of(view, &[start], None);
     let decided = slice
@@ -89,7 +89,7 @@ pub(super) fn probed<'a>(view: &View<'a>, id: Id, probe: &'a Probe) -> Option<Ex
 pub(super) fn raised(view: &View<'_>, id: Id, exception: &Exception) -> Option<Excerpt> {
     let (point, locations) = (view.after(id, exception.time), view.code.locations(exception.stack));
     let location = locations.iter().find(|location| location.is_traced());
-    let mut recent = view.probes_before(point).take_while(|probe| point.time <= probe.time + STEP);
+    let mut recent = view.probes_before(point).take_while(|probe| point.time <= probe.time + REACTION_TIME);
     let start = Step::at(view, point, locations)?
         .with(recent.find(|probe| probe.is_raised && view.location_of(probe) == location));
     draw(view, &[start], &Slice::of(view, &[start], None), None)
@@ -162,8 +162,9 @@ fn mark(view: &View<'_>, step: &Step<'_>, main: Point) -> Mark {
     words.extend((point.id != main.id).then(|| format!("in {}", point.id)));
     // If a statement only computed a value and has no probe, the time at which it ran is unknown.
     let has_time = step.recorded.is_some() || !matches!(step.link, Link::Value);
-    words
-        .extend((has_time && point.time.abs_diff(main.time) > STEP / 2).then(|| format!("at {}", seconds(point.time))));
+    words.extend(
+        (has_time && point.time.abs_diff(main.time) > REACTION_TIME / 2).then(|| format!("at {}", seconds(point.time))),
+    );
     let times = values.iter().filter_map(|(name, value)| Some((name.clone(), as_time(view, point, value)?))).collect();
     Mark { span: step.span, outcome, values, times, remark: Some(words.join(" ")).filter(|remark| !remark.is_empty()) }
 }

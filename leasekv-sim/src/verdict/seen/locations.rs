@@ -19,7 +19,7 @@ use std::time::Duration;
 use super::code::origin;
 use super::roles::has_any;
 use super::steps::{arrival, kind, message};
-use super::view::{Header, STEP, View};
+use super::view::{Header, REACTION_TIME, View};
 use super::{Notes, excerpts};
 use crate::protocol::stderr;
 use crate::record::sight::{Exception, Sent, StackNumber, Value};
@@ -34,7 +34,7 @@ const MAX_EXCEPTION: usize = 200;
 const STORM_LINES: usize = 2;
 
 /// The replica and the time that a cause is about, taken from the first recorded fact in its evidence that names both.
-pub(super) fn subject(view: &View<'_>, cause: &Diagnosis) -> Option<(Id, Duration)> {
+pub(super) fn replica_and_time(view: &View<'_>, cause: &Diagnosis) -> Option<(Id, Duration)> {
     let mut evidence = cause.evidence.iter().filter(|item| !item.is_guess);
     evidence
         .find_map(|item| Some((item.replica.filter(|id| view.is_replica(*id))?, Duration::from_nanos(item.time_ns?))))
@@ -65,7 +65,7 @@ fn malformed(view: &View<'_>, id: Id, sent: &Sent, what: &str, field: Option<&st
 
 /// Reports the line that sent the first incorrect message, and the line of any earlier answer to a client with the same
 /// message ID.
-pub(super) fn incorrect(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
+pub(super) fn report_incorrect_message(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
     let (id, position) = view.sight.first_incorrect?;
     let first = view.sight.replica(id)?.sends.get(position)?;
     let field =
@@ -83,7 +83,7 @@ pub(super) fn incorrect(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -
 
 /// Explains a missing or late `hello`. Reports the line that sent the offending message, or the line at which a replica
 /// waits instead of sending its `hello`.
-pub(super) fn start(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
+pub(super) fn report_missing_hello(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
     let replicas = view.report.observed.replicas.iter().filter(|replica| view.is_replica(replica.id));
     if cause.kind == CauseKind::LateHello {
         let (time, by) = replicas
@@ -171,7 +171,7 @@ pub(super) fn storm(view: &View<'_>, notes: &mut Notes) {
 /// Finds the `redirect` or `fail` that a cause's evidence names. For a cycle of redirects, finds the last redirect of
 /// the cycle, preferring one in the watched time.
 fn refusal<'a>(view: &View<'a>, cause: &Diagnosis, answer: &str) -> Option<(Id, &'a Sent)> {
-    let blamed = subject(view, cause);
+    let blamed = replica_and_time(view, cause);
     let answers = all_sends(view)
         .filter(|(id, sent)| view.is_answer(sent, answer) && blamed.is_none_or(|blamed| blamed.0 == *id));
     if cause.kind != CauseKind::RedirectsInACircle {
@@ -183,7 +183,7 @@ fn refusal<'a>(view: &View<'a>, cause: &Diagnosis, answer: &str) -> Option<(Id, 
         if blamed.is_some() { to == *id } else { most.hops.contains(&(*id, to)) }
     };
     let mut answers: Vec<_> =
-        answers.filter(|(_, sent)| sent.time + STEP >= most.first && sent.time <= most.last).collect();
+        answers.filter(|(_, sent)| sent.time + REACTION_TIME >= most.first && sent.time <= most.last).collect();
     answers.sort_by_key(|(_, sent)| (view.is_watched(sent.time), sent.time));
     answers.into_iter().rfind(is_hop)
 }
@@ -217,8 +217,8 @@ pub(super) fn refusals(view: &View<'_>, cause: &Diagnosis, answer: &str, notes: 
 /// - the exception that the replica caught just before it exited
 /// - the line of an uncaught exception, unless the quoted traceback already shows that line
 /// - the line at which the replica exited
-pub(super) fn ending(view: &View<'_>, cause: &Diagnosis) -> Option<String> {
-    let (id, _) = subject(view, cause)?;
+pub(super) fn describe_exit(view: &View<'_>, cause: &Diagnosis) -> Option<String> {
+    let (id, _) = replica_and_time(view, cause)?;
     let replica = view.replica(id);
     let line = |stack| {
         view.code
@@ -232,7 +232,7 @@ pub(super) fn ending(view: &View<'_>, cause: &Diagnosis) -> Option<String> {
             "; it caught an exception from {}, and then exited{}{}",
             line(exception.stack)?,
             exit.map_or_else(String::new, |location| format!(" at {location}")),
-            stored::seen(&quoted(exception)),
+            stored::quoted_suffix(&quoted(exception)),
         )),
         Some(exception) => {
             let number = view.code.locations(exception.stack).first()?.line;
@@ -247,7 +247,7 @@ pub(super) fn ending(view: &View<'_>, cause: &Diagnosis) -> Option<String> {
 
 /// Reports the last statement of a replica that crashed or hangs, and the message that it was handling.
 pub(super) fn last_step(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -> Option<()> {
-    let (id, time) = subject(view, cause)?;
+    let (id, time) = replica_and_time(view, cause)?;
     let replica = view.replica(id);
     let death = view.report.observed.replicas.iter().find(|replica| replica.id == id)?.death.as_ref();
     if death.is_some_and(|death| death.sent_unreadable) {
@@ -263,7 +263,7 @@ pub(super) fn last_step(view: &View<'_>, cause: &Diagnosis, notes: &mut Notes) -
     if let Some((stack, location)) = last.and_then(|(_, stack)| Some((stack, view.code.locations(stack).first()?))) {
         let statement = view.code.quote(location).map_or_else(|| "was".to_owned(), |quote| format!("ran {quote}"));
         let excerpt = raised.map_or_else(
-            || excerpts::ran(view, point, view.code.locations(stack)),
+            || excerpts::why_it_ran(view, point, view.code.locations(stack)),
             |exception| excerpts::raised(view, id, exception),
         );
         // After an uncaught exception, the traceback already shows the call stack. Otherwise the caption must show it.
@@ -284,7 +284,7 @@ pub(super) fn quoted(exception: &Exception) -> String {
 }
 
 /// Reports the first datagram that was truncated because it was longer than the size that the program passed to `recv`.
-pub(super) fn cut(view: &View<'_>, notes: &mut Notes) -> Option<()> {
+pub(super) fn report_truncated_datagram(view: &View<'_>, notes: &mut Notes) -> Option<()> {
     let reads = view.ids().flat_map(|id| view.replica(id).reads.iter().map(move |read| (id, read)));
     // The watched time ends just after the failure, unless a limit on time or size cut it short. So if there was no
     // such limit, a later datagram cannot have caused the failure.

@@ -7,17 +7,29 @@
 //! send and read. If the run was also replayed under a tracer, in a *watched replay*, it has the changes of variables
 //! and the outcomes of conditions too.
 //!
-//! The replica can be any program, so the bench has to guess which variable is the log or the role. A wrong guess must
-//! not lead to a false statement. So each sentence reports only recorded facts, under the program's own names, and the
-//! guesses only select which sentences are printed. No sentence makes a claim about something that was not recorded.
+//! The replica can be any program, so the bench uses heuristics to find the variables that hold the log, the role, the
+//! term, and the *store* (the map from keys to values). A heuristic can be wrong, and that must not lead to a false
+//! statement. So each finding reports only recorded facts, under the program's own names. The heuristics only select
+//! which findings are printed.
+//!
+//! For each cause, [`explain`] takes three steps:
+//!
+//! 1. It collects findings. The kind of the cause determines which analysis runs (see [`collect_findings`]).
+//! 2. It drops guesses that the recording has made useless. A *guess* is a possible bug that the first diagnosis
+//!    suggests, and its *claims* are the facts that it assumes, such as that some replica was the leader. A claim is
+//!    *settled* if the recording confirms or disproves it. A disproved guess is wrong, and a confirmed one would only
+//!    repeat a finding. So a guess with a settled claim is dropped in both cases.
+//! 3. For the main cause, it chooses a [`breakpoint`] for the debugger.
+//!
+//! Finally, it checks three rules of Raft: a leader has the votes of a majority, a follower's log matches its leader's,
+//! and a put is committed only once a majority has logged it. A violation that no finding mentions becomes a hint.
 //!
 //! More terms:
 //!
 //! - The *main cause* is the one that the report presents first, as the reason for the failure.
-//! - A cause also has *guesses* about the bug, each of which makes *claims*. A claim is *settled* if the recording
-//!   confirms or disproves it. The guesses that make it are then dropped.
-//! - A *hint* is an entry in the list of causes that may be unrelated to the failure.
-//! - A cause is a *story* if its evidence is a sequence of requests that ends with a get's wrong value.
+//! - A *hint* is a problem that was noticed, but need not have caused the failure. Hints are stored in the same list as
+//!   the causes.
+//! - A *story* is a cause that lists, in order, the requests that led up to a get with a wrong value.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -25,12 +37,14 @@
 //! | `slice`, `stalls` | find the statements that explain why a given statement ran, or did not run |
 //! | `excerpts` | the source lines of those statements, with the recorded outcomes and values |
 //! | `notes` | the findings about one cause |
-//! | `puts`, `roles` | which variables are the log, the store, the role and the term |
-//! | `checks` | three rules of Raft |
+//! | `puts` | follows the values of puts through the variables, and so finds the log and the store |
+//! | `roles` | finds the variables that hold the role and the term |
+//! | `checks` | the three rules of Raft: `votes`, `logs` and `commit` |
 //! | `locations` | the source lines behind the messages and crashes that a cause names |
 //! | `exceptions` | the exceptions that replicas caught, and whether they concern a failure |
 //! | `wrong_get` | what happened to a put whose value a get should have returned |
-//! | `standstill`, `silence` | what the replicas did while requests waited |
+//! | `standstill` | why clients' requests got no answer |
+//! | `silence` | why a replica stopped sending to the other replicas |
 
 mod checks;
 mod code;
@@ -59,7 +73,7 @@ use leasekv::text::printable;
 use notes::Notes;
 use puts::Puts;
 use roles::Roles;
-use view::{Point, STEP, View};
+use view::{Point, REACTION_TIME, View};
 
 /// The results of analysing the variables in a watched replay. All fields are empty if there was no such replay.
 struct Watched<'a> {
@@ -80,13 +94,15 @@ pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &
     for (position, cause) in causes.iter_mut().enumerate() {
         let is_main = position == 0 && report.main_cause().is_some();
         let mut notes = Notes::default();
-        observe(&view, &watched, cause, is_main, &mut notes);
+        collect_findings(&view, &watched, cause, is_main, &mut notes);
         if matches!(cause.kind, CauseKind::Crash | CauseKind::CrashAtStart)
-            && let Some(more) = locations::ending(&view, cause)
+            && let Some(more) = locations::describe_exit(&view, cause)
         {
             cause.add_fact(&printable(&more));
         }
         if watched.roles.role.is_some() && cause.is_story() && sight.gaps.is_empty() {
+            // `Claim::Led(id)` says that replica `id` was the leader. The recording disproves it for each replica that
+            // never led.
             let never_led = view.ids().filter(|id| watched.roles.reigns.iter().all(|reign| reign.start.id != *id));
             notes.settled.extend(never_led.map(Claim::Led));
         }
@@ -95,7 +111,7 @@ pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &
         (points, cause.seen) = notes.found.into_iter().unzip();
         if is_main {
             cause.gaps = sight.gaps.iter().map(|gap| gap.to_string().trim_end_matches('.').to_owned()).collect();
-            cause.stop = stop(&view, cause, points.get(cause.main_excerpt().unwrap_or(0)).copied());
+            cause.stop = breakpoint(&view, cause, points.get(cause.main_excerpt().unwrap_or(0)).copied());
         }
         reported.extend(notes.rules);
     }
@@ -103,36 +119,51 @@ pub(crate) fn explain(report: &mut Report, causes: &mut Vec<Diagnosis>, sight: &
     report.causes = causes.iter().map(Diagnosis::to_cause).collect();
 }
 
-/// Collects the findings for one cause. Only the main cause gets the general analyses of truncated datagrams and of
-/// unanswered requests.
-fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: bool, notes: &mut Notes) -> Option<()> {
+/// Collects the findings for one cause in `notes`.
+///
+/// Most kinds of cause have their own analysis. The main cause gets up to two more. It is always checked for a
+/// truncated datagram. It also gets the analysis of unanswered requests (`standstill`), unless its own analysis returns
+/// early, as for a crash, a hang, a missing `hello` or a wrong answer.
+///
+/// The result has no meaning. It only lets an analysis stop with `?` when the recording lacks something.
+fn collect_findings(
+    view: &View<'_>,
+    watched: &Watched<'_>,
+    cause: &Diagnosis,
+    is_main: bool,
+    notes: &mut Notes,
+) -> Option<()> {
     let since = cause.time_ns().map_or(Duration::ZERO, Duration::from_nanos);
     if is_main {
-        locations::cut(view, notes);
+        locations::report_truncated_datagram(view, notes);
     }
     match cause.kind {
         CauseKind::Crash | CauseKind::CrashAtStart | CauseKind::Hang => {
             locations::last_step(view, cause, notes);
-            // A difference between the logs is relevant to the crash only if the statement that crashed uses the log.
-            let (id, log) = (locations::subject(view, cause)?.0, watched.puts.log?);
+            // This replica's log may have differed from its leader's at the time of the crash. Report that only if the
+            // statement that crashed uses the log.
+            let (id, log) = (locations::replica_and_time(view, cause)?.0, watched.puts.log?);
             let mut open = watched
                 .differences
                 .iter()
                 .filter(|difference| difference.broken.point.id == id && difference.until > since);
-            let marks = notes.found.iter().flat_map(|found| &found.1.excerpt).flat_map(|excerpt| excerpt.marks.first());
+            // The first mark of an excerpt lists that statement's expressions, such as `len(self.log)` or
+            // `self.log[i]`. Split them at brackets to get the names of the variables.
+            let marks =
+                notes.found.iter().flat_map(|(_, finding)| &finding.excerpt).flat_map(|excerpt| excerpt.marks.first());
             let mut names = marks.flat_map(|mark| &mark.values).flat_map(|named| named.0.split(['(', ')', '[']));
             let difference = open.next().filter(|_| names.any(|name| name == log));
             notes.add_broken(view, difference.map(|difference| difference.broken.clone()));
             return Some(());
         }
         CauseKind::NoHello | CauseKind::NoSecondHello | CauseKind::LateHello => {
-            return locations::start(view, cause, notes);
+            return locations::report_missing_hello(view, cause, notes);
         }
         CauseKind::MisdirectedAnswer => return locations::misdirected(view, notes),
         CauseKind::Incorrect | CauseKind::NotLinearizable if cause.is_story() => {
             return wrong_get::explain(view, watched, cause, notes);
         }
-        CauseKind::Incorrect => return locations::incorrect(view, cause, notes),
+        CauseKind::Incorrect => return locations::report_incorrect_message(view, cause, notes),
         CauseKind::NotLinearizable => {
             return exceptions::caught(view, since).first().map(|caught| caught.show(view, notes));
         }
@@ -158,10 +189,15 @@ fn observe(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, is_main: b
     Some(())
 }
 
-/// The replica and the time at which the debugger should stop, if the user replays the run to inspect `cause`. That is
-/// the crash, if there is one with a traceback. Otherwise it is the read or the timer that began the work at `point`.
-fn stop(view: &View<'_>, cause: &Diagnosis, point: Option<Point>) -> Option<(Id, Duration)> {
-    let subject = locations::subject(view, cause);
+/// The replica and the time at which the debugger should stop, if the user replays the run to inspect `cause`. `point`
+/// is where the cause's main finding happened.
+///
+/// - After a crash with a traceback, this is the time of the crash.
+/// - If the replica was handling a message at `point`, this is the time at which it read that message.
+/// - Otherwise a timer began the work. This is then 0.1 ms before `point`, but at least 1 µs after the previous read,
+///   so that the debugger does not stop at that read.
+fn breakpoint(view: &View<'_>, cause: &Diagnosis, point: Option<Point>) -> Option<(Id, Duration)> {
+    let subject = locations::replica_and_time(view, cause);
     let has_traceback =
         |id: Id| view.replica(id).exceptions.iter().any(|exception| exception.is_last && !exception.is_caught);
     match cause.kind {
@@ -173,7 +209,7 @@ fn stop(view: &View<'_>, cause: &Diagnosis, point: Option<Point>) -> Option<(Id,
     let first_read = || view.ids().find_map(|id| Some(view.after_read(id, view.replica(id).reads.first()?)));
     let point = point.or(subject.map(|(id, time)| view.after(id, time))).or_else(first_read)?;
     let last_read = view.reads_before(point).last().map(|read| read.time + Duration::from_micros(1));
-    let after_timer = || point.time.saturating_sub(STEP / 20).max(last_read.unwrap_or_default());
+    let after_timer = || point.time.saturating_sub(REACTION_TIME / 20).max(last_read.unwrap_or_default());
     Some((point.id, view.trigger(point).map_or_else(after_timer, |read| read.time)))
 }
 
@@ -187,7 +223,7 @@ fn hints(view: &View<'_>, watched: &Watched<'_>, reported: &[Rule]) -> Vec<Diagn
     let hint = |broken: Broken| {
         let text = format!(
             "a rule of Raft is broken, which may not concern this failure{}",
-            super::stored::seen(&broken.text)
+            super::stored::quoted_suffix(&broken.text)
         );
         Diagnosis::hint(CauseKind::RaftRule, printable(&text))
     };

@@ -57,7 +57,7 @@ impl Notes {
     /// Adds a sentence about the innermost statement of the call stack `locations`, with an excerpt of the lines that
     /// explain why it ran.
     pub(super) fn add_tested(&mut self, view: &View<'_>, point: Point, text: String, locations: &[SourceLocation]) {
-        self.add_shown(point, text, excerpts::ran(view, point, locations));
+        self.add_shown(point, text, excerpts::why_it_ran(view, point, locations));
     }
 
     /// Adds the values that `variables` have at `point` to the last finding.

@@ -107,7 +107,8 @@ impl<'a> Holdings<'a> {
             let change = view.change(point.id, hold.gained);
             let reads = |at| view.reads_before(view.before_change(point.id, at)).len();
             let is_brief = hold.lost.is_some_and(|lost| {
-                reads(lost) == reads(hold.gained) && view.change(point.id, lost).time < change.time + super::view::STEP
+                reads(lost) == reads(hold.gained)
+                    && view.change(point.id, lost).time < change.time + super::view::REACTION_TIME
                     || view.replica(point.id).variables[hold.variable].scope == Scope::Local
                         && reads(lost) <= reads(hold.gained) + 1
             });

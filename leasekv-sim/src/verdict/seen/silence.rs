@@ -1,7 +1,8 @@
-//! Explains a replica that has stopped sending to the other replicas: reports its last message, and whether it still
-//! reads or where it waits.
+//! Explains a replica that has stopped sending to the other replicas. The report names its last message. If the replica
+//! still reads, the report says so. Otherwise it names the line at which the replica waits.
 //!
-//! This is part of the bench's diagnosis of a failed test run of a user's Raft replica, written in Python. Terms:
+//! The bench tests a Raft replica that a user has written in Python. This module is part of its diagnosis of a failed
+//! run. Terms:
 //!
 //! - To *read* is to receive a datagram. A *wait* is a call such as `select`, `recv` or `sleep`.
 //! - An *excerpt* is a few lines of the replica's source, with *marks* that show recorded values.
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use super::roles::Roles;
 use super::steps::kind;
-use super::view::{Point, STEP, View};
+use super::view::{Point, REACTION_TIME, View};
 use super::{Notes, excerpts};
 use crate::record::sight::{Scope, Value};
 use crate::verdict::causes::seconds;
@@ -18,6 +19,9 @@ use leasekv::id::Id;
 
 /// A replica is *silent* if it has sent nothing to other replicas for this long before it stops or the recording ends.
 const SILENCE: Duration = Duration::from_millis(1_500);
+/// Half of [`SILENCE`]. A wait that lasts this long explains much of the silence. A read that comes this long after the
+/// last send shows that the replica kept running.
+const LONG_PAUSE: Duration = Duration::from_millis(750);
 
 /// Reports on `suspect`, the replica that the diagnosis blames so far, if it is silent. Otherwise, if all running
 /// replicas are silent, reports on the one that was the last to send on its own initiative. Returns `None` if it
@@ -43,6 +47,8 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
     })?;
     let (replica, last) = (view.replica(id), last_of(id));
     let since = last.map_or(Duration::ZERO, |sent| sent.time);
+    // The sentence has three parts: the last message (`said`), the end of the silence, and what the replica did
+    // meanwhile (`reads`).
     let said = match last {
         Some(sent) => {
             let (what, at) = (kind(&sent.text), view.code.sent_at(sent));
@@ -50,18 +56,21 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
         }
         None => format!("{id} sent nothing to any replica"),
     };
-    // A replica counts as blocked if its last wait is for something other than the socket, and a long time has passed
-    // since that wait began or since its last read. A short wait alone proves nothing, because a replica that polls
-    // sleeps often.
+    // A replica counts as blocked if its last wait is for something other than the socket, and either that wait has
+    // lasted `LONG_PAUSE` or the replica has not read for 3 s. The second limit catches a loop of short sleeps that
+    // never reads. A short wait alone proves nothing, because a replica that polls sleeps often.
     let is_blocked = |read: Duration| {
         let is_old = |time: Duration, limit: Duration| time + limit < end_of(id);
         replica
             .wait
-            .is_some_and(|wait| !wait.is_for_socket && (is_old(wait.time, SILENCE / 2) || is_old(read, 2 * SILENCE)))
+            .is_some_and(|wait| !wait.is_for_socket && (is_old(wait.time, LONG_PAUSE) || is_old(read, 2 * SILENCE)))
     };
-    let is_known = view.known_until == view.report.duration;
-    let late_read =
-        replica.reads.last().filter(|read| read.time > since + SILENCE / 2 && is_known && !is_blocked(read.time));
+    // Sends and reads are recorded up to `known_until`. Variables are recorded up to `watched_until`.
+    let is_recording_complete = view.known_until == view.report.duration;
+    let late_read = replica
+        .reads
+        .last()
+        .filter(|read| read.time > since + LONG_PAUSE && is_recording_complete && !is_blocked(read.time));
     let reads = match late_read {
         Some(read) => {
             format!("; it still reads, last at {},{}", seconds(read.time), view.code.at(read.stack))
@@ -78,22 +87,24 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
     let point = last.map_or_else(|| view.after(id, since), |sent| view.before_send(id, sent));
     let end = if end_of(id) == view.report.duration { "the run ended at " } else { "" };
     let text = format!("{said} until {end}{}{reads}", seconds(end_of(id)));
-    // If the replica has been in its last wait for long, show that line. The wait explains more than any earlier
-    // condition.
-    let wait = replica.wait.filter(|wait| wait.time + SILENCE / 2 < end_of(id));
+    // If the replica has been in its last wait for long, show that line. The wait explains the silence better than the
+    // `if` statements that led to the last send.
+    let wait = replica.wait.filter(|wait| wait.time + LONG_PAUSE < end_of(id));
     let point = wait.map_or(point, |wait| view.after(id, wait.time));
     let excerpt = wait.and_then(|wait| {
         // If the replica still reads, the wait is worth showing only if the excerpt also shows where its timeout came
-        // from.
-        let excerpt = excerpts::ran(view, point, view.code.locations(wait.stack))?;
+        // from. One mark is the wait itself, so that takes a second mark.
+        let excerpt = excerpts::why_it_ran(view, point, view.code.locations(wait.stack))?;
         (late_read.is_none() || wait.has_timeout && excerpt.marks.len() > 1).then_some(excerpt)
     });
     notes.add_shown(point, text, excerpt);
     if let Some(until) = view.watched_until.filter(|time| *time > since) {
-        let end = view.after(id, until.min(end_of(id)));
+        let last_point = view.after(id, until.min(end_of(id)));
         match roles.role {
-            Some(_) => notes.values(view, end, &roles.variables(view, id)),
-            None => notes.values(view, end, &last_changed(view, end, since.saturating_sub(STEP))),
+            Some(_) => notes.values(view, last_point, &roles.variables(view, id)),
+            None => {
+                notes.values(view, last_point, &last_changed(view, last_point, since.saturating_sub(REACTION_TIME)))
+            }
         }
     }
     Some(())

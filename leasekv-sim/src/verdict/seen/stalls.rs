@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use super::code::last_part;
 use super::roles::has_any;
-use super::view::{Point, STEP, View};
+use super::view::{Point, REACTION_TIME, View};
 use crate::record::sight::Probe;
 use crate::record::syntax::{Kind, Role, Statement};
 use crate::verdict::causes::seconds;
@@ -153,7 +153,8 @@ impl<'a> Search<'_, 'a> {
         };
         self.visit(test)?;
         // A replica may still be handling a message when the watched time ends, so allow a margin.
-        let (time, id) = stall.last_run(view, test).filter(|last| view.is_watched(last.0.saturating_sub(STEP)))?;
+        let (time, id) =
+            stall.last_run(view, test).filter(|last| view.is_watched(last.0.saturating_sub(REACTION_TIME)))?;
         let probe =
             view.replica(id).probes.iter().rfind(|probe| view.is_probe_of(probe, test) && view.is_watched(probe.time));
         let point = probe.map_or_else(|| view.after(id, time), |probe| view.at_probe(id, probe));

@@ -18,7 +18,8 @@
 //! - A *finding* is a sentence that is added to a cause, often with an *excerpt*: annotated lines of the replica's
 //!   source. *Background* findings only give context.
 //! - A cause also has *guesses* about the bug, each of which makes *claims*. A claim is *settled* if the recording
-//!   confirms or disproves it. The guesses that make it are then dropped.
+//!   confirms or disproves it. A guess with a settled claim is either wrong, or would only repeat a finding. It is
+//!   therefore dropped.
 //! - The *watched* time is the part of the run that was replayed under a tracer. Variables and conditions are recorded
 //!   only for that time.
 //! - A *reign* is a period in which a replica was leader, according to the variable that is taken for its role.
@@ -31,7 +32,7 @@ use super::puts::{Holdings, whereabouts};
 use super::roles::number;
 use super::stalls::{Stall, is_role_or_type};
 use super::steps::{add_handling, add_reaction, changed, kind, last_test, reading, step, tested};
-use super::view::{Header, Point, STEP, View, list};
+use super::view::{Header, Point, REACTION_TIME, View, list};
 use super::{Notes, Watched, checks, exceptions, excerpts, locations, silence};
 use crate::protocol::message::Op;
 use crate::record::exchange::Request;
@@ -69,8 +70,9 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis,
 /// Looks for explanations 2 to 6 of the module's list. `since` is the time at which the failure began.
 fn explain_since(view: &View<'_>, watched: &Watched<'_>, cause: &Diagnosis, since: Duration, notes: &mut Notes) {
     let roles = &watched.roles;
-    let suspect =
-        locations::subject(view, cause).map(|subject| subject.0).filter(|_| cause.kind == CauseKind::Unanswered);
+    let suspect = locations::replica_and_time(view, cause)
+        .map(|subject| subject.0)
+        .filter(|_| cause.kind == CauseKind::Unanswered);
     let is_silent = silence::explain(view, roles, suspect, notes).is_some();
     let wants_round_trip = !(is_silent && suspect.is_some()) && cause.kind != CauseKind::MessageStorm;
     let Some(until) = view.watched_until.filter(|time| *time > since) else {
@@ -281,7 +283,9 @@ fn unanswered<'a>(view: &View<'a>, since: Duration) -> impl DoubleEndedIterator<
         .iter()
         .filter(move |attempt| attempt.fate == Fate::UnderWay && attempt.time >= since);
     let open = open.filter(|attempt| attempt.time + NEAR / 2 < view.report.duration);
-    open.filter(|attempt| view.is_watched(attempt.time + STEP) && attempt.to.is_some_and(|id| view.is_replica(id)))
+    open.filter(|attempt| {
+        view.is_watched(attempt.time + REACTION_TIME) && attempt.to.is_some_and(|id| view.is_replica(id))
+    })
 }
 
 /// Finds a request that a leader has ignored. The candidate is the last unanswered request that a leader read. It
@@ -299,7 +303,8 @@ fn ignored<'a>(view: &View<'a>, watched: &Watched<'_>, since: Duration) -> Optio
     let attempt = at_leader.or(open.next_back())?;
     let (id, mid, request) = (attempt.to?, attempt.mid.as_str(), view.requests().get(attempt.request as usize)?);
     let (replica, end) = (view.replica(id), view.after(id, view.watched_until?));
-    let read = replica.reads.iter().find(|read| read.text.contains(mid) && view.is_watched(read.time + STEP))?;
+    let read =
+        replica.reads.iter().find(|read| read.text.contains(mid) && view.is_watched(read.time + REACTION_TIME))?;
     let has_trace = |text: &str| {
         replica.sends.iter().any(|sent| sent.text.contains(text))
             || !Holdings::new(view, id, &HashSet::from([text])).kept(view, end, text).is_empty()
@@ -437,9 +442,9 @@ fn elections(view: &View<'_>, watched: &Watched<'_>, term_increases: &[(Point, i
     let against = term_increases.iter().rev().find_map(|&(point, _)| {
         Some((
             point,
-            reigns
-                .iter()
-                .rfind(|reign| reign.start.time < point.time && point.time <= reign.until.saturating_add(STEP))?,
+            reigns.iter().rfind(|reign| {
+                reign.start.time < point.time && point.time <= reign.until.saturating_add(REACTION_TIME)
+            })?,
         ))
     });
     let (&(first, low), &(last, high)) = (term_increases.first()?, term_increases.last()?);
@@ -472,7 +477,7 @@ fn round_trip(
     (since, until): (Duration, Duration),
     notes: &mut Notes,
 ) -> Option<()> {
-    let until = until.saturating_sub(STEP);
+    let until = until.saturating_sub(REACTION_TIME);
     let reads = view.ids().flat_map(|id| {
         let recent = view.reads_before(view.after(id, until)).iter().rev().take(MAX_READS_BACK);
         let mut recent = recent

@@ -13,7 +13,7 @@
 use std::collections::HashSet;
 
 use super::code::last_part;
-use super::view::{Header, Point, STEP, View};
+use super::view::{Header, Point, REACTION_TIME, View};
 use super::{Notes, excerpts};
 use crate::record::sight::{Change, Probe, Read, Scope, Sent, SourceLocation};
 use crate::record::syntax::{Kind, Role};
@@ -57,10 +57,14 @@ pub(super) fn arrival(view: &View<'_>, read: &Read) -> String {
 /// Returns the messages that a replica sent in the step after `read`, and the point at which that step ends.
 pub(super) fn step<'a>(view: &View<'a>, id: Id, read: &Read) -> (&'a [Sent], Point) {
     let start = view.after_read(id, read);
-    let next = view.replica(id).reads.get(view.reads_before(start).len()).filter(|next| next.time <= read.time + STEP);
+    let next = view
+        .replica(id)
+        .reads
+        .get(view.reads_before(start).len())
+        .filter(|next| next.time <= read.time + REACTION_TIME);
     let end = match next {
         Some(next) => Point { order: next.order, ..view.after_read(id, next) },
-        None => view.after(id, read.time + STEP),
+        None => view.after(id, read.time + REACTION_TIME),
     };
     (view.sends_before(end).get(view.sends_before(start).len()..).unwrap_or_default(), end)
 }
@@ -146,7 +150,7 @@ pub(super) fn add_reaction(view: &View<'_>, id: Id, read: &Read, (start, is_need
     }
     if is_needed || !parts.is_empty() {
         let excerpt = match sends.first() {
-            Some(sent) => excerpts::ran(view, view.before_send(id, sent), view.code.makers(sent)),
+            Some(sent) => excerpts::why_it_ran(view, view.before_send(id, sent), view.code.makers(sent)),
             None => test.and_then(|test| excerpts::probed(view, id, test.0)),
         };
         notes.add_captioned(point, sentence(&parts), excerpt.map(|excerpt| Excerpt { caption, ..excerpt }));

@@ -157,7 +157,7 @@ impl Scene {
     /// The labels of the excerpt of line 5, just before a change of replica 0.
     fn labels_before(&self, change: usize) -> Vec<String> {
         let view = self.view();
-        let excerpt = excerpts::ran(&view, view.before_change(Id(0), change), &[location(5)]).unwrap();
+        let excerpt = excerpts::why_it_ran(&view, view.before_change(Id(0), change), &[location(5)]).unwrap();
         excerpt.marks.iter().map(|it| it.label()).filter(|it| !it.is_empty()).collect()
     }
 }
@@ -220,7 +220,7 @@ fn a_branch_that_never_ran_is_shown_with_the_last_test_of_its_condition() {
     let excerpt = cause.seen[cause.main_excerpt().unwrap()].excerpt.as_ref().unwrap();
     let marks: Vec<_> = excerpt.marks.iter().map(|it| (it.span.line, it.label())).collect();
     assert_eq!(marks, [(2, "false: self.role = follower".to_owned()), (3, "never ran".to_owned())]);
-    assert_eq!((excerpt.time_ns, cause.stop), (9_000_000_000, Some((Id(0), ms(9_000) - STEP / 20))));
+    assert_eq!((excerpt.time_ns, cause.stop), (9_000_000_000, Some((Id(0), ms(9_000) - REACTION_TIME / 20))));
 }
 
 #[test]

@@ -7,7 +7,7 @@
 //! [`Point`] also has a position among the sends and reads, and among the changes.
 //!
 //! Changes and probes exist only for the *watched* part of the run, which was replayed under a tracer. A *step* is the
-//! work that a replica does after a read, until its next read or for at most [`STEP`].
+//! work that a replica does after a read, until its next read or for at most [`REACTION_TIME`].
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -25,7 +25,7 @@ use leasekv::id::Id;
 use leasekv::text::excerpt;
 
 /// What a replica does within this time after a read, and before its next read, counts as its reaction to that message.
-pub(super) const STEP: Duration = Duration::from_millis(2);
+pub(super) const REACTION_TIME: Duration = Duration::from_millis(2);
 /// A value with a longer text is truncated, or described by its size.
 const MAX_VALUE: usize = 60;
 /// How many of the sender's latest sends are searched to find the one that matches a received datagram.
@@ -228,13 +228,14 @@ impl<'a> View<'a> {
 
     /// The probes between the last read and `point`, the latest first.
     ///
-    /// The conditions that led to the read matter too. So earlier probes are included if they are at most [`STEP`]
+    /// The conditions that led to the read matter too. So earlier probes are included if they are at most [`REACTION_TIME`]
     /// before `point`, and in a function on the read's call stack, such as the main loop.
     pub(super) fn recent_probes(&self, point: Point) -> impl Iterator<Item = &'a Probe> {
         let read = self.reads_before(point).last();
         let is_after = move |probe: &Probe| read.is_none_or(|read| probe.order > read.order);
-        let recent =
-            self.probes_before(point).take_while(move |probe| is_after(probe) || point.time <= probe.time + STEP);
+        let recent = self
+            .probes_before(point)
+            .take_while(move |probe| is_after(probe) || point.time <= probe.time + REACTION_TIME);
         recent.filter(move |probe| is_after(probe) || read.is_some_and(|read| self.is_in_reader(probe, read)))
     }
 
@@ -247,7 +248,7 @@ impl<'a> View<'a> {
     /// Whether two points belong to the same replica, and it has neither read nor waited between them.
     pub(super) fn is_same_step(&self, one: Point, other: Point) -> bool {
         one.id == other.id
-            && one.time.abs_diff(other.time) <= STEP
+            && one.time.abs_diff(other.time) <= REACTION_TIME
             && self.reads_before(one).len() == self.reads_before(other).len()
     }
 
@@ -266,7 +267,7 @@ impl<'a> View<'a> {
     /// The read that began the step at `point`. `None` if the replica has waited since its last read, so that a timer
     /// probably began the step.
     pub(super) fn trigger(&self, point: Point) -> Option<&'a Read> {
-        self.reads_before(point).last().filter(|read| point.time <= read.time + STEP)
+        self.reads_before(point).last().filter(|read| point.time <= read.time + REACTION_TIME)
     }
 
     /// The message that the replica is handling at `point`. Like [`View::trigger`], but `None` if the replica has read
@@ -276,7 +277,7 @@ impl<'a> View<'a> {
         let is_batch = self.reads_before(point).iter().nth_back(1).is_some_and(|previous| {
             let mut between = self.probes_before(point).take_while(|probe| probe.order >= read.order);
             previous.order + 1 == read.order
-                && read.time <= previous.time + STEP
+                && read.time <= previous.time + REACTION_TIME
                 && between.all(|probe| probe.order > read.order || self.is_in_reader(probe, read))
         });
         Some(read).filter(|_| !is_batch)
@@ -392,7 +393,7 @@ impl<'a> View<'a> {
         let value = self.value(point, variable)?;
         let history = self.history_before(point, variable);
         let change = self.change(point.id, *history.last()?);
-        let is_first = history.len() == 1 && change.time <= self.change(point.id, 0).time + STEP;
+        let is_first = history.len() == 1 && change.time <= self.change(point.id, 0).time + REACTION_TIME;
         let since = if is_first { "the start".to_owned() } else { seconds(change.time) };
         Some(State {
             replica: point.id,

@@ -9,7 +9,7 @@
 //!
 //! - The leader, or the connection to it, fails at that moment.
 //! - The scripts of one log entry name more than 4 MiB of keys.
-//! - The commands that the scripts of one request call take more than 16 MiB.
+//! - One request's scripts call commands whose total size exceeds 16 MiB.
 //!
 //! The follower then does not know what the client has cached. So the next write of any key invalidates the client's
 //! whole cache.
@@ -29,7 +29,7 @@ use crate::redis::{Args, Kind, Spec};
 use leasekv::consensus::bytes;
 
 /// Whether a request with this reply may have read anything.
-pub(super) fn has_run(spec: &Spec, reply: &[u8]) -> bool {
+pub(super) fn may_have_read(spec: &Spec, reply: &[u8]) -> bool {
     match spec.op {
         Op::Exec => Shape::of(reply) == Shape::Array,
         Op::Evalsha | Op::EvalshaRo | Op::Fcall | Op::FcallRo => !reply.starts_with(b"-NOSCRIPT"),
@@ -119,7 +119,9 @@ impl Footprint {
                 footprint.add(spec, args, &is_changed);
             } else if scripts.first() == Some(&at) || scripts.last() == Some(&at) {
                 // `accesses` does not say which script of a transaction made which call. So count all accesses at both
-                // the first and the last script. That can cause a needless invalidation, but never misses one.
+                // the first and the last script. Each read then counts as early and as late as it can have happened,
+                // and so does each write, which covers every real order. That can cause a needless invalidation, but
+                // never misses one.
                 for access in accesses.iter().flat_map(|known| &known.all) {
                     match access {
                         Access::ReadDeclared => {

@@ -41,7 +41,7 @@ use crate::redis::keyspace::observing::{Calls, Change};
 use crate::redis::packed::packed_len;
 use crate::redis::{Keyspace, pack, unpack};
 use broadcasts::Broadcasts;
-use footprint::{Footprint, has_run};
+use footprint::{Footprint, may_have_read};
 use table::Table;
 
 pub(crate) use super::replies::{Invalidation, Key};
@@ -86,7 +86,7 @@ pub(crate) struct Tried {
     request: Submitted,
     args: Vec<u8>,
     calls: Option<Calls>,
-    has_run: bool,
+    may_have_read: bool,
     /// The byte range of the request's writes in the outcome.
     writes: Range<usize>,
 }
@@ -101,7 +101,7 @@ impl Tried {
     ) -> Tried {
         let mut packed = Vec::new();
         pack(if request.interest.tracks_reads { args } else { &args[..1] }, &mut packed);
-        Tried { has_run: has_run(request.spec, reply), request, args: packed, calls, writes }
+        Tried { may_have_read: may_have_read(request.spec, reply), request, args: packed, calls, writes }
     }
 }
 
@@ -206,14 +206,14 @@ impl Tracking {
         scripts: Option<Scripts>,
         keyspace: &Keyspace,
     ) {
-        self.end(request, args, has_run(request.spec, reply), scripts, keyspace);
+        self.end(request, args, may_have_read(request.spec, reply), scripts, keyspace);
     }
 
     fn end(
         &mut self,
         request: &Submitted,
         args: &[&[u8]],
-        has_run: bool,
+        may_have_read: bool,
         scripts: Option<Scripts>,
         keyspace: &Keyspace,
     ) {
@@ -226,7 +226,7 @@ impl Tracking {
         let (connection, changed) =
             (request.connection, self.author.take().map(|author| author.changed).unwrap_or_default());
         if request.interest.tracks_reads
-            && has_run
+            && may_have_read
             && let Some(mode) = self.modes.get(&connection)
         {
             let accesses = reported.or_else(|| calls.as_ref().map(Accesses::of));
@@ -275,7 +275,7 @@ impl Tracking {
     fn advance_to(&mut self, position: usize, keyspace: &Keyspace) {
         while let Some(done) = self.tried.pop_front_if(|next| next.writes.end <= position) {
             let (args, _) = unpack(&done.args).expect("this process packed the request");
-            self.end(&done.request, &args, done.has_run, done.calls.map(Scripts::Recorded), keyspace);
+            self.end(&done.request, &args, done.may_have_read, done.calls.map(Scripts::Recorded), keyspace);
         }
         if let Some(request) =
             self.tried.front().filter(|next| next.writes.start == position).map(|next| next.request.clone())
@@ -417,8 +417,8 @@ mod tests {
 
     /// Runs a request. Client 1 tracks what it reads.
     fn run(clients: &mut Clients, keyspace: &mut Keyspace, client: u64, line: &str) {
-        let (args, is_of_tracker) = (words(line), client == 1);
-        let interest = Interest { is_of_tracker, tracks_reads: is_of_tracker, shows_calls: None };
+        let (args, has_tracking_on) = (words(line), client == 1);
+        let interest = Interest { has_tracking_on, tracks_reads: has_tracking_on, shows_calls: None };
         let request = Submitted { interest, ..Submitted::of(client, &args) };
         clients.run(&request, &args, keyspace, |keyspace, reply| keyspace.write(request.spec, &args, reply));
     }
@@ -504,7 +504,7 @@ mod tests {
             ("evalsha x 0", "-ERR x\r\n", true),
         ] {
             assert_eq!(
-                has_run(look_up(&words(line)).expect("a command"), reply.as_bytes()),
+                may_have_read(look_up(&words(line)).expect("a command"), reply.as_bytes()),
                 expected,
                 "{line}: {reply}"
             );

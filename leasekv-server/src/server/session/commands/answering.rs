@@ -84,7 +84,7 @@ pub(super) fn answer(
         }
         Op::Reset => {
             caller.client.subscriptions.unsubscribe_all(caller.connection_id, shared.member());
-            latency::complete_slow_log(shared, Some(caller));
+            latency::add_clients_to_slow_log(shared, Some(caller));
             own::reset(caller.client, shared);
             caller.reply(|reply| reply.simple("RESET"));
         }
@@ -118,7 +118,7 @@ pub(super) fn answer(
             channels::run(caller, spec, &args[1..], shared)?;
         }
         Op::PubsubChannels | Op::PubsubNumpat | Op::PubsubNumsub | Op::PubsubShardchannels | Op::PubsubShardnumsub => {
-            caller.reply(|reply| channels::describe(spec, args, is_standalone, shared, reply));
+            caller.reply(|reply| channels::run_pubsub(spec, args, is_standalone, shared, reply));
         }
         Op::ScriptExists | Op::ScriptFlush | Op::ScriptKill | Op::ScriptLoad => scripts::answer(caller, args, shared),
 

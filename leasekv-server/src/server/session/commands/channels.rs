@@ -70,16 +70,16 @@ pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
 /// Runs a command that begins or ends subscriptions. Each channel or pattern gets its own reply.
 pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let Subscriptions { channels, patterns, shard_channels, bytes } = &mut caller.client.subscriptions;
-    let mut all = shared.keyspace().channels();
+    let mut registry = shared.keyspace().channels();
     // The replies count channels and patterns together, and shard channels by themselves.
-    let (others, changed, subscribers, topic): (_, _, _, fn(_) -> _) = match spec.op {
-        Op::Subscribe | Op::Unsubscribe => (patterns.len(), channels, &mut all.by_name, Topic::Channel),
-        Op::Psubscribe | Op::Punsubscribe => (channels.len(), patterns, &mut all.by_pattern, Topic::Pattern),
-        _ => (0, shard_channels, &mut all.by_shard_name, Topic::Shard),
+    let (others, subscribed, subscribers, topic): (_, _, _, fn(_) -> _) = match spec.op {
+        Op::Subscribe | Op::Unsubscribe => (patterns.len(), channels, &mut registry.by_name, Topic::Channel),
+        Op::Psubscribe | Op::Punsubscribe => (channels.len(), patterns, &mut registry.by_pattern, Topic::Pattern),
+        _ => (0, shard_channels, &mut registry.by_shard_name, Topic::Shard),
     };
     let mut replies = Vec::new();
     if subscribes(spec.op) {
-        let new = names.iter().filter(|name| !changed.contains(**name));
+        let new = names.iter().filter(|name| !subscribed.contains(**name));
         let added: usize = new.map(|name| name.len() + OVERHEAD_BYTES).sum();
         let limit = shared.settings.max_buffer_bytes;
         if names.iter().any(|name| name.len() > MAX_NAME_BYTES) || *bytes + added > limit {
@@ -90,29 +90,29 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
         }
         for name in names {
             let name = Arc::<[u8]>::from(*name);
-            if changed.insert(name.clone()) {
+            if subscribed.insert(name.clone()) {
                 *bytes += name.len() + OVERHEAD_BYTES;
                 subscribers.entry(name.clone()).or_default().insert(caller.connection_id);
             }
-            replies.push((Some(name), changed.len() + others));
+            replies.push((Some(name), subscribed.len() + others));
         }
     } else {
         let removed: Vec<Arc<[u8]>> = match names {
-            [] => changed.iter().cloned().collect(),
+            [] => subscribed.iter().cloned().collect(),
             _ => names.iter().map(|name| Arc::from(*name)).collect(),
         };
         for name in removed {
-            if changed.remove(&name) {
+            if subscribed.remove(&name) {
                 *bytes -= name.len() + OVERHEAD_BYTES;
                 leave(subscribers, &name, caller.connection_id);
             }
-            replies.push((Some(name), changed.len() + others));
+            replies.push((Some(name), subscribed.len() + others));
         }
         if replies.is_empty() {
             replies.push((None, others));
         }
     }
-    replies.iter().flat_map(|(name, _)| name).for_each(|name| all.note_change(|| topic(name.to_vec())));
+    replies.iter().flat_map(|(name, _)| name).for_each(|name| registry.note_change(|| topic(name.to_vec())));
     caller.client.reply_in_any_mode(caller.output, |reply| {
         for (name, count) in replies {
             reply.push(3);
@@ -125,29 +125,32 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
 }
 
 /// Runs the subcommands of `PUBSUB`. At the standalone port, they count the subscribers at all members.
-pub(super) fn describe(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared: &Shared, reply: &mut Reply<'_>) {
-    let (all, kind) = (shared.keyspace().channels(), ChannelKind::named_by(spec.op));
+pub(super) fn run_pubsub(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared: &Shared, reply: &mut Reply<'_>) {
+    let (registry, kind) = (shared.keyspace().channels(), ChannelKind::named_by(spec.op));
     match (spec.op, &args[2..]) {
         (Op::PubsubNumpat, _) => {
-            let others = all.patterns_elsewhere().take_while(|_| is_standalone).map(|(pattern, _)| pattern);
-            let others: BTreeSet<&[u8]> = others.filter(|pattern| !all.by_pattern.contains_key(*pattern)).collect();
-            reply.count(all.by_pattern.len() + others.len());
+            let others = registry.patterns_elsewhere().take_while(|_| is_standalone).map(|(pattern, _)| pattern);
+            let others: BTreeSet<&[u8]> =
+                others.filter(|pattern| !registry.by_pattern.contains_key(*pattern)).collect();
+            reply.count(registry.by_pattern.len() + others.len());
         }
         (Op::PubsubNumsub | Op::PubsubShardnumsub, names) => {
             reply.array(2 * names.len());
             for name in names {
                 let topic = kind.topic(name);
                 reply.bulk(name);
-                reply.count(all.own_count(&topic) + if is_standalone { all.count_elsewhere(&topic) } else { 0 });
+                reply.count(
+                    registry.own_count(&topic) + if is_standalone { registry.count_elsewhere(&topic) } else { 0 },
+                );
             }
         }
         (_, [_, _, ..]) => reply.error(&Error::wrong_subcommand(args)),
         (_, pattern) => {
-            let names = all
+            let names = registry
                 .named(kind)
                 .keys()
                 .map(|name| &**name)
-                .chain(all.channels_elsewhere(kind).take_while(|_| is_standalone));
+                .chain(registry.channels_elsewhere(kind).take_while(|_| is_standalone));
             let names: BTreeSet<&[u8]> = names.filter(|name| pattern.iter().all(|glob| matches(glob, name))).collect();
             reply.array(names.len());
             names.iter().for_each(|name| reply.bulk(name));
@@ -155,11 +158,12 @@ pub(super) fn describe(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared:
     }
 }
 
-/// Informs the subscribed clients that a new leader has replaced the member `before`.
+/// Publishes Sentinel's failover messages, which inform the subscribed clients that a new leader has replaced the
+/// member `before`.
 pub fn announce(before: Id, shared: &Shared) {
     for (channel, text) in sentinel::messages(before, shared) {
-        let mut all = shared.keyspace().channels();
-        all.announcements += usize::from(all.publish(channel.as_bytes(), text.as_bytes()) > 0);
+        let mut registry = shared.keyspace().channels();
+        registry.announcements += usize::from(registry.publish(channel.as_bytes(), text.as_bytes()) > 0);
     }
 }
 
@@ -171,19 +175,19 @@ pub fn announce(before: Id, shared: &Shared) {
 #[derive(Debug)]
 pub(crate) struct PushBudget {
     /// The value of `--max-buffers`.
-    room: usize,
+    max_bytes: usize,
     /// The memory that the output of all clients currently uses.
     used: usize,
-    /// Each client's fair share of `room`. It applies only once `used` exceeds `room`.
-    share: usize,
+    /// Each client's fair share of `max_bytes`. It applies only once `used` exceeds `max_bytes`.
+    fair_share: usize,
     /// The indices of the connections that must be closed, because they have missed a message.
     pub(crate) slow: BTreeSet<usize>,
 }
 
 impl PushBudget {
     pub(crate) fn new(connections: &Connections, settings: &Settings) -> PushBudget {
-        let (room, used) = (settings.max_buffer_bytes, connections.buffer_usage.replies);
-        PushBudget { room, used, share: room / connections.clients.max(1), slow: BTreeSet::new() }
+        let (max_bytes, used) = (settings.max_buffer_bytes, connections.buffer_usage.replies);
+        PushBudget { max_bytes, used, fair_share: max_bytes / connections.clients.max(1), slow: BTreeSet::new() }
     }
 
     /// Calls `write` to add a message to a client's output. If the client's unread messages then exceed a limit, its
@@ -200,7 +204,7 @@ impl PushBudget {
         }
         let (before, own, held) = (output.len(), output.own_len(), client.held_bytes());
         write(client, output);
-        let (after, step) = (output.len(), (self.share / 2).clamp(1, BURST_STEP_BYTES));
+        let (after, step) = (output.len(), (self.fair_share / 2).clamp(1, BURST_STEP_BYTES));
         let added = output.own_len() + client.held_bytes() - own - held;
         self.used += added;
         if before / step == after / step && self.excess(client, output, added).is_none() {
@@ -228,13 +232,14 @@ impl PushBudget {
             0 => client.invalidation_bytes.min(output.len()),
             _ => output.len() + client.finished_bytes(),
         };
-        // A long payload is stored once for all its subscribers. For the fair share, count only this client's fraction
-        // of it.
+        // A long payload is stored once for all its subscribers. `len` counts all of it, and `own_len` only this
+        // client's fraction. Subtracting their difference leaves that fraction, which is what counts towards the fair
+        // share.
         let own = unread.saturating_sub(output.len() - output.own_len());
         let limit = match unread > MAX_UNREAD_BYTES {
             true => format!("the limit is {MAX_UNREAD_BYTES}"),
-            false if self.used > self.room && own > self.share => {
-                format!("all clients together exceed --max-buffers of {}", self.room)
+            false if self.used > self.max_bytes && own > self.fair_share => {
+                format!("all clients together exceed --max-buffers of {}", self.max_bytes)
             }
             false => return None,
         };
@@ -244,38 +249,41 @@ impl PushBudget {
 
 /// Writes newly published messages to the subscribers' connections, and adds the connections' indices to `dirty`.
 /// Returns the indices of the connections that must be closed, because their unread messages take too much memory, or
-/// because a message for them was dropped before it got here.
+/// because the keyspace has dropped a notification for them. It does that if there are too many at once, or while this
+/// member catches up.
 pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
-    let (mut all, connections) = (shared.node.member.keyspace().channels(), &mut shared.connections);
+    let (mut registry, connections) = (shared.node.member.keyspace().channels(), &mut shared.connections);
     let mut budget = PushBudget::new(connections, &shared.settings);
-    for (number, reason) in std::mem::take(&mut all.missed) {
-        if let Some(client) = connections.by_id(number).and_then(Connection::client_mut) {
+    for (connection_id, reason) in std::mem::take(&mut registry.missed) {
+        if let Some(client) = connections.by_id(connection_id).and_then(Connection::client_mut) {
             client.closing_reason = Some(reason.to_string());
-            budget.slow.insert(Connections::index_of(number));
+            budget.slow.insert(Connections::index_of(connection_id));
         }
     }
     // Announcements are at the end of the queue, after all published messages.
-    let published = all.messages.len().saturating_sub(std::mem::take(&mut all.announcements));
-    for (position, (kind, channel, text)) in all.take_messages().enumerate() {
+    let published = registry.messages.len().saturating_sub(std::mem::take(&mut registry.announcements));
+    for (position, (kind, channel, text)) in registry.take_messages().enumerate() {
         let (is_announcement, is_event) =
             (position >= published, kind == ChannelKind::Ordinary && sentinel::is_event(&channel));
         // A long payload is encoded once, and each receiver's output holds a reference to it. A receiver is charged the
-        // payload's size divided by the current number of references. Create all references first, so that the first
-        // receiver is charged as little as the last.
+        // payload's size divided by the current number of references. That number is the `Arc`'s count at the moment of
+        // delivery. So create all references first. Otherwise the first receiver would be charged for the whole
+        // payload.
         let mut references = Vec::new();
         if text.len() >= MIN_SHARED_BYTES {
             let mut encoded = Vec::new();
             Reply::new(Protocol::Resp2, &mut encoded).bulk(&text);
-            references.resize(all.receivers_of(kind, &channel).count(), Arc::new(encoded));
+            references.resize(registry.receivers_of(kind, &channel).count(), Arc::new(encoded));
         }
-        // Count the whole payload as used now. In the loop, each receiver's part is subtracted again, because
-        // `PushBudget::deliver` adds it as part of that receiver's output.
-        let share = text.len().checked_div(references.len()).unwrap_or(0);
-        budget.used += share * references.len();
-        for (number, pattern) in all.receivers_of(kind, &channel) {
-            let shared_text = references.pop();
-            budget.used = budget.used.saturating_sub(share);
-            let Some(connection) = connections.by_id(number) else {
+        // The whole payload is in memory already, so count it now, before the first receiver is checked against the
+        // limit. `PushBudget::deliver` counts each receiver's part again. So the loop subtracts that part first, and
+        // the total stays the same.
+        let bytes_per_receiver = text.len().checked_div(references.len()).unwrap_or(0);
+        budget.used += bytes_per_receiver * references.len();
+        for (connection_id, pattern) in registry.receivers_of(kind, &channel) {
+            let payload = references.pop();
+            budget.used = budget.used.saturating_sub(bytes_per_receiver);
+            let Some(connection) = connections.by_id(connection_id) else {
                 continue;
             };
             // On Sentinel's event channels, clients of `--listen` get only this server's own announcements, so that a
@@ -293,7 +301,7 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
                 });
                 pattern.into_iter().chain([&*channel]).for_each(|word| reply.bulk(word));
             };
-            budget.deliver(connection, |client, output| match shared_text {
+            budget.deliver(connection, |client, output| match payload {
                 Some(text) => client.push_long_message(output, write_start, text),
                 None => client.push_message(output, |reply| {
                     write_start(reply);

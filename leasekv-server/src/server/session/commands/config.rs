@@ -109,7 +109,7 @@ pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Resu
             _ if ENCODINGS.iter().any(|(other, _)| is_named(other)) => continue,
             Some((events::SETTING_NAME, _)) => {
                 events::Setting::parse(value)?;
-                if databases::supports_version_5(shared) {
+                if databases::all_support_log_version_5(shared) {
                     continue;
                 }
                 "ERR CONFIG SET failed (possibly related to argument '%') - it needs an upgrade of all members, and none \

@@ -4,8 +4,8 @@
 //! The *log version* determines which commands and features the Raft log may contain. Once all members support a later
 //! version, the leader *switches* to it with a log entry. `--hold-version` postpones the switch.
 //!
-//! A new store starts at log version 1, which has only database 0. A store that was created as a single server gets
-//! more databases with version 2, and a cluster with version 5.
+//! A new store starts at log version 1, which has only database 0. If the store was created as a single server, version
+//! 2 adds the other databases. If it was created as a cluster, version 5 adds them.
 
 use super::caller::Caller;
 use crate::redis::database::{DATABASES, parse_number};
@@ -19,7 +19,7 @@ use crate::server::session::shared::Shared;
 /// - The store was created as a cluster, and has not switched to log version 5 yet.
 /// - The Raft log is held at log version 1 (`--hold-version`), for compatibility with the first release.
 pub(super) fn count(shared: &Shared) -> usize {
-    match !has_databases(shared) || is_held_back(shared) {
+    match !store_allows_databases(shared) || is_held_back(shared) {
         true => 1,
         false => DATABASES,
     }
@@ -36,15 +36,16 @@ pub(super) fn mode(shared: &Shared) -> &'static str {
 
 /// Whether all members support log version 5. If so, the leader switches to version 5 or later before it runs any
 /// request.
-pub(super) fn supports_version_5(shared: &Shared) -> bool {
+pub(super) fn all_support_log_version_5(shared: &Shared) -> bool {
     shared.member().stored_log_version().max(shared.node.peers.log_version()).has_databases()
 }
 
-/// Whether the store supports several databases. Before log version 5, only a store that was created as a single server
-/// does.
-fn has_databases(shared: &Shared) -> bool {
+/// Whether the way in which the store was created allows several databases. Before log version 5, it must have been
+/// created as a single server. Clients can select another database only if the log is also not [held
+/// back](is_held_back) at version 1.
+fn store_allows_databases(shared: &Shared) -> bool {
     let node = &shared.node;
-    if supports_version_5(shared) {
+    if all_support_log_version_5(shared) {
         return true;
     }
     match node.member.configuration() {
@@ -53,14 +54,14 @@ fn has_databases(shared: &Shared) -> bool {
     }
 }
 
-/// Whether this is a new cluster that has only database 0, but may soon have more. A new cluster switches to a log
-/// version with several databases once all members have connected to each other.
+/// Whether more databases are awaited: this is a new cluster that has only database 0, but may soon have more. A new
+/// cluster switches to a log version with several databases once all members have connected to each other.
 pub fn are_awaited(shared: &Shared) -> bool {
     let member = shared.member();
     member.keyspace().is_empty()
         && !member.has_upgraded_format()
         && !shared.settings.holds_version
-        && !has_databases(shared)
+        && !store_allows_databases(shared)
 }
 
 /// Whether a request should wait for a [new cluster's switch](are_awaited) to a later log version. This applies to a
@@ -88,8 +89,10 @@ pub(super) fn select(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -
     Ok(())
 }
 
-/// Returns an error if the request may flush a database, and the client's last `SELECT` was refused. Some libraries
-/// continue after a failed `SELECT`, and would empty database 0 instead of their own.
+/// Returns an error if the request may flush a database, and the client's last `SELECT` was refused while only database
+/// 0 existed. Some libraries continue after a failed `SELECT`, and would empty database 0 instead of their own. With
+/// all databases available, only an invalid number is refused. The connection then keeps its database and may flush it,
+/// as in Redis.
 pub fn flush_refusal(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
     if !client.is_in_wrong_database {
         return None;
@@ -108,7 +111,7 @@ pub fn flush_refusal(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<Err
 pub(in crate::server::session) fn is_forbidden_flush(spec: &Spec, args: &[&[u8]], shared: &Shared) -> bool {
     shared.member().keyspace().refuses_flushes() && {
         let (spec, args) = spec.inner(args);
-        spec.is_flush() || spec.op == Op::Eval && !supports_version_5(shared) && names_flush(args)
+        spec.is_flush() || spec.op == Op::Eval && !all_support_log_version_5(shared) && names_flush(args)
     }
 }
 
@@ -125,7 +128,9 @@ fn names_flush(args: &[&[u8]]) -> bool {
 /// If clients cannot use this database.
 pub(super) fn selected(args: &[&[u8]], shared: &Shared) -> Result<usize, Error> {
     let database = parse_number(args[1])?;
-    if database != 0 && !has_databases(shared) {
+    if database != 0 && !store_allows_databases(shared) {
+        // This is Redis's text, which clients recognize. Here the cause is the log version: from version 5 on, a
+        // cluster allows `SELECT`.
         return Err(Error::constant("ERR SELECT is not allowed in cluster mode"));
     }
     if database > 0 && is_held_back(shared) {

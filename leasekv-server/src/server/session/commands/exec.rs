@@ -28,7 +28,7 @@ use leasekv::consensus::Time;
 pub(super) fn run(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) -> Result<(), Error> {
     let mut transaction = transactions::end(caller.client)?;
     transaction.apply_new_rights(caller, shared);
-    let shown = shared.connections.monitors.are_present().then(|| monitor::queued_lines(caller, &transaction));
+    let shown = shared.connections.monitors.are_present().then(|| monitor::transaction_lines(caller, &transaction));
     // A `CLIENT TRACKING` or `CLIENT CACHING` inside the transaction may change tracking between two reads, but the
     // whole request has only one setting. Track all reads if any might need it: an extra invalidation is harmless,
     // while a missing one leaves a stale cache.
@@ -37,7 +37,7 @@ pub(super) fn run(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) -> Re
     let may_be_tracked = was_tracked || caller.client.has_changed_tracking;
     tracking::update_member(caller, shared);
     let mut interest = tracking::interest(caller.client, shared);
-    interest.tracks_reads |= may_be_tracked && interest.is_of_tracker;
+    interest.tracks_reads |= may_be_tracked && interest.has_tracking_on;
     let watches = caller.client.take_watches();
     let request = transaction.request(&watches);
     let submitted = request.and_then(|(spec, args)| match transaction.count() {
@@ -52,7 +52,7 @@ pub(super) fn run(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) -> Re
             let selected = Some(transaction.database());
             caller.client.next_database = selected.filter(|database| *database != caller.client.database);
             if let Some(lines) = shown {
-                monitor::show_queued(caller, lines, shared);
+                monitor::show_transaction(caller, lines, shared);
             }
         }
         Err(_) => transactions::unwatch_for(caller.client, &watches, &mut shared.node.member, now),

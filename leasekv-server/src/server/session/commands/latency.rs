@@ -18,7 +18,7 @@ const BAR_COLUMNS: u64 = 60;
 /// Fills in the timestamp and the client's address and name in new slow log entries, which at first have only a
 /// connection ID. Pass `caller` while a client is being served, because its connection is not in `shared.connections`
 /// then.
-pub(crate) fn complete_slow_log(shared: &Shared, caller: Option<&Caller<'_>>) {
+pub(crate) fn add_clients_to_slow_log(shared: &Shared, caller: Option<&Caller<'_>>) {
     shared.statistics().slow_log().complete(|id| {
         let own = caller.filter(|served| served.connection_id == id).map(|served| (served.from, &*served.client));
         let other = shared.connections.get(Connections::index_of(id)).filter(|connection| connection.id == id);
@@ -32,7 +32,7 @@ pub(crate) fn complete_slow_log(shared: &Shared, caller: Option<&Caller<'_>>) {
 }
 
 pub(super) fn slow_log(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &Shared) {
-    complete_slow_log(shared, Some(caller));
+    add_clients_to_slow_log(shared, Some(caller));
     let is_operator = caller.client.is_operator();
     caller.reply(|reply| shared.statistics().slow_log().answer_for(is_operator, spec, args, reply));
 }

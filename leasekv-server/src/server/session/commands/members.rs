@@ -9,9 +9,9 @@
 //! | `LIST` | a table of the members |
 //! | `JOIN address ticket id cluster` (the last two may be empty) | member ID, cluster ID and key hash seed, in hex |
 //! | `ADD new`, `REMOVE old`, `REPLACE old new` | a sentence for the operator |
-//! | `MOVE id address cluster`, from a learner that has received nothing | empty |
+//! | `MOVE id address cluster`, from a learner whose log is still empty | empty |
 //! | `CLAIM id address cluster`, from a learner with `--members` | a message for its log, once it is a voter |
-//! | `STATE`, from an empty server with `--members` | `member`, or `empty`, its address and its `--members` |
+//! | `STATE`, from an empty server with `--members` | either `member` or `empty ADDRESS MEMBERS` |
 //! | `SUCCESSOR` | the ID of a voter that could take over |
 //! | `TRANSFER id` | a sentence for the operator, once that member is the leader |
 //! | `CHECKPOINT id` | a line with the ID and the address of each member |
@@ -24,11 +24,13 @@
 //! `member verify` uses the last two requests to compare the members' keys. `CHECKPOINT` appends a checkpoint with the
 //! given ID to the log, and `DIGEST` queries one member's keys as of that checkpoint. Its `question` is `SUMMARY`, a
 //! comma-separated list of bucket numbers whose keys are to be listed, or `FORGET` to release the checkpoint. The reply
-//! is `busy` while the answer is being computed, and `applied` if the member does not have that checkpoint.
+//! is `busy` while the answer is being computed, and `applied` if the member does not have that checkpoint. The `INDEX`
+//! after `applied` is the member's last applied index, which shows whether the member may still reach the checkpoint.
 //!
-//! `CLAIM` asks for a vote: the learner replaces an unreachable member that has the same address, or else is added.
-//! `MOVE` changes a learner's address in the configuration. In both, `cluster` is the sender's cluster ID, which must
-//! match.
+//! With `CLAIM`, a learner asks to become a voter. It replaces an unreachable member that has the same address, or else
+//! is simply promoted. `MOVE` changes a learner's address in the configuration. A learner sends it if no entries have
+//! arrived from the leader, because it may have joined with a wrong address. In both, `cluster` is the sender's cluster
+//! ID, which must match.
 //!
 //! Terms:
 //!
@@ -60,7 +62,7 @@ pub(crate) const COMMAND: &str = "LEASEKV.MEMBER";
 pub(crate) const TRY_AGAIN: &str = "TRYAGAIN ";
 /// The maximum number of differing keys that `member verify` prints. It is also the maximum number of buckets that one
 /// `DIGEST` request lists.
-pub(crate) const MAX_NAMED: usize = 10;
+pub(crate) const MAX_LISTED_DIFFERENCES: usize = 10;
 
 /// The reply to `STATE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,11 +116,11 @@ impl fmt::Display for State {
 pub(crate) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) -> Result<(), Error> {
     let words = args[1..].iter().map(|arg| str::from_utf8(arg).unwrap_or_default());
     let member = shared.member();
-    let is_own = args.get(1).is_some_and(|request| request == b"DIGEST" || request == b"STATE");
-    let leader = member.leader().filter(|id| *id != member.id() && !is_own);
+    let is_about_this_server = args.get(1).is_some_and(|request| request == b"DIGEST" || request == b"STATE");
+    let leader = member.leader().filter(|id| *id != member.id() && !is_about_this_server);
     let answer = match leader.and_then(|id| member.address(id)) {
         Some(address) => Err(Error::moved(0, address)),
-        None => carry_out(&words.collect::<Vec<_>>(), shared).map_err(|unreached| match unreached {
+        None => carry_out(&words.collect::<Vec<_>>(), shared).map_err(|error| match error {
             GoalError::Waiting(mut reason) => {
                 for (id, problem) in shared.node.peers.unlinked_learners() {
                     let problem = problem.replace(char::is_control, " ");
@@ -136,14 +138,15 @@ pub(crate) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) 
 fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
     let invalid = || GoalError::Refused("syntax error".to_owned());
     let id = |text: &str| read_id(text).ok_or_else(invalid);
-    let new = |text: &str, old| match read_address(text) {
+    let learner_id = |text: &str, old| match read_address(text) {
         Some(address) => find(&address, old, &shared.node),
         None => id(text),
     };
+    // This server's cluster ID, in the form that requests use.
     let own = format!("{:032x}", shared.node.identity.cluster);
     // A server does not serve during its startup check, or after it has found that its data may be wrong. It then
-    // refuses most requests. `REMOVE` is allowed for this case: a learner reports a sole voter's directory as outdated,
-    // which stops that voter, and the operator wants to remove the learner.
+    // refuses most requests. `REMOVE` is allowed, because it can be the remedy. A sole voter stops serving if a learner
+    // reports the voter's directory as outdated. The operator must then be able to remove that learner.
     if shared.node.standing != Standing::Serving && !matches!(words, ["STATE" | "LIST" | "REMOVE", ..]) {
         let (address, reason) = (shared.node.peers.own_address(), shared.node.problem().unwrap_or_default());
         return Err(GoalError::Waiting(format!("the server at {address} says: {reason}")));
@@ -154,7 +157,7 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
         }
         ["MOVE", learner, address, _] => {
             let address = read_address(address).ok_or_else(invalid)?;
-            check_growth(&address, shared).map_err(GoalError::Refused)?;
+            check_connectivity(&address, shared).map_err(GoalError::Refused)?;
             let node = &mut shared.node;
             node.member.move_learner(id(learner)?, &address, &node.peers)?;
             return Ok(String::new());
@@ -184,7 +187,7 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
                 )));
             }
             let address = read_address(address).ok_or_else(invalid)?;
-            check_growth(&address, shared).map_err(GoalError::Refused)?;
+            check_connectivity(&address, shared).map_err(GoalError::Refused)?;
             Goal::Join {
                 id: (!wanted.is_empty()).then(|| id(wanted)).transpose()?,
                 address,
@@ -194,13 +197,13 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
         ["CLAIM", learner, address, _] => {
             let (learner, Node { member, peers, .. }) = (id(learner)?, &shared.node);
             match member.configuration() {
-                Some(present) => Goal::of_claim(learner, address, present, |id| member.health(id, peers))?,
+                Some(present) => Goal::for_promotion_request(learner, address, present, |id| member.health(id, peers))?,
                 None => Goal::Add(learner),
             }
         }
-        ["ADD", learner] => Goal::Add(new(learner, None)?),
+        ["ADD", learner] => Goal::Add(learner_id(learner, None)?),
         ["REMOVE", old] => Goal::Remove(id(old)?),
-        ["REPLACE", old, learner] => Goal::Replace { old: id(old)?, new: new(learner, read_id(old))? },
+        ["REPLACE", old, learner] => Goal::Replace { old: id(old)?, new: learner_id(learner, read_id(old))? },
         _ => return Err(invalid()),
     };
     let node = &mut shared.node;
@@ -217,7 +220,8 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
 fn checkpoint(id: u64, node: &mut Node) -> Result<String, GoalError> {
     let lacks_checkpoints =
         !node.member.keyspace().clock().log_version().max(node.peers.log_version()).has_checkpoints();
-    // Refuse only at a leader that has applied its log. Any other member may not know the current log version yet.
+    // Refuse only at a leader that has caught up since it started, which is when its staleness becomes known. Any other
+    // member may not know the current log version yet.
     if lacks_checkpoints && node.member.is_leader() && node.staleness().is_some() {
         return Err(GoalError::Refused(
             "the cluster's data format has no checkpoints yet, at which members could be compared. It switches once all members \
@@ -245,7 +249,7 @@ fn digest(member: Id, id: u64, question: &str, node: &mut Node) -> Result<String
         }
         "SUMMARY" => Question::Summary,
         buckets => {
-            let buckets = buckets.splitn(MAX_NAMED, ',').map(|bucket| bucket.parse().ok());
+            let buckets = buckets.splitn(MAX_LISTED_DIFFERENCES, ',').map(|bucket| bucket.parse().ok());
             let buckets = buckets.collect::<Option<_>>();
             Question::List(buckets.ok_or_else(|| GoalError::Refused("syntax error".to_owned()))?)
         }
@@ -253,7 +257,8 @@ fn digest(member: Id, id: u64, question: &str, node: &mut Node) -> Result<String
     match node.checkpoints.ask(id, question) {
         Some((index, Some(answer))) => Ok(format!("ready {} {answer}", index.0)),
         Some((index, None)) => Ok(format!("busy {}", index.0)),
-        // A member that is receiving its first snapshot is not ready, but has a leader.
+        // The checkpoint is missing. If the member has a leader, report how far it has applied the log. That includes a
+        // member which serves no clients yet, because it is receiving its first snapshot.
         None if node.member.leader().is_some() => Ok(format!("applied {}", node.member.stats().applied.0)),
         None => Err(GoalError::Waiting(node.problem().unwrap_or_default())),
     }
@@ -283,7 +288,7 @@ fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, GoalError> {
 }
 
 /// Checks that this server and a new member at `address` can connect to each other.
-fn check_growth(address: &str, shared: &Shared) -> Result<(), String> {
+fn check_connectivity(address: &str, shared: &Shared) -> Result<(), String> {
     let own = shared.node.peers.own_address();
     if shared.settings.tls.as_ref().is_some_and(|files| files.authorities.is_none()) {
         Err(format!(

@@ -42,7 +42,7 @@ const MAX_HOLD: Duration = Duration::from_secs(1);
 const MAX_HELD_BYTES: usize = 16 << 20;
 
 /// Redis' reply to a monitor that reads or writes keys.
-pub(crate) const NO_KEYS: Error = Error::constant("ERR Replica can't interact with the keyspace");
+pub(crate) const KEY_ACCESS_FORBIDDEN: Error = Error::constant("ERR Replica can't interact with the keyspace");
 
 /// Turns `MONITOR` mode on or off for the caller.
 pub(super) fn switch(is_on: bool, caller: &mut Caller<'_>, shared: &mut Shared) {
@@ -63,7 +63,7 @@ pub(crate) fn show_request(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]],
 }
 
 /// Encodes the lines for the commands of a transaction.
-pub(crate) fn queued_lines(caller: &Caller<'_>, transaction: &Transaction) -> Vec<Vec<u8>> {
+pub(crate) fn transaction_lines(caller: &Caller<'_>, transaction: &Transaction) -> Vec<Vec<u8>> {
     let Ok((_, request)) = transaction.request(&[]) else { return Vec::new() };
     let (mut database, mut lines) = (caller.client.database, Vec::new());
     for (_, args) in commands(&request) {
@@ -79,7 +79,7 @@ pub(crate) fn queued_lines(caller: &Caller<'_>, transaction: &Transaction) -> Ve
 }
 
 /// Shows the lines of the transaction that the caller has just submitted, once it has run.
-pub(crate) fn show_queued(caller: &mut Caller<'_>, lines: Vec<Vec<u8>>, shared: &mut Shared) {
+pub(crate) fn show_transaction(caller: &mut Caller<'_>, lines: Vec<Vec<u8>>, shared: &mut Shared) {
     if !lines.is_empty() {
         let transaction = (caller.client.observe_transaction(), shared.node.now());
         show_own(lines.into(), Some(transaction), caller, shared);

@@ -38,7 +38,7 @@ pub(crate) fn interest(client: &Client, shared: &Shared) -> Interest {
         !options.is_broadcast() && if options.has_caching_override { !options.is_opt_out } else { !options.is_opt_in }
     };
     Interest {
-        is_of_tracker: client.tracking.is_some(),
+        has_tracking_on: client.tracking.is_some(),
         tracks_reads: client.tracking.as_deref().is_some_and(tracks_reads),
         shows_calls: shared.connections.monitors.are_present().then(|| client.viewers()),
     }

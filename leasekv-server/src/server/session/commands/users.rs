@@ -62,7 +62,7 @@ pub(super) fn log_in(caller: &mut Caller<'_>, name: &[u8], password: &[u8], shar
         }
         // New slow log entries have only a connection ID, and who may see them depends on the client's user. So
         // complete them before the user changes.
-        latency::complete_slow_log(shared, Some(caller));
+        latency::add_clients_to_slow_log(shared, Some(caller));
     }
     let of_members = shared.settings.password.as_ref().filter(|_| has_port_password && !client.is_standalone);
     caller.client.login_password = of_members.and_then(|passwords| passwords.position_of(password));

@@ -9,7 +9,7 @@
 use std::fmt;
 use std::ops::ControlFlow;
 
-use super::moment::Stamp;
+use super::moment::UnixTime;
 use super::timeline::{Event, Timeline};
 use leasekv::consensus::Index;
 
@@ -18,9 +18,9 @@ use leasekv::consensus::Index;
 pub(super) struct Range {
     pub first: Index,
     pub last: Index,
-    /// The wall-clock times at which the range begins and ends; `Stamp::NONE` if no time is known.
-    from: Stamp,
-    to: Stamp,
+    /// The wall-clock times at which the range begins and ends; `UnixTime::NONE` if no time is known.
+    from: UnixTime,
+    to: UnixTime,
 }
 
 /// The ranges that a history covers, and the reasons why it covers no more.
@@ -56,7 +56,7 @@ impl Coverage {
                 self.ranges.push(Range { first: index, last: index, from: stamp, to: stamp });
                 self.unreachable = None;
             }
-            Event::Entry(step) if !step.is_reachable => _ = self.unreachable.get_or_insert(step.index),
+            Event::Entry(step) if !step.can_rebuild_keys => _ = self.unreachable.get_or_insert(step.index),
             Event::Entry(step) if !step.is_committed => _ = self.unconfirmed.get_or_insert(step.index),
             Event::Entry(step) => match self.ranges.last_mut() {
                 None => {
@@ -64,7 +64,7 @@ impl Coverage {
                 }
                 Some(range) => {
                     (range.last, range.to) = (step.index, step.stamp);
-                    if range.from == Stamp::NONE {
+                    if range.from == UnixTime::NONE {
                         range.from = step.stamp;
                     }
                 }
@@ -91,7 +91,7 @@ impl fmt::Display for Coverage {
                 write!(f, "\n  {}", gap(end, *first))?;
             }
             write!(f, "\n  --until {} to {}", first.next().0, last.next().0)?;
-            if *to != Stamp::NONE {
+            if *to != UnixTime::NONE {
                 write!(f, " ({from} to {to})")?;
             }
         }
@@ -116,9 +116,16 @@ mod tests {
 
     #[test]
     fn the_ranges_are_named_by_the_values_of_until() {
-        let entry = |index, is_committed, is_reachable| {
+        let entry = |index, is_committed, can_rebuild_keys| {
             let (index, payload) = (Index(index), &Payload::Noop);
-            Event::Entry(Step { index, stamp: Stamp::NONE, payload, is_committed, is_reachable, is_sole_voter: false })
+            Event::Entry(Step {
+                index,
+                stamp: UnixTime::NONE,
+                payload,
+                is_committed,
+                can_rebuild_keys,
+                is_sole_voter: false,
+            })
         };
         let mut coverage = Coverage { ranges: Vec::new(), unconfirmed: None, unreachable: None, flaws: Vec::new() };
         let events = [entry(1, true, true), entry(2, true, true), entry(5, true, false), entry(6, true, false)];
@@ -128,7 +135,7 @@ mod tests {
             "\n  --until 1 to 3\n  a gap: the entries 3 to 4 are missing, and no snapshot follows"
         );
         let events = [
-            Event::Snapshot(Index(7), Stamp::NONE),
+            Event::Snapshot(Index(7), UnixTime::NONE),
             entry(8, true, true),
             entry(9, false, true),
             entry(10, false, true),

@@ -12,7 +12,7 @@ use std::io::{self, BufWriter, ErrorKind, Write};
 use std::ops::ControlFlow::{Break, Continue};
 
 use super::coverage::{Coverage, gap};
-use super::moment::{Moment, Stamp};
+use super::moment::{Moment, UnixTime};
 use super::print_message;
 use super::timeline::{Event, Step, Timeline};
 use crate::member::batch::Record;
@@ -73,18 +73,18 @@ pub(super) fn count_writes(timeline: &Timeline, before: Index, last: Index) -> u
 #[derive(Clone, Copy, Debug)]
 struct Range {
     indexes: (Index, Index),
-    times: (Stamp, Stamp),
+    times: (UnixTime, UnixTime),
 }
 
 impl Range {
-    const ALL: Range = Range { indexes: (Index(1), Index(u64::MAX)), times: (Stamp::NONE, Stamp(u64::MAX)) };
+    const ALL: Range = Range { indexes: (Index(1), Index(u64::MAX)), times: (UnixTime::NONE, UnixTime(u64::MAX)) };
 
     fn read(since: Option<&str>, until: Option<&str>) -> Result<Range, String> {
         let mut range = Range::ALL;
         match since.map(|text| Moment::read("since", text)).transpose()? {
             Some(Moment::Index(index)) => range.indexes.0 = index,
             Some(Moment::Time(time)) => range.times.0 = time,
-            Some(Moment::Now) => range.times.0 = Stamp::now(),
+            Some(Moment::Now) => range.times.0 = UnixTime::now(),
             None => {}
         }
         match until.map(|text| Moment::read("until", text)).transpose()? {
@@ -99,7 +99,7 @@ impl Range {
     }
 
     /// Whether any of the entries from `first` through `last` may be in the range.
-    fn overlaps(self, first: (Index, Stamp), last: (Index, Stamp)) -> bool {
+    fn overlaps(self, first: (Index, UnixTime), last: (Index, UnixTime)) -> bool {
         first.0 <= self.indexes.1 && last.0 >= self.indexes.0 && first.1 <= self.times.1 && last.1 >= self.times.0
     }
 }
@@ -108,7 +108,7 @@ struct Listing<W: Write> {
     to: BufWriter<W>,
     range: Range,
     /// The last entry or snapshot so far.
-    last: (Index, Stamp),
+    last: (Index, UnixTime),
     /// The concatenated parts of an outcome whose last part has not been read yet. `parts` counts them.
     outcome: Vec<u8>,
     parts: u64,
@@ -117,7 +117,14 @@ struct Listing<W: Write> {
 
 impl<W: Write> Listing<W> {
     fn new(to: W, range: Range, start: Index) -> Self {
-        Listing { to: BufWriter::new(to), range, last: (start, Stamp::NONE), outcome: Vec::new(), parts: 0, lines: 0 }
+        Listing {
+            to: BufWriter::new(to),
+            range,
+            last: (start, UnixTime::NONE),
+            outcome: Vec::new(),
+            parts: 0,
+            lines: 0,
+        }
     }
 
     fn add(&mut self, event: Event<'_>) -> io::Result<()> {
@@ -127,9 +134,10 @@ impl<W: Write> Listing<W> {
                 let (Index(index), (since, until)) = (step.index, self.range.times);
                 // `side` ranks a time: earlier than the range, inside it, or later than it. If the rank drops from one
                 // entry to the next, the wall clock was set back across a limit of the range. The selected entries are
-                // then not contiguous. After a gap (`!is_reachable`), times are only estimates, so there is no warning.
+                // then not contiguous. After a gap (`!can_rebuild_keys`), times are only estimates, so there is no
+                // warning.
                 let side = |stamp| (stamp >= since, stamp > until);
-                if step.is_reachable && side(step.stamp) < side(self.last.1) {
+                if step.can_rebuild_keys && side(step.stamp) < side(self.last.1) {
                     self.remark(&format!(
                         "warning: the time steps back at entry {index}, so writes may be missing here"
                     ))?;
@@ -143,7 +151,7 @@ impl<W: Write> Listing<W> {
 
     /// Records `next` as the current position. If the previous position is earlier than `before`, the entries between
     /// them are missing, and the gap is reported if it overlaps the range.
-    fn advance(&mut self, before: Index, next: (Index, Stamp)) -> io::Result<()> {
+    fn advance(&mut self, before: Index, next: (Index, UnixTime)) -> io::Result<()> {
         let (last, stamp) = std::mem::replace(&mut self.last, next);
         if before <= last {
             return Ok(());

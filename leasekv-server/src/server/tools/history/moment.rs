@@ -24,14 +24,14 @@ const MONTHS: &str = "january february march april may june july august septembe
 
 /// A Unix time in milliseconds. It is shown like `2030-01-31T14:05:00.000Z`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Stamp(pub u64);
+pub(super) struct UnixTime(pub u64);
 
-impl Stamp {
-    /// No time is known, because no entry so far has carried a wall-clock time.
-    pub(super) const NONE: Stamp = Stamp(0);
+impl UnixTime {
+    /// The value that stands for an unknown time. An entry has it if no entry up to it carries a wall-clock time.
+    pub(super) const NONE: UnixTime = UnixTime(0);
 
-    pub(super) fn now() -> Stamp {
-        Stamp(machine::unix_time().as_millis() as u64)
+    pub(super) fn now() -> UnixTime {
+        UnixTime(machine::unix_time().as_millis() as u64)
     }
 
     fn timestamp(self) -> Option<Timestamp> {
@@ -39,7 +39,7 @@ impl Stamp {
     }
 }
 
-impl fmt::Display for Stamp {
+impl fmt::Display for UnixTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.timestamp() {
             Some(time) => write!(f, "{time:.3}"),
@@ -52,7 +52,7 @@ impl fmt::Display for Stamp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Moment {
     Index(Index),
-    Time(Stamp),
+    Time(UnixTime),
     /// The end of the log.
     Now,
 }
@@ -60,7 +60,7 @@ pub(super) enum Moment {
 impl Moment {
     /// Parses the value of the option `name`. Relative and local times use this machine's clock and time zone.
     pub(super) fn read(name: &str, text: &str) -> Result<Moment, String> {
-        let now = Stamp::now().timestamp().unwrap_or_default();
+        let now = UnixTime::now().timestamp().unwrap_or_default();
         let parsed = Moment::parse(text, now, TimeZone::try_system().ok().as_ref());
         parsed.map_err(|problem| format!("--{name} {:?}: {problem}", excerpt(text, 80)))
     }
@@ -75,11 +75,11 @@ impl Moment {
             return index.map(|index| Moment::Index(Index(index))).ok_or_else(|| EXPECTED.to_owned());
         } else if let Some(seconds) = text.strip_prefix('@') {
             Timestamp::strptime("%s%.f", seconds).ok()
-        } else if let Some(length) = text.strip_suffix("ago").or(text.strip_prefix('-'))
+        } else if let Some(duration_text) = text.strip_suffix("ago").or(text.strip_prefix('-'))
             // America/Chicago ends with "ago", too.
             && !text.contains('/')
         {
-            before(now, &length.trim().replace(" and ", " "))
+            before(now, &duration_text.trim().replace(" and ", " "))
         } else if let Ok(time) = text.parse() {
             if text.contains('[') && text.parse::<Zoned>().is_err() && !jiff::tz::db().is_definitively_empty() {
                 return Err(
@@ -90,17 +90,17 @@ impl Moment {
         } else {
             Some(Fields::read(&text).ok_or(EXPECTED)?.resolve(now, local)?)
         };
-        Ok(Moment::Time(Stamp(time.ok_or(EXPECTED)?.as_millisecond().try_into().unwrap_or(0))))
+        Ok(Moment::Time(UnixTime(time.ok_or(EXPECTED)?.as_millisecond().try_into().unwrap_or(0))))
     }
 }
 
 /// Subtracts a duration such as `10m`, `1 hour 30 minutes` or `a day` from `now`.
-fn before(now: Timestamp, length: &str) -> Option<Timestamp> {
-    if let Some(duration) = read_duration(length) {
+fn before(now: Timestamp, duration_text: &str) -> Option<Timestamp> {
+    if let Some(duration) = read_duration(duration_text) {
         return now.checked_sub(duration).ok();
     }
-    let one = length.strip_prefix("a ").or(length.strip_prefix("an ")).map(|unit| format!("1 {unit}"));
-    let span = one.as_deref().unwrap_or(length).parse::<Span>().ok().filter(|span| !span.is_negative())?;
+    let one = duration_text.strip_prefix("a ").or(duration_text.strip_prefix("an ")).map(|unit| format!("1 {unit}"));
+    let span = one.as_deref().unwrap_or(duration_text).parse::<Span>().ok().filter(|span| !span.is_negative())?;
     Some(now.to_zoned(TimeZone::UTC).checked_sub(span).ok()?.timestamp())
 }
 
@@ -404,7 +404,7 @@ mod tests {
                 .collect();
         let mut rng = StdRng::seed_from_u64(1);
         for _ in 0..5_000 {
-            let stamp = Stamp(rng.random_range(0..1 << 42));
+            let stamp = UnixTime(rng.random_range(0..1 << 42));
             assert_eq!(parse(&stamp.to_string()), Ok(Moment::Time(stamp)));
             let count = rng.random_range(1..8);
             let text: String = (0..count).map(|_| pieces[rng.random_range(0..pieces.len())]).collect();

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::coverage::Coverage;
 use super::listing::count_writes;
-use super::moment::{Moment, Stamp};
+use super::moment::{Moment, UnixTime};
 use super::print_message;
 use super::timeline::{Event, Step, Timeline};
 use crate::member::run_without_replies;
@@ -103,7 +103,7 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
             timeline.flaws.iter().chain(&flaws).for_each(|flaw| print_message(&format!("warning: {flaw}")));
             dropped.iter().for_each(|text| print_message(text));
             warn_of_later_writes(&timeline, &settings.skipped_entries, index);
-            print_message(&summary(index, Stamp(keys.clock().unix_ms())));
+            print_message(&summary(index, UnixTime(keys.clock().unix_ms())));
             position.remark.iter().for_each(|remark| print_message(remark));
             return Ok(Rewound { keys, identity: timeline.identity, index });
         }
@@ -129,10 +129,10 @@ fn warn_of_later_writes(timeline: &Timeline, skipped: &BTreeSet<Index>, last: In
     }
 }
 
-fn summary(last: Index, stamp: Stamp) -> String {
+fn summary(last: Index, stamp: UnixTime) -> String {
     let text = format!("this backup has the keys as they were before entry {}", last.next().0);
     match stamp {
-        Stamp::NONE => text,
+        UnixTime::NONE => text,
         _ => format!("{text}; its last entry is {}, written at {stamp}", last.0),
     }
 }
@@ -178,7 +178,7 @@ pub(super) fn find_index(timeline: &Timeline, last: Index) -> LogPosition {
     let position = timeline.walk(timeline.start(last), |event| match event {
         Event::Snapshot(index, _) if index == last => Break(covered()),
         Event::Snapshot(index, _) if index > last => Break(LogPosition::default()),
-        Event::Entry(step) if !step.is_reachable => Break(LogPosition::default()),
+        Event::Entry(step) if !step.can_rebuild_keys => Break(LogPosition::default()),
         Event::Entry(step) if step.index >= last && step.is_committed => Break(covered()),
         Event::Entry(step) if step.index >= last => {
             Break(LogPosition { awaited: Some(last), ..LogPosition::default() })
@@ -190,7 +190,7 @@ pub(super) fn find_index(timeline: &Timeline, last: Index) -> LogPosition {
 
 /// Rejects `time` if the entries' times cross it more than once, which happens when the wall clock is set back. The log
 /// does not show which of those times were wrong.
-fn check_crossings(timeline: &Timeline, time: Stamp) -> Result<(), String> {
+fn check_crossings(timeline: &Timeline, time: UnixTime) -> Result<(), String> {
     let (mut is_later, mut crossings) = (false, Vec::new());
     timeline.walk(Index::ZERO, |event| {
         if let Event::Snapshot(Index(index), stamp) | Event::Entry(Step { index: Index(index), stamp, .. }) = event
@@ -213,9 +213,9 @@ fn check_crossings(timeline: &Timeline, time: Stamp) -> Result<(), String> {
 
 /// Finds the entry before the first one whose time is later than `time`. `is_complete` means that the files are the
 /// member's own directory and not a copy, so the member has no later entries.
-fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> LogPosition {
+fn find_time(timeline: &Timeline, time: UnixTime, is_complete: bool) -> LogPosition {
     // The last entry so far, if the keys after it can be rebuilt, and its time.
-    let (mut last, mut stamp) = (None, Stamp::NONE);
+    let (mut last, mut stamp) = (None, UnixTime::NONE);
     // The index and time of the first entry that is left out, if that time is later than this machine's clock.
     let mut in_future = None;
     let (mut is_committed, mut is_sole_voter, mut first_at_time) = (true, false, None);
@@ -230,11 +230,12 @@ fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> LogPosition
                 (last, stamp, is_sole_voter) = (Some(index), at, timeline.is_sole_voter_at(index))
             }
             Event::Entry(step) if step.stamp > time => {
-                in_future = (step.stamp > Stamp::now()).then_some((step.index.0, step.stamp));
-                return Break(step.is_reachable && stamp != Stamp::NONE);
+                in_future = (step.stamp > UnixTime::now()).then_some((step.index.0, step.stamp));
+                return Break(step.can_rebuild_keys && stamp != UnixTime::NONE);
             }
             Event::Entry(step) => {
-                (last, stamp, is_committed) = (step.is_reachable.then_some(step.index), step.stamp, step.is_committed);
+                (last, stamp, is_committed) =
+                    (step.can_rebuild_keys.then_some(step.index), step.stamp, step.is_committed);
                 is_sole_voter = step.is_sole_voter;
                 first_at_time = first_at_time.or((stamp == time && has_writes(&step)).then_some(step.index));
             }
@@ -251,7 +252,7 @@ fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> LogPosition
     match later {
         Some(true) if is_committed => LogPosition { last, awaited: None, remark },
         Some(true) => LogPosition { awaited: last, ..LogPosition::default() },
-        None if time > Stamp::now() || stamp == Stamp::NONE => LogPosition::default(),
+        None if time > UnixTime::now() || stamp == UnixTime::NONE => LogPosition::default(),
         // A sole voter appends nothing while it is idle, so its last entry is still current. In a larger cluster, the
         // other members may have committed more, so wait for a later entry.
         None if is_complete && is_sole_voter => LogPosition { last, awaited: None, remark },
@@ -266,7 +267,7 @@ fn find_end(timeline: &Timeline) -> LogPosition {
     timeline.walk(timeline.start(Index(u64::MAX)), |event| {
         match event {
             Event::Snapshot(index, _) => position.last = Some(index),
-            Event::Entry(step) if !step.is_reachable => position = LogPosition::default(),
+            Event::Entry(step) if !step.can_rebuild_keys => position = LogPosition::default(),
             Event::Entry(step) if step.is_committed => position.last = Some(step.index),
             Event::Entry(step) if has_writes(&step) => position.awaited = Some(step.index),
             Event::Entry(_) => {}
@@ -306,7 +307,7 @@ pub(super) fn rebuild(
     let mut found = Found::default();
     let is_reached = timeline.walk(start, |event| match event {
         Event::Snapshot(index, _) if index != start || start == last => Break(index == start),
-        Event::Entry(step) if !(step.is_reachable && step.is_committed) => Break(false),
+        Event::Entry(step) if !(step.can_rebuild_keys && step.is_committed) => Break(false),
         Event::Entry(step) => {
             if step.index <= last {
                 found.note(step.index, step.payload, skipped);
@@ -379,9 +380,9 @@ mod tests {
     fn a_moment_has_only_committed_entries_and_includes_those_of_its_very_time() {
         let (_data, timeline) = stored(false, &[(1, &[100, 200, 999], 1), (3, &[300, 400], 3)]);
         assert_eq!([2, 3, 4, 5].map(|it| indexes(find_index(&timeline, Index(it)))), [[2, 0], [3, 0], [0, 4], [0, 0]]);
-        let positions = [99, 199, 200, 399, 400].map(|ms| indexes(find_time(&timeline, Stamp(ms), true)));
+        let positions = [99, 199, 200, 399, 400].map(|ms| indexes(find_time(&timeline, UnixTime(ms), true)));
         assert_eq!(positions, [[0, 0], [1, 0], [2, 0], [3, 0], [0, 4]]);
-        assert_eq!((indexes(find_end(&timeline)), check_crossings(&timeline, Stamp(500))), ([3, 4], Ok(())));
+        assert_eq!((indexes(find_end(&timeline)), check_crossings(&timeline, UnixTime(500))), ([3, 4], Ok(())));
         let keys = |last, skipped: &[u64]| {
             let rebuilt =
                 rebuild(&timeline, Index(last), &skipped.iter().copied().map(Index).collect(), &mut Vec::new());
@@ -398,11 +399,11 @@ mod tests {
         let (_data, timeline) = stored(true, &[(1, &[100, 300, 200, 400], 0)]);
         let positions = [(500, true), (500, false), (u64::MAX, true)];
         assert_eq!(
-            positions.map(|(ms, is_complete)| indexes(find_time(&timeline, Stamp(ms), is_complete))[0]),
+            positions.map(|(ms, is_complete)| indexes(find_time(&timeline, UnixTime(ms), is_complete))[0]),
             [4, 0, 0]
         );
         assert_eq!(
-            [199, 200, 299, 300].map(|ms| check_crossings(&timeline, Stamp(ms)).is_ok()),
+            [199, 200, 299, 300].map(|ms| check_crossings(&timeline, UnixTime(ms)).is_ok()),
             [true, false, false, true]
         );
     }

@@ -23,7 +23,7 @@ use std::fs;
 use std::ops::ControlFlow::{self, Continue};
 use std::path::Path;
 
-use super::moment::Stamp;
+use super::moment::UnixTime;
 use crate::member::{self, Batch};
 use crate::redis::keyspace::Clock;
 use crate::redis::{Keyspace, unpack};
@@ -68,7 +68,7 @@ struct Snapshot {
 pub(super) enum Event<'a> {
     /// A snapshot of the keys after this index, with its time. It is yielded only where the preceding entries do not
     /// already lead to that state: at the start of a walk, or after a gap.
-    Snapshot(Index, Stamp),
+    Snapshot(Index, UnixTime),
     Entry(Step<'a>),
     /// A message that says why a part of the log cannot be read.
     Flaw(&'a str),
@@ -79,13 +79,13 @@ pub(super) enum Event<'a> {
 pub(super) struct Step<'a> {
     pub index: Index,
     /// The entry's wall-clock time. An entry that carries no time gets that of the previous entry.
-    pub stamp: Stamp,
+    pub stamp: UnixTime,
     pub payload: &'a Payload<Batch>,
     /// True if the entry is known to be committed. It can be false only at the tail of the log.
     pub is_committed: bool,
     /// Whether all entries since a snapshot or since the beginning of the log are present, so that the keys after this
     /// entry can be rebuilt.
-    pub is_reachable: bool,
+    pub can_rebuild_keys: bool,
     /// Whether the member is the only voter after this entry.
     pub is_sole_voter: bool,
 }
@@ -159,7 +159,7 @@ impl Timeline {
             ahead: &self.snapshots[self.snapshots.partition_point(|it| it.index < start)..],
             last: Index::ZERO,
             clock: Clock::default(),
-            is_reachable: true,
+            can_rebuild_keys: true,
             is_sole_voter: self.is_sole_voter(None),
             frame: None,
             pending: VecDeque::new(),
@@ -212,7 +212,7 @@ struct Walk<'t, V> {
     /// The index of the last entry or snapshot that was passed.
     last: Index,
     clock: Clock,
-    is_reachable: bool,
+    can_rebuild_keys: bool,
     is_sole_voter: bool,
     /// The number of the frame that is being read.
     frame: Option<u64>,
@@ -337,7 +337,7 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
             return Continue(());
         }
         if before > self.last {
-            (self.is_reachable, self.is_sole_voter) = (false, false);
+            (self.can_rebuild_keys, self.is_sole_voter) = (false, false);
             // Entries carry *log time*, the cluster's own clock, and only some of them also say which wall-clock time
             // that corresponds to. The entries that are missing here may have changed the offset between the two
             // clocks. The best estimate is the offset in the next snapshot.
@@ -351,8 +351,9 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
             Payload::Noop => {}
         }
         self.last = index;
-        let (stamp, is_reachable, is_sole_voter) = (Stamp(self.clock.unix_ms()), self.is_reachable, self.is_sole_voter);
-        (self.visit)(Event::Entry(Step { index, stamp, payload, is_committed, is_reachable, is_sole_voter }))
+        let (stamp, can_rebuild_keys, is_sole_voter) =
+            (UnixTime(self.clock.unix_ms()), self.can_rebuild_keys, self.is_sole_voter);
+        (self.visit)(Event::Entry(Step { index, stamp, payload, is_committed, can_rebuild_keys, is_sole_voter }))
     }
 
     /// Moves past the snapshots up to the index `through`. A snapshot is handed to `visit` only if the entries so far
@@ -362,10 +363,10 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
             && snapshot.index <= through
         {
             self.ahead = later;
-            if snapshot.index > self.last || !self.is_reachable {
-                (self.last, self.clock, self.is_reachable) = (snapshot.index, snapshot.clock, true);
+            if snapshot.index > self.last || !self.can_rebuild_keys {
+                (self.last, self.clock, self.can_rebuild_keys) = (snapshot.index, snapshot.clock, true);
                 self.is_sole_voter = self.timeline.is_sole_voter(snapshot.configuration.as_ref());
-                (self.visit)(Event::Snapshot(self.last, Stamp(self.clock.unix_ms())))?;
+                (self.visit)(Event::Snapshot(self.last, UnixTime(self.clock.unix_ms())))?;
             }
         }
         Continue(())

@@ -79,7 +79,7 @@ pub(super) fn compare_all(
         source.check_scan(database, &scan, 0)?;
     }
     report.end();
-    report.begin("looked up", Some(writer.settled_target()?.count(scope.clone())?));
+    report.begin("looked up", Some(writer.target_after_batch()?.count(scope.clone())?));
     // If the source may have evicted keys or lost them in a restart, extra keys are reported with that reason.
     let doubt = source.eviction.doubt;
     find_surplus(source, writer, scope, report, |_, database, name, is_expiring| {
@@ -105,7 +105,7 @@ pub(super) fn find_surplus(
     let at_source = source.databases()?;
     for database in scope {
         let (mut scan, source_database) = (Scan::new(database), at_source.iter().find(|it| it.into == database));
-        while let Some(mut names) = writer.settled_target()?.next_keys(&mut scan)? {
+        while let Some(mut names) = writer.target_after_batch()?.next_keys(&mut scan)? {
             names.retain(|name| !writer.is_marker(database, name));
             report.advance(names.len(), 0);
             for (name, is_expiring) in
@@ -142,7 +142,7 @@ pub(super) fn only_at_target(
         source.check_eviction(0)?;
     }
     let mut ttls = Vec::new();
-    writer.settled_target()?.ask(database, &for_each(b"PTTL", &missing), |_, reply, _| {
+    writer.target_after_batch()?.ask(database, &for_each(b"PTTL", &missing), |_, reply, _| {
         ttls.push(reply.integer().unwrap_or(-1));
         Ok(())
     })?;
@@ -163,7 +163,7 @@ pub(super) fn split_by_target(
 ) -> Result<[Vec<Vec<u8>>; 2], Error> {
     let (mut asked, mut absent): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| writer.may_have(database, name));
     let (requests, mut present) = (for_each(b"EXISTS", &asked), Vec::new());
-    writer.settled_target()?.ask(database, &requests, |index, reply, _| {
+    writer.target_after_batch()?.ask(database, &requests, |index, reply, _| {
         if reply == Value::Integer(0) { &mut absent } else { &mut present }.push(std::mem::take(&mut asked[index]));
         Ok(())
     })?;
@@ -313,7 +313,7 @@ impl Checks {
     fn run(&mut self, writer: &mut Writer) -> Result<(), Error> {
         let (requests, expected) = (std::mem::take(&mut self.requests), std::mem::take(&mut self.expected));
         self.expected_bytes = 0;
-        writer.settled_target()?.ask(self.database, &requests, |index, reply, arrival| {
+        writer.target_after_batch()?.ask(self.database, &requests, |index, reply, arrival| {
             let (key, expected) = &expected[index];
             let tally = self.hashes.get_mut(&key.name).map(|(_, tally)| tally);
             if let Some(how) = mismatch(key, tally, expected, reply, arrival) {

@@ -163,7 +163,7 @@ impl Connection {
 
     /// The approximate size of the last reply in memory.
     pub(super) fn reply_bytes(&self) -> usize {
-        self.client.reply_bytes
+        self.client.reply_bytes_so_far
     }
 
     /// Selects a database. Returns `None` on success, or the server's error if it refuses.

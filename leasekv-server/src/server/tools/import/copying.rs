@@ -64,7 +64,7 @@ pub(super) fn resume(
 /// `source.eviction.doubt`. For that, the source's eviction counter and `run_id` are compared with those that an
 /// earlier run has stored as a *note* in the marker. Returns the number of keys in the target.
 pub(super) fn check_earlier_runs(source: &mut Source, writer: &mut Writer, scope: Range<usize>) -> Result<u64, Error> {
-    let keys = writer.settled_target()?.count(scope.clone())?;
+    let keys = writer.target_after_batch()?.count(scope.clone())?;
     // The marker is a key too, but not a copy.
     let (has_copies, note) = (keys > u64::from(scope.contains(&source.selection().marker_database())), writer.note()?);
     if has_copies || note.is_some() {
@@ -86,7 +86,7 @@ fn remove_own(
     report: &Report,
 ) -> Result<(), Error> {
     let all = keys.iter().map(|(database, key)| Fingerprint::of(*database, key));
-    let foreign = ownership::foreign(writer.settled_target()?, all.collect(), None)?;
+    let foreign = ownership::foreign(writer.target_after_batch()?, all.collect(), None)?;
     for (database, key) in keys.iter().filter(|(database, key)| !foreign.contains(&Fingerprint::of(*database, key))) {
         report.removed(*database, key, selection.excludes(key));
         writer.write(*database, key, &[b"DEL", key])?;

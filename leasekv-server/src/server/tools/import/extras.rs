@@ -33,7 +33,7 @@ pub(super) fn restore(writer: &mut Writer, words: &[&[u8]]) -> Result<(), Error>
     if !writer.fits(words) {
         return Err(format!("{what} exceeds the target's --max-request").into());
     }
-    let reply = writer.settled_target()?.retry(|connection| {
+    let reply = writer.target_after_batch()?.retry(|connection| {
         let reply = connection.call(words)?;
         // A deposed leader accepts `SCRIPT LOAD`, but keeps the script only locally. So `DBSIZE` follows: a deposed
         // leader redirects it, and both requests are then repeated at the new leader.

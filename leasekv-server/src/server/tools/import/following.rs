@@ -183,11 +183,11 @@ impl Follower<'_, '_> {
     /// other extra keys.
     fn find_surplus(&mut self) -> Result<(), Error> {
         let (selection, report) = (self.mirror.source.selection(), self.mirror.report);
-        report.begin("looked up", Some(self.mirror.writer.settled_target()?.count(selection.scope())?));
+        report.begin("looked up", Some(self.mirror.writer.target_after_batch()?.count(selection.scope())?));
         let (mut surplus, mut bytes) = (Vec::new(), 0);
         for into in selection.scope() {
             let (mut scan, number) = (Scan::new(into), selection.database.unwrap_or(into));
-            while let Some(names) = self.mirror.writer.settled_target()?.next_keys(&mut scan)? {
+            while let Some(names) = self.mirror.writer.target_after_batch()?.next_keys(&mut scan)? {
                 report.advance(names.len(), 0);
                 if !names.is_empty() {
                     self.mirror.note_database(number, into);
@@ -214,7 +214,7 @@ impl Follower<'_, '_> {
     /// kept and reported instead if another client has written it to the target, or if the source may have evicted it.
     fn remove_own(&mut self, keys: Vec<(usize, Vec<u8>)>) -> Result<(), Error> {
         let all = keys.iter().map(|(database, name)| Fingerprint::of(*database, name));
-        let foreign = ownership::foreign(self.mirror.writer.settled_target()?, all.collect(), None)?;
+        let foreign = ownership::foreign(self.mirror.writer.target_after_batch()?, all.collect(), None)?;
         let (selection, report) = (self.mirror.source.selection(), self.mirror.report);
         for group in keys.chunk_by(|a, b| a.0 == b.0) {
             let into = group[0].0;
@@ -331,7 +331,8 @@ impl Follower<'_, '_> {
         // the key's name, which explains the difference.
         let has_patterns = self.mirror.source.selection().has_patterns();
         let counts_differ = !has_patterns && !self.has_same_counts()?;
-        let differing_library = self.libraries.compare(self.mirror.source, self.mirror.writer, report)?;
+        let differing_library =
+            self.libraries.find_difference_and_mark(self.mirror.source, self.mirror.writer, report)?;
         tracking.sync()?;
         let (changed, sent_names) = (self.find_change()?, tracking.sent() - sent_before);
         let (others, after) = (self.mirror.source.other_databases()?, self.mirror.survey()?);
@@ -404,7 +405,7 @@ impl Follower<'_, '_> {
     fn has_same_counts(&mut self) -> Result<bool, Error> {
         let (selection, request) = (self.mirror.source.selection(), [&b"INFO"[..], b"keyspace"]);
         let at_source = self.mirror.source.link.ask_one(0, &request)?;
-        let at_target = self.mirror.writer.settled_target()?.ask_one(0, &request)?;
+        let at_target = self.mirror.writer.target_after_batch()?.ask_one(0, &request)?;
         Ok(selection.scope().all(|into| {
             // The target has one extra key, the marker that records the import's progress.
             let marker = u64::from(into == selection.marker_database());

@@ -4,7 +4,8 @@
 //! An interrupted import can be continued by another *run* of the command. That run must distinguish the copied
 //! libraries from those that the target already had. So the *fingerprint* (a hash) of each library's code is stored in
 //! the [marker](super::writer), the key in the target that records an unfinished import. A library is not loaded in the
-//! same transaction as its fingerprint, so the fingerprint is stored first.
+//! same transaction as its fingerprint, so the import can be interrupted between the two. The fingerprint is therefore
+//! stored first. In the other order, the next run would take the copy for one of the target's own libraries.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,7 @@ use super::source::Source;
 use super::writer::Writer;
 use crate::server::tools::remote::ErrorReply;
 
+/// The advice if libraries cannot be copied. Any `--match` leaves libraries out, even one that selects all keys.
 const ONLY_KEYS: &str = "To import only the keys, empty the target, and add --match '*'";
 
 /// The code of each library, by name.
@@ -29,13 +31,16 @@ pub(super) struct Libraries {
     copied: Texts,
     /// Whether the copies made by earlier runs were already added to `copied`.
     knows_earlier_runs: bool,
-    /// Whether, at the last check, the source had or may have had libraries that are not copied.
+    /// Whether the last check left out libraries of the source. It is also set if the source refused to list them, and
+    /// so may have some.
     pub are_left_out: bool,
 }
 
 impl Libraries {
     /// Gives the target the source's libraries, and deletes the copies of those that the source no longer has. Copies
-    /// from earlier runs stay if the source may have lost data since those runs, for example in a restart.
+    /// from earlier runs stay if the source may have lost data since those runs, by eviction or in a restart
+    /// (`source.eviction.doubt`). A missing library may then have been lost and not deleted, and the target may have
+    /// its only copy.
     pub(super) fn copy(&mut self, source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), Error> {
         let wanted = self.wanted(source, report)?;
         if writer.is_continuing() && !self.are_left_out && !std::mem::replace(&mut self.knows_earlier_runs, true) {
@@ -46,12 +51,12 @@ impl Libraries {
             }
         }
         if wanted != self.copied {
-            writer.claim(wanted.values().map(|text| Fingerprint::of_library(text)))?;
+            writer.store_fingerprints(wanted.values().map(|text| Fingerprint::of_library(text)))?;
         }
         // Delete all outdated libraries before loading any, because a function may have moved to another library, and
         // function names must be unique.
         for (name, _) in self.copied.iter().filter(|(name, text)| wanted.get(*name) != Some(text)) {
-            writer.settled_target()?.retry(|connection| connection.call(&[b"FUNCTION", b"DELETE", name]))?;
+            writer.target_after_batch()?.retry(|connection| connection.call(&[b"FUNCTION", b"DELETE", name]))?;
             let reason = if wanted.contains_key(name) { "it has changed" } else { "the source lacks it" };
             report.print_line(&format!("removed from the target: the library {}: {reason}", name.escape_ascii()));
         }
@@ -67,8 +72,9 @@ impl Libraries {
         Ok(())
     }
 
-    /// Compares both sides. Returns the name of a library that differs.
-    pub(super) fn compare(
+    /// Compares both sides. Returns the name of a library that differs. Also marks each copy that has changed in the
+    /// target, so that the next [`copy`](Self::copy) loads it again.
+    pub(super) fn find_difference_and_mark(
         &mut self,
         source: &mut Source,
         writer: &mut Writer,
@@ -78,7 +84,7 @@ impl Libraries {
         if wanted.is_empty() && self.copied.is_empty() {
             return Ok(None);
         }
-        let Listed::All(present) = list(writer.settled_target()?, &[])? else {
+        let Listed::All(present) = list(writer.target_after_batch()?, &[])? else {
             return Err("the target does not list its libraries".into());
         };
         let differing = wanted.keys().chain(self.copied.keys()).find(|name| wanted.get(*name) != present.get(*name));
@@ -94,7 +100,9 @@ impl Libraries {
     /// Returns the source's libraries. The result is empty if the options leave libraries out, or if the source does
     /// not list them. Also updates `are_left_out`.
     fn wanted(&mut self, source: &mut Source, report: &Report) -> Result<Texts, Error> {
-        let is_selected = source.selection().is_default();
+        // A running source cannot have `--existing`, which is only for backups, and `--into` needs `--database`. So
+        // this tests just for `--database` and `--match`.
+        let is_selected = source.selection().has_no_option_but_exclude();
         let count = source
             .link
             .ask_one(0, &[b"INFO", b"memory"])?
@@ -102,17 +110,17 @@ impl Libraries {
             .and_then(|it| it.parse::<u64>().ok());
         self.are_left_out = false;
         let explanation = match list(&mut source.link, &[])? {
-            Listed::Refused(_) | Listed::Unknown(_) if count == Some(0) => return Ok(Texts::new()),
-            Listed::Unknown(_) if count.is_none() => return Ok(Texts::new()),
+            Listed::Refused(_) | Listed::UnknownCommand(_) if count == Some(0) => return Ok(Texts::new()),
+            Listed::UnknownCommand(_) if count.is_none() => return Ok(Texts::new()),
             Listed::All(all) if is_selected || all.is_empty() => return Ok(all),
-            Listed::TooLarge if is_selected => {
+            Listed::TooLargeOrMalformed if is_selected => {
                 return Err(format!("the source's libraries are too large. {ONLY_KEYS}").into());
             }
-            Listed::All(_) | Listed::TooLarge => "left out: the source's libraries of functions".to_owned(),
-            Listed::Refused(problem) | Listed::Unknown(problem) if !self.copied.is_empty() => {
+            Listed::All(_) | Listed::TooLargeOrMalformed => "left out: the source's libraries of functions".to_owned(),
+            Listed::Refused(problem) | Listed::UnknownCommand(problem) if !self.copied.is_empty() => {
                 return Err(format!("the source no longer lists its libraries: {problem}").into());
             }
-            Listed::Refused(problem) | Listed::Unknown(problem) => {
+            Listed::Refused(problem) | Listed::UnknownCommand(problem) => {
                 format!("libraries of functions are not copied, because FUNCTION LIST fails: {problem}")
             }
         };
@@ -124,7 +132,7 @@ impl Libraries {
 
 /// Returns the target's libraries whose fingerprints are in the marker.
 fn copies_of_earlier_runs(writer: &mut Writer) -> Result<Texts, Error> {
-    let target = writer.settled_target()?;
+    let target = writer.target_after_batch()?;
     let Listed::All(mut present) = list(target, &[])? else {
         return Ok(Texts::new());
     };
@@ -139,7 +147,7 @@ fn copies_of_earlier_runs(writer: &mut Writer) -> Result<Texts, Error> {
 pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report) -> Result<(), Error> {
     let (words, what) = ([b"FUNCTION", &b"LOAD"[..], text], extras::describe_library(text));
     let reply = match writer.fits(&words) {
-        true => writer.settled_target()?.retry(|connection| connection.call(&words))?,
+        true => writer.target_after_batch()?.retry(|connection| connection.call(&words))?,
         false => Value::Error("it exceeds --max-request".to_owned()),
     };
     let Value::Error(error) = reply else {
@@ -147,7 +155,7 @@ pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report)
         return Ok(());
     };
     match error.strip_prefix("ERR Library '").and_then(|rest| rest.strip_suffix("' already exists")) {
-        Some(name) => match list(writer.settled_target()?, &[b"LIBRARYNAME", name.as_bytes()])? {
+        Some(name) => match list(writer.target_after_batch()?, &[b"LIBRARYNAME", name.as_bytes()])? {
             Listed::All(present) if present.values().any(|it| it == text) => {}
             _ => report.print_line(&format!("kept: the target's library {name}, which differs from the backup's")),
         },
@@ -159,10 +167,10 @@ pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report)
 /// The result of `FUNCTION LIST`.
 enum Listed {
     All(Texts),
-    TooLarge,
+    TooLargeOrMalformed,
     Refused(String),
     /// The server lacks the command, or has renamed it.
-    Unknown(String),
+    UnknownCommand(String),
 }
 
 /// Lists a server's libraries.
@@ -179,9 +187,11 @@ fn list(link: &mut Link<impl Dialer>, filter: &[&[u8]]) -> Result<Listed, Error>
         _ => None,
     };
     Ok(match &reply {
-        Value::List(all) => all.iter().map(read).collect::<Option<_>>().map_or(Listed::TooLarge, Listed::All),
-        Value::LongReply => Listed::TooLarge,
-        Value::Error(error) if lacks_functions(error) => Listed::Unknown(error.clone()),
+        Value::List(all) => {
+            all.iter().map(read).collect::<Option<_>>().map_or(Listed::TooLargeOrMalformed, Listed::All)
+        }
+        Value::LongReply => Listed::TooLargeOrMalformed,
+        Value::Error(error) if lacks_functions(error) => Listed::UnknownCommand(error.clone()),
         _ => Listed::Refused(reply.problem()),
     })
 }

@@ -201,7 +201,7 @@ fn transfer<'a>(
             ));
         }
         writer.finish()?;
-        let keys = writer.settled_target()?.count(scope.clone())?;
+        let keys = writer.target_after_batch()?.count(scope.clone())?;
         Ok(report.summary(keys))
     };
     run().map_err(|mut error: Error| {

@@ -86,7 +86,7 @@ impl Origin {
     /// Identifies the source and the selected keys. The cluster stores this text during the import, and an interrupted
     /// import can be continued only with the same text.
     pub(super) fn name(&self) -> String {
-        self.selection.name(match self.selection.database {
+        self.selection.import_identity(match self.selection.database {
             Some(database) => format!("database {database} at {}", self.url.address),
             None => self.url.address.clone(),
         })

@@ -29,7 +29,7 @@ pub(super) fn run(
     let before = Activity::of(&source.info()?);
     comparing::compare_all(source, writer, selection.scope(), report)?;
     source.check_losses()?;
-    let differing_library = libraries.compare(source, writer, report)?;
+    let differing_library = libraries.find_difference_and_mark(source, writer, report)?;
     let (others, after) = (source.other_databases()?, Activity::of(&source.info()?));
     let facts = Facts {
         counters: before.zip(after).map(Into::into),

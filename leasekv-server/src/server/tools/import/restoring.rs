@@ -100,7 +100,8 @@ impl Request<'_> {
     /// which a backup contains if it was made during an import.
     fn is_selected(&self, selection: &Selection) -> bool {
         let is_wanted = selection.database.is_none_or(|only| only == self.database) && selection.matches(self.key);
-        selection.is_default() || is_wanted && !extras::is_extra(self.words) && !staging::is_internal(self.key)
+        selection.has_no_option_but_exclude()
+            || is_wanted && !extras::is_extra(self.words) && !staging::is_internal(self.key)
     }
 
     fn write(self, writer: &mut Writer) -> Result<(), Error> {
@@ -163,8 +164,8 @@ impl<'a> Backup<'a> {
         let contents = read(&file, &shown, report, |request| {
             if extras::is_extra(request.words) {
                 // Note the extras that the options would leave out.
-                has_extras |= request.words[0] != b"FUNCTION" || !selection.takes_all_keys();
-            } else if !selection.is_default() {
+                has_extras |= request.words[0] != b"FUNCTION" || !selection.has_no_database_or_match();
+            } else if !selection.has_no_option_but_exclude() {
                 // Staging builds one key at a time, so all requests for a key must be consecutive.
                 let key = Some(Fingerprint::of(request.database, request.key));
                 is_scattered |= std::mem::replace(&mut last, key) != key && !request.is_first();
@@ -189,8 +190,8 @@ impl<'a> Backup<'a> {
         for (database, keys) in left_out.into_iter().enumerate().filter(|(_, keys)| *keys > 0) {
             report.print_line(&format!("left out: {} of database {database}", counted(keys, "key")));
         }
-        if has_extras && !selection.is_default() {
-            let libraries = if selection.takes_all_keys() { "" } else { ", and any libraries" };
+        if has_extras && !selection.has_no_option_but_exclude() {
+            let libraries = if selection.has_no_database_or_match() { "" } else { ", and any libraries" };
             report.print_line(&format!("left out: the backup's scripts and settings{libraries}"));
         }
         if selected == 0 && contents.keys > 0 {
@@ -203,7 +204,10 @@ impl<'a> Backup<'a> {
     /// restore can be continued only with the same text.
     fn name(&self) -> String {
         let database = self.selection.database.map_or(String::new(), |number| format!("database {number} of "));
-        self.selection.name(format!("{database}the backup whose SHA-256 begins with {}", &self.contents.checksum[..16]))
+        self.selection.import_identity(format!(
+            "{database}the backup whose SHA-256 begins with {}",
+            &self.contents.checksum[..16]
+        ))
     }
 
     /// Writes the selected keys, and returns a summary. This is safe to repeat after an interruption, because the first
@@ -218,7 +222,7 @@ impl<'a> Backup<'a> {
         let contents = read(&self.file, &self.shown, &Report::new(), |mut request| {
             if !request.is_selected(self.selection) {
                 return match *request.words {
-                    [b"FUNCTION", .., text] if self.selection.takes_all_keys() => {
+                    [b"FUNCTION", .., text] if self.selection.has_no_database_or_match() => {
                         libraries::load_if_missing(text, writer, report)
                     }
                     _ => Ok(()),

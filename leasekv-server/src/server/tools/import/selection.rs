@@ -60,11 +60,12 @@ impl Selection {
     }
 
     /// Whether no option but `--exclude` is given.
-    pub(super) fn is_default(&self) -> bool {
+    pub(super) fn has_no_option_but_exclude(&self) -> bool {
         matches!(self, Selection { database: None, into: None, pattern: None, existing: None, excluded: _ })
     }
 
-    pub(super) fn takes_all_keys(&self) -> bool {
+    /// Whether neither `--database` nor `--match` is given. `--exclude` may still leave keys out.
+    pub(super) fn has_no_database_or_match(&self) -> bool {
         self.database.is_none() && self.pattern.is_none()
     }
 
@@ -90,9 +91,10 @@ impl Selection {
         self.into.unwrap_or(0)
     }
 
-    /// Appends the options to the name `source`. The marker stores the result, and an interrupted import can be
-    /// continued only by a command that gives the same result.
-    pub(super) fn name(&self, source: String) -> String {
+    /// Returns a text that identifies this import. `source` describes the Redis or the backup, and already names the
+    /// database of `--database`. This function appends the other options, except `--exclude`. The marker stores the
+    /// result, and an interrupted import can be continued only by a command that gives the same result.
+    pub(super) fn import_identity(&self, source: String) -> String {
         let options = [
             self.into.filter(|into| Some(*into) != self.database).map(|into| format!("--into {into}")),
             self.pattern.as_ref().map(|pattern| format!("--match {pattern:?}")),
@@ -122,7 +124,7 @@ mod tests {
             ("existing=KEEP", "s, with --existing keep"),
             ("database=1 into=2 match=b existing=replace", "s, with --into 2 --match \"b\" --existing replace"),
         ] {
-            assert_eq!(read(given).name("s".to_owned()), name);
+            assert_eq!(read(given).import_identity("s".to_owned()), name);
         }
     }
 
@@ -140,7 +142,7 @@ mod tests {
         );
         let kinds = ["exclude=a", "match=a", "database=0", "existing=keep"].map(read);
         assert_eq!(
-            kinds.map(|it| (it.is_default(), it.takes_all_keys(), it.has_patterns())),
+            kinds.map(|it| (it.has_no_option_but_exclude(), it.has_no_database_or_match(), it.has_patterns())),
             [(true, true, true), (false, false, true), (false, false, false), (false, true, false)]
         );
     }

@@ -30,7 +30,7 @@ pub(super) fn exist(
     loop {
         let digits = count.to_string();
         let request: [&[u8]; 6] = [b"HSCAN", key, &cursor, b"COUNT", digits.as_bytes(), b"NOVALUES"];
-        let reply = writer.settled_target()?.ask_one(database, &request)?;
+        let reply = writer.target_after_batch()?.ask_one(database, &request)?;
         let [Value::Text(next), Value::List(page)] = reply.items() else { return Ok(true) };
         let page: Vec<&[u8]> = page.iter().map(Value::bytes).collect();
         let mut rest = &page[..];
@@ -41,7 +41,8 @@ pub(super) fn exist(
                 names = names.into_iter().zip(left).filter_map(|(name, ms)| (ms == MISSING).then_some(name)).collect();
             }
             let is_ending = |ms: &i64| *ms == MISSING || (0..=TOLERANCE_MS as i64).contains(ms);
-            if !times_left(writer.settled_target()?, database, key, &names)?.is_some_and(|it| it.iter().all(is_ending))
+            if !times_left(writer.target_after_batch()?, database, key, &names)?
+                .is_some_and(|it| it.iter().all(is_ending))
             {
                 return Ok(true);
             }
@@ -80,7 +81,7 @@ pub(super) fn mark_expiring(
 ) -> Result<(), Error> {
     let (mut requests, mut are_hashes) = (Requests::default(), Vec::new());
     keys.iter().for_each(|(name, _)| requests.push(&[b"TYPE", name]));
-    writer.settled_target()?.ask(database, &requests, |_, reply, _| {
+    writer.target_after_batch()?.ask(database, &requests, |_, reply, _| {
         // A key that has disappeared meanwhile may have been a hash whose last field expired.
         are_hashes.push(matches!(reply.bytes(), b"hash" | b"none"));
         Ok(())

@@ -287,7 +287,7 @@ impl<'a> Writer<'a> {
     ) -> Result<Writer<'a>, Error> {
         let database = selection.marker_database();
         let mut target = Target::to(destination, database, report);
-        let staging = (listing.is_some() && !selection.is_default())
+        let staging = (listing.is_some() && !selection.has_no_option_but_exclude())
             .then(|| Staging::new(&source, selection.existing.unwrap_or(Existing::Keep)));
         let marker = target.ask_one(database, &LAST_MARK)?;
         let is_continuing = match (Marks::source_of(&marker), target.count(selection.scope())?) {
@@ -318,7 +318,7 @@ impl<'a> Writer<'a> {
             is_continuing,
             position: (listing.is_some() && staging.is_none()).then_some(0),
             staging,
-            batch_requests: if selection.is_default() { BATCH_REQUESTS } else { SHORT_BATCH_REQUESTS },
+            batch_requests: if selection.has_no_option_but_exclude() { BATCH_REQUESTS } else { SHORT_BATCH_REQUESTS },
             is_rewriting: false,
             refused: None,
             report,
@@ -394,7 +394,7 @@ impl<'a> Writer<'a> {
     /// Returns the last note that an earlier run has left.
     pub(super) fn note(&mut self) -> Result<Option<String>, Error> {
         let database = self.marker_database();
-        let first = self.settled_target()?.ask_one(database, &[b"LINDEX", MARKER.as_bytes(), b"0"])?;
+        let first = self.target_after_batch()?.ask_one(database, &[b"LINDEX", MARKER.as_bytes(), b"0"])?;
         Ok(String::from_utf8_lossy(first.bytes()).strip_prefix(NOTE_TAG).map(str::to_owned))
     }
 
@@ -413,7 +413,7 @@ impl<'a> Writer<'a> {
 
     /// Adds fingerprints to the marker, and waits until they are stored. Call this before writing something outside the
     /// batches, such as a library.
-    pub(super) fn claim(&mut self, fingerprints: impl Iterator<Item = Fingerprint>) -> Result<(), Error> {
+    pub(super) fn store_fingerprints(&mut self, fingerprints: impl Iterator<Item = Fingerprint>) -> Result<(), Error> {
         self.filling.created.extend(fingerprints);
         self.send()?;
         self.settle()
@@ -427,7 +427,7 @@ impl<'a> Writer<'a> {
 
     /// Waits for the batch in flight, and returns the connection to the target for reading. Writes since the last
     /// [`drain`](Self::drain) may not have been sent yet.
-    pub(super) fn settled_target(&mut self) -> Result<&mut Target<'a>, Error> {
+    pub(super) fn target_after_batch(&mut self) -> Result<&mut Target<'a>, Error> {
         self.settle().map(|()| &mut self.target)
     }
 
@@ -535,7 +535,7 @@ impl<'a> Writer<'a> {
     ) -> Result<(), Error> {
         if !self.has_field_ttls()
             && !self.report.is_lost(database, key)
-            && !self.settled_target()?.check_field_ttls()?
+            && !self.target_after_batch()?.check_field_ttls()?
         {
             return self.give_up(database, key, &format!("some of its fields have a TTL, {NO_FIELD_TTLS}"));
         }

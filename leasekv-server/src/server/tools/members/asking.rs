@@ -27,8 +27,8 @@ use leasekv::text::printable;
 /// The pause before a membership request is retried.
 const PAUSE: Duration = Duration::from_millis(40);
 /// A leader that is asked to remove itself first transfers its leadership. This is the pause before the request is
-/// repeated at the new leader. During the pause, the former leader redirects its clients, which may not know the
-/// address of any other current member.
+/// repeated at the new leader. The pause gives the former leader time to redirect its clients before it is removed.
+/// They may not know the address of any other current member.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait for a connection or a reply, after which another member is tried.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
@@ -56,7 +56,7 @@ pub fn submit(
     timeout: Duration,
     report: impl Fn(&str),
 ) -> Result<String, String> {
-    let mut cluster = Cluster::for_operator(at, settings, Instant::now() + timeout);
+    let mut cluster = ClusterClient::for_operator(at, settings, Instant::now() + timeout);
     let list = cluster.submit_with_retries(&["LIST"], &report)?;
     if request == ["LIST"] {
         return Ok(list);
@@ -86,9 +86,9 @@ fn bootstrap_warning(address: &str, settings: &Settings) -> Option<String> {
     info_field(info.as_bytes(), bootstrap_risk::FIELD).map(str::to_owned)
 }
 
-/// Sends this learner's address to the cluster in `--join`. This is for a learner that has received nothing from the
-/// leader yet, possibly because it joined with a wrong address. The request runs on its own thread, and a failure is
-/// logged.
+/// Sends this learner's address to the cluster in `--join`, with a `MOVE` request. This is for a learner that has
+/// received nothing from the leader yet, possibly because it joined with a wrong address. The request runs on its own
+/// thread, and a failure is logged.
 ///
 /// # Errors
 ///
@@ -98,7 +98,8 @@ pub fn announce(settings: &Settings, node: &Node) -> std::io::Result<()> {
     let id = node.identity.id.to_string();
     let expected = format!("{:032x}", node.identity.cluster);
     let announce = move || {
-        let mut cluster = Cluster::for_server(settings.join.clone(), &settings, Instant::now() + ANNOUNCE_TIMEOUT);
+        let mut cluster =
+            ClusterClient::for_server(settings.join.clone(), &settings, Instant::now() + ANNOUNCE_TIMEOUT);
         let request = ["MOVE", &id, &address, &expected];
         let report = |reason: &str| info!("waiting to join: {}", printable(reason));
         if let Err(problem) = cluster.submit_with_retries(&request, report) {
@@ -123,7 +124,7 @@ pub fn join(settings: &Settings) -> Result<(), String> {
     if others.is_empty() {
         return Err(format!("--join {address}: expected the address of another member"));
     }
-    let mut cluster = Cluster::for_server(others, settings, Instant::now() + JOIN_TIMEOUT);
+    let mut cluster = ClusterClient::for_server(others, settings, Instant::now() + JOIN_TIMEOUT);
     let owner = cluster.join(rand::random(), |reason| info!("waiting to join: {}", printable(reason)));
     let owner = owner.map_err(|problem| format!("--join: {problem}"))?;
     create_directory(files, owner)?;
@@ -138,7 +139,7 @@ fn joining_address(settings: &Settings) -> String {
     settings.advertise.clone().unwrap_or_else(|| settings.listen.to_string())
 }
 
-/// Stores a new member's identity in its empty directory.
+/// Stores a new member's identity (`owner`: its ID, the cluster's ID and the hash seed) in its empty directory.
 pub(crate) fn create_directory(files: RealFiles, owner: DirectoryOwner) -> Result<(), Fatal> {
     // Use the oldest disk format whose header can store the hash seed. The format is upgraded later only if the
     // cluster's log requires it.
@@ -147,7 +148,7 @@ pub(crate) fn create_directory(files: RealFiles, owner: DirectoryOwner) -> Resul
 }
 
 /// Parses the reply to `JOIN`: the new member's ID, the cluster's ID, and the seed for hashing keys.
-fn read_owner(reply: &str) -> Option<DirectoryOwner> {
+fn parse_identity(reply: &str) -> Option<DirectoryOwner> {
     let mut words = reply.split(' ');
     Some(DirectoryOwner {
         replica: read_id(words.next()?)?,
@@ -157,7 +158,7 @@ fn read_owner(reply: &str) -> Option<DirectoryOwner> {
 }
 
 /// A client that sends membership requests to the cluster, trying one member after another.
-pub(super) struct Cluster<'s> {
+pub(super) struct ClusterClient<'s> {
     /// The members' addresses, in the order in which they are tried. Never empty.
     addresses: VecDeque<String>,
     settings: &'s Settings,
@@ -169,15 +170,21 @@ pub(super) struct Cluster<'s> {
     tls_failures: Option<TlsFailures>,
 }
 
-impl<'s> Cluster<'s> {
+impl<'s> ClusterClient<'s> {
     /// Creates a client that retries until the deadline `until`, even while no member is reachable. Servers use this.
-    pub(super) fn for_server(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
-        Cluster { addresses: at.into(), settings, until, connection_errors: Reported::default(), tls_failures: None }
+    pub(super) fn for_server(at: Vec<String>, settings: &'s Settings, until: Instant) -> ClusterClient<'s> {
+        ClusterClient {
+            addresses: at.into(),
+            settings,
+            until,
+            connection_errors: Reported::default(),
+            tls_failures: None,
+        }
     }
 
     /// Like [`for_server`](Self::for_server), but fails at once if TLS fails at every address.
-    pub(super) fn for_operator(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
-        Cluster { tls_failures: Some(TlsFailures::default()), ..Cluster::for_server(at, settings, until) }
+    pub(super) fn for_operator(at: Vec<String>, settings: &'s Settings, until: Instant) -> ClusterClient<'s> {
+        ClusterClient { tls_failures: Some(TlsFailures::default()), ..ClusterClient::for_server(at, settings, until) }
     }
 
     /// Adds this server to the cluster as a learner, and returns its identity. `ticket` is a random number by which the
@@ -187,7 +194,7 @@ impl<'s> Cluster<'s> {
         let wanted = self.settings.id.map_or(String::new(), |id| id.to_string());
         let expected = self.settings.cluster.map_or(String::new(), |id| format!("{id:032x}"));
         let reply = self.submit_with_retries(&["JOIN", &address, &ticket, &wanted, &expected], report)?;
-        read_owner(&reply).ok_or_else(|| format!("unexpected reply {reply:?}"))
+        parse_identity(&reply).ok_or_else(|| format!("unexpected reply {reply:?}"))
     }
 
     /// Sends `request` to one member after another, following redirects, until it succeeds, is rejected, or the
@@ -286,7 +293,8 @@ mod tests {
     #[test]
     fn the_latest_leader_is_asked_first_among_at_most_64_addresses() {
         let settings = Settings::with("", None);
-        let mut cluster = Cluster::for_server(["a", "b", "c"].map(str::to_owned).into(), &settings, Instant::now());
+        let mut cluster =
+            ClusterClient::for_server(["a", "b", "c"].map(str::to_owned).into(), &settings, Instant::now());
         cluster.prefer("b");
         assert_eq!(cluster.addresses, ["b", "a", "c"]);
         (0..100).for_each(|number| cluster.prefer(&number.to_string()));
@@ -312,11 +320,11 @@ mod tests {
     fn only_an_operator_gives_up_for_tls_and_only_before_the_first_reply() {
         const DONE: &str = "+PONG\r\n+done\r\n";
         let (settings, until) = (Settings::with("", None), Instant::now() + Duration::from_secs(60));
-        let succeeds = |cluster: &mut Cluster<'_>| cluster.submit_with_retries(&["LIST"], |_| ()).is_ok();
+        let succeeds = |cluster: &mut ClusterClient<'_>| cluster.submit_with_retries(&["LIST"], |_| ()).is_ok();
         let address = Server::scripted(&[Server::TLS_ALERT, DONE, Server::TLS_ALERT, DONE]);
-        let mut operator = Cluster::for_operator(vec![address], &settings, until);
+        let mut operator = ClusterClient::for_operator(vec![address], &settings, until);
         assert_eq!([(); 3].map(|()| succeeds(&mut operator)), [false, true, true]);
-        assert!(succeeds(&mut Cluster::for_server(
+        assert!(succeeds(&mut ClusterClient::for_server(
             vec![Server::scripted(&[Server::TLS_ALERT, DONE])],
             &settings,
             until

@@ -31,12 +31,12 @@ use std::time::{Duration, Instant};
 
 use log::info;
 
-use super::asking::{Cluster, TIMED_OUT, TIMEOUT, explain_error};
+use super::asking::{ClusterClient, TIMED_OUT, TIMEOUT, explain_error};
 use crate::member::peers::split_brain::HAS_STOPPED;
 use crate::redis::number::hex;
 use crate::redis::{Kind, Spec, find};
 use crate::server::config::fatal::Fatal;
-use crate::server::config::files::Copies;
+use crate::server::config::files::FileContents;
 use crate::server::config::settings::{Password, Settings};
 use crate::server::process::node::Node;
 use crate::server::session::commands::members::{COMMAND, State};
@@ -123,7 +123,7 @@ fn round(settings: &Settings, refusal: Option<&str>, joiners: &Joiners, ticket: 
         return Ok(owner);
     }
     let (at, is_minority) = (members.join(", "), 2 * members.len() <= settings.members.len());
-    let mut cluster = Cluster::for_server(members, settings, Instant::now() + ROUND);
+    let mut cluster = ClusterClient::for_server(members, settings, Instant::now() + ROUND);
     let owner = cluster.join(ticket, |_| ()).map_err(|problem| {
         let problem = problem.trim_start_matches(TIMED_OUT);
         let mut reason = format!("this server waits to join the cluster at {at}: {problem}");
@@ -322,13 +322,13 @@ pub(crate) fn claim_vote(settings: &Settings, node: &Node) -> io::Result<()> {
         let (mut reported, mut members) = (String::new(), settings.members.clone());
         loop {
             // The password may be changed during a long wait.
-            let read_again = |it: &Password| it.read_again(Copies::read(it.files(), u64::MAX).source()?);
+            let read_again = |it: &Password| it.read_again(FileContents::read(it.files(), u64::MAX).source()?);
             if let Some(Ok(Some(new))) = settings.password.as_ref().map(read_again) {
                 settings.password = Some(new);
             }
             // An unresponsive member uses up the time of a whole round, so start each round with a different member.
             members.rotate_left(1);
-            let mut leader = Cluster::for_server(members.clone(), &settings, Instant::now() + ROUND);
+            let mut leader = ClusterClient::for_server(members.clone(), &settings, Instant::now() + ROUND);
             match leader.submit_with_retries(&["CLAIM", &id, &address, &cluster], |_| ()) {
                 Ok(_) if is_voter => return,
                 Ok(text) => return info!("{}", printable(text.trim_end())),

@@ -19,11 +19,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::time::{Duration, Instant};
 
-use super::asking::{Cluster, explain_error};
+use super::asking::{ClusterClient, explain_error};
 use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::Settings;
 use crate::server::process::digest::MAX_LISTED;
-use crate::server::session::commands::members::{COMMAND, MAX_NAMED};
+use crate::server::session::commands::members::{COMMAND, MAX_LISTED_DIFFERENCES};
 use crate::server::tools::leaders;
 use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server};
 
@@ -69,7 +69,7 @@ pub fn verify(
 ) -> Result<Verdict, String> {
     let at = leaders::of_one_cluster(at, settings)?;
     let until = Instant::now() + timeout;
-    let mut cluster = Cluster::for_operator(at, settings, until);
+    let mut cluster = ClusterClient::for_operator(at, settings, until);
     loop {
         let id = rand::random::<u64>().to_string();
         let members =
@@ -250,7 +250,7 @@ impl Round<'_> {
             if lists.is_empty() {
                 text += "  The members have discarded the checkpoint in the meantime. To see which keys differ, run the command again with --timeout 30\n";
             }
-            for key in differing_keys(&lists).iter().take(MAX_NAMED) {
+            for key in differing_keys(&lists).iter().take(MAX_LISTED_DIFFERENCES) {
                 text += &format!("  for example {key}\n");
             }
         }
@@ -265,14 +265,14 @@ fn most_common<'t>(texts: &[&'t str]) -> Option<&'t str> {
     texts.iter().all(|it| *it == most || count(it) < count(most)).then_some(most)
 }
 
-/// Returns up to [`MAX_NAMED`] buckets whose digests are not the same in all summaries. A summary is the number of
-/// keys, followed by the buckets' digests, separated by spaces.
+/// Returns up to [`MAX_LISTED_DIFFERENCES`] buckets whose digests are not the same in all summaries. A summary is the
+/// number of keys, followed by the buckets' digests, separated by spaces.
 fn differing_buckets(summaries: &[&str]) -> Vec<usize> {
     let differing = summaries.windows(2).flat_map(|pair| {
         let digests = pair[0].split(' ').zip(pair[1].split(' ')).skip(1);
         digests.enumerate().filter(|(_, (a, b))| a != b).map(|(bucket, _)| bucket)
     });
-    differing.collect::<BTreeSet<_>>().into_iter().take(MAX_NAMED).collect()
+    differing.collect::<BTreeSet<_>>().into_iter().take(MAX_LISTED_DIFFERENCES).collect()
 }
 
 /// Returns the names of the keys that are not the same in all lists. Each list comes from one member, and has a line

@@ -47,7 +47,7 @@ struct Row {
     lag_ms: Option<u64>,
     problem: Option<String>,
     /// During a password change, a server accepts two passwords. This says whether the tool's password is its `first`
-    /// or its `second`.
+    /// or its `second`. The value is one of those two words, and never a password.
     password: Option<String>,
 }
 

@@ -257,7 +257,7 @@ impl Download {
             ));
         }
         let copied = seal(heading.as_deref(), to, |to| {
-            while server.client.copy_text(to)? > 0 {}
+            while server.client.copy_bulk_string(to)? > 0 {}
             Ok(())
         });
         copied.map_err(|error| {
