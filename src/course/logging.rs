@@ -15,6 +15,7 @@ const TARGETS: &[&str] = &[
     "leasekv::consensus::core",
     "leasekv::consensus::lease",
     "leasekv::consensus::node",
+    "leasekv::consensus::replication::catching_up",
     "leasekv::consensus::replication::forwarding",
     "leasekv::consensus::replication::installing",
     "leasekv::consensus::replication::replicator",
