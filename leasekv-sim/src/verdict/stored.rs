@@ -81,7 +81,7 @@ pub(super) fn quoted_suffix(text: &str) -> String {
     format!("; {SEEN}{text}")
 }
 
-/// The text of a cause or of a sample, without what [`seen`] has marked.
+/// The text of a cause or of a sample, without what [`quoted_suffix`] has marked.
 pub(crate) fn without_seen(text: &str) -> String {
     let clear = |cause: &str| {
         let fact = fact_of(cause);
