@@ -1,7 +1,8 @@
 //! Reads and checks the address options: where a server listens, and how it finds the other members of its cluster.
 //!
 //! There are three ways to name the other members. `--peers` gives the IDs and addresses for a new cluster. `--join`
-//! gives addresses of an existing cluster. `--members` lists the addresses of all voters, and serves both purposes.
+//! gives addresses of an existing cluster. `--members` lists the addresses of all voters, and works for both a new and
+//! an existing cluster.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,6 +13,7 @@ use super::values::{ADDRESSES, read_address, read_addresses, read_flag, read_id,
 use leasekv::consensus::members::MAX_MEMBERS;
 use leasekv::id::Id;
 
+/// Reads the address options, and the IDs of this member and its cluster, into `settings`.
 pub(super) fn read(given: &mut GivenOptions, settings: &mut Settings) -> Result<(), String> {
     let mut socket = |name| given.take(name, "IP:PORT, such as 127.0.0.1:7001", |value| value.parse().ok());
     settings.listen = socket("listen")?.unwrap_or(settings.listen);
@@ -120,6 +122,7 @@ pub(super) fn check_ports_differ(settings: &Settings) -> Result<(), String> {
     }
 }
 
+/// Whether the address has the IP `0.0.0.0` or `::`, on which a server can listen, but to which others cannot connect.
 fn is_wildcard(address: &str) -> bool {
     address.parse().is_ok_and(|it: SocketAddr| it.ip().is_unspecified())
 }

@@ -225,7 +225,7 @@ const CLUSTER_OPTIONS: &[OptionSpec] = &[
 ];
 
 /// clap's ID for the hidden argument that collects any extra operands of a `member` command.
-const SURPLUS: &str = "surplus";
+const EXTRA_OPERANDS: &str = "surplus";
 
 /// What a command line asks for.
 #[derive(Debug)]
@@ -247,8 +247,8 @@ pub enum Invocation {
 pub struct Arguments {
     /// The server options, which a config file can set as well.
     pub given: GivenOptions,
-    /// The options that exist only on this command's command line, by name. A flag has the value `yes`. The values of
-    /// `--skip-entry` are joined with commas.
+    /// The options that are specific to this command and cannot be set in a config file, by name. A flag has the value
+    /// `yes`. The values of `--skip-entry` are joined with commas.
     pub own: BTreeMap<&'static str, String>,
     /// The command of `member` and its operands, or the source of `import`.
     pub operands: Vec<String>,
@@ -324,7 +324,7 @@ fn parse_member(arguments: &[String]) -> Result<Arguments, String> {
     let mut parsed = Arguments::default().with(&before, MEMBER_OPTIONS)?.with(after, MEMBER_OPTIONS)?;
     parsed.operands.push(name.to_owned());
     let ids = MEMBER_COMMANDS.iter().filter(|command| command.0 == name).flat_map(|command| command.1);
-    for operand in ids.chain(&[SURPLUS]).flat_map(|id| after.get_many::<String>(id)).flatten() {
+    for operand in ids.chain(&[EXTRA_OPERANDS]).flat_map(|id| after.get_many::<String>(id)).flatten() {
         // clap is set up to accept operands that begin with a hyphen, because `read_address` allows a hyphen anywhere
         // in a host name. As a result, clap takes an unknown option for an operand, so reject such options here.
         if operand.starts_with("--") {
@@ -383,8 +383,8 @@ fn version() -> String {
 }
 
 impl Arguments {
-    /// Adds the options that clap has parsed. Those listed in `own`, the command's own options, go into `self.own`. The
-    /// server options go into `self.given`.
+    /// Adds the options that clap has parsed. `own` lists the options that are specific to the command; their values go
+    /// into `self.own`. The values of the server options go into `self.given`.
     pub(super) fn with(mut self, matches: &ArgMatches, own: &[OptionSpec]) -> Result<Arguments, String> {
         for option in all_options(own) {
             let name = option.name;
@@ -451,7 +451,7 @@ fn member(scope: Scope) -> Command {
     // global, because clap would then keep only the values from one side. The caller checks the operands.
     let commands = MEMBER_COMMANDS.map(|(name, operands, about)| {
         let operand = |id: &'static str| Arg::new(id).allow_hyphen_values(true).value_hint(ValueHint::Other);
-        let surplus = (scope == Scope::Accepted).then(|| operand(SURPLUS).num_args(1..));
+        let surplus = (scope == Scope::Accepted).then(|| operand(EXTRA_OPERANDS).num_args(1..));
         command(name).about(about).args(&options).args(operands.iter().map(|id| operand(id))).args(surplus)
     });
     let usages: Vec<String> = member_forms().map(|form| format!("{PROGRAM} member {form} [OPTIONS]")).collect();
@@ -482,14 +482,14 @@ fn cluster(scope: Scope) -> Command {
         .args(arguments(CLUSTER_OPTIONS).take(count))
 }
 
-/// Creates a clap command without options, except for `--help`. That option is defined only so that the help text lists
-/// it; [`asks_for_help`] is what detects it.
+/// Creates a clap command without options, except for `--help`. clap knows `--help` only so that the help text lists
+/// it. The option is detected by [`asks_for_help`].
 fn command(name: &'static str) -> Command {
     let help = argument(&option("help", "", "Print this help")).short('h').display_order(usize::MAX);
     Command::new(name).disable_help_flag(true).disable_help_subcommand(true).arg(help)
 }
 
-/// The options in `own`, followed by those of a server.
+/// The command-specific options in `own`, followed by the server options.
 fn all_options(own: &[OptionSpec]) -> impl Iterator<Item = &OptionSpec> {
     own.iter().chain(SERVER_OPTIONS.iter().filter(|option| own.iter().all(|other| other.name != option.name)))
 }
@@ -536,12 +536,13 @@ pub(super) fn matches(command: Command, arguments: &[String]) -> Result<ArgMatch
             ErrorKind::InvalidSubcommand => member_usage_error(Some(&context(ContextKind::InvalidSubcommand))),
             ErrorKind::ArgumentConflict => format!("{name} is given twice"),
             ErrorKind::TooManyValues => format!("{name} takes no value"),
-            ErrorKind::InvalidValue => format!("{name} needs {}", described(placeholder.trim_matches(['<', '>']))),
+            ErrorKind::InvalidValue => format!("{name} needs {}", describe_placeholder(placeholder.trim_matches(['<', '>']))),
             kind => format!("{}; see --help", kind.as_str().unwrap_or("invalid arguments")),
         }
     })
 }
 
+/// The error message for an unknown option or an unexpected operand.
 fn unexpected(argument: &str, command: &Command) -> String {
     let name = argument.split('=').next().unwrap_or(argument);
     let hint = suggestion(name, "--", command.get_arguments().filter_map(Arg::get_long));
@@ -564,7 +565,7 @@ fn advice(word: &str) -> &'static str {
 }
 
 /// Says in words what the placeholder of a value stands for.
-fn described(placeholder: &str) -> String {
+fn describe_placeholder(placeholder: &str) -> String {
     let words = match placeholder {
         "DIR" => "a directory",
         "FILE" => "a file",

@@ -43,8 +43,8 @@ impl Fatal {
 
     /// Wraps an I/O `error` for the file or address that an option names.
     ///
-    /// The error counts as transient, except for a port that is in use. A server that kept retrying would take the port
-    /// away from its rightful owner as soon as that process restarts.
+    /// The error counts as transient, except for a port that is in use. If the server kept retrying in that case, it
+    /// would take the port as soon as the process that uses it restarts.
     pub fn of_option(option: impl Display, error: &io::Error) -> Fatal {
         let cause = if error.kind() == ErrorKind::AddrInUse { Cause::Permanent } else { Cause::Transient };
         Fatal { cause, text: format!("{option}: {error}") }

@@ -1,7 +1,8 @@
 //! In-memory copies of the files with passwords, users and certificates.
 //!
-//! A reload compares the files with their previous contents, and then parses them. If it read them twice, a file could
-//! change in between. So it reads each file once into [`FileContents`], and uses those bytes for both steps.
+//! A reload compares the files with their previous contents, and then parses them. If each step read the files itself,
+//! a file could change in between. So the reload reads each file once into [`FileContents`], and uses those bytes for
+//! both steps.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -24,9 +25,9 @@ impl Source<'_> {
             return std::fs::read(path);
         };
         match copies.0.get(path) {
-            Some(Found::Bytes(bytes)) => Ok(bytes.clone()),
-            Some(Found::Error(text)) => Err(io::Error::other(text.clone())),
-            Some(Found::NotRegular) | None => Err(io::ErrorKind::InvalidInput.into()),
+            Some(ReadResult::Bytes(bytes)) => Ok(bytes.clone()),
+            Some(ReadResult::Error(text)) => Err(io::Error::other(text.clone())),
+            Some(ReadResult::NotRegular) | None => Err(io::ErrorKind::InvalidInput.into()),
         }
     }
 }
@@ -34,10 +35,10 @@ impl Source<'_> {
 /// The contents of several files, or the errors from reading them. The debug output shows only the paths, because the
 /// contents are secret.
 #[derive(PartialEq, Eq)]
-pub(crate) struct FileContents(BTreeMap<PathBuf, Found>);
+pub(crate) struct FileContents(BTreeMap<PathBuf, ReadResult>);
 
 #[derive(PartialEq, Eq)]
-enum Found {
+enum ReadResult {
     Bytes(Vec<u8>),
     /// The path is not a regular file, and was not read. A pipe or a device yields its contents only once, and reading
     /// it may block.
@@ -49,37 +50,37 @@ impl FileContents {
     /// Reads all `paths`. Symbolic links are resolved again at each call. A file with more than `max_bytes` is recorded
     /// as unreadable.
     pub(crate) fn read<'a>(paths: impl IntoIterator<Item = &'a PathBuf>, max_bytes: u64) -> FileContents {
-        let found = |path| find(path, max_bytes).unwrap_or_else(|error| Found::Error(error.to_string()));
+        let found = |path| read_regular_file(path, max_bytes).unwrap_or_else(|error| ReadResult::Error(error.to_string()));
         FileContents(paths.into_iter().map(|path| (path.clone(), found(path))).collect())
     }
 
     /// Returns the copies as a [`Source`] for the parsers. Fails if any path was not a regular file, such as a pipe, a
     /// device or a directory.
     pub(crate) fn source(&self) -> Result<Source<'_>, String> {
-        match self.0.iter().find(|(_, found)| **found == Found::NotRegular) {
+        match self.0.iter().find(|(_, found)| **found == ReadResult::NotRegular) {
             Some((path, _)) => Err(format!("{path:?} is not a regular file")),
             None => Ok(Source::Memory(self)),
         }
     }
 }
 
-fn find(path: &Path, max_bytes: u64) -> io::Result<Found> {
+fn read_regular_file(path: &Path, max_bytes: u64) -> io::Result<ReadResult> {
     // Check the type before opening, because merely opening a named pipe would unblock a process that waits to write to
     // it.
     if !path.metadata()?.is_file() {
-        return Ok(Found::NotRegular);
+        return Ok(ReadResult::NotRegular);
     }
     // The file may have been replaced by a pipe since that check. So open it without blocking, and check again.
     let file = File::options().read(true).custom_flags(OFlags::NONBLOCK.bits().cast_signed()).open(path)?;
     let (metadata, mut bytes) = (file.metadata()?, Vec::new());
     if !metadata.is_file() {
-        return Ok(Found::NotRegular);
+        return Ok(ReadResult::NotRegular);
     }
     if metadata.len() > max_bytes || file.take(max_bytes.saturating_add(1)).read_to_end(&mut bytes)? as u64 > max_bytes
     {
-        return Ok(Found::Error(format!("it has more than {max_bytes} bytes")));
+        return Ok(ReadResult::Error(format!("it has more than {max_bytes} bytes")));
     }
-    Ok(Found::Bytes(bytes))
+    Ok(ReadResult::Bytes(bytes))
 }
 
 impl std::fmt::Debug for FileContents {

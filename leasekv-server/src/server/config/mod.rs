@@ -15,7 +15,7 @@
 //! | `security` | reads the passwords and the files for TLS |
 //! | `limits` | reads the limits |
 //! | `reading` | builds the settings, using `addresses`, `security` and `limits` |
-//! | [`safeguards`] | the settings for the history, for flushes, for reads and for reloads |
+//! | [`safeguards`] | the settings for point-in-time recovery, `--refuse-flush`, quorum reads and reloads |
 //! | [`users`] | reads the file with named users |
 
 mod addresses;

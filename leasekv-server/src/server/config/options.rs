@@ -172,8 +172,8 @@ impl GivenOptions {
 }
 
 /// Returns a "did you mean" hint with the `known` name that is closest to a mistyped one, prefixed with `dashes`.
-/// Returns `None` if no name is close. A name is close if it needs at most one edit per four characters, or if the user
-/// typed at least four characters and the name starts with them.
+/// Returns `None` if no name is close. A name is close if its edit distance from `typed` is at most a quarter of its
+/// length, or if the user typed at least four characters and the name starts with them.
 pub(super) fn suggestion<'a>(typed: &str, dashes: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
     let typed = typed.trim_start_matches('-').to_lowercase().replace('_', "-");
     let near =

@@ -48,8 +48,8 @@ pub(crate) enum Position {
 }
 
 impl Password {
-    /// Validates a password. `origin` names the file or variable that it came from, and `line` is the line on which it
-    /// begins there. Both are only used in messages.
+    /// Validates a password. `origin` names the file or variable that contains the password, and `line` is the number
+    /// of the password's first line there. Both are only used in messages.
     fn new(origin: &str, line: usize, text: &str) -> Result<Password, String> {
         if text.is_empty() || text.len() > 512 {
             return Err(format!("{origin}: expected a password of 1 to 512 bytes"));
@@ -126,7 +126,8 @@ impl Password {
         std::iter::once(self.text()).chain(self.second.as_deref())
     }
 
-    /// Compares the password and the second one with a guess in constant time, to prevent timing attacks.
+    /// Whether `guess` is the main or the second password. The comparisons take constant time, to prevent timing
+    /// attacks.
     pub fn matches(&self, guess: &[u8]) -> bool {
         let is = |text: &String| bool::from(text.as_bytes().ct_eq(guess));
         is(&self.text) | self.second.as_ref().is_some_and(is)

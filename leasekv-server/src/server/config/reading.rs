@@ -64,10 +64,11 @@ impl Settings {
         security::read(&mut given, variable, purpose, &mut settings)?;
         if purpose == Purpose::Serve {
             addresses::check_ports_differ(&settings)?;
-            // Any option that is still left is a safeguard that the caller has not taken out.
+            // All options of `Settings` have been removed from `given` by now. Any that remain belong to `Safeguards`,
+            // and the caller has not called `Safeguards::take`.
             for option in SERVER_OPTIONS {
                 if given.take(option.name, "", |_| Some(()))?.is_some() {
-                    warn_of_dropped(option.name);
+                    warn_of_ignored_option(option.name);
                 }
             }
         }
@@ -75,7 +76,7 @@ impl Settings {
     }
 }
 
-fn warn_of_dropped(name: &str) {
+fn warn_of_ignored_option(name: &str) {
     let warning = format!("--{name} is ignored: this program has not called `Safeguards::take` for `run_server`");
     // Many programs read their options before they start a logger.
     match log::log_enabled!(log::Level::Warn) {

@@ -22,8 +22,8 @@ pub struct Safeguards {
 /// How much history is kept.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Retention {
-    /// How long a generation (a snapshot and the log up to the next snapshot) is kept after it has ended. Zero switches
-    /// the history off.
+    /// How long a generation is kept after the next one has begun. A generation is a snapshot and the log up to the
+    /// next snapshot. Zero switches the history off.
     pub time: Duration,
     /// The size limit from `--max-history`. It does not count the oldest generation, or the files that are still in
     /// use. `None` selects the default.

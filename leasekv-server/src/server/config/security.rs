@@ -26,8 +26,8 @@ pub(super) fn read(
     let is_insecure = given.take("insecure", "yes or no", read_flag)?.unwrap_or(false);
     let password = Password::read(Source::Disk, first.as_deref(), variable(PASSWORD_VARIABLE));
     settings.tls = read_tls(given, purpose, settings)?;
-    // A command-line tool may not need the password. So save a read error, which the tool shows only if the server
-    // rejects it.
+    // A command-line tool may not need the password. So if the password cannot be read, only save the error. The tool
+    // shows it if the server then refuses the tool's requests.
     if purpose != Purpose::Serve {
         settings.password_error = password.as_ref().err().map(Fatal::to_string);
         settings.password = password.unwrap_or(None);
@@ -55,6 +55,7 @@ pub(super) fn read(
     }
 }
 
+/// Reads the TLS options; `None` if TLS is off. A server with other members needs `--tls-ca` to verify them.
 fn read_tls(given: &mut GivenOptions, purpose: Purpose, settings: &Settings) -> Result<Option<TlsFiles>, String> {
     let has_peers = other_peers(settings) > 0 || !settings.join.is_empty() || settings.members.len() > 1;
     let mut file = |name| given.take(name, FILE, read_path);

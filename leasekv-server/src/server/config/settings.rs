@@ -98,9 +98,9 @@ pub struct TlsFiles {
 }
 
 impl Settings {
-    /// Lowers the default of `--max-buffers` to a sixth of `process_bytes`, the memory limit of the process. The result
-    /// is at least 32 MiB and at least twice `--max-request`, and the limit is never raised. This only applies to a
-    /// server with `--max-memory` and without an explicit `--max-buffers`.
+    /// Lowers the default of `--max-buffers` to a sixth of `process_bytes`, the memory limit of the process. The
+    /// default is not lowered below 32 MiB or below twice `--max-request`, and it is never raised. This only applies to
+    /// a server with `--max-memory` and without an explicit `--max-buffers`.
     pub fn fit_buffers_into(&mut self, process_bytes: usize) {
         if self.has_default_buffers && self.max_memory.is_some() {
             let least = (2 * self.max_request_bytes).max(32 << 20);
@@ -108,8 +108,9 @@ impl Settings {
         }
     }
 
-    /// The hard limit on one client's unread replies, in bytes. The server normally stops reading requests when the
-    /// estimated size of the replies reaches `--max-buffers`. So a client only hits this limit if its replies are far
+    /// The hard limit on unread replies, in bytes, beyond which clients are disconnected. It applies to each client,
+    /// and to the total of all clients except the one with the most. The server normally stops reading requests when
+    /// the estimated size of the replies reaches `--max-buffers`. So this limit is reached only if replies are far
     /// longer than estimated.
     pub fn max_unread_bytes(&self) -> usize {
         self.max_buffer_bytes.saturating_mul(2).saturating_add(32 << 20)

@@ -17,9 +17,10 @@
 //! [`Hold::EarlierReplies`], and the caller sets [`Client::must_drain`]. The reply to `SET` clears that flag. `INFO` is
 //! then parsed again, and runs.
 //!
-//! Some replies must be buffered even beyond a client's share of `--max-buffers`: replies to writes that are already in
-//! the log, to reads sent before such writes, and to blocked readers that a write wakes. If these pile up to twice
-//! `--max-buffers` plus 32 MiB, the event loop disconnects the clients with the most unread data.
+//! Once the replies to all clients have used up `--max-buffers`, each client is limited to an equal share of it. But
+//! some replies must be buffered even beyond that share: replies to writes that are already in the log, to reads sent
+//! before such writes, and to blocked readers that a write wakes. If unread replies pile up to twice `--max-buffers`
+//! plus 32 MiB, the event loop disconnects the clients with the most unread data.
 //!
 //! Terms:
 //!
@@ -63,7 +64,7 @@ const MAX_EXPENSIVE_READS: Budget = Budget { usual: 32, least: 2 };
 ///
 /// This breaks a deadlock: the server waits for the client to read replies, while the client wants to finish sending
 /// its pipeline first.
-const REFUSED_AFTER: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A parsed request.
 #[derive(Debug)]
@@ -96,8 +97,8 @@ pub(super) enum Hold {
     Memory { reply_bytes: usize },
     /// The switch of a new cluster to a log version with several databases.
     Databases,
-    /// The end of the [startup check](Facts::is_starting), in which a sole voter gives other servers a second to report
-    /// that its data is outdated.
+    /// The end of the [startup check](Facts::is_starting). In that check, a sole voter waits for up to a second, in
+    /// case another server reports that the voter's data is outdated.
     Start,
     /// This leader must first apply its proposed switch to a later log version.
     Switch,
@@ -124,9 +125,9 @@ pub(super) enum Refusal<'a> {
 /// The memory used by replies that are unsent or still expected, and other signs that a client must slow down.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
-    /// The size of this client's replies, in bytes.
+    /// The size of the replies to this client, in bytes.
     pub own_bytes: usize,
-    /// The size of all other clients' replies, in bytes.
+    /// The size of the replies to all other clients, in bytes.
     pub others_bytes: usize,
     /// The time at which the client's connection [stalled](Connection::stuck_since), if it has.
     pub stuck_since: Option<Time>,
@@ -146,6 +147,7 @@ impl Load {
         }
     }
 
+    /// Whether the replies to all clients have used up `--max-buffers`.
     fn is_full(self, server: &impl Facts) -> bool {
         self.own_bytes + self.others_bytes >= server.max_buffer_bytes()
     }
@@ -182,15 +184,16 @@ pub(super) fn decide<'a>(
         // A restricted user's script needs a log version in which the leader checks the script's permissions. A new
         // cluster starts at log version 1, and soon switches to the latest one. That switch enables both these checks
         // and databases other than 0, so the script waits for it just as `SELECT 1` does.
-        if server.needs_rights(client, spec, sent)
+        if server.cannot_restrict_script(client, spec, sent)
             && client.awaits_databases_until.is_none()
             && server.awaits_databases()
         {
             return Decision::Hold(Hold::Databases);
         }
     }
-    // If the memory for replies is used up, hold a request with a long reply once, so that `admit` can compare its
-    // estimate with the client's share. A nonzero `wanted_bytes` means that the request has already passed that check.
+    // If the memory for replies is used up, a long reply must fit into the client's share. `admit` checks that, but it
+    // runs before parsing and cannot estimate the reply. So hold the request once, which stores the estimate in
+    // `wanted_bytes`. If that field is nonzero here, `admit` has already accepted the estimate.
     if load.is_full(server)
         && client.wanted_bytes == 0
         && let Some(reply_bytes) = long_reply_bytes(client, sent, server)
@@ -198,7 +201,7 @@ pub(super) fn decide<'a>(
         return Decision::Hold(Hold::Memory { reply_bytes });
     }
     // In a new cluster, a request such as `SELECT 1` waits for the switch that enables more databases.
-    if client.awaits_databases_until.is_none() && server.selects_awaited(sent) {
+    if client.awaits_databases_until.is_none() && server.must_await_databases(sent) {
         return Decision::Hold(Hold::Databases);
     }
     if !request.has_caught_up
@@ -293,10 +296,10 @@ pub enum Admission {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaited {
     /// The end of a blocking request, such as `BLPOP`.
-    Data,
+    BlockingRequest,
     /// The end of `WAIT` or `WAITAOF`.
-    Copies,
-    /// The replies to its earlier requests.
+    WaitCommand,
+    /// The replies to the client's earlier requests.
     EarlierReplies,
     /// The connections that the client's `CLIENT KILL` matched must be closed first.
     Kills,
@@ -310,7 +313,7 @@ enum Awaited {
     /// Memory for replies, which is freed when this client or others read their replies.
     Memory,
     /// The number or size of unanswered requests must fall below the limit for this client, or for the whole member.
-    Room,
+    RequestCapacity,
 }
 
 /// Returns why a client's next request cannot run now; `None` if it can.
@@ -321,9 +324,9 @@ enum Awaited {
 /// as used.
 fn awaited(client: &Client, load: Load, server: &impl Facts, now: Time) -> Option<Awaited> {
     if client.blocking_bytes().is_some() {
-        Some(Awaited::Data)
+        Some(Awaited::BlockingRequest)
     } else if client.wait.is_some() {
-        Some(Awaited::Copies)
+        Some(Awaited::WaitCommand)
     } else if client.must_drain || client.next_database.is_some() {
         Some(Awaited::EarlierReplies)
     } else if !client.killed.is_empty() {
@@ -344,21 +347,21 @@ fn awaited(client: &Client, load: Load, server: &impl Facts, now: Time) -> Optio
         || load.has_paused_reads
         || !server.has_room()
     {
-        Some(Awaited::Room)
+        Some(Awaited::RequestCapacity)
     } else {
         None
     }
 }
 
 /// Decides whether a client's next request may be parsed. A client that waits for memory and has been stalled for
-/// [`REFUSED_AFTER`] is refused instead of paused.
+/// [`STALL_TIMEOUT`] is refused instead of paused.
 pub(super) fn admit(client: &Client, load: Load, server: &impl Facts, now: Time) -> Admission {
     if client.is_refused() {
         return Admission::Refuse;
     }
     match awaited(client, load, server, now) {
         None => Admission::Run,
-        Some(Awaited::Memory) if load.stuck_since.is_some_and(|since| now.since(since) >= REFUSED_AFTER) => {
+        Some(Awaited::Memory) if load.stuck_since.is_some_and(|since| now.since(since) >= STALL_TIMEOUT) => {
             Admission::Refuse
         }
         Some(_) => Admission::Wait,

@@ -28,12 +28,12 @@ const MAX_SERIAL: u64 = (1 << (f64::MANTISSA_DIGITS - INDEX_BITS)) - 1;
 
 /// An idle connection's output buffer shrinks to this capacity. It is small, because thousands of connections may be
 /// idle.
-const KEPT_BYTES: usize = 4 << 10;
+const IDLE_OUTPUT_CAPACITY: usize = 4 << 10;
 
 /// An incoming connection, from a Redis client, another member or an HTTP client.
 #[derive(Debug)]
 pub struct Connection {
-    /// The connection's ID. This process does not reuse an ID within eight billion connections. The low bits are the
+    /// The connection's ID. It is reused only after more than eight billion further connections. The low bits are the
     /// connection's index in [`Connections`].
     pub id: u64,
     /// The address of the other side.
@@ -52,7 +52,7 @@ pub struct Connection {
     pub is_closing: bool,
     /// Whether the other side has closed its sending direction. Bytes that it sent before may still have to be read.
     pub is_half_closed: bool,
-    /// Whether a read has found no more bytes since the socket's last event.
+    /// Whether a read has found the socket empty, and no readiness event has arrived since.
     pub is_drained: bool,
     /// Whether the connection is in the event loop's list of connections to read from.
     pub is_ready: bool,
@@ -60,8 +60,8 @@ pub struct Connection {
     pub is_dirty: bool,
     /// Whether the server has paused reading from this connection, because too many requests or replies are pending.
     pub is_paused: bool,
-    /// While output is waiting to be sent: the last time at which bytes moved in either direction, or at which the wait
-    /// began. `None` if all output is sent. The connection counts as stalled once this time is long ago.
+    /// The time since which the connection has had unsent output, and no bytes have moved in either direction. `None`
+    /// if all output is sent. The connection counts as stalled once this time is long ago.
     pub stuck_since: Option<Time>,
     /// The memory that the connection used when it was last measured.
     pub measured_usage: BufferUsage,
@@ -240,7 +240,7 @@ impl Connections {
             since: now,
             stream,
             input: Vec::new(),
-            output: Output::with_idle_capacity(KEPT_BYTES),
+            output: Output::with_idle_capacity(IDLE_OUTPUT_CAPACITY),
             remote,
             is_closing: false,
             is_half_closed: false,

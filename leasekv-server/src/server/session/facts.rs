@@ -27,7 +27,7 @@ use leasekv::consensus::Time;
 /// only a few of them.
 pub(super) trait Facts {
     /// Whether the server is in its startup check. A sole voter that has just started holds requests for up to a
-    /// second, until other servers have had a chance to report that its data is outdated.
+    /// second, in case another server reports that the voter's data is outdated.
     fn is_starting(&self) -> bool;
     fn is_leader(&self) -> bool;
     /// Whether this leader has proposed a switch to a later log version, and has not applied it yet.
@@ -42,9 +42,9 @@ pub(super) trait Facts {
     fn has_room(&self) -> bool;
     /// Whether this is a new cluster that may soon switch to a log version with several databases.
     fn awaits_databases(&self) -> bool;
-    /// Whether [`awaits_databases`](Self::awaits_databases) is true, and the request needs that switch, as `SELECT 1`
-    /// does.
-    fn selects_awaited(&self, args: &[&[u8]]) -> bool;
+    /// Whether this is a [new cluster](Self::awaits_databases), and the request needs the later log version, as
+    /// `SELECT 1` does.
+    fn must_await_databases(&self, args: &[&[u8]]) -> bool;
     /// The memory limit for the replies to all clients, in bytes.
     fn max_buffer_bytes(&self) -> usize;
     fn client_count(&self) -> usize;
@@ -52,7 +52,7 @@ pub(super) trait Facts {
     fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize;
     /// Whether the request is a script from a restricted user, and the current log version cannot enforce permissions
     /// inside scripts yet.
-    fn needs_rights(&self, client: &Client, spec: &Spec, args: &[&[u8]]) -> bool;
+    fn cannot_restrict_script(&self, client: &Client, spec: &Spec, args: &[&[u8]]) -> bool;
     /// Whether the current log version allows a request to run. See [`versions::check`].
     fn verdict(&self, client: &Client, spec: &'static Spec, args: &[&[u8]], has_caught_up: bool, now: Time) -> Verdict;
 }
@@ -99,7 +99,7 @@ impl Facts for Shared {
     }
 
     #[inline]
-    fn selects_awaited(&self, args: &[&[u8]]) -> bool {
+    fn must_await_databases(&self, args: &[&[u8]]) -> bool {
         databases::selects_awaited(args, self)
     }
 
@@ -119,8 +119,8 @@ impl Facts for Shared {
     }
 
     #[inline]
-    fn needs_rights(&self, client: &Client, spec: &Spec, args: &[&[u8]]) -> bool {
-        versions::needs_rights(client, spec, args, self)
+    fn cannot_restrict_script(&self, client: &Client, spec: &Spec, args: &[&[u8]]) -> bool {
+        versions::cannot_restrict_script(client, spec, args, self)
     }
 
     #[inline]

@@ -11,8 +11,9 @@
 //!
 //! Terms:
 //!
-//! - The *hello* is the first frame from a member, with its ID, cluster ID and password. The *handshake* in the same
-//!   frame describes its data directory; the earliest server release sends none.
+//! - The *hello* is the first frame from a member, with the sender's ID, cluster ID and password. The same frame also
+//!   holds a `Handshake`, which describes the sender's data directory. The earliest server release sends no
+//!   `Handshake`.
 //! - A *stranger* is a member of another cluster that has the same member IDs.
 //! - A handshake's *lineage* holds the random IDs by which strangers are recognized.
 //! - `member recover` is the disaster recovery tool that turns one member into a new cluster. The other members of the
@@ -119,8 +120,8 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
     };
     let refusal = match checked {
         // Either a copy of a running member's directory was started, or the member's machine has just restarted. Close
-        // the connection without a response, so that the sender soon tries again. After a restart, the old connection
-        // will have gone silent by then.
+        // the connection without a response, so that the sender soon tries again. If the machine has restarted, its old
+        // connection will have gone silent by then, and the new one is accepted.
         Ok((from, Some(handshake)))
             if shared.node.peers.would_displace(from, &handshake) && is_running(from, shared, now) =>
         {
@@ -139,7 +140,8 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
                     let reason = peers::refusal_message(from, Refusal::Stranger);
                     frames::write_refusal(&reason, connection.output.buffer_mut());
                 }
-                // The sender has sent no handshake. To such a sender, an empty refusal means that it is accepted.
+                // The sender has sent only a hello, without a `Handshake`. Its release takes a refusal with an empty
+                // text as acceptance.
                 None => frames::write_refusal("", connection.output.buffer_mut()),
                 Some(answer) => {
                     let time = shared.node.member.time_report(now);

@@ -32,7 +32,7 @@ fn page(path: &str, shared: &Shared, links: &Links) -> Option<Response> {
     })
 }
 
-/// Like [`answer`], but gets the response for a path from `page`. If that returns `None`, the response is a 404.
+/// Like [`answer`], but calls `page` to get the response for a path. If `page` returns `None`, the response is a 404.
 pub(crate) fn respond(bytes: &[u8], page: impl FnOnce(&str) -> Option<Response>, to: &mut Vec<u8>) -> bool {
     let is_whole = bytes.windows(4).any(|end| end == b"\r\n\r\n");
     if !is_whole && bytes.len() <= MAX_HEAD_BYTES {

@@ -8,8 +8,9 @@ use crate::redis::{Keyspace, Kind, find};
 /// Prefetches the keys of the first few requests in `bytes`, and returns the number of bytes that need no further
 /// prefetching.
 ///
-/// Only requests that look up their keys on arrival benefit. Those are reads, and writes that return values, because
-/// the server estimates the size of their replies.
+/// Prefetching helps only if a request's keys are looked up as soon as it arrives. That is the case for reads. It is
+/// also the case for writes that return values, because the server looks up the values to estimate the size of the
+/// reply.
 pub(super) fn prefetch(bytes: &[u8], database: usize, keyspace: &Keyspace) -> usize {
     if !keyspace.gains_from_prefetching(database) {
         return bytes.len();

@@ -17,7 +17,7 @@
 //! | [`http`] | serves metrics and health checks |
 //! | [`commands`] | runs a request: answers it, or submits it to the member |
 //! | `facts` | what the admission of a request needs to know about the server |
-//! | `admission` | decides whether a request runs, is held or is refused |
+//! | `admission` | decides whether a request runs, is held (must wait) or is refused |
 //! | `look_ahead` | prefetches the keys of a pipeline |
 //! | [`serving`] | parses a client's requests, and carries out the decision on each |
 //! | `released` | deprecated methods that earlier releases made public |

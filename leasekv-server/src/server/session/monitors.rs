@@ -15,8 +15,8 @@ pub(crate) struct Monitors {
     pub(super) ids: BTreeSet<u64>,
     /// The connection indices of the monitors that read too slowly. They have missed a line, so they must be closed.
     pub(super) slow: BTreeSet<usize>,
-    /// The lines that cannot be sent yet, oldest first: those of unanswered transactions, and the lines queued after
-    /// them.
+    /// The lines that cannot be sent yet, oldest first. A transaction's lines wait here until it is known whether the
+    /// transaction ran, and later lines wait behind them.
     pub(super) held: VecDeque<Lines>,
     /// The memory used by `held`, in bytes.
     pub(super) held_bytes: usize,
@@ -26,6 +26,7 @@ pub(crate) struct Monitors {
 #[derive(Debug)]
 pub(super) struct Lines {
     pub(super) texts: SmallVec<[Vec<u8>; 1]>,
+    /// Which monitors may see these lines.
     pub(super) viewers: Viewers,
     /// The ID of the connection that sent the request. If the sender is itself a monitor, it has already received the
     /// line.

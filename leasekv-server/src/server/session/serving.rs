@@ -39,7 +39,7 @@ pub use super::commands::submitting::refusal;
 
 /// If all of a client's requests have been redirected for this long, the server disconnects it. This helps clients
 /// without cluster support: they ignore `MOVED`, but look up the leader again when they reconnect.
-const REDIRECTED_FOR: Duration = Duration::from_secs(1);
+const REDIRECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long `SELECT` waits for a new cluster to enable databases other than 0, which happens once all members have
 /// connected. Waiting is safer than an error, because some clients ignore the error and continue in database 0.
@@ -77,8 +77,8 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
             connection.is_paused = true;
             break;
         }
-        // Once the catch-up read is answered, this member has caught up for all requests in `bytes`, because they
-        // arrived before that read was submitted.
+        // One catch-up read is enough for all requests in `bytes`, because they all arrived before the read was
+        // submitted.
         has_caught_up |= caller.client.waiting() == 0 && take(&mut caller.client.is_catching_up);
         if at >= prefetched && caller.client.is_authenticated {
             prefetched = at + look_ahead::prefetch(&bytes[at..], caller.client.database, shared.keyspace());
@@ -95,7 +95,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
             }
         };
         let source = scripts::cached_source(sent, caller, shared);
-        let token = own_token(caller.client, sent);
+        let token = per_user_token(caller.client, sent);
         let mut replaced = source.as_ref().map(|text| scripts::with_source(sent, text));
         if let Some(token) = &token {
             replaced.get_or_insert_with(|| sent.into())[1] = token;
@@ -119,7 +119,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                 shared.metrics.commands += 1;
                 // For a blocking `XREAD`, the ID `$` refers to the moment at which the request reached the socket. If
                 // this follower was busy, it may have applied new stream entries since then, which the client must not
-                // miss. So pass the delay to the member.
+                // miss. So tell the member how long the request has waited in the socket.
                 if spec.may_block() && spec.kind == Kind::Read && !shared.member().is_leader() {
                     let (delay, now) = (system::time_since_input(stream.socket()), shared.node.now());
                     shared.node.member.note_socket_delay(ConnectionId(caller.connection_id), delay, now);
@@ -152,10 +152,12 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
 
 /// If this is a `ONCE` request from a user of `--users-file`, returns the per-user token that replaces the one in the
 /// request. This keeps one user from getting another user's stored reply by sending the same token.
-fn own_token(client: &Client, sent: &[&[u8]]) -> Option<Vec<u8>> {
+fn per_user_token(client: &Client, sent: &[&[u8]]) -> Option<Vec<u8>> {
     client.user().filter(|_| sent[0].eq_ignore_ascii_case(b"once"))?.own_token(sent.get(1)?)
 }
 
+/// The parser's limits for this client's requests. The maximum number of arguments is the number of empty arguments
+/// that fit into a request of the maximum size.
 fn limits(client: &Client, shared: &Shared) -> Limits {
     Limits {
         request_bytes: shared.settings.max_request_bytes,
@@ -182,8 +184,8 @@ fn note_command(client: &mut Client, request: &Request<'_>, now: Time) {
     }
 }
 
-/// Records in the client what its held request is waiting for. [`admit`] reads these fields, and pauses the client
-/// until the wait is over.
+/// Records in the client's state what its held request is waiting for. [`admit`] reads that state, and makes the client
+/// wait until the reason is gone.
 fn hold(caller: &mut Caller<'_>, request: &Request<'_>, reason: Hold, shared: &mut Shared, now: Time) {
     match reason {
         Hold::Memory { reply_bytes } => caller.client.wanted_bytes = reply_bytes,
@@ -223,8 +225,8 @@ fn refuse(
             match caller.client.reply_mode.is_silent()
                 || request.spec.as_ref().is_ok_and(|spec| spec.op == Op::ClientReply)
             {
-                true => caller.client.note_unseen_refusal(no_room(limit).to_string().as_bytes()),
-                false => caller.client.refuse_at(limit),
+                true => caller.client.close_for_unseen_refusal(no_room(limit).to_string().as_bytes()),
+                false => caller.client.refuse_with_limit(limit),
             }
             return false;
         }
@@ -249,13 +251,13 @@ fn refuse(
     false
 }
 
-/// Whether the client keeps ignoring `MOVED`, and must be disconnected (see [`REDIRECTED_FOR`]).
+/// Whether the client keeps ignoring `MOVED`, and must be disconnected (see [`REDIRECT_TIMEOUT`]).
 ///
 /// A single redirect does not count, because the client may have followed it on another connection. A client that is
 /// still sending a pipeline gets ten times as long, because it may not have read any reply yet.
 fn ignores_redirects(client: &Client, now: Time) -> bool {
-    let is_amid_pipeline = client.pipelined_at.is_some_and(|at| now.since(at) < REDIRECTED_FOR);
-    let timeout = if is_amid_pipeline { 10 * REDIRECTED_FOR } else { REDIRECTED_FOR };
+    let is_amid_pipeline = client.pipelined_at.is_some_and(|at| now.since(at) < REDIRECT_TIMEOUT);
+    let timeout = if is_amid_pipeline { 10 * REDIRECT_TIMEOUT } else { REDIRECT_TIMEOUT };
     client.is_redirected_again
         && !client.follows_redirects
         && client.redirected_since.is_some_and(|since| now.since(since) >= timeout)

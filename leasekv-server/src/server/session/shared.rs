@@ -32,7 +32,7 @@ impl Shared {
 
     /// Whether operators' connections are hidden from other clients, for example in `CLIENT LIST` and `CLIENT KILL`.
     /// This is the case only if applications have their own credentials. Otherwise every client has the operators'
-    /// password.
+    /// password, so hiding them would protect nothing.
     pub(super) fn hides_operators(&self) -> bool {
         self.connections.users.is_some() || !self.settings.standalone_passwords.is_empty()
     }

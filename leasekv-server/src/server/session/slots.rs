@@ -8,8 +8,8 @@
 //! new connection at `--listen` gets one of the operator slots, which are in addition to `--max-clients`. Three rules
 //! keep applications from filling those slots as well:
 //!
-//! - A connection that sends a command other than an operator's (see [`is_for_operators`]) needs a client slot. If none
-//!   is free, it gets an error and is closed.
+//! - An operator slot allows only administrative commands (see [`is_for_operators`]). Any other command needs a client
+//!   slot. If none is free, the connection gets an error and is closed.
 //! - When all operator slots are taken, a new connection evicts an old one whose grace period is over (see
 //!   [`evictable_at`]). The same rule applies to the slots for HTTP.
 //! - A connection in an operator slot is closed after [`IDLE_TIMEOUT`] without a command.
@@ -70,27 +70,27 @@ pub(super) fn is_for_operators(args: &[&[u8]]) -> bool {
     redis::look_up(args).is_ok_and(|spec| match spec.op {
         Auth | ClientKill | ClientList | Info | Latency | Ping | Quit | SentinelFailover | Shutdown => true,
         SlowlogGet | SlowlogLen | SlowlogReset => true,
-        _ => is_of_tool(spec.name),
+        _ => is_tool_command(spec.name),
     })
 }
 
 /// Whether the tools `member`, `--join` or `--dump` send this command after their initial `AUTH` or `PING`.
-fn is_of_tool(command: &str) -> bool {
+fn is_tool_command(command: &str) -> bool {
     command.starts_with("leasekv.") || command == "dbsize"
 }
 
 /// Whether the server still owes the client a reply or a dump.
-fn is_served(client: &Client) -> bool {
+fn awaits_reply(client: &Client) -> bool {
     client.waiting() > 0 || client.export.is_some()
 }
 
 /// Returns the end of a connection's grace period, after which it may be evicted to free its slot for a new connection.
-/// A connection that is waiting for a reply is not evicted. This does not apply to client slots, which are never freed
-/// by eviction.
+/// A connection that is waiting for a reply is not evicted. Neither is a connection in a client slot, whatever this
+/// function returns.
 pub(crate) fn evictable_at(connection: &Connection) -> Time {
     match &connection.remote {
-        Remote::Client(client) if is_served(client) => Time::NEVER,
-        Remote::Client(client) if client.is_authenticated && is_of_tool(client.last_command.0) => {
+        Remote::Client(client) if awaits_reply(client) => Time::NEVER,
+        Remote::Client(client) if client.is_authenticated && is_tool_command(client.last_command.0) => {
             client.last_command.1 + TOOL_GRACE
         }
         Remote::Unknown { .. } | Remote::Http if connection.input.is_empty() && !connection.stream.has_begun_tls() => {
@@ -104,7 +104,7 @@ pub(crate) fn evictable_at(connection: &Connection) -> Time {
 pub(crate) fn is_overdue(connection: &Connection, now: Time) -> bool {
     let idle_since = match &connection.remote {
         Remote::Unknown { is_over_limit: true } => connection.since,
-        Remote::Client(client) if !client.is_counted && !is_served(client) => client.last_command.1,
+        Remote::Client(client) if !client.is_counted && !awaits_reply(client) => client.last_command.1,
         _ => return false,
     };
     now.since(idle_since) > IDLE_TIMEOUT

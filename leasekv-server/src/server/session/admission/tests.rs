@@ -23,7 +23,7 @@ struct Server {
     is_catching_up: bool,
     is_crowded: bool,
     awaits_databases: bool,
-    needs_rights: bool,
+    cannot_restrict_script: bool,
     reply_bytes: usize,
     /// `None` lets each request run.
     verdict: Option<fn() -> Verdict>,
@@ -62,7 +62,7 @@ impl Facts for Server {
         self.awaits_databases
     }
 
-    fn selects_awaited(&self, args: &[&[u8]]) -> bool {
+    fn must_await_databases(&self, args: &[&[u8]]) -> bool {
         self.awaits_databases && args[0] == b"select"
     }
 
@@ -78,8 +78,8 @@ impl Facts for Server {
         self.reply_bytes
     }
 
-    fn needs_rights(&self, _: &Client, _: &Spec, _: &[&[u8]]) -> bool {
-        self.needs_rights
+    fn cannot_restrict_script(&self, _: &Client, _: &Spec, _: &[&[u8]]) -> bool {
+        self.cannot_restrict_script
     }
 
     fn verdict(&self, _: &Client, spec: &'static Spec, _: &[&[u8]], _: bool, _: Time) -> Verdict {
@@ -305,7 +305,7 @@ fn monitors_and_resp2_subscribers_get_no_keys() {
 #[test]
 fn a_restricted_script_waits_once_for_the_switch_of_a_new_cluster() {
     let (users, _) = Users::parse("user default off\nuser app on >secret ~app:* +eval").expect("valid rules");
-    for (needs_rights, awaits_databases, has_waited, expected) in [
+    for (cannot_restrict_script, awaits_databases, has_waited, expected) in [
         (true, true, false, "Databases"),
         (true, true, true, "Run"),
         (true, false, false, "Run"),
@@ -313,7 +313,7 @@ fn a_restricted_script_waits_once_for_the_switch_of_a_new_cluster() {
     ] {
         let mut client = client(|it| it.set_user(users.get(b"app").cloned()));
         client.awaits_databases_until = has_waited.then_some(NOW);
-        let server = Server { needs_rights, awaits_databases, ..Server::default() };
+        let server = Server { cannot_restrict_script, awaits_databases, ..Server::default() };
         assert_eq!(outcome(&client, "eval return 0", &server), expected);
     }
 }
@@ -337,9 +337,9 @@ fn a_client_waits_behind_its_own_unfinished_requests() {
         client(|it| it.add_pending(PendingRequest { at: NOW, is_write: false, blocking_bytes, reply_bytes }, 0))
     };
     for (client, expected) in [
-        (pending(Some(0), 0), Some(Awaited::Data)),
+        (pending(Some(0), 0), Some(Awaited::BlockingRequest)),
         (pending(None, (16 << 20) - 1), None),
-        (pending(None, 16 << 20), Some(Awaited::Room)),
+        (pending(None, 16 << 20), Some(Awaited::RequestCapacity)),
         (client(|it| it.must_drain = true), Some(Awaited::EarlierReplies)),
         (client(|it| it.next_database = Some(1)), Some(Awaited::EarlierReplies)),
         (client(|it| it.killed = [7].into()), Some(Awaited::Kills)),

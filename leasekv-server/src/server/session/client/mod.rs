@@ -57,9 +57,10 @@ use wait::Wait;
 pub(super) const NO_ROOM: Error = Error::constant("ERR not run: clients must read their replies first (--max-buffers)");
 /// The maximum number of `NO_ROOM` errors that are added to a connection's output buffer at once. Further errors follow
 /// when the buffer is empty again.
-const REFUSED_AT_ONCE: usize = 10_000;
-/// Once a client's unanswered `PUBLISH` requests have caused this many messages, its further requests wait for the
-/// replies. This keeps one publisher from starving the other clients.
+const MAX_REFUSALS_PER_BATCH: usize = 10_000;
+/// Once a client's unanswered `PUBLISH` requests have caused this many messages to subscribers, its further requests
+/// wait for the replies. This keeps one publisher from starving the other clients. A real server uses the `usual`
+/// value; the simulation also tries values down to `least`.
 const MAX_DELIVERIES: Budget = Budget { usual: 100_000, least: 2 };
 
 /// The error [`NO_ROOM`], extended with the value of the limit.
@@ -89,13 +90,13 @@ pub struct Client {
     pub(crate) is_counted: bool,
     /// Whether the client's later requests must wait until all earlier ones are answered.
     pub must_drain: bool,
-    /// Whether the client's last submitted request is a catch-up read. The server inserts that read to wait until this
-    /// member is up to date, and drops its reply.
+    /// Whether the client's last submitted request is a catch-up read. That is a dummy read which the server inserts in
+    /// order to wait until this member is up to date. Its reply is dropped.
     pub is_catching_up: bool,
     /// Whether the client's requests wait while this leader switches to a later log version.
     pub(super) awaits_switch: bool,
-    /// Whether the client's requests wait until the startup check is over, in which a sole voter gives other servers a
-    /// second to report that its data is outdated.
+    /// Whether the client's requests wait until the startup check is over. In that check, a sole voter waits for up to
+    /// a second, in case another server reports that the voter's data is outdated.
     pub(super) awaits_start: bool,
     /// Whether the client has sent `READONLY`, which allows a follower to answer its reads.
     pub is_readonly: bool,
@@ -119,18 +120,19 @@ pub struct Client {
     pub(super) watched: (BTreeSet<(usize, Vec<u8>)>, usize),
     /// The number of the selected database.
     pub database: usize,
-    /// Set while a transaction that changes the selected database is unanswered. If the transaction runs, this database
-    /// becomes the selected one. Later requests wait until the outcome is known.
+    /// Set while a transaction that changes the selected database is unanswered. If the transaction runs, the database
+    /// with this number becomes the selected one. Later requests wait until the outcome is known.
     pub next_database: Option<usize>,
-    /// A new cluster has only database 0 until its first switch, so `SELECT` waits for that switch. This is the
-    /// deadline of the wait. It is never reset, so a connection waits at most once.
+    /// The deadline until which the client's requests wait for more databases. A new cluster has only database 0 until
+    /// it switches to a later log version, so a request such as `SELECT 1` waits for that switch. The deadline is never
+    /// reset, so a connection waits at most once.
     pub awaits_databases_until: Option<Time>,
     /// The estimated length of the reply to a request that waits for memory; 0 if there is no such request.
     pub wanted_bytes: usize,
     /// Whether the client's last `SELECT` was refused because the store had only one database. Flushes are then
     /// refused, because they would empty the wrong database.
     pub is_in_wrong_database: bool,
-    /// Whether the client treats this server as a Sentinel; `None` until a command has shown it.
+    /// Whether the client treats this server as a Sentinel; `None` until it sends a command that tells either way.
     pub is_for_sentinel: Option<bool>,
     pub subscriptions: Subscriptions,
     /// `None` unless the client has sent `CLIENT TRACKING ON`.
@@ -204,25 +206,26 @@ struct Backlog {
     refusal: Option<Error>,
     /// The number of requests that have left `pending`.
     answered: usize,
-    /// The unanswered transactions whose outcome `MONITOR` needs. Each transaction is identified by the value that the
-    /// counter `answered` will have after its reply.
+    /// The unanswered transactions for which `MONITOR` needs to know whether they ran. Each transaction is identified
+    /// by the value that the counter `answered` will have after its reply.
     observed: VecDeque<(usize, HasRun)>,
 }
 
 #[derive(Debug)]
 struct Unanswered {
     request: PendingRequest,
-    /// The number of bytes in `held_replies` to send right after its reply. In the pipeline `SET`, `PING`, the reply
-    /// `+PONG\r\n` is ready first but must wait, so `SET` has 7.
+    /// The number of bytes in `held_replies` to send right after this request's reply. In the pipeline `SET`, `PING`,
+    /// the reply `+PONG\r\n` is ready first but must wait, so this field is 7 for the `SET`.
     following: usize,
+    /// The command's [number](crate::redis::Spec::number), for the statistics.
     command: u16,
     /// Whether the reply is dropped because of `CLIENT REPLY`.
     is_silent: bool,
 }
 
 /// The outcome of a transaction, shared between its client and the queued `MONITOR` lines. The reply to `EXEC` sets it
-/// to whether the transaction ran. If the request is dropped without a reply, the outcome stays unset, and `MONITOR`
-/// detects that by holding the only remaining reference.
+/// to whether the transaction ran. If the request is dropped without a reply, the outcome stays unset. The queued lines
+/// then hold the only remaining reference, which tells `MONITOR` to stop waiting.
 pub(super) type HasRun = Arc<OnceLock<bool>>;
 
 impl Backlog {
@@ -272,9 +275,11 @@ pub struct PendingRequest {
 /// the maximum of each part is stored. When the older part runs out, the newer part takes its place.
 #[derive(Clone, Copy, Debug, Default)]
 struct QueueMax {
-    /// The number of values that must still be popped before the maximum `of_older` can be forgotten.
+    /// The number of values in the older part.
     older: usize,
+    /// The maximum of the older part, including its values that were already popped.
     of_older: usize,
+    /// The maximum of the newer part.
     of_newer: usize,
 }
 
@@ -408,6 +413,7 @@ impl Client {
         self.user().map(|user| &user.rights).filter(|rights| rights.are_restricted())
     }
 
+    /// The client's description and permissions, which are passed along with its scripts. `from` is its address.
     pub(super) fn requester(&mut self, from: SocketAddr) -> Arc<Requester> {
         let known = self.requester.take();
         let requester = known
@@ -442,8 +448,8 @@ impl Client {
         self.backlog.reads
     }
 
-    /// Whether the client is waiting for an expensive read. If so, it may submit only more expensive reads. Those wait
-    /// in a separate queue, and any other request would overtake them.
+    /// Whether the client is waiting for an expensive read. If so, it may submit only more expensive reads. The member
+    /// keeps expensive reads in a separate queue, so any other request would overtake them.
     pub(super) fn awaits_expensive_read(&self) -> bool {
         self.backlog.ends_with_expensive_read
     }
@@ -501,14 +507,14 @@ impl Client {
         self.backlog.held_replies.len() - self.backlog.held_offset
     }
 
-    /// Forgets the client's watches, and returns their requests.
+    /// Forgets the client's watched keys, and returns its serialized `WATCH` requests.
     pub(super) fn take_watches(&mut self) -> Vec<u8> {
         self.watched = Default::default();
         std::mem::take(&mut self.watches)
     }
 
-    /// The memory used by watched keys, a transaction's queued commands, a blocking request, subscriptions and
-    /// prefixes, in bytes.
+    /// The memory used by watched keys, a transaction's queued commands, a blocking request, subscriptions and the
+    /// prefixes of `CLIENT TRACKING`, in bytes.
     pub fn queued_bytes(&self) -> usize {
         self.blocking_bytes().unwrap_or(0)
             + self.subscriptions.bytes
@@ -548,7 +554,7 @@ impl Client {
         let mut dropped = Vec::new();
         write(&mut Reply::new(self.protocol, &mut dropped));
         if replying::is_refusal(&dropped) {
-            self.note_unseen_refusal(&dropped[1..]);
+            self.close_for_unseen_refusal(&dropped[1..]);
         }
         if dropped.starts_with(b"-") {
             self.error = dropped;
@@ -557,7 +563,7 @@ impl Client {
 
     /// Marks the connection for closing, because a request was refused while replies are off. Closing is the only way
     /// to let the client notice.
-    pub(super) fn note_unseen_refusal(&mut self, error: &[u8]) {
+    pub(super) fn close_for_unseen_refusal(&mut self, error: &[u8]) {
         let error = excerpt(String::from_utf8_lossy(error).trim_end(), 200).to_string();
         self.closing_reason = Some(format!("its replies are off, and a request was refused: {error}"));
     }
@@ -633,8 +639,8 @@ impl Client {
         if let Some((_, has_run)) = self.backlog.observed.pop_front_if(|entry| entry.0 == answered) {
             has_run.get_or_init(|| Shape::of(&reply) == Shape::Array);
         }
-        // Once all requests are answered, later ones may run. A transaction's `SELECT` takes effect only if the
-        // transaction ran, which an array reply shows.
+        // Once all requests are answered, later ones may run. A `SELECT` inside a transaction takes effect only if the
+        // transaction ran, that is, if the reply to `EXEC` is an array.
         self.must_drain &= !self.backlog.pending.is_empty();
         if self.backlog.pending.is_empty()
             && let Some(database) = self.next_database.take()
@@ -647,7 +653,7 @@ impl Client {
             _ if self.is_catching_up && self.backlog.pending.is_empty() => {}
             false => output.append(reply),
             true if replying::is_refusal(&reply) => {
-                self.note_unseen_refusal(&reply[1..]);
+                self.close_for_unseen_refusal(&reply[1..]);
                 self.drop_pending();
                 return Some(request);
             }
@@ -664,7 +670,7 @@ impl Client {
     }
 
     /// Like [`refuse`](Self::refuse), with an error that names the limit.
-    pub(super) fn refuse_at(&mut self, max_buffer_bytes: usize) {
+    pub(super) fn refuse_with_limit(&mut self, max_buffer_bytes: usize) {
         self.backlog.refusal.get_or_insert_with(|| no_room(max_buffer_bytes));
         self.refuse();
     }
@@ -679,7 +685,7 @@ impl Client {
     /// are only counted, so a client that never reads cannot fill the memory with errors.
     pub fn write_refusals(&mut self, output: &mut Output) {
         if self.backlog.pending.is_empty() && output.is_empty() {
-            let count = self.backlog.refused.min(REFUSED_AT_ONCE);
+            let count = self.backlog.refused.min(MAX_REFUSALS_PER_BATCH);
             let mut reply = Reply::new(self.protocol, output.buffer_mut());
             (0..count).for_each(|_| reply.error(self.backlog.refusal.as_ref().unwrap_or(&NO_ROOM)));
             self.backlog.refused -= count;

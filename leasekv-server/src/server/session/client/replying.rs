@@ -47,8 +47,8 @@ impl ReplyMode {
     }
 }
 
-/// Whether a reply is an error that is caused by this server's state, such as a redirect, and not by the request. Such
-/// an error must not be dropped silently while replies are off, because the client would not notice that its writes are
+/// Whether a reply is an error, such as a redirect, whose cause is this server's state and not the request. Such an
+/// error must not be dropped silently while replies are off, because the client would not notice that its writes are
 /// lost.
 pub(super) fn is_refusal(reply: &[u8]) -> bool {
     let error = reply.strip_prefix(b"-EXECABORT Transaction discarded because of: ").or(reply.strip_prefix(b"-"));

@@ -10,6 +10,7 @@ pub(crate) struct Tracking {
     pub(crate) bytes: usize,
     /// The ID of the connection that receives the invalidations, if the client has used `REDIRECT`.
     pub(crate) redirect: Option<u64>,
+    /// Whether an invalidation could not be delivered, because the connection in `redirect` was closed.
     pub(crate) is_redirect_broken: bool,
     pub(crate) is_opt_in: bool,
     pub(crate) is_opt_out: bool,

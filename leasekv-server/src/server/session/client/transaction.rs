@@ -1,7 +1,8 @@
 //! The commands that a client has queued since `MULTI`.
 //!
 //! The commands are kept *packed*, which is the compact encoding of requests in the Raft log. `EXEC` submits them to
-//! the keyspace as one request. An *own* command is one that the server must answer itself, such as `INFO`.
+//! the keyspace as one request. A *server command* is one that the keyspace cannot run, so that the server must answer
+//! it, such as `INFO`.
 
 use std::mem::take;
 
@@ -37,18 +38,18 @@ pub struct Transaction {
     needs_entry: bool,
     /// Whether any command could not be queued. `EXEC` then runs nothing.
     is_aborted: bool,
-    /// Whether the transaction contains a command that the server answers itself (see [`is_own`]).
-    has_own: bool,
+    /// Whether the transaction contains a [server command](is_server_command).
+    has_server_command: bool,
     /// Whether the user's permissions have changed since `MULTI`. If so, `EXEC` checks the queued commands again.
     pub(crate) has_new_rights: bool,
     /// The positions, counted from 1, of the queued commands that were rewritten from `EVALSHA` to `EVAL`. Permissions
     /// must be checked against the command that the client sent.
-    pub(crate) with_source: Vec<usize>,
+    pub(crate) rewritten_positions: Vec<usize>,
 }
 
 /// Whether this is a command about the server or the connection, such as `INFO`, that the keyspace cannot run as part
 /// of a transaction. `EXEC` runs such commands at this server before it submits the transaction.
-fn is_own(spec: &Spec) -> bool {
+fn is_server_command(spec: &Spec) -> bool {
     use Op::{Echo, Ping, ScriptExists, ScriptFlush, ScriptLoad, Select, Unwatch};
     spec.kind == Kind::Connection
         && !matches!(spec.op, Ping | Echo | Select | Unwatch | ScriptExists | ScriptFlush | ScriptLoad)
@@ -95,12 +96,12 @@ impl Transaction {
         Ok((spec, args))
     }
 
-    /// Replaces each command for which [`is_own`] is true. `replace` appends the packed replacement to the buffer, and
+    /// Replaces each [server command](is_server_command). `replace` appends the packed replacement to the buffer, and
     /// returns whether the replacement is a write.
-    pub(crate) fn replace_own_commands(&mut self, mut replace: impl FnMut(&Spec, &[&[u8]], &mut Vec<u8>) -> bool) {
-        if self.has_own {
+    pub(crate) fn replace_server_commands(&mut self, mut replace: impl FnMut(&Spec, &[&[u8]], &mut Vec<u8>) -> bool) {
+        if self.has_server_command {
             self.replace_commands(|args, packed| {
-                look_up(args).ok().filter(|spec| is_own(spec)).map(|spec| replace(spec, args, packed))
+                look_up(args).ok().filter(|spec| is_server_command(spec)).map(|spec| replace(spec, args, packed))
             });
         }
     }
@@ -123,14 +124,15 @@ impl Transaction {
         }
     }
 
+    /// Discards the queued commands, and makes `EXEC` fail.
     pub(crate) fn abort(&mut self) {
         self.is_aborted = true;
         self.packed = Vec::new();
     }
 
     /// Records that the last queued command was rewritten from `EVALSHA` to `EVAL`.
-    pub(crate) fn note_source(&mut self) {
-        self.with_source.extend((!self.is_aborted).then_some(self.count));
+    pub(crate) fn note_rewritten_to_eval(&mut self) {
+        self.rewritten_positions.extend((!self.is_aborted).then_some(self.count));
     }
 
     /// Sets the database of the commands that follow.
@@ -143,6 +145,7 @@ impl Transaction {
         if self.is_aborted {
             return Ok(());
         }
+        // Commands about the connection or the server use no database, so they get no prefix.
         let database = match spec.kind {
             Kind::Connection => 0,
             Kind::Read | Kind::Write => self.database,
@@ -156,7 +159,7 @@ impl Transaction {
             _ => pack(&with_prefix(database, args), &mut self.packed),
         }
         self.count += 1;
-        self.has_own |= is_own(spec);
+        self.has_server_command |= is_server_command(spec);
         self.needs_entry |=
             spec.kind == Kind::Write || matches!(spec.op, Op::Select | Op::ScriptFlush | Op::ScriptLoad);
         match self.packed.len() > MAX_BYTES {

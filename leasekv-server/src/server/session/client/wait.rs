@@ -58,6 +58,7 @@ impl Wait {
         Ok(Wait { local, replicas, since: now, deadline })
     }
 
+    /// Whether the writes are stored on as many disks as the request asks for.
     pub(crate) fn is_met(self, copies: Copies) -> bool {
         (copies.is_local || self.local != Some(true)) && copies.elsewhere as i64 >= self.replicas
     }

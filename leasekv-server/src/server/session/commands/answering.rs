@@ -6,7 +6,7 @@
 
 use super::caller::Caller;
 use super::{
-    channels, cluster, config, databases, export, info, kill, latency, members, monitor, own, scripts, sentinel,
+    channels, cluster, config, databases, export, info, kill, latency, members, monitor, connection_commands, scripts, sentinel,
 };
 use super::{standalone, tracking, transactions, users, wait};
 use crate::redis::op::{Op, handler_ops, internal_ops, read_ops, write_ops};
@@ -38,8 +38,8 @@ pub fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Sha
                 let watches = caller.client.take_watches();
                 transactions::unwatch_for(caller.client, &watches, &mut shared.node.member, now);
             }
-            // A connection that has requested a dump also leaves the event loop, because a separate thread sends the
-            // dump.
+            // Return `true` for a dump as well. The connection is then not closed, but it leaves the event loop,
+            // because a separate thread sends the dump.
             matches!(spec.op, Op::Quit | Op::Shutdown) || caller.client.export.is_some()
         }
         Err(error) => {
@@ -73,7 +73,7 @@ pub(super) fn answer(
         Op::AclUsers => users::list(caller, shared),
         Op::AclWhoami => users::who_am_i(caller),
 
-        Op::Hello => own::hello(caller, args, shared)?,
+        Op::Hello => connection_commands::hello(caller, args, shared)?,
         Op::Select => databases::select(caller, args, shared)?,
         Op::Ping if args.len() > 2 => return Err(Error::wrong_arity(spec.name)),
         Op::Ping => ping(caller, args.get(1).copied()),
@@ -85,7 +85,7 @@ pub(super) fn answer(
         Op::Reset => {
             caller.client.subscriptions.unsubscribe_all(caller.connection_id, shared.member());
             latency::add_clients_to_slow_log(shared, Some(caller));
-            own::reset(caller.client, shared);
+            connection_commands::reset(caller.client, shared);
             caller.reply(|reply| reply.simple("RESET"));
         }
         Op::Multi => transactions::begin(caller.client).map(|()| ok(caller))?,
@@ -97,11 +97,11 @@ pub(super) fn answer(
             let number = i64::try_from(caller.connection_id).unwrap_or(i64::MAX);
             caller.reply(|reply| reply.integer(number));
         }
-        Op::ClientGetname => own::get_name(caller),
-        Op::ClientInfo => own::describe_client(caller, args, now),
-        Op::ClientSetinfo => own::set_info(caller, args)?,
-        Op::ClientSetname => own::set_name(caller, args)?,
-        Op::ClientList => own::list(caller, args, shared, now)?,
+        Op::ClientGetname => connection_commands::get_name(caller),
+        Op::ClientInfo => connection_commands::describe_client(caller, args, now),
+        Op::ClientSetinfo => connection_commands::set_info(caller, args)?,
+        Op::ClientSetname => connection_commands::set_name(caller, args)?,
+        Op::ClientList => connection_commands::list(caller, args, shared, now)?,
         Op::ClientKill => kill::run(caller, args, shared, now)?,
         Op::ClientNoevict | Op::ClientNotouch if is_on_or_off(args[2]) => ok(caller),
         Op::ClientNoevict | Op::ClientNotouch => return Err(Error::SYNTAX),
@@ -110,7 +110,7 @@ pub(super) fn answer(
         Op::ClientCaching => tracking::set_caching_override(caller.client, args[2]).map(|()| ok(caller))?,
         Op::ClientTrackinginfo => tracking::info(caller),
         Op::ClientGetredir => {
-            let redirect = tracking::redirect_number(caller.client);
+            let redirect = tracking::redirect_id(caller.client);
             caller.reply(|reply| reply.integer(redirect));
         }
 

@@ -9,6 +9,7 @@ use crate::redis::statistics::audit::{Topic, quoted};
 use crate::redis::{Spec, look_up};
 use crate::server::session::shared::Shared;
 
+/// The maximum number of a request's arguments that are logged.
 const MAX_SHOWN_WORDS: usize = 8;
 
 /// Logs the request if it is an audited command. For `ONCE token command`, leasekv's at-most-once wrapper, this looks
@@ -24,6 +25,7 @@ pub(super) fn note_request(caller: &Caller<'_>, spec: &Spec, args: &[&[u8]], sha
     }
 }
 
+/// The category under which a request is logged; `None` if the request is not audited.
 #[inline]
 fn topic(spec: &Spec, args: &[&[u8]]) -> Option<Topic> {
     Some(match spec.op {
@@ -60,8 +62,8 @@ fn log(topic: Topic, caller: &Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &
     }
 }
 
-/// Returns the arguments to log, which are those that identify the change. The others are left out because they could
-/// be secrets, as in `CONFIG SET requirepass`.
+/// Returns the arguments to log: only the ones that identify the change. The other arguments are left out because they
+/// could be secrets, as in `CONFIG SET requirepass`.
 fn shown_words(spec: &Spec, args: &[&[u8]]) -> Vec<String> {
     match spec.op {
         Op::LeasekvMember => args[1..].iter().take(MAX_SHOWN_WORDS).map(|word| quoted(word)).collect(),

@@ -7,7 +7,7 @@
 //!
 //! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
 //!   requests to the leader instead of redirecting clients.
-//! - An *announcement* is one of those Sentinel messages, as opposed to a message from `PUBLISH`.
+//! - An *announcement* is a Sentinel message about a change of leader, as opposed to a message from `PUBLISH`.
 //! - `dirty` is the event loop's list of connections to flush or close, by their index in the connection table.
 
 use std::collections::BTreeSet;
@@ -71,7 +71,8 @@ pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
 pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let Subscriptions { channels, patterns, shard_channels, bytes } = &mut caller.client.subscriptions;
     let mut registry = shared.keyspace().channels();
-    // The replies count channels and patterns together, and shard channels by themselves.
+    // Each reply has the number of the client's subscriptions. As in Redis, channels and patterns are counted together,
+    // and shard channels separately. `others` is the part of that number which this command cannot change.
     let (others, subscribed, subscribers, topic): (_, _, _, fn(_) -> _) = match spec.op {
         Op::Subscribe | Op::Unsubscribe => (patterns.len(), channels, &mut registry.by_name, Topic::Channel),
         Op::Psubscribe | Op::Punsubscribe => (channels.len(), patterns, &mut registry.by_pattern, Topic::Pattern),
@@ -207,6 +208,7 @@ impl PushBudget {
         let (after, step) = (output.len(), (self.fair_share / 2).clamp(1, BURST_STEP_BYTES));
         let added = output.own_len() + client.held_bytes() - own - held;
         self.used += added;
+        // Flush only if the output has grown past a multiple of `step`, or exceeds a limit.
         if before / step == after / step && self.excess(client, output, added).is_none() {
             return;
         }
@@ -232,9 +234,8 @@ impl PushBudget {
             0 => client.invalidation_bytes.min(output.len()),
             _ => output.len() + client.finished_bytes(),
         };
-        // A long payload is stored once for all its subscribers. `len` counts all of it, and `own_len` only this
-        // client's fraction. Subtracting their difference leaves that fraction, which is what counts towards the fair
-        // share.
+        // A long payload is stored once for all its subscribers. `len` counts the whole payload, and `own_len` only
+        // this client's fraction of it. Only the fraction counts towards the fair share, so subtract the rest.
         let own = unread.saturating_sub(output.len() - output.own_len());
         let limit = match unread > MAX_UNREAD_BYTES {
             true => format!("the limit is {MAX_UNREAD_BYTES}"),
@@ -249,8 +250,8 @@ impl PushBudget {
 
 /// Writes newly published messages to the subscribers' connections, and adds the connections' indices to `dirty`.
 /// Returns the indices of the connections that must be closed, because their unread messages take too much memory, or
-/// because the keyspace has dropped a notification for them. It does that if there are too many at once, or while this
-/// member catches up.
+/// because the keyspace has dropped a notification for them. The keyspace drops notifications if there are too many at
+/// once, or while this member catches up.
 pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     let (mut registry, connections) = (shared.node.member.keyspace().channels(), &mut shared.connections);
     let mut budget = PushBudget::new(connections, &shared.settings);
@@ -265,10 +266,9 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     for (position, (kind, channel, text)) in registry.take_messages().enumerate() {
         let (is_announcement, is_event) =
             (position >= published, kind == ChannelKind::Ordinary && sentinel::is_event(&channel));
-        // A long payload is encoded once, and each receiver's output holds a reference to it. A receiver is charged the
-        // payload's size divided by the current number of references. That number is the `Arc`'s count at the moment of
-        // delivery. So create all references first. Otherwise the first receiver would be charged for the whole
-        // payload.
+        // A long payload is encoded once, and each receiver's output holds a reference to it. For the memory limits, a
+        // receiver is charged the payload's size divided by the `Arc`'s reference count at the moment of delivery. So
+        // create all references first. Otherwise the first receiver would be charged for the whole payload.
         let mut references = Vec::new();
         if text.len() >= MIN_SHARED_BYTES {
             let mut encoded = Vec::new();
@@ -276,8 +276,8 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             references.resize(registry.receivers_of(kind, &channel).count(), Arc::new(encoded));
         }
         // The whole payload is in memory already, so count it now, before the first receiver is checked against the
-        // limit. `PushBudget::deliver` counts each receiver's part again. So the loop subtracts that part first, and
-        // the total stays the same.
+        // limit. `PushBudget::deliver` will add each receiver's part once more. To avoid counting it twice, the loop
+        // subtracts that part before each delivery.
         let bytes_per_receiver = text.len().checked_div(references.len()).unwrap_or(0);
         budget.used += bytes_per_receiver * references.len();
         for (connection_id, pattern) in registry.receivers_of(kind, &channel) {

@@ -6,7 +6,8 @@
 //!
 //! Some clients do not start until they have connected to every replica. So `CLUSTER SLOTS` omits unreachable replicas.
 //!
-//! A member is *cut off* if it is not connected to a majority, and has been without a working leader for a while.
+//! A member is *cut off* if it is not connected to a majority, and has gone for a while without a leader that can
+//! reach a majority.
 
 use crate::redis::{Error, Reply};
 use crate::server::process::node::Node;
@@ -36,8 +37,8 @@ pub(super) fn members(shared: &Shared) -> Vec<NodeInfo> {
     ids.into_iter().map(|id| node_info(node, id)).collect()
 }
 
-/// Like [`members`], but marks the last known leader as failed if this member is cut off from the cluster. That also
-/// applies if this member was the leader.
+/// Like [`members`], but marks the last known leader as failed if this member is cut off from the cluster. It does so
+/// even if this member was that leader.
 fn shard(shared: &Shared) -> Vec<NodeInfo> {
     let mut members = members(shared);
     members[0].is_reachable &= !is_cut_off(shared);

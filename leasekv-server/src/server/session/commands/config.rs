@@ -35,33 +35,33 @@ const ENCODINGS: [(&str, &str); 15] = [
 ];
 
 /// An integer setting that `CONFIG SET` can change. The change applies only to this member, and is lost at a restart.
-struct Number {
+struct IntegerSetting {
     name: &'static str,
     min: i64,
     get: fn(&Shared) -> i64,
     set: fn(&Shared, i64),
 }
 
-static NUMBERS: [Number; 4] = [
-    Number {
+static INTEGER_SETTINGS: [IntegerSetting; 4] = [
+    IntegerSetting {
         name: "latency-monitor-threshold",
         min: 0,
         get: |shared| shared.metrics.delays.borrow().threshold_ms.cast_signed(),
         set: |shared, ms| shared.metrics.delays.borrow_mut().threshold_ms = ms.cast_unsigned(),
     },
-    Number {
+    IntegerSetting {
         name: "slowlog-log-slower-than",
         min: -1,
         get: |shared| shared.statistics().slow_log().threshold().map_or(-1, |threshold| threshold.as_micros() as i64),
         set: |shared, micros| shared.statistics().set_slow_threshold(micros.try_into().ok().map(Duration::from_micros)),
     },
-    Number {
+    IntegerSetting {
         name: "slowlog-max-len",
         min: 0,
         get: |shared| shared.statistics().slow_log().max_len() as i64,
         set: |shared, count| shared.statistics().slow_log().set_max_len(count.try_into().unwrap_or(usize::MAX)),
     },
-    Number {
+    IntegerSetting {
         name: "tracking-table-max-keys",
         min: 0,
         get: |shared| shared.member().max_tracked_keys().get() as i64,
@@ -69,7 +69,7 @@ static NUMBERS: [Number; 4] = [
     },
 ];
 
-impl Number {
+impl IntegerSetting {
     fn parse(&self, value: &[u8]) -> Result<i64, Error> {
         let problem = match integer(value) {
             Some(number) if number >= self.min => return Ok(number),
@@ -82,10 +82,10 @@ impl Number {
 
 /// Runs `CONFIG SET`, which changes either all of the given settings or none. There are four kinds of setting:
 ///
-/// - The settings in [`NUMBERS`] are changed here.
-/// - `notify-keyspace-events` is only validated here. It is replicated, so the caller must submit the
-///   [`new_event_setting`] as a write. The Raft log can hold that write only from log version 5 on, which all members
-///   must support.
+/// - The settings in [`INTEGER_SETTINGS`] are changed here.
+/// - `notify-keyspace-events` is only validated here. It is replicated, so the caller must submit the [new
+///   value](new_event_setting) as a write. Older releases cannot apply that write, so the setting is refused unless all
+///   members support version 5 of the Raft log's format.
 /// - The settings in [`ENCODINGS`] accept any value, and are ignored.
 /// - All other settings are immutable, and accept only their current value.
 pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Result<(), Error> {
@@ -98,10 +98,10 @@ pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Resu
         return Err(Error::from_template(problem, &[name]));
     }
     let all = parameters(is_standalone, shared);
-    let mut changes: Vec<(&Number, i64)> = Vec::new();
+    let mut changes: Vec<(&IntegerSetting, i64)> = Vec::new();
     for [name, value] in pairs {
         let is_named = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
-        if let Some(number) = NUMBERS.iter().find(|setting| is_named(setting.name)) {
+        if let Some(number) = INTEGER_SETTINGS.iter().find(|setting| is_named(setting.name)) {
             changes.push((number, number.parse(value)?));
             continue;
         }
@@ -127,7 +127,7 @@ pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Resu
 
 /// Whether `CONFIG SET` can change the setting of this name.
 pub(super) fn can_change(name: &[u8]) -> bool {
-    NUMBERS
+    INTEGER_SETTINGS
         .iter()
         .map(|setting| setting.name)
         .chain([events::SETTING_NAME])
@@ -146,7 +146,7 @@ pub(crate) fn new_event_setting<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'
 pub(super) fn get(patterns: &[&[u8]], is_standalone: bool, shared: &Shared, reply: &mut Reply<'_>) {
     let mut all = parameters(is_standalone, shared);
     all.extend(ENCODINGS.map(|(name, value)| (name, value.to_owned())));
-    all.extend(NUMBERS.iter().map(|setting| (setting.name, (setting.get)(shared).to_string())));
+    all.extend(INTEGER_SETTINGS.iter().map(|setting| (setting.name, (setting.get)(shared).to_string())));
     all.retain(|(name, _)| {
         let mut patterns = patterns.iter().map(|pattern| pattern.to_ascii_lowercase());
         patterns.any(|pattern| redis::glob::matches(&pattern, name.as_bytes()))

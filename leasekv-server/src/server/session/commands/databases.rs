@@ -19,7 +19,7 @@ use crate::server::session::shared::Shared;
 /// - The store was created as a cluster, and has not switched to log version 5 yet.
 /// - The Raft log is held at log version 1 (`--hold-version`), for compatibility with the first release.
 pub(super) fn count(shared: &Shared) -> usize {
-    match !store_allows_databases(shared) || is_held_back(shared) {
+    match !store_allows_databases(shared) || is_held_at_version_1(shared) {
         true => 1,
         false => DATABASES,
     }
@@ -42,7 +42,7 @@ pub(super) fn all_support_log_version_5(shared: &Shared) -> bool {
 
 /// Whether the way in which the store was created allows several databases. Before log version 5, it must have been
 /// created as a single server. Clients can select another database only if the log is also not [held
-/// back](is_held_back) at version 1.
+/// back](is_held_at_version_1) at version 1.
 fn store_allows_databases(shared: &Shared) -> bool {
     let node = &shared.node;
     if all_support_log_version_5(shared) {
@@ -54,8 +54,8 @@ fn store_allows_databases(shared: &Shared) -> bool {
     }
 }
 
-/// Whether more databases are awaited: this is a new cluster that has only database 0, but may soon have more. A new
-/// cluster switches to a log version with several databases once all members have connected to each other.
+/// Whether this is a new cluster that has only database 0, but may soon have more. A new cluster switches to a log
+/// version with several databases once all members have connected to each other.
 pub fn are_awaited(shared: &Shared) -> bool {
     let member = shared.member();
     member.keyspace().is_empty()
@@ -76,7 +76,7 @@ pub fn selects_awaited(args: &[&[u8]], shared: &Shared) -> bool {
 }
 
 /// Whether the log is still at version 1, and the members do not allow a later one, as with `--hold-version`.
-fn is_held_back(shared: &Shared) -> bool {
+fn is_held_at_version_1(shared: &Shared) -> bool {
     let node = &shared.node;
     node.peers.log_version() == LogVersion::FIRST && !node.member.has_upgraded_format()
 }
@@ -90,15 +90,16 @@ pub(super) fn select(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -
 }
 
 /// Returns an error if the request may flush a database, and the client's last `SELECT` was refused while only database
-/// 0 existed. Some libraries continue after a failed `SELECT`, and would empty database 0 instead of their own. With
-/// all databases available, only an invalid number is refused. The connection then keeps its database and may flush it,
-/// as in Redis.
+/// 0 existed. Some libraries continue after a failed `SELECT`, and would empty database 0 instead of their own.
+///
+/// This does not apply once all databases are available. `SELECT` then fails only for an invalid number, and the
+/// connection keeps its database and may flush it, as in Redis.
 pub fn flush_refusal(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
     if !client.is_in_wrong_database {
         return None;
     }
     let (spec, args) = spec.inner(args);
-    let may_flush = spec.is_flush() || spec.op == Op::Eval && names_flush(args);
+    let may_flush = spec.is_flush() || spec.op == Op::Eval && mentions_flush(args);
     may_flush.then_some(Error::constant(
         "ERR this connection's SELECT was refused, so a flush would empty database 0. Send SELECT 0 first if that is meant",
     ))
@@ -107,16 +108,17 @@ pub fn flush_refusal(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<Err
 /// Whether `--refuse-flush` forbids a request.
 ///
 /// From log version 5 on, the leader runs a script before logging its writes, and refuses a flush when the script calls
-/// it. In earlier versions that is not possible, so a script is refused if its source or arguments mention a flush.
+/// it. In earlier versions, a script is logged before it runs, so it is refused in advance if its source or arguments
+/// mention a flush.
 pub(in crate::server::session) fn is_forbidden_flush(spec: &Spec, args: &[&[u8]], shared: &Shared) -> bool {
     shared.member().keyspace().refuses_flushes() && {
         let (spec, args) = spec.inner(args);
-        spec.is_flush() || spec.op == Op::Eval && !all_support_log_version_5(shared) && names_flush(args)
+        spec.is_flush() || spec.op == Op::Eval && !all_support_log_version_5(shared) && mentions_flush(args)
     }
 }
 
 /// Whether any argument contains `FLUSHDB` or `FLUSHALL` as a whole word.
-fn names_flush(args: &[&[u8]]) -> bool {
+fn mentions_flush(args: &[&[u8]]) -> bool {
     let is_flush = |word: &[u8]| word.eq_ignore_ascii_case(b"flushdb") || word.eq_ignore_ascii_case(b"flushall");
     args.iter().any(|arg| arg.split(|byte| !byte.is_ascii_alphabetic()).any(is_flush))
 }
@@ -133,7 +135,7 @@ pub(super) fn selected(args: &[&[u8]], shared: &Shared) -> Result<usize, Error> 
         // cluster allows `SELECT`.
         return Err(Error::constant("ERR SELECT is not allowed in cluster mode"));
     }
-    if database > 0 && is_held_back(shared) {
+    if database > 0 && is_held_at_version_1(shared) {
         return Err(Error::constant("ERR there is only database 0 as long as the server runs with --hold-version"));
     }
     Ok(database)

@@ -28,17 +28,17 @@ pub(crate) fn run(
             Ok(()) => caller.reply(|reply| reply.simple("QUEUED")),
             Err(error) => {
                 if caller.client.reply_mode.is_silent() {
-                    caller.client.note_unseen_refusal(error.to_string().as_bytes());
+                    caller.client.close_for_unseen_refusal(error.to_string().as_bytes());
                 }
                 reject(caller, args, &error, shared);
             }
         }
         if scripts::was_rewritten_to_eval(args, sent) {
-            caller.client.transaction.iter_mut().for_each(|transaction| transaction.note_source());
+            caller.client.transaction.iter_mut().for_each(|transaction| transaction.note_rewritten_to_eval());
         }
         return false;
     }
-    let (waiting, mut ends) = (caller.client.waiting(), false);
+    let (waiting_before, mut must_close) = (caller.client.waiting(), false);
     let submitted = match (spec.kind, spec.op) {
         (Kind::Read | Kind::Write, _) => submit(caller, spec, args, shared, now),
         (_, Op::Exec) => exec::run(caller, shared, now),
@@ -47,7 +47,7 @@ pub(crate) fn run(
         _ => match config::new_event_setting(spec, args) {
             Some(letters) => set_events(caller, args, letters, shared, now),
             None => {
-                ends = run_own(caller, spec, args, shared, now);
+                must_close = run_server_command(caller, spec, args, shared, now);
                 Ok(())
             }
         },
@@ -59,10 +59,10 @@ pub(crate) fn run(
         monitor::show_request(caller, spec, sent, shared);
     }
     // If the request was answered here, count its reply now. A submitted request is counted when its reply arrives.
-    if caller.client.waiting() == waiting {
+    if caller.client.waiting() == waiting_before {
         shared.statistics().note_reply(spec.number, &std::mem::take(&mut caller.client.error));
     }
-    ends
+    must_close
 }
 
 /// Replies with an error to a request that was refused before it ran, and counts it as rejected.
@@ -73,12 +73,12 @@ pub(crate) fn reject(caller: &mut Caller<'_>, args: &[&[u8]], error: &Error, sha
 }
 
 /// Runs a command that the server answers itself. Returns whether the connection must be closed after the reply.
-fn run_own(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Shared, now: Time) -> bool {
+fn run_server_command(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Shared, now: Time) -> bool {
     let timer = shared.statistics().start(spec);
-    let ends =
+    let must_close =
         answering::run(Caller { client: caller.client, output: caller.output, ..*caller }, spec, args, shared, now);
     shared.statistics().stop(timer, spec, args, Some(caller.connection_id));
-    ends
+    must_close
 }
 
 /// Runs a `CONFIG SET` that sets `notify-keyspace-events` to `letters`. That setting is replicated, so it is submitted

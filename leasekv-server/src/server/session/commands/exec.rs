@@ -1,8 +1,8 @@
 //! `EXEC`: turns a client's queued commands into a single request, and submits it to the member.
 //!
-//! The keyspace cannot run commands about the server or the connection, such as `INFO`. So they run here first, and
-//! each is replaced in the transaction by its finished reply, in the internal form `ECHO "" reply`. The keyspace copies
-//! that reply to the right position in the result of `EXEC`.
+//! The keyspace cannot run *server commands*, which are about the server or the connection, such as `INFO`. So they run
+//! here first, and each is replaced in the transaction by its finished reply, in the internal form `ECHO "" reply`. The
+//! keyspace copies that reply to the right position in the result of `EXEC`.
 //!
 //! Terms:
 //!
@@ -67,22 +67,22 @@ impl Transaction {
         let Some(user) = caller.client.user().filter(|_| self.has_new_rights) else {
             return;
         };
-        let (with_source, mut number, mut must_abort) = (take(&mut self.with_source), 0, false);
+        let (rewritten_positions, mut number, mut must_abort) = (take(&mut self.rewritten_positions), 0, false);
         self.replace_commands(|args, packed| {
             let mut sent = Args::from(split_prefix(args).1);
             number += 1;
-            if with_source.binary_search(&number).is_ok() {
+            if rewritten_positions.binary_search(&number).is_ok() {
                 scripts::restore_name(&mut sent);
             }
             let spec = look_up(&sent).ok()?;
             // Abort if this is a script that the user's new permissions restrict, but the cluster cannot enforce
             // permissions inside scripts yet.
-            must_abort |= versions::needs_rights(caller.client, spec, &sent, shared);
+            must_abort |= versions::cannot_restrict_script(caller.client, spec, &sent, shared);
             let denial = user.rights.check(spec, &sent).err()?;
             shared.statistics().audit().note_denial(caller.label(), spec.name, denial);
             // Abort the whole transaction in two cases. If `SELECT` is denied, the later commands would use the wrong
-            // database. And until the cluster's log is upgraded to version 5 (`has_trials`), it cannot store a finished
-            // reply in place of a command.
+            // database. And before version 5 of the Raft log's format (`has_trials`), a transaction cannot contain a
+            // finished reply in place of a command.
             must_abort |= spec.op == Op::Select || !shared.member().has_trials();
             pack(&[b"echo", b"", format!("-{}\r\n", denial.error_at_exec(&user.rights)).as_bytes()], packed);
             Some(false)
@@ -95,7 +95,7 @@ impl Transaction {
     /// Runs the queued commands about the server and the connection, and replaces each one by its reply. A `CONFIG SET`
     /// of `notify-keyspace-events` is replaced by a write instead, because that setting is replicated.
     pub fn answer_own_commands(&mut self, caller: &mut Caller<'_>, shared: &Shared, now: Time) {
-        self.replace_own_commands(|spec, args, packed| {
+        self.replace_server_commands(|spec, args, packed| {
             let mut output = Output::with_idle_capacity(0);
             let (connection_id, from, since) = (caller.connection_id, caller.from, caller.since);
             let mut event_setting = config::new_event_setting(spec, args);

@@ -11,8 +11,8 @@
 //! - An *export* is one such transfer.
 //! - A backup's *label* is a text that says when and where the backup was made. Backup format 1 has no label; formats 2
 //!   and 3 have one.
-//! - A member *may hold the last copy* of the data in its memory if files were removed from its data directory, and the
-//!   other members cannot commit without it.
+//! - A member *may hold the last copy* if files were removed from its data directory, and the other members cannot
+//!   commit without this member. Some of the data may then exist only in its memory.
 
 use std::fs;
 use std::io::{self, BufWriter, Write};
@@ -46,7 +46,7 @@ pub const COMMAND: &str = "LEASEKV.DUMP";
 /// An export fails if the receiver reads nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size of an export's chunks, in bytes. A chunk is larger only if a single key or value exceeds this size.
-const PART_BYTES: usize = 1 << 18;
+const CHUNK_BYTES: usize = 1 << 18;
 
 /// Returns a string that identifies a directory. It is the same for all paths to the directory.
 ///
@@ -66,10 +66,10 @@ pub fn directory_id(directory: &Path) -> io::Result<String> {
 ///   series of bulk strings that ends with an empty one. Earlier releases of `--dump` store this reply as backup format
 ///   1, so it must not change.
 /// - `LEASEKV.DUMP FULL n` does the same for backup formats 2 and 3. The first bulk string contains the format and the
-///   backup's label. Only the leader accepts this form, or a member that may hold the last copy.
+///   backup's label. Only the leader and a member that may hold the last copy accept this form.
 /// - `LEASEKV.DUMP BACKUP n` is like `FULL`, but omits the format. Earlier releases of `--dump` send it, and always
-///   mark the result as format 2. They get all data even if it needs format 3. Only a later release can import such a
-///   backup, but that is better than no backup.
+///   mark the result as format 2. They get all data, even data that needs format 3. Only a later release can import
+///   such a backup, but the alternative would be no backup at all.
 /// - `LEASEKV.DUMP LAST` returns the applied index if this member's memory may hold the last copy, and otherwise `no`.
 ///
 /// Once the client [has an export](crate::server::session::client::Client::export), the caller must take the
@@ -190,11 +190,11 @@ pub fn send(connection: Connection, registry: &Registry) {
 
 /// Writes the whole export to the connection, followed by the empty bulk string that marks its end.
 fn copy(export: &Export, stream: Stream, stall_timeout: Duration) -> io::Result<()> {
-    let mut bulks = Bulks { stream, output: Output::with_idle_capacity(2 * PART_BYTES), stall_timeout };
+    let mut bulks = BulkWriter { stream, output: Output::with_idle_capacity(2 * CHUNK_BYTES), stall_timeout };
     if let Some(heading) = export.heading() {
         bulks.send(heading.as_bytes())?;
     }
-    let mut to = BufWriter::with_capacity(PART_BYTES, &mut bulks);
+    let mut to = BufWriter::with_capacity(CHUNK_BYTES, &mut bulks);
     let written = export.write(&mut to).and_then(|()| to.flush());
     // Discard what is still buffered. Simply dropping the `BufWriter` would flush it, and so write to a connection that
     // has already failed.
@@ -203,13 +203,13 @@ fn copy(export: &Export, stream: Stream, stall_timeout: Duration) -> io::Result<
 }
 
 /// A [`Write`] adapter: each `write` call sends one RESP bulk string.
-struct Bulks {
+struct BulkWriter {
     stream: Stream,
     output: Output,
     stall_timeout: Duration,
 }
 
-impl Bulks {
+impl BulkWriter {
     /// Sends a bulk string, and fails if the receiver accepts no bytes for `stall_timeout`. The socket's send timeout
     /// cannot measure that, because it restarts after every partial write.
     fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -233,7 +233,7 @@ impl Bulks {
     }
 }
 
-impl Write for Bulks {
+impl Write for BulkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if !bytes.is_empty() {
             self.send(bytes)?;

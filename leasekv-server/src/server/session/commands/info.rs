@@ -24,7 +24,7 @@ use leasekv::consensus::RoleName;
 use leasekv::disk::header::LATEST_FORMAT;
 
 /// The sections that `INFO` and `INFO default` leave out.
-const EXTRA: [&str; 2] = ["Commandstats", "Latencystats"];
+const NON_DEFAULT_SECTIONS: [&str; 2] = ["Commandstats", "Latencystats"];
 
 /// The reply so far.
 #[derive(Debug)]
@@ -77,7 +77,7 @@ pub(super) fn text(args: &[&[u8]], mode: &str, caller: &Client, shared: &Shared)
     // address in it. So include that section only for a Sentinel client, or if a cluster is asked for it by name.
     let is_sentinel = mode == "sentinel" || mode == "cluster" && names("sentinel");
     for (name, write) in sections.into_iter().filter(|(name, _)| *name != "Sentinel" || is_sentinel) {
-        if wants_all || wants_default && !EXTRA.contains(&name) || names(name) {
+        if wants_all || wants_default && !NON_DEFAULT_SECTIONS.contains(&name) || names(name) {
             let gap = if lines.0.is_empty() { "" } else { "\r\n" };
             lines.0.extend([gap, "# ", name, "\r\n"]);
             write(&mut lines);
@@ -248,7 +248,7 @@ fn keyspace(shared: &Shared, to: &mut Lines) {
 
 /// Adds the `Replication` section: first Redis' fields, with the leader as the master and log indices as offsets, and
 /// then the Raft state. At the standalone port, every member reports itself as a master without replicas, and omits the
-/// fields about other members' addresses and problems with the configuration.
+/// fields that show other members' addresses or configuration problems.
 fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
     let node = &shared.node;
     let consensus = node.member.consensus();
@@ -315,7 +315,7 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
     if let Some(problem) = node.problem() {
         to.add("not_ready_reason", problem);
     }
-    // The `status` tool, also that of other releases, reads `not_ready_reason`, `commit_wait_ms`, `cluster_id`, and the
+    // The `status` tool of this and other releases reads `not_ready_reason`, `commit_wait_ms`, `cluster_id`, and the
     // fields below on members' addresses, links, warnings, certificates and reloads. So their names must not change.
     to.add("commit_wait_ms", node.member.commit_wait(node.now()).as_millis());
     to.add("voters", voters);
@@ -342,7 +342,7 @@ fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
     if !is_standalone && !shared.metrics.failed_reloads.is_empty() {
         to.add("reload_failed", shared.metrics.failed_reloads.join(" and "));
     }
-    // Warnings about addresses in `--members` at which a server answers, but its cluster cannot be determined.
+    // Warn about each address in `--members` at which a server answers whose cluster cannot be determined.
     let unchecked = &node.peers.evidence.unchecked;
     if !is_standalone && !unchecked.is_empty() {
         to.add(UNCHECKED_FIELD, format!("the server at {} {}", node.peers.own_address(), unchecked.join("; it ")));

@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 
 use super::caller::Caller;
-use super::{own, standalone, users};
+use super::{connection_commands, standalone, users};
 use crate::redis::Error;
 use crate::redis::number::integer;
 use crate::server::session::client::Client;
@@ -42,7 +42,7 @@ impl<'a> Filter<'a> {
                 b"id" => filter.id = Some(positive(integer(value), "ERR client-id should be greater than 0")?),
                 b"addr" => filter.address = Some(value),
                 b"laddr" => filter.local_address = Some(value),
-                b"type" => filter.is_of_type = Some(own::client_type(value)?),
+                b"type" => filter.is_of_type = Some(connection_commands::client_type(value)?),
                 // Without `--users-file`, every client is the user `default`, so this filter matches all clients. With
                 // the file, it never matches an operator, because an operator is not one of the file's users.
                 b"user" if users::exists(value, shared) => {
@@ -76,18 +76,19 @@ impl<'a> Filter<'a> {
 /// closes. A connection that is receiving a dump has left the event loop, so it is shut down here.
 pub(super) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {
     let filter = Filter::parse(&args[2..], shared)?;
-    let own = filter.includes_caller.then_some((caller.connection_id, caller.from, caller.since, &*caller.client));
+    let this_client = filter.includes_caller.then_some((caller.connection_id, caller.from, caller.since, &*caller.client));
     let others =
         shared.connections.iter().filter_map(|other| Some((other.id, other.from, other.since, other.client()?)));
     let dumps = super::export::receivers();
     let others = others.chain(dumps.iter().map(|dump| (dump.id, dump.from, dump.since, &*dump.client)));
-    let found = others.chain(own).filter(|&(id, from, since, client)| {
+    let found = others.chain(this_client).filter(|&(id, from, since, client)| {
         filter.matches(id, from, now.since(since).as_secs(), client)
             && standalone::may_see(caller.client, client, shared)
             && !caller.client.killed.contains(&id)
     });
     let found: Vec<u64> = found.map(|(id, ..)| id).collect();
     dumps.iter().filter(|dump| found.contains(&dump.id)).for_each(|dump| dump.disconnect());
+    // The old form, `CLIENT KILL addr:port`, has three words, and replies `OK` or an error instead of a count.
     caller.reply(|reply| match (args.len(), found.len()) {
         (3, 0) => reply.error(&Error::constant("ERR No such client")),
         (3, _) => reply.ok(),

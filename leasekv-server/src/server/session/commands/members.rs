@@ -22,15 +22,20 @@
 //! `STATE` and `DIGEST` are about the server that receives them, so they are not redirected.
 //!
 //! `member verify` uses the last two requests to compare the members' keys. `CHECKPOINT` appends a checkpoint with the
-//! given ID to the log, and `DIGEST` queries one member's keys as of that checkpoint. Its `question` is `SUMMARY`, a
-//! comma-separated list of bucket numbers whose keys are to be listed, or `FORGET` to release the checkpoint. The reply
-//! is `busy` while the answer is being computed, and `applied` if the member does not have that checkpoint. The `INDEX`
-//! after `applied` is the member's last applied index, which shows whether the member may still reach the checkpoint.
+//! given ID to the log, and `DIGEST` queries one member's keys as of that checkpoint. The `question` is one of:
 //!
-//! With `CLAIM`, a learner asks to become a voter. It replaces an unreachable member that has the same address, or else
-//! is simply promoted. `MOVE` changes a learner's address in the configuration. A learner sends it if no entries have
-//! arrived from the leader, because it may have joined with a wrong address. In both, `cluster` is the sender's cluster
-//! ID, which must match.
+//! - `SUMMARY`, which asks for a digest of each bucket;
+//! - a comma-separated list of bucket numbers, which asks for the keys in those buckets;
+//! - `FORGET`, which releases the checkpoint.
+//!
+//! The reply to `DIGEST` is `busy` while the answer is being computed, and `applied` if the member does not have that
+//! checkpoint. The `INDEX` after `applied` is the member's last applied index, which shows whether the member may still
+//! reach the checkpoint.
+//!
+//! With `CLAIM`, a learner asks to become a voter. If an unreachable member has the same address, the learner replaces
+//! that member. Otherwise the learner is simply promoted. `MOVE` changes a learner's address in the configuration. A
+//! learner sends `MOVE` if no entries have arrived from the leader, because the learner may have joined with a wrong
+//! address. In both requests, `cluster` is the sender's cluster ID, which must match the receiver's.
 //!
 //! Terms:
 //!
@@ -38,7 +43,7 @@
 //!   time.
 //! - A *checkpoint* is a log entry at which every member keeps a snapshot of its keys, so that all members are compared
 //!   at the same index.
-//! - A *bucket* is a group of keys, chosen by hash. `SUMMARY` returns a digest for each bucket.
+//! - A *bucket* is a group of keys, chosen by hash.
 //! - A peer is *linked* if it and this member are connected in both directions.
 
 use std::fmt;
@@ -139,21 +144,21 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
     let invalid = || GoalError::Refused("syntax error".to_owned());
     let id = |text: &str| read_id(text).ok_or_else(invalid);
     let learner_id = |text: &str, old| match read_address(text) {
-        Some(address) => find(&address, old, &shared.node),
+        Some(address) => find_new_member(&address, old, &shared.node),
         None => id(text),
     };
     // This server's cluster ID, in the form that requests use.
-    let own = format!("{:032x}", shared.node.identity.cluster);
-    // A server does not serve during its startup check, or after it has found that its data may be wrong. It then
-    // refuses most requests. `REMOVE` is allowed, because it can be the remedy. A sole voter stops serving if a learner
-    // reports the voter's directory as outdated. The operator must then be able to remove that learner.
+    let own_cluster = format!("{:032x}", shared.node.identity.cluster);
+    // A server refuses most requests while it checks at startup whether its data is outdated, and after it has found
+    // that its data may be wrong. `REMOVE` is allowed, because it can be the remedy: a sole voter stops serving if a
+    // learner reports the voter's directory as outdated, and the operator must then be able to remove that learner.
     if shared.node.standing != Standing::Serving && !matches!(words, ["STATE" | "LIST" | "REMOVE", ..]) {
         let (address, reason) = (shared.node.peers.own_address(), shared.node.problem().unwrap_or_default());
         return Err(GoalError::Waiting(format!("the server at {address} says: {reason}")));
     }
     let goal = match *words {
-        ["MOVE" | "CLAIM", _, _, cluster] if cluster != own => {
-            return Err(GoalError::Refused(format!("these members belong to another cluster, {own}")));
+        ["MOVE" | "CLAIM", _, _, cluster] if cluster != own_cluster => {
+            return Err(GoalError::Refused(format!("these members belong to another cluster, {own_cluster}")));
         }
         ["MOVE", learner, address, _] => {
             let address = read_address(address).ok_or_else(invalid)?;
@@ -181,9 +186,9 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
             return digest(id(member)?, checkpoint, question, &mut shared.node);
         }
         ["JOIN", address, ticket, wanted, cluster] => {
-            if !cluster.is_empty() && cluster != own {
+            if !cluster.is_empty() && cluster != own_cluster {
                 return Err(GoalError::Refused(format!(
-                    "these members belong to the cluster {own}, but --cluster names another one"
+                    "these members belong to the cluster {own_cluster}, but --cluster names another one"
                 )));
             }
             let address = read_address(address).ok_or_else(invalid)?;
@@ -220,8 +225,8 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
 fn checkpoint(id: u64, node: &mut Node) -> Result<String, GoalError> {
     let lacks_checkpoints =
         !node.member.keyspace().clock().log_version().max(node.peers.log_version()).has_checkpoints();
-    // Refuse only at a leader that has caught up since it started, which is when its staleness becomes known. Any other
-    // member may not know the current log version yet.
+    // Checkpoint entries need a recent version of the log's format. Refuse only at a leader that has caught up since it
+    // started (until then, `staleness` is `None`). Any other member may not know the current version yet.
     if lacks_checkpoints && node.member.is_leader() && node.staleness().is_some() {
         return Err(GoalError::Refused(
             "the cluster's data format has no checkpoints yet, at which members could be compared. It switches once all members \
@@ -238,9 +243,9 @@ fn checkpoint(id: u64, node: &mut Node) -> Result<String, GoalError> {
 
 /// Handles `DIGEST`: answers a query about this member's keys at a checkpoint.
 fn digest(member: Id, id: u64, question: &str, node: &mut Node) -> Result<String, GoalError> {
-    let own = node.identity.id;
-    if member != own {
-        return Err(GoalError::Refused(format!("the server at its address is member {own}")));
+    let own_id = node.identity.id;
+    if member != own_id {
+        return Err(GoalError::Refused(format!("the server at its address is member {own_id}")));
     }
     let question = match question {
         "FORGET" => {
@@ -276,7 +281,7 @@ fn ids(node: &Node) -> Vec<Id> {
 ///
 /// A previous member with the same address may still be in the configuration. So the search skips the member being
 /// replaced (`old`) and all unreachable voters.
-fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, GoalError> {
+fn find_new_member(address: &str, old: Option<Id>, node: &Node) -> Result<Id, GoalError> {
     let members = node.member.configuration().into_iter().flat_map(|configuration| &configuration.seats);
     let there = members.filter(|(id, member)| member.address == address && Some(**id) != old);
     let found = there
@@ -319,7 +324,7 @@ fn list(node: &Node) -> String {
             true => "follower",
             false => "learner",
         };
-        let has_all = |(other, index)| other == id && index >= member.commit_index();
+        let has_all_committed = |(other, index)| other == id && index >= member.commit_index();
         let is_in_touch = id == member.id() || node.peers.is_linked(id);
         let state = match member.health(id, &node.peers) {
             _ if is_in_touch && node.peers.disk(id) == DiskState::Hangs => "disk hangs",
@@ -328,7 +333,7 @@ fn list(node: &Node) -> String {
             _ if id == member.id() && is_cut_off => "cut off",
             _ if !member.is_leader() || is_cut_off => "no leader",
             _ if !is_in_touch => "unreachable",
-            Health::Behind if !member.consensus().match_indices().any(has_all) => "catching up",
+            Health::Behind if !member.consensus().match_indices().any(has_all_committed) => "catching up",
             Health::Behind | Health::Current => "up to date",
         };
         text += &format!("{id}  {:width$}  {role:8}  {state}\n", address(id));

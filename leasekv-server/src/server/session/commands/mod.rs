@@ -18,7 +18,7 @@
 //! | `members` | the requests of `leasekv-server member` and of new members |
 //! | [`export`] | the requests of `leasekv-server --dump` |
 //! | `users` | `AUTH` and `ACL` |
-//! | `own` | `HELLO`, `RESET` and `CLIENT` |
+//! | `connection_commands` | `HELLO`, `RESET` and `CLIENT` |
 //! | `kill` | `CLIENT KILL` |
 //! | [`scripts`] | `SCRIPT`, and the sources for `EVALSHA` |
 //! | [`wait`] | `WAIT` and `WAITAOF` |
@@ -51,7 +51,7 @@ mod kill;
 pub(crate) mod latency;
 pub(crate) mod members;
 pub(crate) mod monitor;
-mod own;
+mod connection_commands;
 pub mod scripts;
 mod sentinel;
 mod sizes;

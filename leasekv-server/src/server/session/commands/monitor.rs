@@ -1,8 +1,8 @@
 //! `MONITOR`: shows the requests of this member's clients as they arrive, and the calls of scripts that run here.
 //!
-//! The commands of a transaction must be shown only if it runs, and that is known only when `EXEC` is answered. So its
-//! lines are held in a queue until then. Later lines join that queue, to keep the order of arrival. The reply to `EXEC`
-//! decides whether the transaction's lines are sent or dropped.
+//! The commands of a transaction must be shown only if it runs, and that is known only when `EXEC` is answered. So the
+//! transaction's lines are held in a queue until then. Later lines join that queue, to keep the order of arrival. The
+//! reply to `EXEC` decides whether the transaction's lines are sent or dropped.
 //!
 //! One slow transaction must not stall all output. So later lines overtake it after [`MAX_HOLD`], or once the queue
 //! exceeds [`MAX_HELD_BYTES`].
@@ -57,9 +57,9 @@ pub(super) fn switch(is_on: bool, caller: &mut Caller<'_>, shared: &mut Shared) 
 /// Shows a request to the monitors, followed by any commands that scripts have called in the meantime.
 pub(crate) fn show_request(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Shared) {
     if let Some(text) = line(caller.client.database, caller.from, spec, args) {
-        show_own([text].into(), None, caller, shared);
+        show_for_caller([text].into(), None, caller, shared);
     }
-    show_calls(shared);
+    show_script_calls(shared);
 }
 
 /// Encodes the lines for the commands of a transaction.
@@ -82,13 +82,13 @@ pub(crate) fn transaction_lines(caller: &Caller<'_>, transaction: &Transaction) 
 pub(crate) fn show_transaction(caller: &mut Caller<'_>, lines: Vec<Vec<u8>>, shared: &mut Shared) {
     if !lines.is_empty() {
         let transaction = (caller.client.observe_transaction(), shared.node.now());
-        show_own(lines.into(), Some(transaction), caller, shared);
+        show_for_caller(lines.into(), Some(transaction), caller, shared);
     }
 }
 
 /// Shows lines for the caller's own request. If the caller is a monitor, it gets them directly, because its connection
 /// is not in `shared.connections` while it is being served.
-fn show_own(
+fn show_for_caller(
     texts: SmallVec<[Vec<u8>; 1]>,
     transaction: Option<(HasRun, Time)>,
     caller: &mut Caller<'_>,
@@ -102,7 +102,7 @@ fn show_own(
 }
 
 /// Shows the commands that scripts have called since the last call of this function.
-fn show_calls(shared: &mut Shared) {
+fn show_script_calls(shared: &mut Shared) {
     for (viewers, calls) in shared.node.member.take_calls() {
         for (spec, args) in calls.iter() {
             let (database, args) = split_prefix(&args);
@@ -156,7 +156,8 @@ fn release(shared: &mut Shared) {
     }
 }
 
-/// Writes lines to the monitors that may see them, except to their sender and the connection that is being served.
+/// Writes lines to the monitors that may see them. Skips the client that sent the request, and the connection that is
+/// being served.
 fn send(lines: &Lines, shared: &mut Shared) {
     let mut budget = PushBudget::new(&shared.connections, &shared.settings);
     let mut monitors = std::mem::take(&mut shared.connections.monitors);
@@ -176,7 +177,7 @@ fn send(lines: &Lines, shared: &mut Shared) {
 /// Called at the end of each iteration of the event loop. Sends the lines that are due, and adds the monitors that have
 /// new lines to `dirty`. Returns the indices of the connections that must be closed.
 pub(crate) fn end_turn(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
-    show_calls(shared);
+    show_script_calls(shared);
     release(shared);
     let mut monitors = std::mem::take(&mut shared.connections.monitors);
     for id in &monitors.ids {

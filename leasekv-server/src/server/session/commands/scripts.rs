@@ -51,8 +51,8 @@ pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Op
     }
     let keyspace = shared.keyspace();
     match find(name)?.op {
-        // From log version 5 on, the leader looks the script up itself. Rewrite the request only if the script is known
-        // just to this member, for example because an `EVAL_RO` ran here.
+        // From log version 5 on, the leader looks the script up itself. Rewrite the request only if the script was
+        // cached at this member alone, for example because an `EVAL_RO` ran here.
         Op::Evalsha if has_trials => keyspace.own_script_text(&lower_case(script)),
         _ if has_trials => None,
         Op::Evalsha | Op::EvalshaRo => keyspace.script_cache().get(&lower_case(script)),

@@ -26,7 +26,7 @@ use crate::server::session::shared::Shared;
 use leasekv::id::Id;
 
 /// The name by which Sentinel clients ask for the master. Redis and most clients use this name in their documentation.
-const NAME: &str = "mymaster";
+const MASTER_NAME: &str = "mymaster";
 
 const NO_LEADER: Error = Error::constant("IDONTKNOW this member knows no leader now");
 
@@ -59,7 +59,7 @@ pub(super) fn mode(client: &Client, shared: &Shared) -> &'static str {
 ///
 /// If the request names any other master.
 pub(super) fn check_name(name: &[u8]) -> Result<(), Error> {
-    match name == NAME.as_bytes() {
+    match name == MASTER_NAME.as_bytes() {
         true => Ok(()),
         false => Err(Error::constant("ERR No such master with that name")),
     }
@@ -79,9 +79,9 @@ pub(super) fn must_close(name: &[u8], client: &Client, shared: &Shared) -> bool 
 ///
 /// # Errors
 ///
-/// If the name is unknown, or this member is cut off. The second error is for node-redis, which sends this command
-/// together with `SENTINEL MASTER`. It tries the next member only after an error, and not when the master is reported
-/// as down.
+/// If the name is unknown, or this member is cut off. A member that is cut off returns an error for the sake of
+/// node-redis, which sends this command together with `SENTINEL MASTER`. That library tries the next member only after
+/// an error, and not when the master is reported as down.
 pub(super) fn replicas(name: &[u8], caller: &mut Caller<'_>, shared: &Shared) -> Result<(), Error> {
     check_name(name)?;
     if cluster::is_cut_off(shared) {
@@ -170,7 +170,7 @@ pub(super) fn master(shared: &Shared, reply: &mut Reply<'_>) {
         ("num-other-sentinels", &others),
         ("quorum", &majority),
     ];
-    state(NAME, &members[0], flags, &more, reply);
+    describe_member(MASTER_NAME, &members[0], flags, &more, reply);
 }
 
 /// The fields of `INFO sentinel`.
@@ -178,7 +178,7 @@ pub(super) fn info(shared: &Shared) -> [(&'static str, String); 2] {
     let members = cluster::members(shared);
     let (NodeInfo { host, port, .. }, count) = (&members[0], members.len());
     let status = if shared.node.has_working_leader() { "ok" } else { "odown" };
-    let master = format!("name={NAME},status={status},address={host}:{port},slaves=0,sentinels={count}");
+    let master = format!("name={MASTER_NAME},status={status},address={host}:{port},slaves=0,sentinels={count}");
     [("sentinel_masters", "1".to_owned()), ("master0", master)]
 }
 
@@ -193,7 +193,7 @@ pub(super) fn sentinels(shared: &Shared, reply: &mut Reply<'_>) {
             true => "sentinel",
             false => "s_down,sentinel,disconnected",
         };
-        state(&other.name, other, flags, &[], reply);
+        describe_member(&other.name, other, flags, &[], reply);
     }
 }
 
@@ -213,13 +213,13 @@ pub(super) fn messages(before: Id, shared: &Shared) -> [(&'static str, String); 
     let (old_host, old_port) = (&old.host, old.port);
     let new = format!("{} {}", new.host, new.port);
     [
-        ("+switch-master", format!("{NAME} {old_host} {old_port} {new}")),
-        ("+slave", format!("slave {old_host}:{old_port} {old_host} {old_port} @ {NAME} {new}")),
+        ("+switch-master", format!("{MASTER_NAME} {old_host} {old_port} {new}")),
+        ("+slave", format!("slave {old_host}:{old_port} {old_host} {old_port} @ {MASTER_NAME} {new}")),
     ]
 }
 
 /// Describes a member in a `SENTINEL` reply. `more` holds extra fields as (name, value).
-fn state(name: &str, member: &NodeInfo, flags: &str, more: &[(&str, &str)], reply: &mut Reply<'_>) {
+fn describe_member(name: &str, member: &NodeInfo, flags: &str, more: &[(&str, &str)], reply: &mut Reply<'_>) {
     let port = member.port.to_string();
     let common = [("name", name), ("ip", &member.host), ("port", &port), ("runid", &member.name), ("flags", flags)];
     reply.map(common.len() + more.len());

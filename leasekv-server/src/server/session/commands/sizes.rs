@@ -8,6 +8,7 @@ use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::redis::number::integer;
 use crate::redis::{Error, Group, Kind, Spec};
 
+/// Returns an error that states the limit, if the request has a value or a bit offset that is too large.
 pub(super) fn check(spec: &Spec, args: &[&[u8]]) -> Result<(), Error> {
     let (spec, args) = spec.inner(args);
     // Scripts are exempt, because a script does not necessarily store its arguments.
@@ -26,6 +27,7 @@ pub(super) fn check(spec: &Spec, args: &[&[u8]]) -> Result<(), Error> {
 
 /// The highest bit offset in a `GETBIT`, `SETBIT`, `BITFIELD` or `BITFIELD_RO` request; 0 for other commands.
 fn highest_bit_offset(spec: &Spec, args: &[&[u8]]) -> usize {
+    // In `BITFIELD`, an offset follows a type such as `u8`. The offset `#3` means 3 times the width of that type.
     let of_field = |pair: &[&[u8]]| match pair {
         [[b'i' | b'u', bits @ ..], [b'#', index @ ..]] => unsigned(index).saturating_mul(unsigned(bits)),
         [[b'i' | b'u', ..], offset] => unsigned(offset),

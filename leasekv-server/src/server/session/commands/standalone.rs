@@ -14,9 +14,9 @@ use crate::server::session::client::Client;
 use crate::server::session::shared::Shared;
 
 /// At a follower, a write that follows this many unanswered reads must first wait for the member to catch up (see
-/// [`must_catch_up`]). With fewer reads there is no risk, because this many values of the maximum size fit into
-/// [`max_reply_bytes`](crate::member::Options::max_reply_bytes).
-const UNCHECKED_READS: Budget = Budget { usual: 32, least: 1 };
+/// [`must_catch_up`]). With fewer reads, their replies cannot take too much memory, because this many values of the
+/// maximum size fit into [`max_reply_bytes`](crate::member::Options::max_reply_bytes).
+const READS_BEFORE_CATCH_UP: Budget = Budget { usual: 32, least: 1 };
 
 const NO_CLUSTER: Error = Error::constant("ERR This instance has cluster support disabled");
 const FOR_OPERATORS: Error =
@@ -50,9 +50,9 @@ pub(super) fn may_see(caller: &Client, other: &Client, shared: &Shared) -> bool 
 /// Whether a request at the standalone port must wait until this member has applied all committed entries. There are
 /// four cases:
 ///
-/// - The request changes subscriptions, or is a subscriber's `PING`. Clients rely on its reply to separate earlier
-///   messages from later ones. A lagging follower could otherwise deliver a message that was published before
-///   `SUBSCRIBE`, or miss one that was published before `UNSUBSCRIBE`.
+/// - The request changes subscriptions, or is a subscriber's `PING`. Clients rely on the reply to such a request to
+///   separate earlier messages from later ones. A lagging follower could otherwise deliver a message that was published
+///   before `SUBSCRIBE`, or miss one that was published before `UNSUBSCRIBE`.
 /// - The request may write, and follows many unanswered reads at a follower. Normally the server pauses a client's
 ///   reads while their replies take too much memory. Once a later write is submitted, the reads must run before it, and
 ///   can no longer be paused. The sizes of their replies were estimated from this follower's data, so with outdated
@@ -63,7 +63,7 @@ pub(crate) fn must_catch_up(client: &Client, args: &[&[u8]], is_leader: impl FnO
     if !client.is_standalone || !client.is_authenticated {
         return false;
     }
-    let follows_many_reads = client.waiting_reads() >= UNCHECKED_READS.get() && !is_leader();
+    let follows_many_reads = client.waiting_reads() >= READS_BEFORE_CATCH_UP.get() && !is_leader();
     if let Some(transaction) = &client.transaction {
         let writes = || transaction.request(&client.watches).is_ok_and(|(spec, _)| spec.kind == Kind::Write);
         return follows_many_reads && args[0].eq_ignore_ascii_case(b"exec") && writes();

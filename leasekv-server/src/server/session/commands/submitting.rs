@@ -30,12 +30,14 @@ use crate::server::session::client::{Client, PendingRequest};
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
+/// The dummy read that [`catch_up`] submits.
 const CATCH_UP_ARGS: &[&[u8]] = &[b"exists", b""];
 
 const LOST_FILES: Error = Error::constant(
     "MISCONF files of this server's data directory were removed, so it stores nothing more; see its log",
 );
 
+/// The reply of a server that has stopped serving, because its data may be wrong.
 const STOPPED: Error = Error::constant(STOPPED_REPLY);
 
 /// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now. Also records
@@ -46,15 +48,15 @@ pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared
     let is_redirected = needs_leader && shared.member().is_following();
     client.is_redirected_again = is_redirected && client.redirected_since.is_some();
     client.redirected_since = is_redirected.then(|| client.redirected_since.unwrap_or(now));
-    obstacle(client, spec, args, shared, now)
+    current_refusal(client, spec, args, shared, now)
 }
 
 /// Like [`refusal`], but does not update the client's state.
-fn obstacle(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
+fn current_refusal(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
     let member = shared.member();
-    // `may_hold_last_copy` means that files were removed from this member's data directory, and that the others cannot
-    // commit without this member. It stores no more entries, so it refuses writes. It also refuses reads that must be
-    // up to date, because it may fall behind. A sole voter cannot fall behind, so it still answers reads.
+    // `may_hold_last_copy` means that files were removed from this member's data directory, and that the other members
+    // cannot commit without this one. Such a member stores no more entries, so it refuses writes. It may fall behind,
+    // so it also refuses reads that must be up to date. A sole voter cannot fall behind, so it still answers reads.
     let needs_commit = || spec.kind == Kind::Write || !client.is_readonly && !member.is_sole_voter();
     let refusal = if shared.node.may_hold_last_copy() && needs_commit() {
         Some(LOST_FILES)
@@ -102,24 +104,24 @@ pub(super) fn submit_with(
     if let Some(error) = refusal(caller.client, spec, args, shared, now) {
         return Err(error);
     }
-    pass_on(caller, spec, args, interest, shared, now);
+    enqueue_and_submit(caller, spec, args, interest, shared, now);
     Ok(())
 }
 
 /// Whether the member would accept the read of [`catch_up`] now.
 pub(crate) fn can_catch_up(client: &Client, shared: &Shared, now: Time) -> bool {
-    obstacle(client, &CATCH_UP, CATCH_UP_ARGS, shared, now).is_none()
+    current_refusal(client, &CATCH_UP, CATCH_UP_ARGS, shared, now).is_none()
 }
 
 /// Submits a catch-up read: a dummy read that serves as a barrier, and whose reply is dropped. Once it is answered,
 /// this member has applied every entry that was committed when the read was submitted.
 pub(crate) fn catch_up(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) {
     (caller.client.command, caller.client.is_catching_up) = (CATCH_UP.number, true);
-    pass_on(caller, &CATCH_UP, CATCH_UP_ARGS, Interest::default(), shared, now);
+    enqueue_and_submit(caller, &CATCH_UP, CATCH_UP_ARGS, Interest::default(), shared, now);
 }
 
 /// Adds a request to the client's unanswered requests, and submits it to the member.
-fn pass_on(
+fn enqueue_and_submit(
     caller: &mut Caller<'_>,
     spec: &'static Spec,
     args: &[&[u8]],
@@ -129,12 +131,12 @@ fn pass_on(
 ) {
     let client = &mut *caller.client;
     let returns_values = spec.returns_values(args);
-    let addressed;
+    let prefixed;
     let args = match client.database {
         0 => args,
         database => {
-            addressed = with_prefix(database, args);
-            &addressed
+            prefixed = with_prefix(database, args);
+            &prefixed
         }
     };
     let is_write = spec.kind == Kind::Write;
@@ -142,19 +144,19 @@ fn pass_on(
     // A read that the member answers at once needs no estimate, because the actual size of its reply is counted right
     // away. A read behind unanswered writes may return one of their values, so its estimate is at least the size of the
     // longest write.
-    let has_long_reply = match is_write {
+    let needs_estimate = match is_write {
         true => returns_values,
         false => client.longest_write() > 0 || !shared.member().reads_at_once(),
     };
     let Estimate { reply_bytes, value_bytes, has_script } = match spec.op {
         Op::Exec if is_write => keyspace.estimate_transaction(split_prefix(args).1),
         _ => Estimate {
-            reply_bytes: if has_long_reply { keyspace.reply_bytes(spec, args) } else { 0 },
+            reply_bytes: if needs_estimate { keyspace.reply_bytes(spec, args) } else { 0 },
             value_bytes: if is_write { keyspace.value_bytes(spec, args) } else { 0 },
             has_script: spec.has_script(args),
         },
     };
-    let reply_bytes = if has_long_reply { reply_bytes.max(client.longest_write()) } else { 0 };
+    let reply_bytes = if needs_estimate { reply_bytes.max(client.longest_write()) } else { 0 };
     let request_bytes = args.iter().map(|arg| arg.len()).sum();
     let blocking_bytes = member::may_wait(spec, args).then_some(request_bytes);
     let pending = PendingRequest { blocking_bytes, at: now, is_write, reply_bytes };

@@ -59,7 +59,7 @@ pub(super) fn switch_off(client: &mut Client) {
 
 /// Replies to `CLIENT TRACKINGINFO`.
 pub(super) fn info(caller: &mut Caller<'_>) {
-    let redirect = redirect_number(caller.client);
+    let redirect = redirect_id(caller.client);
     let tracking = caller.client.tracking.take();
     caller.reply(|reply| describe(tracking.as_deref(), redirect, reply));
     caller.client.tracking = tracking;
@@ -67,7 +67,7 @@ pub(super) fn info(caller: &mut Caller<'_>) {
 
 /// The ID of the connection to which the client redirects its invalidations; 0 without a redirect, and -1 if tracking
 /// is off.
-pub(super) fn redirect_number(client: &Client) -> i64 {
+pub(super) fn redirect_id(client: &Client) -> i64 {
     client.tracking.as_ref().map_or(-1, |tracking| tracking.redirect.unwrap_or(0).cast_signed())
 }
 
@@ -87,7 +87,7 @@ pub(super) fn switch(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -
                 if new.redirect.is_some() {
                     return Err(Error::constant("ERR A client can only redirect to a single other client"));
                 }
-                new.redirect = Some(receiver(id, caller, shared)?);
+                new.redirect = Some(redirect_target(id, caller, shared)?);
             }
             _ => return Err(Error::SYNTAX),
         }
@@ -119,7 +119,7 @@ pub(super) fn switch(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -
         return Err(Error::constant(text));
     }
     if is_broadcast {
-        new.mode.prefixes = with_prefixes(old.map_or(&[], |old| &old.mode.prefixes), &prefixes)?;
+        new.mode.prefixes = merge_prefixes(old.map_or(&[], |old| &old.mode.prefixes), &prefixes)?;
         new.bytes = new.mode.prefixes.iter().map(|prefix| prefix.len() + PREFIX_OVERHEAD_BYTES).sum();
     }
     new.has_caching_override = old.is_some_and(|old| old.has_caching_override);
@@ -129,7 +129,7 @@ pub(super) fn switch(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -
 
 /// Parses the argument of `REDIRECT`, and returns that connection ID. The connection must exist, and be visible to the
 /// caller in `CLIENT LIST`.
-fn receiver(word: &[u8], caller: &Caller<'_>, shared: &Shared) -> Result<u64, Error> {
+fn redirect_target(word: &[u8], caller: &Caller<'_>, shared: &Shared) -> Result<u64, Error> {
     let id = integer(word).ok_or(Error::NOT_INTEGER)?.cast_unsigned();
     let other = shared
         .connections
@@ -144,7 +144,7 @@ fn receiver(word: &[u8], caller: &Caller<'_>, shared: &Shared) -> Result<u64, Er
 
 /// Returns the sorted union of the `old` and the `added` prefixes. If `added` is empty, the empty prefix is added,
 /// which matches all keys.
-fn with_prefixes(old: &[Key], added: &[&[u8]]) -> Result<Vec<Key>, Error> {
+fn merge_prefixes(old: &[Key], added: &[&[u8]]) -> Result<Vec<Key>, Error> {
     if old.len() + added.len() > MAX_PREFIXES || added.iter().any(|prefix| prefix.len() > MAX_PREFIX_BYTES) {
         return Err(Error::new(format!(
             "ERR a client can track up to {MAX_PREFIXES} prefixes of up to {MAX_PREFIX_BYTES} bytes"
@@ -208,8 +208,8 @@ fn describe(tracking: Option<&Tracking>, redirect: i64, reply: &mut Reply<'_>) {
 
 /// Writes an invalidation for the client `tracker` to the connection that gets its invalidations.
 ///
-/// The message is written at once, and is not queued behind unanswered requests, which may block for a long time. This
-/// keeps the right order, because the replies that it invalidates are already in the output.
+/// The message is written at once, and is not queued behind unanswered requests, which may block for a long time. The
+/// message cannot overtake the replies that it invalidates, because they are already in the output.
 pub(crate) fn deliver(
     tracker: u64,
     invalidation: &Invalidation,
@@ -222,18 +222,18 @@ pub(crate) fn deliver(
         return;
     };
     // If the target of the redirect has disconnected, notify the tracking client itself with `tracking-redir-broken`.
-    let lost = redirect.filter(|id| connections.by_id(*id).is_none());
-    let Some(connection) = connections.by_id(redirect.filter(|_| lost.is_none()).unwrap_or(tracker)) else {
+    let closed_target = redirect.filter(|id| connections.by_id(*id).is_none());
+    let Some(connection) = connections.by_id(redirect.filter(|_| closed_target.is_none()).unwrap_or(tracker)) else {
         return;
     };
     let Remote::Client(client) = &mut connection.remote else {
         return;
     };
     if let Some(tracking) = &mut client.tracking {
-        tracking.is_redirect_broken |= lost.is_some();
+        tracking.is_redirect_broken |= closed_target.is_some();
     }
     let protocol = client.protocol;
-    let is_subscriber = redirect.is_some() && lost.is_none() && client.subscriptions.count() > 0;
+    let is_subscriber = redirect.is_some() && closed_target.is_none() && client.subscriptions.count() > 0;
     let keys = match invalidation {
         Invalidation::Keys(keys) => Some(keys),
         Invalidation::All => None,
@@ -243,7 +243,7 @@ pub(crate) fn deliver(
         return;
     }
     let head: &[&[u8]] = match protocol {
-        _ if lost.is_some() => &[b"tracking-redir-broken"],
+        _ if closed_target.is_some() => &[b"tracking-redir-broken"],
         Protocol::Resp2 => &[b"message", CHANNEL],
         Protocol::Resp3 => &[b"invalidate"],
     };
@@ -252,7 +252,7 @@ pub(crate) fn deliver(
         let mut reply = Reply::new(protocol, output.buffer_mut());
         reply.push(head.len() + 1);
         head.iter().for_each(|word| reply.bulk(word));
-        match (lost, keys) {
+        match (closed_target, keys) {
             (Some(id), _) => reply.integer(id.cast_signed()),
             (None, None) => reply.null(),
             (None, Some(keys)) => {
@@ -260,7 +260,8 @@ pub(crate) fn deliver(
                 keys.iter().for_each(|key| reply.bulk(key));
             }
         }
-        // Earlier invalidations that are still unsent cannot be larger than the output before this message.
+        // Update the upper bound on the unsent invalidations. The earlier ones take at most `before` bytes, which was
+        // the length of the whole output.
         client.invalidation_bytes = client.invalidation_bytes.min(before) + output.len() - before;
     });
     mark_dirty(connection, dirty);

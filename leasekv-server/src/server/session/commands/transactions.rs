@@ -106,8 +106,8 @@ pub(super) fn watch(
         caller.reply(|reply| reply.ok());
         return Ok(());
     }
-    let number = system::random::<u64>().to_le_bytes();
-    let (keys, args) = (&args[1..], [args, &[&number[..]]].concat());
+    let watch_id = system::random::<u64>().to_le_bytes();
+    let (keys, args) = (&args[1..], [args, &[&watch_id[..]]].concat());
     submitting::submit(caller, &WATCH_WRITE, &args, shared, now)?;
     let client = &mut *caller.client;
     pack(&with_prefix(client.database, &args), &mut client.watches);
@@ -126,8 +126,8 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
         return Err(NO_WATCH_INSIDE);
     }
     let ((watched, count), keys) = (&client.watched, &args[1..]);
-    // Skip a `WATCH` that adds no new keys. The exception is a cluster that still uses log version 1. That version has
-    // no watches, so every `WATCH` must be passed on to get its error reply.
+    // A `WATCH` that adds no new keys need not be submitted. The exception is a cluster that still uses log version 1.
+    // That version has no watches, so every `WATCH` must be submitted to get its error reply.
     if shared.member().has_upgraded_format()
         && keys.iter().all(|key| watched.contains(&(client.database, key.to_vec())))
     {
@@ -149,8 +149,8 @@ pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
     submit_unwatch(member::NOBODY_DIRECT, watches, member, now);
 }
 
-/// Like [`unwatch`], but uses the same route as the requests of `client`. For a client of the standalone port, the
-/// request is forwarded to the leader.
+/// Like [`unwatch`], but for a client of the standalone port the request is forwarded to the leader, as that client's
+/// own requests are.
 pub(crate) fn unwatch_for(client: &Client, watches: &[u8], member: &mut Member, now: Time) {
     match client.is_standalone {
         true => submit_unwatch(member::forwarding::NOBODY, watches, member, now),
@@ -158,6 +158,8 @@ pub(crate) fn unwatch_for(client: &Client, watches: &[u8], member: &mut Member, 
     }
 }
 
+/// Submits the empty transaction that removes `watches`. `connection` is a dummy ID, because no client waits for the
+/// reply.
 fn submit_unwatch(connection: member::ConnectionId, watches: &[u8], member: &mut Member, now: Time) {
     if watches.is_empty() {
         return;

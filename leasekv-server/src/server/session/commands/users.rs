@@ -32,14 +32,17 @@ pub(super) fn auth(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> 
 
 /// Logs a client in, for `AUTH` and `HELLO`. After an error, the client keeps its previous login.
 ///
-/// At `--listen`, the user `default` with the members' password logs in as an operator, to whom no rules of
-/// `--users-file` apply. If that file is in use, every other login needs an enabled user from it. At the standalone
-/// port, the port's password logs in as the file's user `default`.
+/// Without `--users-file`, the only login is the user `default` with the port's password. With that file:
+///
+/// - At `--listen`, `default` with the members' password logs in as an *operator*, to whom no rules of the file apply.
+/// - At the standalone port, `default` with the port's password logs in as the file's user `default`, which must be
+///   enabled.
+/// - Every other login needs an enabled user from the file, and that user's password.
 pub(super) fn log_in(caller: &mut Caller<'_>, name: &[u8], password: &[u8], shared: &Shared) -> Result<(), Error> {
     let client = &*caller.client;
-    let of_port = shared.settings.client_passwords(client.is_standalone);
+    let port_passwords = shared.settings.client_passwords(client.is_standalone);
     let has_port_password =
-        name == DEFAULT_USER.as_bytes() && (of_port.is_empty() || of_port.iter().any(|known| known.matches(password)));
+        name == DEFAULT_USER.as_bytes() && (port_passwords.is_empty() || port_passwords.iter().any(|known| known.matches(password)));
     let fail = || {
         // Log the name only if such a user exists. An unknown name could be a password that was sent by mistake.
         let shown = str::from_utf8(name).ok().filter(|_| exists(name, shared));
@@ -64,8 +67,8 @@ pub(super) fn log_in(caller: &mut Caller<'_>, name: &[u8], password: &[u8], shar
         // complete them before the user changes.
         latency::add_clients_to_slow_log(shared, Some(caller));
     }
-    let of_members = shared.settings.password.as_ref().filter(|_| has_port_password && !client.is_standalone);
-    caller.client.login_password = of_members.and_then(|passwords| passwords.position_of(password));
+    let members_password = shared.settings.password.as_ref().filter(|_| has_port_password && !client.is_standalone);
+    caller.client.login_password = members_password.and_then(|passwords| passwords.position_of(password));
     caller.client.is_authenticated = true;
     caller.client.set_user(user.cloned());
     Ok(())

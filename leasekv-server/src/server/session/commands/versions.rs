@@ -23,8 +23,9 @@ use leasekv::consensus::Time;
 /// The Redis version that `INFO` and `HELLO` report, which follows from the log version.
 ///
 /// Some libraries ask only once, so they should not get an outdated version just after a restart. A member that has not
-/// caught up yet therefore reports the version of its stored log, including entries that it has not applied. A sole
-/// voter reports the version that it is about to switch to, because it switches before it runs any request.
+/// caught up since it started therefore uses the log version at the end of its stored log, even if it has not applied
+/// those entries. A sole voter reports the version that it is about to switch to, because it switches before it runs
+/// any request.
 pub(super) fn reported(shared: &Shared) -> &'static str {
     let member = shared.member();
     let version = match member.staleness(shared.node.now()) {
@@ -65,8 +66,8 @@ pub(crate) fn check(
 ) -> Verdict {
     let member = shared.member();
     let applied = LogVersion::new(member.version());
-    if needs_rights(client, spec, args, shared) {
-        return before_rights(client, spec, args, has_caught_up, shared);
+    if cannot_restrict_script(client, spec, args, shared) {
+        return restricted_script_verdict(client, spec, args, has_caught_up, shared);
     }
     if applied.has_all_commands() || !client.is_authenticated {
         return Verdict::Run(spec);
@@ -80,15 +81,15 @@ pub(crate) fn check(
     let Err(error) = checked else {
         return Verdict::Run(spec);
     };
-    // Tools send `FUNCTION FLUSH` to clear a server. Before the log version with functions, there are no libraries to
-    // delete, so it succeeds without doing anything.
+    // Tools send `FUNCTION FLUSH` to clear a server. Before the log version that adds functions, there are no libraries
+    // to delete, so the command succeeds without doing anything.
     let is_flush = spec.op == Op::FunctionFlush;
     // Whether this member is sure that it has missed no switch, so that the whole cluster really lacks the command.
     let knows_version = match client.is_standalone {
         true => has_caught_up,
         false => {
-            // A new cluster switches as soon as all members have connected, so its current version is about to change,
-            // and is no reason to refuse a command.
+            // A new cluster switches as soon as all members have connected. Its current version is about to change, so
+            // that version is no reason to refuse a command.
             let is_new = !member.has_upgraded_format() && !shared.settings.holds_version;
             let is_current = member.is_fresh(now) || member.is_leader();
             is_current && (is_flush || !is_new) && spec.check_version(args, member.stored_log_version()).is_err()
@@ -102,16 +103,17 @@ pub(crate) fn check(
     }
 }
 
-/// Whether the request is a script from a restricted user that cannot run safely yet. That is the case until this
-/// member has applied the switch to the log version in which every leader enforces permissions inside scripts.
+/// Whether the request is a script from a restricted user that cannot run safely yet. Such a script is safe only once
+/// this member has applied the switch to the log version in which every leader enforces permissions inside scripts.
 #[inline]
-pub(crate) fn needs_rights(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared) -> bool {
+pub(crate) fn cannot_restrict_script(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared) -> bool {
     spec.is_script(args) && client.restrictions().is_some() && !LogVersion::new(shared.member().version()).has_rights()
 }
 
-/// The verdict for a script for which [`needs_rights`] is true. Unlike a new command, such a script is never passed on
-/// for the leader to decide, because a leader on an earlier release would run the script without checking permissions.
-fn before_rights(client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool, shared: &Shared) -> Verdict {
+/// The verdict for a script for which [`cannot_restrict_script`] is true. Unlike a new command, such a script is never
+/// passed on for the leader to decide, because a leader on an earlier release would run the script without checking
+/// permissions.
+fn restricted_script_verdict(client: &Client, spec: &Spec, args: &[&[u8]], has_caught_up: bool, shared: &Shared) -> Verdict {
     let member = shared.member();
     let error = match client.is_standalone || member.is_leader() && !member.stored_log_version().has_rights() {
         true => Error::constant(

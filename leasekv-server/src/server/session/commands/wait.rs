@@ -33,6 +33,8 @@ pub(super) fn answer(
     Ok(())
 }
 
+/// Refuses the command at a follower, as a Redis replica does. The standalone port (`--listen-standalone`) always
+/// accepts it, because every member acts as a master there.
 fn check_role(client: &Client, spec: &Spec, shared: &Shared) -> Result<(), Error> {
     if client.is_standalone || !shared.member().is_following() {
         return Ok(());

@@ -4,7 +4,8 @@
 //!
 //! - The *standalone port* (`--listen-standalone`) makes any member look like a single Redis server: it forwards
 //!   requests to the leader instead of redirecting clients.
-//! - A member is *cut off* if it is not connected to a majority, and has been without a working leader for a while.
+//! - A member is *cut off* if it is not connected to a majority, and has gone for a while without a leader that can
+//!   reach a majority.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -139,7 +140,7 @@ pub(super) fn get_name(caller: &mut Caller<'_>) {
 
 /// Replies to `CLIENT INFO`.
 pub(super) fn describe_client(caller: &mut Caller<'_>, args: &[&[u8]], now: Time) {
-    let own = own_line(caller, args, now);
+    let own = caller_line(caller, args, now);
     caller.reply(|reply| reply.verbatim(&own));
 }
 
@@ -148,7 +149,7 @@ pub(super) fn list(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now
     let is_wanted = filter(&args[2..])?;
     let mut lines = Vec::new();
     if is_wanted(caller.connection_id, caller.client) {
-        lines.push((caller.connection_id, own_line(caller, args, now)));
+        lines.push((caller.connection_id, caller_line(caller, args, now)));
     }
     for other in shared.connections.iter() {
         if let Some(client) = other.client()
@@ -203,7 +204,7 @@ pub(super) fn client_type(name: &[u8]) -> Result<fn(&Client) -> bool, Error> {
 }
 
 /// Formats the caller's own line for `CLIENT LIST` and `CLIENT INFO`.
-fn own_line(caller: &mut Caller<'_>, args: &[&[u8]], now: Time) -> String {
+fn caller_line(caller: &mut Caller<'_>, args: &[&[u8]], now: Time) -> String {
     // As in Redis, the current request counts towards the input buffer. Compute its size as a RESP array.
     let header_bytes = |number: usize| number.to_string().len() + 3;
     let encoded: usize = args.iter().map(|arg| header_bytes(arg.len()) + arg.len() + 2).sum();
@@ -213,6 +214,7 @@ fn own_line(caller: &mut Caller<'_>, args: &[&[u8]], now: Time) -> String {
     line(number, from, since, held, args.iter().map(|arg| arg.len()).sum(), caller.client, now)
 }
 
+/// The letters of the field `flags` in `CLIENT LIST`.
 fn flags(client: &Client) -> String {
     let states = [
         (client.is_monitor, 'O'),
@@ -240,7 +242,7 @@ fn line(
     let (command, last_at) = client.last_command;
     let (age, idle) = (now.since(since).as_secs(), now.since(last_at).as_secs());
     let (channels, patterns) = (&client.subscriptions.channels, &client.subscriptions.patterns);
-    let (slot, flags, redirect) = (Connections::index_of(id) + 1, flags(client), tracking::redirect_number(client));
+    let (slot, flags, redirect) = (Connections::index_of(id) + 1, flags(client), tracking::redirect_id(client));
     let protocol = if client.protocol == Protocol::Resp3 { 3 } else { 2 };
     let local = client.local_address.map(|address| address.to_string()).unwrap_or_default();
     let (name, (library, version)) = (&client.name, &client.library);
