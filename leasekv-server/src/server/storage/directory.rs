@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use log::{info, warn};
 
-use super::disk_space::{Admission, DiskSpace, NO_INODES, Reserve, head_start};
+use super::disk_space::{Admission, DiskSpace, NO_INODES, Reserve, first_snapshot_offset};
 use super::guarded::{Guard, GuardedFiles, lock};
 use super::history;
 use super::identity::Identity;
@@ -67,10 +67,12 @@ const START_BYTES: u64 = 4 << 10;
 /// A Raft write that has not been passed to the disk thread yet.
 #[derive(Debug)]
 struct PendingWrite {
+    /// The sequence number that Raft gave this write.
     number: u64,
     jobs: Vec<Job>,
     /// The write's length in the log.
     bytes: usize,
+    /// When the write was taken from Raft.
     at: Time,
     /// If the write includes a snapshot that replaces the whole log, the index of that snapshot.
     snapshot: Option<u64>,
@@ -92,14 +94,14 @@ pub struct Directory {
     writer: Writer,
     /// Detects that somebody has removed or damaged data files, and prunes the history of old files.
     guard: Arc<Guard>,
-    /// Detects mass deletions, after which the history keeps its old files longer.
+    /// Detects mass deletions such as a `FLUSHALL`, after which the history keeps its old files longer.
     peak: Peak,
     submissions: Submissions,
     /// The writes that wait for disk space, oldest first. Once their total size reaches [`MAX_WAITING_BYTES`], they
     /// stop waiting: each is stored if the log stays within its bound, and otherwise the member exits.
     pending: VecDeque<PendingWrite>,
     /// Since when the oldest pending write has waited while no snapshot was in progress.
-    stalled_since: Option<Time>,
+    waiting_for_room_since: Option<Time>,
     /// Whether the log has reached its bound, so that the process must exit.
     is_log_at_limit: bool,
     /// The last entry that was known to be committed at the start.
@@ -154,8 +156,8 @@ impl Directory {
         // The spare file normally records whether the previous process ran out of space. On a completely full disk,
         // that process may have been unable to write the record, so check the free space too.
         let is_full = guard.space().is_some_and(|space| space.free < reserve.step_bytes());
-        let has_run_out = guard.spare.as_ref().is_some_and(|spare| is_full || spare.note().has_run_out);
-        if has_run_out {
+        let ran_out_of_space = guard.spare.as_ref().is_some_and(|spare| is_full || spare.note().ran_out_of_space);
+        if ran_out_of_space {
             // Apply all committed entries, so that a snapshot can replace them.
             options.log_bytes = 0;
         }
@@ -169,15 +171,15 @@ impl Directory {
         let recovered = recovered.map(Replay::finish);
         let last = recovered.as_ref().map(|it| it.consensus.last_index());
         marker.stop_after(last.unwrap_or_default());
-        // Any entry from before this start may have been a flush. Assume so, because the history then keeps the files
-        // that are needed to undo the flush.
+        // Any entry from before this start may have been a mass deletion such as `FLUSHALL`. Assume that the last one
+        // was, so that the history keeps the files that are needed to undo it.
         guard.mass_deletion_index.store(last.unwrap_or_default().0, Ordering::Release);
         let wake = Arc::new(Mutex::new(wake));
         let [wake, wake_for_watcher] = [Arc::clone(&wake), wake].map(|wake| move || lock(&wake)());
         let space = DiskSpace::watch_guarded(path, reserve, Some(Arc::clone(&guard)), wake_for_watcher);
         let mut space = space.map_err(Fatal::transient)?;
         let mut logged_bytes = bytes;
-        if let Some(recovered) = recovered.as_ref().filter(|_| has_run_out) {
+        if let Some(recovered) = recovered.as_ref().filter(|_| ran_out_of_space) {
             let freed = free_log(&mut opened, recovered, &mut space);
             if freed.map_err(|failure| OpenError::from(space.before_exit(failure)))? {
                 (bytes, logged_bytes) = (recovered.store.bytes(), 0);
@@ -187,7 +189,7 @@ impl Directory {
             writer: Writer::try_start(opened, wake).map_err(Fatal::no_thread)?,
             submissions: Submissions::default(),
             pending: VecDeque::new(),
-            stalled_since: None,
+            waiting_for_room_since: None,
             is_log_at_limit: false,
             replay_end: None,
             format: 0,
@@ -264,13 +266,13 @@ impl Directory {
         if self.has_lost_files() {
             return drop(member.take_write());
         }
-        let keys = member.keyspace().bytes();
-        if self.peak.note(keys as u64) {
+        let keyspace_bytes = member.keyspace().bytes();
+        if self.peak.note(keyspace_bytes as u64) {
             self.guard.mass_deletion_index.fetch_max(member.consensus().log().commit_index().0, Ordering::Release);
         }
         let replay_end = *self.replay_end.get_or_insert(member.highest_commit());
         let is_replayed = member.stats().applied >= replay_end;
-        self.space.update(keys);
+        self.space.update(keyspace_bytes);
         self.space.advance(now, is_replayed);
         self.is_low_on_space = self.space.is_low_on_space();
         if let Some(write) = member.take_write() {
@@ -291,15 +293,16 @@ impl Directory {
         if is_tight && progress.snapshot.is_some_and(|stored| !self.space.has_measured(stored)) {
             self.space.request_measurement();
         }
-        let is_outdated = progress.snapshot.is_some_and(|stored| self.space.is_outdated_by(stored));
+        let is_outdated = progress.snapshot.is_some_and(|stored| self.space.is_measurement_outdated(stored));
         // Begin no snapshot while writes are pending, because it could cover entries that are not in the log on disk.
         if progress.is_compacting || is_outdated || !self.pending.is_empty() {
             return;
         }
         let since = self.snapshot_at.map(|at| now.since(at));
-        // `early` brings the first snapshot forward by a different amount on each member, so that the members do not
-        // all write their snapshots at the same time.
-        let early = head_start(keys, member.consensus().members(), self.is_low_on_space, since);
+        // `offset_bytes` brings the first snapshot forward by a different amount on each member, so that the members do
+        // not all write their snapshots at the same time.
+        let offset_bytes =
+            first_snapshot_offset(keyspace_bytes, member.consensus().members(), self.is_low_on_space, since);
         let would_end_low = is_replayed && self.space.would_snapshot_end_low_space(since);
         if would_end_low {
             // A snapshot never frees the last segment, which a large write may have made very long. So first write
@@ -310,10 +313,11 @@ impl Directory {
             self.submit(vec![Job::Write(batch)]);
             self.snapshot_at = Some(now);
         }
-        if (would_end_low || self.space.is_snapshot_due(keys, self.stored_bytes + early, self.logged_bytes, since))
+        if (would_end_low
+            || self.space.is_snapshot_due(keyspace_bytes, self.stored_bytes + offset_bytes, self.logged_bytes, since))
             && let Some(snapshot) = take_snapshot(member)
         {
-            self.compact(&snapshot, keys, now);
+            self.compact(&snapshot, keyspace_bytes, now);
         }
     }
 
@@ -330,20 +334,20 @@ impl Directory {
         self.stored_bytes += bytes;
         self.logged_bytes += bytes;
         self.space.note_queued(bytes);
-        self.stalled_since = None;
+        self.waiting_for_room_since = None;
         let ticket = self.submit(jobs);
         self.submissions.add(RaftWrite { ticket, number, at, bytes });
     }
 
     /// Tells the disk thread to write a snapshot, interleaved with the writes to the log.
-    fn compact(&mut self, snapshot: &Snapshot, keys: usize, now: Time) {
+    fn compact(&mut self, snapshot: &Snapshot, keyspace_bytes: usize, now: Time) {
         info!("storing a snapshot through {}", snapshot.last);
         // The disk thread writes `ratio` bytes of the snapshot for each byte of log. Choose it so that the log grows by
         // at most half of its budget before the snapshot is finished.
-        let ratio = keys.div_ceil(self.space.log_budget(keys) / 2);
+        let ratio = keyspace_bytes.div_ceil(self.space.log_budget(keyspace_bytes) / 2);
         self.writer.compact_with_ratio(jobs::snapshot_meta(snapshot), jobs::pieces(snapshot), ratio);
         (self.snapshot_at, self.snapshot_index) = (Some(now), snapshot.last.index.0);
-        (self.stored_bytes, self.logged_bytes) = (keys, 0);
+        (self.stored_bytes, self.logged_bytes) = (keyspace_bytes, 0);
     }
 
     /// Decides whether the oldest pending write may go to the disk thread now. This implements the first two [rules for
@@ -356,7 +360,7 @@ impl Directory {
     ///    `is_log_at_limit`, which makes the member exit.
     fn may_submit_next(&mut self, member: &mut Member, now: Time, is_replayed: bool) -> bool {
         let Some(next) = self.pending.front().filter(|_| !self.is_log_at_limit) else { return false };
-        let (bytes, keys) = (next.bytes as u64, member.keyspace().bytes());
+        let (bytes, keyspace_bytes) = (next.bytes as u64, member.keyspace().bytes());
         // A snapshot from the leader is always attempted, because it frees the whole log, and may be much smaller than
         // this member's current keyspace.
         let admission = next.snapshot.map_or(self.space.admit(bytes, self.logged_bytes as u64), |_| Admission::Store);
@@ -366,12 +370,12 @@ impl Directory {
         // flight, because the next branch must know exactly which entries are durable.
         if !self.space.has_measured(self.snapshot_index) || needs_snapshot && self.submissions.unsynced() > 0 {
             if may_wait {
-                self.stalled_since = None;
+                self.waiting_for_room_since = None;
                 return false;
             }
         } else if needs_snapshot && let Some(snapshot) = take_snapshot(member) {
             match snapshot.last.index <= member.durable_index() {
-                true => self.compact(&snapshot, keys, now),
+                true => self.compact(&snapshot, keyspace_bytes, now),
                 false => self.replace_pending(snapshot, member, now),
             }
             return false;
@@ -382,13 +386,13 @@ impl Directory {
         if is_within_bound || !is_replayed && bytes <= START_BYTES {
             return true;
         }
-        if may_wait && now.since(*self.stalled_since.get_or_insert(now)) < MAX_WAIT_FOR_ROOM {
+        if may_wait && now.since(*self.waiting_for_room_since.get_or_insert(now)) < MAX_WAIT_FOR_ROOM {
             return false;
         }
-        // The write exceeds the bound, and waiting has not helped. If a snapshot fits, it has nothing more to free, so
-        // a restart would not help either. Store the write in that case, because it may be a large deletion. The member
-        // exits if no snapshot fits, or if the queue of pending writes is full.
-        self.is_log_at_limit = !may_wait || !self.space.fits_snapshot(keys);
+        // The write exceeds the bound, and waiting has not helped. If a snapshot fits at this point, there is too
+        // little left for it to free, so a restart would not help either. In that case, store the write anyway, because
+        // it may be a large deletion. The member exits if no snapshot fits, or if the queue of pending writes is full.
+        self.is_log_at_limit = !may_wait || !self.space.fits_snapshot(keyspace_bytes);
         !self.is_log_at_limit
     }
 
@@ -446,9 +450,9 @@ fn free_log(
     recovered: &Recovered,
     space: &mut DiskSpace,
 ) -> Result<bool, Failure> {
-    let keys = recovered.store.bytes();
-    space.update(keys);
-    if !space.fits_snapshot(keys) {
+    let keyspace_bytes = recovered.store.bytes();
+    space.update(keyspace_bytes);
+    if !space.fits_snapshot(keyspace_bytes) {
         space.save_recoverable();
         return if space.log_allowance() < START_BYTES { Err(space.log_at_limit()) } else { Ok(false) };
     }
@@ -629,8 +633,8 @@ mod tests {
         let (data, mut now) = (tempfile::tempdir().expect("a directory"), Time::ZERO);
         let mut members = [1, 2, 3].map(|id| new_member(id, 3));
         let (mut directory, _, woken) = open(data.path(), 3);
-        // The other two elect a leader and commit an entry. All writes of member 1 stay pending, but it is told that its
-        // term is durable, or it would get no entries.
+        // The other two elect a leader and commit an entry. All writes of member 1 stay pending. The test still reports
+        // its writes without entries as durable, because it would get no entries until its term is durable.
         while members[0].stats().applied == Index(0) {
             now = now + Duration::from_millis(10);
             assert!(now < Time::ZERO + Duration::from_secs(60), "nothing is committed");

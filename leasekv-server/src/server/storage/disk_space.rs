@@ -12,7 +12,8 @@
 //!
 //! # Terms
 //!
-//! - *keys*: the size of the keyspace, which is our estimate for the size of the next snapshot.
+//! - *keys*: the size of the keyspace in bytes (keys and values), which is our estimate for the size of the next
+//!   snapshot.
 //! - *snapshot*, *log*: the sizes of the current snapshot and log on disk.
 //! - *free*: the free disk space, plus what the server can free at once. That is the spare file, obsolete files that
 //!   are about to be removed, and the history (`history.rs`), which keeps old snapshots and log for point-in-time
@@ -26,8 +27,8 @@
 //!   space between these three terms. The capacity changes when other programs write or remove files. It also drops
 //!   when the server removes a file to which somebody else has made a hard link.
 //! - *R*: the reserve (`--disk-reserve`), which is the headroom that the server tries to keep.
-//! - *M*: the margin, which is the smaller of R and 128 MiB. Segment sizes and safety distances are fractions of M.
-//!   With the default reserve, M = R.
+//! - *M*: the capped reserve, which is the smaller of R and 128 MiB. Segment sizes and safety margins are fractions of
+//!   M. With the default reserve, M = R.
 //! - A snapshot *fits* if the headroom is at least M/32.
 //!
 //! # States
@@ -39,8 +40,9 @@
 //! | low, no snapshot fits | less than M/32 | deletions, small writes that add no data | unchanged; at least M/2 |
 //!
 //! A disk leaves the low state only when the headroom reaches 9/8 × R, so that the state does not flap.
-//! `Level::Borderline` handles a disk that is too small to get there. The leader refuses writes only if no majority has
-//! enough space, so a follower that is low on space may still receive all writes.
+//! `Level::Borderline` handles a disk that is too small to get there. The leader refuses writes as the table says only
+//! if fewer than a majority of the members have enough space. So a follower that is low on space may still receive all
+//! writes.
 //!
 //! While the disk is low on space, the log has to fit into the reserve. These limits ensure that it does:
 //!
@@ -53,21 +55,21 @@
 //! # Recovery from a full disk (ext4 and XFS)
 //!
 //! The *recoverable capacity* is the capacity that the disk will have again once the operator removes the files with
-//! which other programs have filled it. The server estimates it as the capacity at the last time when a snapshot fit.
-//! `DiskSpace::track_recoverable` describes two cases in which the estimate is higher. The server maintains this
+//! which other programs have filled it. The server's estimate is the capacity that the disk had when a snapshot last
+//! fit. `DiskSpace::track_recoverable` describes two cases in which the estimate is higher. The server maintains this
 //! invariant:
 //!
 //! ```text
 //! snapshot + log + keys + M/8 <= recoverable capacity
 //! ```
 //!
-//! After those files are removed, free = recoverable capacity − snapshot − log. By the invariant, free ≥ keys + M/8, so
-//! the next snapshot fits. This holds even if the files are removed a few at a time.
+//! After the other programs' files are removed, free = recoverable capacity − snapshot − log. By the invariant, free ≥
+//! keys + M/8, so the next snapshot fits. This holds even if the files are removed a few at a time.
 //!
 //! For example, in MiB: M = 128, keys = 300, snapshot = 300, log = 200 and free = 500, so the capacity is 1,000.
-//! Another program suddenly writes 220, which leaves 280, and no snapshot fits. If the log now used up those 280,
-//! removing the other program's file would free only 220, and the server would be stuck. The invariant stops the log at
-//! 1,000 − 300 − 300 − 16 = 384. Removing the file then leaves 316 free, which is enough.
+//! Another program suddenly writes 220, which leaves 280, and no snapshot fits. If the log now used up the remaining
+//! 280, removing the other program's file would free only 220, and the server would be stuck. The invariant stops the
+//! log at 1,000 − 300 − 300 − 16 = 384. Removing the file then leaves 316 free, which is enough.
 //!
 //! Three rules maintain the invariant:
 //!
@@ -100,9 +102,9 @@ use std::time::Duration;
 use log::{info, warn};
 
 use super::guarded::{Guard, lock, space_of};
-use super::history::Extent;
-use super::spare::{Holding, SPARE};
-use super::watcher::{self, Measurement, SpareOrder, Watcher};
+use super::history::HistorySummary;
+use super::spare::{SPARE, SpareTarget};
+use super::watcher::{self, Measurement, SpareAction, Watcher};
 use crate::redis::DiskRoom;
 use crate::server::config::fatal::Fatal;
 use leasekv::consensus::{Members, Time};
@@ -119,7 +121,8 @@ const SETTLING_TIME: Duration = Duration::from_secs(2);
 /// The server warns that the next snapshot does not fit only after that has been true for this long. XFS frees the
 /// space of removed files with a short delay, which would otherwise cause false warnings.
 const REPORT_DELAY: Duration = Duration::from_millis(500);
-/// Snapshots whose only purpose is to end the low state write at most this much per second, on average.
+/// Limits the average write rate of the extra snapshots that are taken only so that the disk is no longer low on space.
+/// See [`DiskSpace::would_snapshot_end_low_space`].
 const EXTRA_SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
 
 /// How many bytes of disk space the server keeps free by default. This reserve leaves room for the data that is written
@@ -158,25 +161,25 @@ impl Reserve {
         Reserve::for_disk(paths.find_map(space_of).map_or(u64::MAX, |it| it.total), wanted)
     }
 
-    fn for_disk(disk: u64, wanted: Option<u64>) -> Reserve {
-        let wanted = wanted.unwrap_or(RESERVE_BYTES.min(disk / RESERVE_DIVISOR));
-        Reserve(wanted.max(MIN_RESERVE_BYTES.min(disk / MIN_RESERVE_DIVISOR)).max(4 << 10))
+    fn for_disk(disk_bytes: u64, wanted: Option<u64>) -> Reserve {
+        let wanted = wanted.unwrap_or(RESERVE_BYTES.min(disk_bytes / RESERVE_DIVISOR));
+        Reserve(wanted.max(MIN_RESERVE_BYTES.min(disk_bytes / MIN_RESERVE_DIVISOR)).max(4 << 10))
     }
 
-    /// The margin M of the module comment: the reserve, capped at [`RESERVE_BYTES`]. A larger reserve only makes the
-    /// server refuse new data sooner; it does not enlarge segments or safety margins.
-    fn margin(self) -> u64 {
+    /// M in the module comment: the reserve, capped at [`RESERVE_BYTES`]. A larger reserve only makes the server refuse
+    /// new data sooner; it does not enlarge segments or safety margins.
+    fn capped_bytes(self) -> u64 {
         self.0.min(RESERVE_BYTES)
     }
 
-    /// How much of the spare file is released at a time.
+    /// How many bytes of the spare file are released at a time.
     pub(super) fn step_bytes(self) -> u64 {
-        self.margin() / 32
+        self.capped_bytes() / 32
     }
 
     /// The size of the log's segments.
     pub fn segment_bytes(self) -> u64 {
-        self.margin() / 8
+        self.capped_bytes() / 8
     }
 }
 
@@ -216,11 +219,11 @@ pub struct DiskSpace {
     queued_bytes: u64,
     /// The bytes of log that are held back from the disk thread until there is room for them.
     pub(super) waiting_bytes: u64,
-    /// The size of all keys and values, as of the last [`update`](Self::update).
-    key_bytes: u64,
-    /// The part of `key_bytes` that exceeds the size of the snapshot and the log on disk. The next snapshot may take
-    /// this much more space than it frees. This happens when short commands such as `SETRANGE` create a lot of data, or
-    /// when the keys are tiny, because `key_bytes` includes some overhead for each key.
+    /// The size of the keyspace, as of the last [`update`](Self::update).
+    keyspace_bytes: u64,
+    /// The part of `keyspace_bytes` that exceeds the size of the snapshot and the log on disk. The next snapshot may
+    /// take this much more space than it frees. This happens when short commands such as `SETRANGE` create a lot of
+    /// data, or when the keys are tiny, because `keyspace_bytes` includes some overhead for each key.
     unstored_bytes: u64,
     level: Level,
     /// Since when a disk that is low on space has met the condition for [`Level::Borderline`].
@@ -229,10 +232,10 @@ pub struct DiskSpace {
     /// log is replayed.
     recoverable_bytes: Option<u64>,
     /// The latest instruction to the watcher thread about the spare file.
-    order: SpareOrder,
+    spare_action: SpareAction,
     /// When the [`REPORT_DELAY`] began: when the next snapshot stopped fitting, or at the last warning about that.
     /// `None` while the snapshot fits.
-    unfit_since: Option<Time>,
+    report_delay_start: Option<Time>,
     /// The number of [missing bytes](Self::missing_bytes) in the last warning; 0 if the snapshot has fit since then.
     reported_bytes: u64,
     has_reported_inodes: bool,
@@ -293,13 +296,13 @@ impl DiskSpace {
             thread,
             queued_bytes: 0,
             waiting_bytes: 0,
-            key_bytes: 0,
+            keyspace_bytes: 0,
             unstored_bytes: 0,
             level: Level::Enough,
             settling_since: None,
             recoverable_bytes: None,
-            order: SpareOrder::Keep,
-            unfit_since: None,
+            spare_action: SpareAction::Keep,
+            report_delay_start: None,
             reported_bytes: 0,
             has_reported_inodes: false,
         }
@@ -335,7 +338,7 @@ impl DiskSpace {
             // fail at every start.
             let is_disk_full = failure.kind == ErrorKind::StorageFull || self.is_low_on_space();
             if let Some(spare) = self.watcher.spare().filter(|_| is_disk_full) {
-                spare.note_run_out(self.recoverable(self.usage()));
+                spare.record_out_of_space(self.recoverable(self.usage()));
             }
             if self.is_out_of_inodes() {
                 failure.message += &format!("; {NO_INODES}");
@@ -351,7 +354,8 @@ impl DiskSpace {
         self.watcher.examine(&self.directory);
     }
 
-    pub(crate) fn history(&self) -> Extent {
+    /// The age and size of the history, as of the last measurement.
+    pub(crate) fn history(&self) -> HistorySummary {
         self.watcher.measurement().history
     }
 
@@ -367,8 +371,8 @@ impl DiskSpace {
     /// Records that `bytes` of the queued log are on the disk.
     pub fn note_written(&self, bytes: usize) {
         let before = self.watcher.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        // Measure again after each step of written log. On a small disk, several snapshots may free space within one of
-        // the watcher's regular intervals.
+        // Measure again whenever another `step` bytes of log were written. The watcher's regular interval is too long
+        // for a small disk, on which several snapshots may free space between two regular measurements.
         let step = self.reserve.step_bytes();
         if before / step != (before + bytes as u64) / step {
             self.thread.unpark();
@@ -391,10 +395,10 @@ impl DiskSpace {
         self.usage().free
     }
 
-    /// The free space that is needed for snapshots. The next snapshot needs `key_bytes`. It may take `unstored_bytes`
-    /// more than it frees, and there must still be room for the following snapshot after that.
+    /// The free space that is needed for snapshots. The next snapshot needs `keyspace_bytes`. It may take
+    /// `unstored_bytes` more than it frees, and there must still be room for the following snapshot after that.
     fn snapshot_room(&self) -> u64 {
-        self.key_bytes + self.unstored_bytes
+        self.keyspace_bytes + self.unstored_bytes
     }
 
     /// The disk is low on space if less than this is free.
@@ -408,16 +412,17 @@ impl DiskSpace {
         let reserve = match level {
             Level::Enough => self.reserve.0,
             Level::Low => self.reserve.0.saturating_add(self.reserve.0 / 8),
-            Level::Borderline => self.reserve.0 - self.obsolete_bytes(usage).min(self.reserve.margin() / 4),
+            Level::Borderline => self.reserve.0 - self.obsolete_bytes(usage).min(self.reserve.capped_bytes() / 4),
         };
         reserve.saturating_add(self.snapshot_room())
     }
 
     /// The space that the next snapshot is expected to free: the snapshot and log on disk, minus the part of the
-    /// keyspace that they store. That part is `key_bytes - unstored_bytes`. Subtracting all of `key_bytes` would hide
-    /// obsolete log when the keys are tiny, because tiny keys take less space on disk than `key_bytes` says.
+    /// keyspace that they store. That part is `keyspace_bytes - unstored_bytes`. Subtracting all of `keyspace_bytes`
+    /// would hide obsolete log when the keys are tiny, because tiny keys take less space on disk than `keyspace_bytes`
+    /// says.
     fn obsolete_bytes(&self, usage: Usage) -> u64 {
-        usage.stored.saturating_sub(self.key_bytes - self.unstored_bytes)
+        usage.stored.saturating_sub(self.keyspace_bytes - self.unstored_bytes)
     }
 
     /// Whether the disk was low on space at the last [`update`](Self::update).
@@ -426,14 +431,13 @@ impl DiskSpace {
     }
 
     /// Records the size of the keyspace, decides whether the disk is low on space, and logs any change of that state.
-    pub(crate) fn update(&mut self, key_bytes: usize) {
+    pub(crate) fn update(&mut self, keyspace_bytes: usize) {
         let measured = self.watcher.measurement();
-        let (usage, keys) = (self.usage_in(&measured), key_bytes as u64);
-        // `unstored_bytes` shrinks only when the snapshot grows or the keyspace shrinks. Growth of the log does not
-        // reduce `unstored_bytes`. A snapshot may be in progress, and cannot free the log that is written after it has
-        // begun.
+        let (usage, keys) = (self.usage_in(&measured), keyspace_bytes as u64);
+        // `unstored_bytes` shrinks only when the snapshot grows or the keyspace shrinks, not when the log grows. The
+        // reason is that a snapshot may be in progress, and it cannot free the log that is written after it has begun.
         let unstored = self.unstored_bytes.max(keys.saturating_sub(usage.stored));
-        (self.key_bytes, self.unstored_bytes) =
+        (self.keyspace_bytes, self.unstored_bytes) =
             (keys, unstored.min(keys.saturating_sub(measured.files.snapshot_bytes)));
         if usage.free < self.needed_at(self.level, usage) {
             self.set_level(Level::Low, usage);
@@ -470,7 +474,7 @@ impl DiskSpace {
                 self.set_level(Level::Borderline, usage);
             }
             let recoverable_bytes = self.track_recoverable(usage);
-            self.order_spare(usage, recoverable_bytes);
+            self.request_spare_size(usage, recoverable_bytes);
         }
         self.report_missing(now, usage);
         if measured.is_out_of_inodes && !self.has_reported_inodes {
@@ -481,29 +485,29 @@ impl DiskSpace {
 
     /// A lower bound for the capacity of a disk that is not low on space. Even at [`Level::Borderline`], such a disk
     /// has a headroom of at least 3/4 × M.
-    fn least_capacity(&self, usage: Usage) -> u64 {
-        usage.stored + self.key_bytes + self.reserve.margin() / 4 * 3
+    fn min_capacity_if_not_low(&self, usage: Usage) -> u64 {
+        usage.stored + self.keyspace_bytes + self.reserve.capped_bytes() / 4 * 3
     }
 
-    /// The recoverable capacity. If the previous process has not saved it, the disk was not low on space when that
-    /// process ended. So assume the [`least_capacity`](Self::least_capacity), without the log that this process has
-    /// added.
+    /// The recoverable capacity. The value is unknown at first if the previous process has saved none, which means that
+    /// the disk was not low on space when that process ended. In that case, this returns
+    /// [`min_capacity_if_not_low`](Self::min_capacity_if_not_low) minus the log that this process has added.
     fn recoverable(&self, usage: Usage) -> u64 {
-        self.recoverable_bytes.unwrap_or(self.least_capacity(usage).saturating_sub(self.queued_bytes))
+        self.recoverable_bytes.unwrap_or(self.min_capacity_if_not_low(usage).saturating_sub(self.queued_bytes))
     }
 
     /// Updates and returns the recoverable capacity. It normally follows the capacity while a snapshot fits, and keeps
     /// its last value while none fits. It is higher than that in two cases:
     ///
     /// - It is never less than the current capacity, so it rises when the operator frees more space.
-    /// - It does not follow the capacity below the [`least_capacity`](Self::least_capacity).
+    /// - It does not follow the capacity below [`min_capacity_if_not_low`](Self::min_capacity_if_not_low).
     fn track_recoverable(&mut self, usage: Usage) -> u64 {
         let before = self.recoverable(usage);
         // While a snapshot fits, the value follows the capacity down, because other programs' files may be there to
-        // stay. The lower limit is needed when a program fills the disk gradually. The last capacity at which a
-        // snapshot fits then has a headroom of only M/32. The invariant demands M/8, so the log would already be beyond
-        // its bound, and not even a deletion could be stored.
-        let kept = if self.fits(usage) { before.min(self.least_capacity(usage)) } else { before };
+        // stay. But it must not drop below `min_capacity_if_not_low`. Suppose that it did, and that a program fills the
+        // disk gradually. The last capacity at which a snapshot fits then has a headroom of only M/32. The invariant
+        // demands M/8, so the log would already be beyond its bound, and not even a deletion could be stored.
+        let kept = if self.fits(usage) { before.min(self.min_capacity_if_not_low(usage)) } else { before };
         *self.recoverable_bytes.insert(kept.max(usage.capacity()))
     }
 
@@ -512,26 +516,26 @@ impl DiskSpace {
     pub(super) fn save_recoverable(&mut self) {
         let recoverable_bytes = self.track_recoverable(self.usage());
         if let Some(spare) = self.watcher.spare() {
-            spare.hold(Holding { wanted_bytes: 0, most_bytes: u64::MAX, recoverable_bytes });
+            spare.hold(SpareTarget { wanted_bytes: 0, max_bytes: u64::MAX, recoverable_bytes });
         }
     }
 
     /// Tells the watcher thread how large the spare file should be, or that it should be removed.
-    fn order_spare(&mut self, usage: Usage, recoverable_bytes: u64) {
-        let for_log = self.reserve.margin() / 2;
-        let whole = self.snapshot_room() + for_log;
+    fn request_spare_size(&mut self, usage: Usage, recoverable_bytes: u64) {
+        let for_log = self.reserve.capped_bytes() / 2;
+        let full_bytes = self.snapshot_room() + for_log;
         // If no snapshot fits, reserve space only for the log. Room for part of a snapshot is useless, and servers that
         // share a disk would block each other by each holding a part.
-        let wanted_bytes = if self.fits(usage) { whole } else { for_log };
-        let holding = Holding { wanted_bytes, most_bytes: whole + self.reserve.step_bytes(), recoverable_bytes };
-        let order = if self.is_low_on_space() { SpareOrder::Hold(holding) } else { SpareOrder::Remove };
-        let before = std::mem::replace(&mut self.order, order);
-        if order != before {
-            *lock(&self.watcher.order) = order;
+        let wanted_bytes = if self.fits(usage) { full_bytes } else { for_log };
+        let target = SpareTarget { wanted_bytes, max_bytes: full_bytes + self.reserve.step_bytes(), recoverable_bytes };
+        let spare_action = if self.is_low_on_space() { SpareAction::Hold(target) } else { SpareAction::Remove };
+        let before = std::mem::replace(&mut self.spare_action, spare_action);
+        if spare_action != before {
+            *lock(&self.watcher.spare_action) = spare_action;
         }
-        if self.is_low_on_space() && !matches!(before, SpareOrder::Hold(_)) {
+        if self.is_low_on_space() && !matches!(before, SpareAction::Hold(_)) {
             info!(
-                "while the disk is low on space, the server reserves up to {whole} bytes in {SPARE} for its next snapshot"
+                "while the disk is low on space, the server reserves up to {full_bytes} bytes in {SPARE} for its next snapshot"
             );
             self.thread.unpark();
         }
@@ -541,14 +545,14 @@ impl DiskSpace {
     /// grown by more than M/8.
     fn report_missing(&mut self, now: Time, usage: Usage) {
         let missing = self.missing_in(usage);
-        self.unfit_since = (missing > 0).then(|| self.unfit_since.unwrap_or(now));
+        self.report_delay_start = (missing > 0).then(|| self.report_delay_start.unwrap_or(now));
         let should_report =
-            self.reported_bytes == 0 || missing > self.reported_bytes.saturating_add(self.reserve.margin() / 8);
-        match self.unfit_since {
+            self.reported_bytes == 0 || missing > self.reported_bytes.saturating_add(self.reserve.capped_bytes() / 8);
+        match self.report_delay_start {
             None => self.reported_bytes = 0,
             Some(since) if should_report && now.since(since) >= REPORT_DELAY => {
                 warn!("{}", advice_to_free(missing));
-                (self.reported_bytes, self.unfit_since) = (missing, Some(now));
+                (self.reported_bytes, self.report_delay_start) = (missing, Some(now));
             }
             Some(_) => {}
         }
@@ -566,8 +570,8 @@ impl DiskSpace {
         }
         // Ask for some extra space, because the log keeps growing until the operator acts, and the snapshot cannot free
         // the last segment.
-        let slack = self.reserve.margin() / 4;
-        let for_snapshot = self.key_bytes + slack;
+        let slack = self.reserve.capped_bytes() / 4;
+        let for_snapshot = self.keyspace_bytes + slack;
         let for_writes = self.needed_at(Level::Low, usage).saturating_add(slack);
         for_snapshot.max(for_writes.saturating_sub(self.obsolete_bytes(usage))) - usage.free
     }
@@ -575,24 +579,25 @@ impl DiskSpace {
     /// The limits on a request's size that the free disk space imposes while this member is the leader.
     /// `is_cluster_low` is true if no majority of the members has enough space.
     pub fn room(&self, is_cluster_low: bool) -> DiskRoom {
-        let (usage, margin) = (self.usage(), self.reserve.margin());
+        let (usage, capped_reserve) = (self.usage(), self.reserve.capped_bytes());
         let free = usage.free.saturating_sub(self.waiting_bytes);
         let headroom = free.saturating_sub(self.snapshot_room());
-        // The majority's disks decide which writes are accepted, but only this disk's numbers are known. If its state
-        // differs from the majority's, assume that the others have the same reserve, and use a headroom that matches
-        // their state: M if they have enough space, and M/2 if they are low on space.
+        // The majority's disks decide which writes are accepted, but only this disk's numbers are known. If this disk
+        // is low on space and the majority is not, or the reverse, estimate the majority's headroom instead. Assuming
+        // that all members have the same reserve, use M if the majority has enough space, and M/2 if it is low on
+        // space.
         let (free, headroom) = match (self.is_low_on_space(), is_cluster_low) {
-            (true, false) => (margin, margin),
-            (false, true) => (free, margin / 2),
+            (true, false) => (capped_reserve, capped_reserve),
+            (false, true) => (free, capped_reserve / 2),
             (true, true) if !self.fits(usage) => (free.min(self.log_allowance()), headroom),
             _ => (free, headroom),
         };
         DiskRoom {
             // `for_growth` limits the requests that add data, and `for_others` limits all other requests.
-            for_growth: to_usize(headroom.saturating_sub(margin / 4 * 3)),
-            for_others: to_usize(headroom.saturating_sub(margin / 4)),
+            for_growth: to_usize(headroom.saturating_sub(capped_reserve / 4 * 3)),
+            for_others: to_usize(headroom.saturating_sub(capped_reserve / 4)),
             // Requests of up to this size that add no data need no headroom.
-            small_bytes: if free > margin / 8 { SMALL_REQUEST_BYTES } else { 0 },
+            small_bytes: if free > capped_reserve / 8 { SMALL_REQUEST_BYTES } else { 0 },
             free_bytes: to_usize(free),
         }
     }
@@ -602,11 +607,12 @@ impl DiskSpace {
     pub(super) fn log_allowance(&self) -> u64 {
         let measured = self.watcher.measurement();
         let usage = self.usage_in(&measured);
-        let demand = usage.stored + self.key_bytes;
+        let demand = usage.stored + self.keyspace_bytes;
         // If even an otherwise empty disk would be too small, the bound protects nothing, and would only stop deletions.
-        let is_disk_too_small = demand.max(2 * self.key_bytes + self.reserve.margin() / 2) > measured.total_bytes;
+        let is_disk_too_small =
+            demand.max(2 * self.keyspace_bytes + self.reserve.capped_bytes() / 2) > measured.total_bytes;
         match self.has_spare_support && !is_disk_too_small {
-            true => self.recoverable(usage).saturating_sub(demand + self.reserve.margin() / 8),
+            true => self.recoverable(usage).saturating_sub(demand + self.reserve.capped_bytes() / 8),
             false => u64::MAX,
         }
     }
@@ -614,16 +620,17 @@ impl DiskSpace {
     /// Decides whether `bytes` can be appended to the log right away. `logged_bytes` is how much the log has grown
     /// since the last snapshot began.
     pub(super) fn admit(&self, bytes: u64, logged_bytes: u64) -> Admission {
-        let (usage, margin) = (self.usage(), self.reserve.margin());
-        let headroom = usage.free.saturating_sub(self.key_bytes);
-        // Count the write twice, because it may enlarge the next snapshot by as much as the log.
-        if !self.has_spare_support || 2 * bytes + margin / 8 <= headroom {
+        let (usage, capped_reserve) = (self.usage(), self.reserve.capped_bytes());
+        let headroom = usage.free.saturating_sub(self.keyspace_bytes);
+        // Count the write twice: it takes `bytes` in the log, and may add as much to the next snapshot.
+        if !self.has_spare_support || 2 * bytes + capped_reserve / 8 <= headroom {
             return Admission::Store;
         }
         let fits = self.fits(usage);
+        // A snapshot is worth waiting for only if it frees more than M/64, which is the smallest log budget.
         Admission::Tight {
-            needs_snapshot: fits && logged_bytes + bytes > margin / 64,
-            is_within_bound: bytes + margin / 16 <= headroom || bytes <= self.log_allowance(),
+            needs_snapshot: fits && logged_bytes + bytes > capped_reserve / 64,
+            is_within_bound: bytes + capped_reserve / 16 <= headroom || bytes <= self.log_allowance(),
         }
     }
 
@@ -632,20 +639,21 @@ impl DiskSpace {
     ///
     /// The budget is at least M/64, and M is at least 4 KiB. So `Directory::compact` can safely divide by half of the
     /// budget.
-    pub fn log_budget(&self, key_bytes: usize) -> usize {
-        let headroom = self.free_bytes().saturating_sub(key_bytes as u64 + self.unstored_bytes);
+    pub fn log_budget(&self, keyspace_bytes: usize) -> usize {
+        let headroom = self.free_bytes().saturating_sub(keyspace_bytes as u64 + self.unstored_bytes);
         let beyond_reserve = headroom.saturating_sub(self.reserve.0);
-        to_usize(beyond_reserve.max(headroom / 4).max(self.reserve.margin() / 64))
+        to_usize(beyond_reserve.max(headroom / 4).max(self.reserve.capped_bytes() / 64))
     }
 
-    /// Whether there is room for a snapshot of `key_bytes`, plus M/32 for the log that is written meanwhile. Without
-    /// that room, a snapshot would fill the disk and end the process.
-    pub fn fits_snapshot(&self, key_bytes: usize) -> bool {
-        self.free_bytes() >= key_bytes as u64 + self.reserve.margin() / 32
+    /// Whether there is room for a snapshot of `keyspace_bytes`, plus M/32 for the log that is written meanwhile.
+    /// Without that room, a snapshot would fill the disk and end the process.
+    pub fn fits_snapshot(&self, keyspace_bytes: usize) -> bool {
+        self.free_bytes() >= keyspace_bytes as u64 + self.reserve.capped_bytes() / 32
     }
 
+    /// Whether a snapshot of the current keyspace fits.
     fn fits(&self, usage: Usage) -> bool {
-        usage.free >= self.key_bytes + self.reserve.margin() / 32
+        usage.free >= self.keyspace_bytes + self.reserve.capped_bytes() / 32
     }
 
     /// Whether the last measurement includes the snapshot through `index`.
@@ -658,15 +666,15 @@ impl DiskSpace {
         self.thread.unpark();
     }
 
-    /// Whether the free space must be measured again before another snapshot begins. `stored` is the index of the last
-    /// snapshot that was written.
+    /// Whether the free space must be measured again before another snapshot begins. `snapshot_index` is the index of
+    /// the last snapshot that was written.
     ///
     /// A snapshot usually frees at least as much space as it takes, so a measurement from before the snapshot does not
     /// overstate the free space. But if the replaced files have other hard links, removing them frees nothing, and the
     /// old measurement is too optimistic.
-    pub(super) fn is_outdated_by(&self, stored: u64) -> bool {
+    pub(super) fn is_measurement_outdated(&self, snapshot_index: u64) -> bool {
         let files = self.watcher.measurement().files;
-        files.has_shared_files && files.snapshot_index < stored
+        files.has_shared_files && files.snapshot_index < snapshot_index
     }
 
     /// Whether to begin a snapshot. It is due if the files on disk (`stored_bytes`) are much larger than the keyspace,
@@ -675,26 +683,29 @@ impl DiskSpace {
     /// if it has begun any.
     pub(super) fn is_snapshot_due(
         &self,
-        key_bytes: usize,
+        keyspace_bytes: usize,
         stored_bytes: usize,
         logged_bytes: usize,
         since_snapshot: Option<Duration>,
     ) -> bool {
-        let is_wasteful = stored_bytes > key_bytes + allowed_excess(key_bytes, self.is_low_on_space(), since_snapshot);
-        (is_wasteful || logged_bytes > self.log_budget(key_bytes)) && self.fits_snapshot(key_bytes)
+        let is_wasteful =
+            stored_bytes > keyspace_bytes + allowed_excess(keyspace_bytes, self.is_low_on_space(), since_snapshot);
+        (is_wasteful || logged_bytes > self.log_budget(keyspace_bytes)) && self.fits_snapshot(keyspace_bytes)
     }
 
     /// Whether to begin an extra snapshot, because the disk would have enough space if the log were freed. The usual
     /// triggers depend on the log growing, but the log does not grow while writes are refused. Without this rule, the
-    /// disk could stay low on space forever.
+    /// disk could stay low on space forever. The snapshot helps only if the capacity holds two snapshots and the
+    /// reserve, and if no other hard links keep the old files' space in use. It is not needed if the disk is about to
+    /// reach [`Level::Borderline`].
     pub(super) fn would_snapshot_end_low_space(&self, since_snapshot: Option<Duration>) -> bool {
         if !self.has_spare_support || !self.is_low_on_space() || self.settling_since.is_some() {
             return false;
         }
-        let (usage, pause) = (self.usage(), Duration::from_secs(self.key_bytes / EXTRA_SNAPSHOT_BYTES_PER_SECOND));
+        let (usage, pause) = (self.usage(), Duration::from_secs(self.keyspace_bytes / EXTRA_SNAPSHOT_BYTES_PER_SECOND));
         self.fits(usage)
             && !self.watcher.measurement().files.has_shared_files
-            && usage.capacity() >= self.reserve.0.saturating_add(2 * self.key_bytes)
+            && usage.capacity() >= self.reserve.0.saturating_add(2 * self.keyspace_bytes)
             && since_snapshot.is_none_or(|time| time >= pause.max(SETTLING_TIME))
     }
 }
@@ -726,8 +737,8 @@ pub(crate) fn advice_to_free(missing_bytes: u64) -> String {
 /// would include busy disks. The offset depends on the member's rank by ID. With three members, it is 0, 1/9 or 2/9 of
 /// the usual amount of log between snapshots. Later snapshots follow at the usual interval, so the members stay
 /// staggered.
-pub(super) fn head_start(
-    key_bytes: usize,
+pub(super) fn first_snapshot_offset(
+    keyspace_bytes: usize,
     members: &Members,
     is_low_on_space: bool,
     since_snapshot: Option<Duration>,
@@ -736,16 +747,16 @@ pub(super) fn head_start(
         return 0;
     }
     let rank = members.peers().iter().filter(|peer| **peer < members.own_id()).count();
-    allowed_excess(key_bytes, false, None) / 3 / (members.peers().len() + 1) * rank
+    allowed_excess(keyspace_bytes, false, None) / 3 / (members.peers().len() + 1) * rank
 }
 
 /// By how much the stored snapshot and log may exceed the keyspace's size before a snapshot is due.
-fn allowed_excess(key_bytes: usize, is_low_on_space: bool, since_snapshot: Option<Duration>) -> usize {
+fn allowed_excess(keyspace_bytes: usize, is_low_on_space: bool, since_snapshot: Option<Duration>) -> usize {
     let is_busy = since_snapshot.is_some_and(|time| time < BUSY_INTERVAL);
     match (is_low_on_space, is_busy) {
-        (true, _) => LOW_SPACE_EXCESS_BYTES.max(key_bytes / 8),
-        (false, true) => BUSY_EXCESS_BYTES.max(key_bytes / 4 * 3),
-        (false, false) => MIN_EXCESS_BYTES.max(key_bytes / 4 * 3),
+        (true, _) => LOW_SPACE_EXCESS_BYTES.max(keyspace_bytes / 8),
+        (false, true) => BUSY_EXCESS_BYTES.max(keyspace_bytes / 4 * 3),
+        (false, false) => MIN_EXCESS_BYTES.max(keyspace_bytes / 4 * 3),
     }
 }
 

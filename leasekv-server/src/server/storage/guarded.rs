@@ -5,17 +5,18 @@
 //! inode and the length of every data file, and regularly compares them with the directory:
 //!
 //! - A file that was removed is restored from the [history]. That subdirectory keeps a hard link to every current data
-//!   file, and to old ones for point-in-time recovery. The link is the same inode, so it includes everything that was
-//!   written in the meantime.
+//!   file, and to old ones for point-in-time recovery. The link refers to the same inode, so it includes everything
+//!   that was written in the meantime.
 //! - A file that was replaced or truncated, or that has no such link, is lost. This state is final: the member stops
 //!   storing anything, and reports no more writes as durable.
 //! - A missing link in the history, or a missing lock file, is created again.
 //!
 //! On a file system without stable inode numbers, only names and lengths are checked.
 //!
-//! The disk thread does all its file operations through [`GuardedFiles`], which keeps the guard up to date. It also
-//! makes room on a full disk, by shrinking the spare file (which reserves space) and by pruning the history. The
-//! watcher thread calls the [`Guard`] for the regular checks.
+//! The disk thread does all its file operations through [`GuardedFiles`], which keeps the guard up to date.
+//! `GuardedFiles` also makes room on a full disk: it shrinks the [spare] file, which reserves space, and it *prunes*
+//! the history, that is, removes the history's oldest files. The watcher thread calls the [`Guard`] for the regular
+//! checks.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -28,7 +29,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use log::{error, warn};
 
-use super::history::{self, Extent, FileId, HISTORY, History, file_id};
+use super::history::{self, FileId, HISTORY, History, HistorySummary, file_id};
 use super::pruning::Space;
 use super::read_only::LOCK;
 use super::spare::{self, SPARE, Spare};
@@ -37,7 +38,7 @@ use crate::server::config::safeguards::Retention;
 use leasekv::disk::real::RealFiles;
 use leasekv::disk::{Files, OpenError};
 
-/// The history is listed again after this time, to notice files that somebody else has removed or linked.
+/// How often the history's directory is read again, to notice files that somebody else has removed or hard-linked.
 const LISTING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The state that the disk thread and the watcher thread share. The lock order is `history`, `live`, `spare`.
@@ -47,12 +48,12 @@ pub(crate) struct Guard {
     /// `None` if the history is switched off. This lock is held while files are removed, which is slow, so the disk
     /// thread takes it only if the disk is nearly full.
     history: Option<Mutex<History>>,
-    live: Mutex<Live>,
+    live: Mutex<LiveFiles>,
     /// The name of the first file that was lost and could not be restored.
     lost: OnceLock<String>,
-    /// The commit index when the last [mass deletion](super::pruning::Peak) was noticed. Pruning keeps the files from
-    /// before that index longer, because they are needed to undo the deletion. It is `u64::MAX` until the log has been
-    /// read, so that all files get this protection.
+    /// The commit index when the last [mass deletion](super::pruning::Peak), such as a `FLUSHALL`, was noticed. Pruning
+    /// keeps the files from before that index longer, because they are needed to undo the deletion. It is `u64::MAX`
+    /// until the log has been read, so that all files get this protection.
     pub(super) mass_deletion_index: AtomicU64,
     /// The spare file; `None` on a file system other than ext4 and XFS.
     pub(super) spare: Option<Spare>,
@@ -60,37 +61,37 @@ pub(crate) struct Guard {
 
 /// What the guard knows about the files that are in use.
 #[derive(Debug, Default)]
-struct Live {
+struct LiveFiles {
     /// The files that the directory must have.
-    files: BTreeMap<String, Arc<Expected>>,
+    files: BTreeMap<String, Arc<ExpectedFile>>,
     /// When the history was last listed; `None` if `files` has changed since.
     listed_at: Option<Instant>,
     has_warned_of_links: bool,
     /// Holds the directory's lock after the original lock file was removed or replaced.
     new_lock: Option<RealFiles>,
     /// The lock file that this process has locked.
-    lock: Option<Expected>,
+    lock_file: Option<ExpectedFile>,
     has_stable_ids: bool,
 }
 
-impl Live {
+impl LiveFiles {
     /// Reads the current inode and length of the file at `path`, which later checks compare against.
-    fn stat(&self, path: &Path) -> io::Result<Expected> {
+    fn stat(&self, path: &Path) -> io::Result<ExpectedFile> {
         let found = fs::metadata(path)?;
-        Ok(Expected { id: self.has_stable_ids.then(|| (found.dev(), found.ino())), bytes: found.len().into() })
+        Ok(ExpectedFile { id: self.has_stable_ids.then(|| (found.dev(), found.ino())), bytes: found.len().into() })
     }
 }
 
 /// The identity and the minimum length that a data file must have.
 #[derive(Debug)]
-struct Expected {
+struct ExpectedFile {
     /// `None` on a file system without stable inode numbers.
     id: Option<FileId>,
     /// The file's length according to the server's own writes.
     bytes: AtomicU64,
 }
 
-impl Expected {
+impl ExpectedFile {
     /// Whether the file at `path` is a different file, or is shorter than expected. False if there is no such file.
     fn differs_from(&self, path: &Path) -> bool {
         // Read the expected length before the actual one. In the other order, a concurrent write could make the file
@@ -105,15 +106,17 @@ impl Expected {
     }
 }
 
+/// An open data file, together with the inode and length that the guard expects of it.
 #[derive(Debug)]
 pub(crate) struct GuardedFile {
     file: File,
     name: String,
-    expected: Arc<Expected>,
+    expected: Arc<ExpectedFile>,
     /// The bytes written since the last sync. On NFS, the reported free space does not reflect them yet.
     unsynced_bytes: u64,
 }
 
+/// Locks a mutex, even if another thread has panicked while holding it.
 pub(super) fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -156,7 +159,7 @@ impl Guard {
     }
 
     /// How many hard links the server gives each file: in the directory, and in the history if that is switched on.
-    pub(super) fn own_links(&self) -> u64 {
+    pub(super) fn own_link_count(&self) -> u64 {
         1 + u64::from(self.history.is_some())
     }
 
@@ -167,7 +170,7 @@ impl Guard {
         Some(Space { free: space.free.saturating_add(self.spare.as_ref().map_or(0, Spare::held_bytes)), ..space })
     }
 
-    /// Runs `change`, and repeats it with space from the spare file if the disk is full.
+    /// Runs `change`. If the disk is full, releases space from the spare file and retries.
     fn with_spare<T>(&self, mut change: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         match &self.spare {
             Some(spare) => spare.with_room(change),
@@ -182,8 +185,8 @@ impl Guard {
         }
     }
 
-    /// Fails if a file was lost. The server must not change the directory after that, because files with the server's
-    /// names may now be ones that the operator has put there.
+    /// Fails if a file was lost. The server must not change the directory after that, because it might overwrite or
+    /// remove files that the operator has put there under the same names.
     fn ensure_intact(&self) -> io::Result<()> {
         self.lost.get().map_or(Ok(()), |name| Err(io::Error::other(format!("{name} was removed or changed"))))
     }
@@ -193,7 +196,8 @@ impl Guard {
         self.repair(&mut lock(&self.live));
     }
 
-    fn repair(&self, live: &mut Live) {
+    /// Like [`check`](Self::check), for a caller that already holds the lock on `live`.
+    fn repair(&self, live: &mut LiveFiles) {
         if self.has_lost_files() {
             return;
         }
@@ -223,11 +227,11 @@ impl Guard {
         }
         // If the lock file was removed or replaced, lock the directory again, or a second server could open it.
         if !live.files.is_empty()
-            && !live.lock.as_ref().is_some_and(|lock| lock.is_at(&self.data.join(LOCK)))
+            && !live.lock_file.as_ref().is_some_and(|file| file.is_at(&self.data.join(LOCK)))
             && self.data.exists()
             && let Ok(new_lock) = RealFiles::lock(&self.data)
         {
-            (live.new_lock, live.lock) = (Some(new_lock), live.stat(&self.data.join(LOCK)).ok());
+            (live.new_lock, live.lock_file) = (Some(new_lock), live.stat(&self.data.join(LOCK)).ok());
         }
         // Finally, recreate the links that are missing from the history.
         let mut unlinked = live.files.clone();
@@ -258,13 +262,13 @@ impl Guard {
                 self.data.display()
             );
         }
-        live.lock = live.stat(&self.data.join(LOCK)).ok();
+        live.lock_file = live.stat(&self.data.join(LOCK)).ok();
         drop(live);
         history::data_files(&self.data).iter().try_for_each(|name| self.add(name).map(drop))
     }
 
     /// Starts guarding the file that currently has this name, and links it into the history.
-    fn add(&self, name: &str) -> io::Result<Arc<Expected>> {
+    fn add(&self, name: &str) -> io::Result<Arc<ExpectedFile>> {
         let mut live = lock(&self.live);
         // Link before reading the inode number, because on an overlay file system the first link can change it.
         self.link(name, &mut live);
@@ -273,7 +277,8 @@ impl Guard {
         Ok(expected)
     }
 
-    fn link(&self, name: &str, live: &mut Live) {
+    /// Hard-links the data file `name` into the history, if the history is switched on. A failure is not fatal.
+    fn link(&self, name: &str, live: &mut LiveFiles) {
         match self.history.as_ref().map(|_| self.with_spare(|| history::link(&self.data, name))) {
             // A file that has just been removed is noticed by the next check.
             Some(Err(error)) if error.kind() != ErrorKind::NotFound => self.warn_of_link(name, &error, live),
@@ -282,7 +287,7 @@ impl Guard {
         }
     }
 
-    fn warn_of_link(&self, name: &str, error: &io::Error, live: &mut Live) {
+    fn warn_of_link(&self, name: &str, error: &io::Error, live: &mut LiveFiles) {
         if !std::mem::replace(&mut live.has_warned_of_links, true) {
             warn!("the history is incomplete: cannot link {}: {error}", self.data.join(name).display());
         }
@@ -290,7 +295,7 @@ impl Guard {
 
     /// Stops guarding a file that the server has removed or renamed. Its link stays in the history, unless it was an
     /// unfinished (`.tmp`) file.
-    fn retire(&self, name: &str, live: &mut Live) {
+    fn retire(&self, name: &str, live: &mut LiveFiles) {
         if is_temporary(name) {
             // Ignore errors: there is no link if the history is switched off.
             let _ = fs::remove_file(self.data.join(HISTORY).join(name));
@@ -299,9 +304,9 @@ impl Guard {
         live.listed_at = None;
     }
 
-    /// Locks the history and `live`, and lists the history again if its listing is out of date. No file can be retired
-    /// while the caller holds the second lock.
-    fn lock_and_list(&self) -> (Option<MutexGuard<'_, History>>, MutexGuard<'_, Live>) {
+    /// Locks the history and `live`, and lists the history again if its listing is out of date. No file can be
+    /// [retired](Self::retire) while the caller holds the lock on `live`.
+    fn lock_and_list(&self) -> (Option<MutexGuard<'_, History>>, MutexGuard<'_, LiveFiles>) {
         let (mut history, mut live) = (self.history.as_ref().map(lock), lock(&self.live));
         if let Some(history) = &mut history
             && live.listed_at.is_none_or(|at| at.elapsed() >= LISTING_INTERVAL)
@@ -336,11 +341,11 @@ impl Guard {
         self.prune(|| self.space().map_or(0, Space::missing_bytes))
     }
 
-    /// Calls `measure` with the history's extent. During the call, no file can be retired or pruned, so the measurement
-    /// counts no file twice.
-    pub(super) fn with_extent(&self, measure: impl FnOnce(Extent)) {
+    /// Calls `measure` with the history's age and size. During the call, no file can be retired or pruned, so the
+    /// measurement counts no file twice.
+    pub(super) fn with_history_summary(&self, measure: impl FnOnce(HistorySummary)) {
         let (history, _live) = self.lock_and_list();
-        measure(history.as_ref().map(|it| it.extent()).unwrap_or_default());
+        measure(history.as_ref().map(|it| it.summary()).unwrap_or_default());
     }
 }
 
@@ -598,11 +603,11 @@ mod tests {
             self.directory.begin_snapshot(&meta).expect("a disk");
         }
 
-        fn extent(&self) -> Extent {
-            let mut extent = Extent::default();
+        fn summary(&self) -> HistorySummary {
+            let mut summary = HistorySummary::default();
             lock(&self.guard.live).listed_at = None;
-            self.guard.with_extent(|it| extent = it);
-            extent
+            self.guard.with_history_summary(|it| summary = it);
+            summary
         }
     }
 
@@ -623,7 +628,7 @@ mod tests {
         assert!(store.guard.prune(|| 1));
         assert_eq!(files(&history), "header log-4 log-5 log-6 log-7 log-8 snapshot-3 snapshot-6");
         assert!(store.guard.prune(|| u64::MAX) && !store.guard.prune(|| u64::MAX));
-        assert_eq!((files(&history), store.extent().bytes), (files(data.path()), 0));
+        assert_eq!((files(&history), store.summary().bytes), (files(data.path()), 0));
     }
 
     #[test]
@@ -639,7 +644,7 @@ mod tests {
         store.guard.prune(|| 0);
         assert_eq!(files(&history), "header log-7 log-8 log-9 snapshot-6 snapshot-9");
         let now = SystemTime::UNIX_EPOCH.elapsed().expect("a clock");
-        assert_eq!(store.extent().reach(now).as_secs() / DAY.as_secs(), 2);
+        assert_eq!(store.summary().reach(now).as_secs() / DAY.as_secs(), 2);
         drop(store);
         let store = Store::open(data.path(), Duration::from_millis(1), None, 9);
         assert!(!store.guard.prune(|| 0));
@@ -655,10 +660,10 @@ mod tests {
         let data = tempfile::tempdir().expect("a directory");
         let mut store = Store::open(data.path(), DAY, None, 0);
         store.write(3);
-        let before = store.extent();
+        let before = store.summary();
         assert!(before.bytes >= 40_000 && before.reclaimable_bytes == before.bytes);
         fs::hard_link(data.path().join("history/log-000000000001"), data.path().join("saved")).expect("a link");
-        assert_eq!(store.extent().reclaimable_bytes, before.bytes / 2);
+        assert_eq!(store.summary().reclaimable_bytes, before.bytes / 2);
     }
 
     #[test]

@@ -48,8 +48,8 @@ const MAX_FOREIGN: usize = 16;
 
 /// How far back a history reaches, and how much space it takes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Extent {
-    /// The oldest moment that the history covers; `None` if there is no history.
+pub(crate) struct HistorySummary {
+    /// The earliest time that the history covers; `None` if there is no history.
     pub since: Option<SystemTime>,
     /// The disk space that the retired files take.
     pub bytes: u64,
@@ -58,7 +58,7 @@ pub(crate) struct Extent {
     pub reclaimable_bytes: u64,
 }
 
-impl Extent {
+impl HistorySummary {
     /// How far back the history reaches at the Unix time `now`.
     pub(crate) fn reach(&self, now: Duration) -> Duration {
         let since = self.since.and_then(|it| it.duration_since(SystemTime::UNIX_EPOCH).ok());
@@ -130,7 +130,7 @@ impl History {
         self.indexes_before.retain(|number, _| self.segments.contains_key(number));
     }
 
-    pub(super) fn extent(&self) -> Extent {
+    pub(super) fn summary(&self) -> HistorySummary {
         let all = || self.snapshots.values().chain(self.segments.values());
         // With the very first segment, the history reaches back to the creation of the directory. Otherwise it begins
         // at its oldest snapshot.
@@ -141,7 +141,7 @@ impl History {
             }
             None => self.snapshots.values().next().and_then(|it| it.metadata.modified().ok()),
         };
-        Extent {
+        HistorySummary {
             since,
             bytes: all().map(HistoryFile::bytes).sum(),
             reclaimable_bytes: all().map(HistoryFile::reclaimable_bytes).sum(),
@@ -171,26 +171,26 @@ impl History {
         space: Option<Space>,
         mass_deletion_index: u64,
     ) -> Option<(Generation, Reason)> {
-        let (oldest, extent, time_of_day) = (self.oldest(), self.extent(), SystemTime::now());
+        let (oldest, summary, wall_clock) = (self.oldest(), self.summary(), SystemTime::now());
         let candidate = oldest.as_ref().map(|oldest| {
             let segments = oldest.segments.iter().map(|number| &self.segments[number]);
             let files = segments.chain(oldest.snapshot.map(|index| &self.snapshots[&index]));
             Candidate {
                 end: oldest.next,
                 is_usable: oldest.snapshot.is_some() || oldest.segments.contains(&1),
-                later_bytes: extent.bytes - files.map(HistoryFile::bytes).sum::<u64>(),
-                reclaimable_bytes: extent.reclaimable_bytes,
+                later_bytes: summary.bytes - files.map(HistoryFile::bytes).sum::<u64>(),
+                reclaimable_bytes: summary.reclaimable_bytes,
                 lacks_space,
                 space,
-                may_undo_flush: oldest.snapshot.unwrap_or(0) < mass_deletion_index,
+                may_precede_mass_deletion: oldest.snapshot.unwrap_or(0) < mass_deletion_index,
             }
         });
         let snapshots = self.snapshots.iter().map(|(&index, HistoryFile { metadata, .. })| Snapshot {
             index,
             bytes: metadata.len(),
-            written_at: metadata.modified().unwrap_or(time_of_day),
+            written_at: metadata.modified().unwrap_or(wall_clock),
         });
-        oldest.zip(self.rules.decide(candidate, &snapshots.collect::<Vec<_>>(), Instant::now(), time_of_day))
+        oldest.zip(self.rules.decide(candidate, &snapshots.collect::<Vec<_>>(), Instant::now(), wall_clock))
     }
 
     /// Finds the retired files of the oldest generation. Returns `None` if no file can be removed.
@@ -211,6 +211,7 @@ impl History {
         let is_newest = self.snapshots.keys().next_back() == Some(&index);
         let mut found = Vec::new();
         for ((number, segment), following) in self.segments.iter().zip(self.segments.keys().skip(1)) {
+            // A segment's last entry is the one before the following segment.
             let mut is_covered = || {
                 let known = self.indexes_before.get(following).copied();
                 let last = known.or_else(|| index_before(&ReadOnly(&self.path), *following));
@@ -270,11 +271,11 @@ pub(super) fn log_limits(Retention { time, max_bytes }: Retention) {
 
 /// Warns about subdirectories of `data` that have retired files, such as a saved copy of the history, because the
 /// server cannot free their space. Also warns if the history's files have hard links anywhere else.
-pub(super) fn warn_of_copies(data: &Path, extent: Extent) {
-    let (own, mut linked_bytes) = (data_files(data), extent.bytes - extent.reclaimable_bytes);
+pub(super) fn warn_of_copies(data: &Path, summary: HistorySummary) {
+    let (live_names, mut linked_bytes) = (data_files(data), summary.bytes - summary.reclaimable_bytes);
     let folders = fs::read_dir(data).into_iter().flatten().flatten().filter(|it| it.file_name() != HISTORY);
     for folder in folders.map(|it| it.path()) {
-        let sizes = data_files(&folder).into_iter().filter(|name| !own.contains(name));
+        let sizes = data_files(&folder).into_iter().filter(|name| !live_names.contains(name));
         let bytes: u64 = sizes.filter_map(|name| Some(fs::metadata(folder.join(name)).ok()?.blocks() * 512)).sum();
         if bytes > 0 {
             warn!(
@@ -350,23 +351,23 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 
 /// Prepares an existing history when the server starts.
 ///
-/// The history belongs to the current log if its newest segment is also in the data directory. If it does not, for
-/// example because the data directory was emptied, it may be the last copy of the earlier data. It is then renamed to
+/// The history belongs to the current log if its newest segment is also in the data directory. Otherwise, for example
+/// after the data directory was emptied, the history may be the last copy of the earlier data. It is then renamed to
 /// `history-N`, and the server never changes it again.
 ///
 /// If the history does belong to the current log, this removes the links to unfinished (`.tmp`) files. With
 /// `--keep-history 0`, it removes all of the server's links.
 pub(super) fn prepare(data: &Path, retention: Retention, now: Duration) -> io::Result<()> {
     let history = data.join(HISTORY);
-    let is_own = match numbered(&history, SEGMENT).pop_last() {
+    let belongs_to_current_log = match numbered(&history, SEGMENT).pop_last() {
         // Also compare the contents, because copying a directory with `cp -r` turns hard links into separate files.
         Some((_, name)) => {
-            let (own, kept) = (data.join(&name), history.join(&name));
-            is_same_file(&own, &kept) || fs::read(own).is_ok_and(|own| fs::read(kept).is_ok_and(|kept| own == kept))
+            let (live, kept) = (data.join(&name), history.join(&name));
+            is_same_file(&live, &kept) || fs::read(live).is_ok_and(|live| fs::read(kept).is_ok_and(|kept| live == kept))
         }
         None => numbered(&history, SNAPSHOT).is_empty(),
     };
-    if !is_own {
+    if !belongs_to_current_log {
         let mut names = (now.as_secs()..).map(|number| data.join(format!("{HISTORY}-{number}")));
         let aside = names.find(|it| !it.exists()).expect("the numbers do not end");
         fs::rename(&history, &aside)?;
@@ -378,11 +379,11 @@ pub(super) fn prepare(data: &Path, retention: Retention, now: Duration) -> io::R
         );
         return Ok(());
     }
-    // Remove only files with the server's names. Any others belong to the operator.
+    // Remove only files with names that the server uses. Any others belong to the operator.
     for entry in fs::read_dir(&history).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        let is_ours = [HEADER, SEGMENT, SNAPSHOT].iter().any(|prefix| name.starts_with(prefix));
-        if is_ours && (retention.time.is_zero() || name.ends_with(".tmp")) {
+        let is_data_file = [HEADER, SEGMENT, SNAPSHOT].iter().any(|prefix| name.starts_with(prefix));
+        if is_data_file && (retention.time.is_zero() || name.ends_with(".tmp")) {
             fs::remove_file(entry.path())?;
         }
     }
@@ -431,9 +432,12 @@ mod tests {
         let mut history = History::new(data, Retention::default());
         history.list(&data_files(data));
         let bytes = |number| history.segments[&number].metadata.blocks() * 512;
-        assert_eq!((history.extent().bytes, history.extent().reclaimable_bytes), (bytes(1) + bytes(2), bytes(1)));
-        let extent = Extent { since: Some(SystemTime::UNIX_EPOCH + Duration::from_secs(5)), ..Extent::default() };
-        assert_eq!([extent, Extent::default()].map(|it| it.reach(Duration::from_secs(7)).as_secs()), [2, 0]);
+        assert_eq!((history.summary().bytes, history.summary().reclaimable_bytes), (bytes(1) + bytes(2), bytes(1)));
+        let summary = HistorySummary {
+            since: Some(SystemTime::UNIX_EPOCH + Duration::from_secs(5)),
+            ..HistorySummary::default()
+        };
+        assert_eq!([summary, HistorySummary::default()].map(|it| it.reach(Duration::from_secs(7)).as_secs()), [2, 0]);
     }
 
     #[test]

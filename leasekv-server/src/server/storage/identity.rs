@@ -2,7 +2,7 @@
 //!
 //! The servers that bootstrap a cluster are its *initial members*, or *founders*. They derive their identity from their
 //! options. A member that joins later gets its identity from the leader. Either way, the identity is stored in the data
-//! directory's `header` file for later starts. The header's type, [`DirectoryOwner`], is this identity.
+//! directory's `header` file for later starts. The storage layer's type for this identity is [`DirectoryOwner`].
 //!
 //! This module also checks that the options match the directory, and builds the advice for a directory that cannot be
 //! used. That advice often points to the *history*, a subdirectory with hard links to current and old data files, from
@@ -111,7 +111,7 @@ fn denial_advice(path: &Path, data: &Path) -> Option<String> {
     })
 }
 
-/// For a directory without a header, returns an error message if its history still has data.
+/// Returns the reason why a directory without a header must not bootstrap a cluster, if its history still has data.
 ///
 /// Such a directory is not new: somebody has removed its files. Bootstrapping an empty cluster from it would lose all
 /// keys, and would, for example, grant locks that clients still hold. The files are not restored from the history
@@ -132,8 +132,8 @@ fn founders(settings: &Settings) -> BTreeMap<Id, String> {
 /// The identity of this server if it bootstraps a cluster with the others in `--members`.
 pub(crate) fn of_founder(settings: &Settings) -> DirectoryOwner {
     let founders = founders(settings);
-    let own = founders.iter().find(|(_, address)| Some(*address) == settings.advertise.as_ref());
-    let id = *own.expect("--members lists this member").0;
+    let this_server = founders.iter().find(|(_, address)| Some(*address) == settings.advertise.as_ref());
+    let id = *this_server.expect("--members lists this member").0;
     let derived = derived_cluster(id, &founders);
     DirectoryOwner { cluster: settings.cluster.unwrap_or(derived), replica: id, seed: Some(derived as u64) }
 }
@@ -178,8 +178,8 @@ impl Identity {
     /// Until the log has a configuration entry, these options define the voters. A member that is restarted without
     /// `--peers` would consider itself the only voter and elect itself, which is a split brain. The cluster ID in the
     /// header normally catches this mistake, because it is derived from the members' IDs. A cluster ID that is set with
-    /// `--cluster` does not. So the members' IDs are also stored in the directory's `metadata` (values that are kept
-    /// outside the Raft log), and compared here.
+    /// `--cluster` does not catch it. So the members' IDs are also stored in the directory's `metadata` (values that
+    /// are kept outside the Raft log), and compared here.
     ///
     /// Returns the value that the caller must store under [`INITIAL_MEMBERS`], or `None` if nothing needs to be stored.
     ///

@@ -9,7 +9,8 @@
 //!    be restored from it.
 //! 2. **Age:** it ended more than `--keep-history` ago.
 //! 3. **Size:** the later generations alone fill `--max-history`.
-//! 4. **Space:** the server needs the space for a write, or less than a small margin of the disk is free.
+//! 4. **Space:** the server needs the space for a write, or less than the *minimum free space* (at most 64 MiB) is
+//!    left.
 //! 5. **Space for other programs:** the disk is fairly full, and the history is larger than the free space.
 //!
 //! A mistake must not remove the very generation that is needed to undo it. For example, after a flush of 10 GB of
@@ -32,17 +33,17 @@ mod tests;
 /// lower the limit just when the history is needed.
 pub(super) const DEFAULT_BYTES: u64 = 4 << 30;
 pub(super) const DEFAULT_SNAPSHOTS: u64 = 4;
-/// How long the wall clock must continuously show a snapshot as too old before its generation is removed. The delay
-/// protects the history from a clock that is briefly wrong, for example after a boot.
-const CONFIRMATION: Duration = Duration::from_secs(3_600);
-/// The margin of disk space that the history leaves free: this many bytes, or the disk's size divided by
-/// [`MARGIN_DIVISOR`] if that is less.
-const MARGIN_BYTES: u64 = 64 << 20;
-const MARGIN_DIVISOR: u64 = 16;
+/// How long the wall clock must continuously show a snapshot as too old before the generation that ends with this
+/// snapshot is removed. The delay protects the history from a clock that is briefly wrong, for example after a boot.
+const WALL_CLOCK_DELAY: Duration = Duration::from_secs(3_600);
+/// The minimum free space, below which the history is pruned: this many bytes, or the disk's size divided by
+/// [`MIN_FREE_DIVISOR`] if that is less.
+const MIN_FREE_BYTES: u64 = 64 << 20;
+const MIN_FREE_DIVISOR: u64 = 16;
 /// The free space that a large history leaves for other programs: this many bytes, or the disk's size divided by
-/// [`SHARE_DIVISOR`] if that is less.
-const SHARE_BYTES: u64 = 1 << 30;
-const SHARE_DIVISOR: u64 = 4;
+/// [`FREE_FOR_OTHERS_DIVISOR`] if that is less.
+const FREE_FOR_OTHERS_BYTES: u64 = 1 << 30;
+const FREE_FOR_OTHERS_DIVISOR: u64 = 4;
 
 /// The space on a disk, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -52,36 +53,37 @@ pub(super) struct Space {
 }
 
 impl Space {
-    /// How many bytes background pruning must free so that the margin is free again.
+    /// How many bytes background pruning must free to restore the minimum free space.
     pub(super) fn missing_bytes(self) -> u64 {
-        self.margin().saturating_sub(self.free)
+        self.min_free_bytes().saturating_sub(self.free)
     }
 
     /// How many bytes must be pruned from the history before `bytes` are written.
     ///
     /// The space is freed in advance because some file systems report a full disk only at the next sync, and a failed
-    /// sync ends the process. Only half of the margin is required here. Background pruning keeps the whole margin free,
-    /// so a write seldom has to wait for a removal.
+    /// sync ends the process. Only half of the minimum free space is required here. Background pruning maintains the
+    /// full amount, so a write seldom has to wait for a removal.
     pub(super) fn missing_for(self, bytes: u64) -> u64 {
-        (bytes + self.margin() / 2).saturating_sub(self.free)
+        (bytes + self.min_free_bytes() / 2).saturating_sub(self.free)
     }
 
-    fn margin(self) -> u64 {
-        MARGIN_BYTES.min(self.total / MARGIN_DIVISOR)
+    fn min_free_bytes(self) -> u64 {
+        MIN_FREE_BYTES.min(self.total / MIN_FREE_DIVISOR)
     }
 }
 
-/// Detects mass deletions by tracking the peak size of the keyspace since the last one. Comparing the sizes of
-/// snapshots would not be enough, because it misses keys that were both created and deleted between two snapshots.
+/// Detects mass deletions by tracking the peak size of the keyspace since the last mass deletion. Comparing the sizes
+/// of snapshots would not be enough, because that would miss keys that were both created and deleted between two
+/// snapshots.
 #[derive(Debug, Default)]
 pub(super) struct Peak(u64);
 
 impl Peak {
     /// Records the current size of the keyspace. Returns whether it is at least 10% below the peak, as after a flush.
     /// In that case, the current size becomes the new peak.
-    pub(super) fn note(&mut self, key_bytes: u64) -> bool {
-        let has_shrunk = shrinks(self.0, key_bytes);
-        self.0 = if has_shrunk { key_bytes } else { self.0.max(key_bytes) };
+    pub(super) fn note(&mut self, keyspace_bytes: u64) -> bool {
+        let has_shrunk = shrinks(self.0, keyspace_bytes);
+        self.0 = if has_shrunk { keyspace_bytes } else { self.0.max(keyspace_bytes) };
         has_shrunk
     }
 }
@@ -91,6 +93,7 @@ fn shrinks(before: u64, after: u64) -> bool {
     before > 0 && after <= before / 10 * 9
 }
 
+/// A snapshot file in the history.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Snapshot {
     pub index: u64,
@@ -109,29 +112,29 @@ pub(super) struct Candidate {
     pub later_bytes: u64,
     /// The space that removing the whole history would free.
     pub reclaimable_bytes: u64,
-    /// Whether space must be freed, for a write or for the margin.
+    /// Whether space must be freed, for a write or to restore the minimum free space.
     pub lacks_space: bool,
     /// The space on the disk; `None` if it is unknown.
     pub space: Option<Space>,
     /// Whether there may have been a [mass deletion](Peak) since this generation began.
-    pub may_undo_flush: bool,
+    pub may_precede_mass_deletion: bool,
 }
 
 impl Candidate {
     /// Whether this generation must be removed to leave room for other programs. That is the case if less than
-    /// [`SHARE_BYTES`] (or a quarter of the disk) is free, and the history is larger than the free space.
+    /// [`FREE_FOR_OTHERS_BYTES`] (or a quarter of the disk) is free, and the history is larger than the free space.
     ///
     /// A generation that may be needed to undo a mass deletion is exempt in two cases:
     ///
     /// - The later generations alone are no larger than the free space.
     /// - The deletion may still be running. That is assumed if every snapshot after this generation's end is at least
     ///   10% smaller than the previous one.
-    fn must_yield_space(self, snapshots: &[Snapshot]) -> bool {
+    fn must_make_room_for_others(self, snapshots: &[Snapshot]) -> bool {
         let Some(Space { free, total }) = self.space else { return false };
         let mut later = snapshots.windows(2).skip_while(|pair| pair[0].index < self.end);
-        let is_exempt = self.may_undo_flush
+        let is_exempt = self.may_precede_mass_deletion
             && (self.later_bytes <= free || later.all(|pair| shrinks(pair[0].bytes, pair[1].bytes)));
-        free < SHARE_BYTES.min(total / SHARE_DIVISOR) && self.reclaimable_bytes > free && !is_exempt
+        free < FREE_FOR_OTHERS_BYTES.min(total / FREE_FOR_OTHERS_DIVISOR) && self.reclaimable_bytes > free && !is_exempt
     }
 }
 
@@ -179,13 +182,14 @@ impl Rules {
         oldest: Option<Candidate>,
         snapshots: &[Snapshot],
         now: Instant,
-        time_of_day: SystemTime,
+        wall_clock: SystemTime,
     ) -> Option<Reason> {
-        self.track_ages(snapshots, now, time_of_day);
+        self.track_ages(snapshots, now, wall_clock);
         let oldest = oldest?;
+        // A generation's age is that of the snapshot with which the next generation begins.
         let age = self.ages.as_ref()?.get(&oldest.end)?;
         let is_old = now - age.first_seen_at > self.retention.time
-            || age.looks_old_since.is_some_and(|since| now - since >= CONFIRMATION);
+            || age.looks_old_since.is_some_and(|since| now - since >= WALL_CLOCK_DELAY);
         let max_bytes = self.retention.max_bytes.unwrap_or_else(|| default_max_bytes(snapshots));
         let counted_bytes = oldest.later_bytes.saturating_sub(shrinking_bytes(snapshots, oldest.end));
         let rules = [
@@ -195,17 +199,17 @@ impl Rules {
             // may exceed the limit.
             (counted_bytes >= max_bytes, Reason::Size),
             (oldest.lacks_space && oldest.reclaimable_bytes > 0, Reason::Space),
-            (oldest.must_yield_space(snapshots), Reason::Space),
+            (oldest.must_make_room_for_others(snapshots), Reason::Space),
         ];
         rules.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
     }
 
-    fn track_ages(&mut self, snapshots: &[Snapshot], now: Instant, time_of_day: SystemTime) {
+    fn track_ages(&mut self, snapshots: &[Snapshot], now: Instant, wall_clock: SystemTime) {
         let new = Age { first_seen_at: now, predates_process: self.ages.is_none(), looks_old_since: None };
         let known = self.ages.take().unwrap_or_default();
         let ages = snapshots.iter().map(|snapshot| {
             let age = *known.get(&snapshot.index).unwrap_or(&new);
-            let looks_old = time_of_day.duration_since(snapshot.written_at).is_ok_and(|age| age > self.retention.time);
+            let looks_old = wall_clock.duration_since(snapshot.written_at).is_ok_and(|age| age > self.retention.time);
             let looks_old_since = (age.predates_process && looks_old).then(|| age.looks_old_since.unwrap_or(now));
             (snapshot.index, Age { looks_old_since, ..age })
         });

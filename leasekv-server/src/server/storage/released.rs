@@ -29,9 +29,9 @@ impl Directory {
 }
 
 impl DiskSpace {
-    /// Decides whether the disk is low on space for a keyspace of `key_bytes`, and logs a change.
-    pub fn is_low(&mut self, key_bytes: usize) -> bool {
-        self.update(key_bytes);
+    /// Decides whether the disk is low on space for a keyspace of `keyspace_bytes`, and logs a change.
+    pub fn is_low(&mut self, keyspace_bytes: usize) -> bool {
+        self.update(keyspace_bytes);
         self.is_low_on_space()
     }
 

@@ -33,13 +33,13 @@ pub(super) struct Note {
     /// programs' recent files are removed. It limits how far the log may grow on a full disk.
     pub recoverable_bytes: Option<u64>,
     /// Whether the server has exited for lack of space. The next start then stores a snapshot first, to free the log.
-    pub has_run_out: bool,
+    pub ran_out_of_space: bool,
 }
 
 impl Note {
     /// Formats the note. The line has a fixed length, so that it can be overwritten in place on a full disk.
     fn line(self) -> String {
-        format!("{:020} {}\n", self.recoverable_bytes.unwrap_or(0), u8::from(self.has_run_out))
+        format!("{:020} {}\n", self.recoverable_bytes.unwrap_or(0), u8::from(self.ran_out_of_space))
     }
 
     /// Parses the file's first line. An invalid line means that the disk had no free block when the file was created,
@@ -47,17 +47,17 @@ impl Note {
     fn parse(line: &[u8]) -> Note {
         let fields = str::from_utf8(line).ok().and_then(|line| line.strip_suffix('\n')?.split_once(' '));
         let recoverable_bytes = fields.and_then(|(bytes, _)| bytes.parse().ok()).filter(|bytes| *bytes > 0);
-        Note { recoverable_bytes, has_run_out: fields.is_none_or(|(_, flag)| flag != "0") }
+        Note { recoverable_bytes, ran_out_of_space: fields.is_none_or(|(_, flag)| flag != "0") }
     }
 }
 
 /// How much space the spare file should reserve, and what its note should say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Holding {
+pub(super) struct SpareTarget {
     /// The file grows to this size, as far as the disk has room.
     pub wanted_bytes: u64,
     /// The file is truncated to this size if it is larger.
-    pub most_bytes: u64,
+    pub max_bytes: u64,
     /// The value to store in [`Note::recoverable_bytes`].
     pub recoverable_bytes: u64,
 }
@@ -74,8 +74,8 @@ pub(super) struct Spare {
     held_bytes: AtomicU64,
     /// The note in the file; `None` if there is no file. The lock also serializes changes of the file.
     note: Mutex<Option<Note>>,
-    /// Set when the process is about to exit. The note must then stay as it is.
-    is_final: AtomicBool,
+    /// Set when the process is about to exit for lack of space. The note must then stay as it is.
+    is_exiting: AtomicBool,
 }
 
 /// Whether `directory` is on ext4 or XFS. On a copy-on-write file system, preallocation makes a full disk worse.
@@ -105,8 +105,8 @@ fn allocate(_: &File, _: u64, _: u64) -> io::Result<()> {
 /// The space that truncating the file would free. It counts as 0 if the file is sparse or has other hard links, either
 /// of which can result from copying the directory.
 fn releasable_bytes(metadata: &fs::Metadata) -> u64 {
-    let is_whole = metadata.nlink() == 1 && metadata.blocks() * 512 + NOTE_BYTES >= metadata.len();
-    if is_whole { metadata.len().saturating_sub(NOTE_BYTES) } else { 0 }
+    let is_releasable = metadata.nlink() == 1 && metadata.blocks() * 512 + NOTE_BYTES >= metadata.len();
+    if is_releasable { metadata.len().saturating_sub(NOTE_BYTES) } else { 0 }
 }
 
 impl Spare {
@@ -119,7 +119,7 @@ impl Spare {
             step_bytes,
             held_bytes: fs::symlink_metadata(&path).map_or(0, |metadata| releasable_bytes(&metadata)).into(),
             note: Mutex::new(line.ok().map(|line| Note::parse(&line))),
-            is_final: false.into(),
+            is_exiting: false.into(),
         }
     }
 
@@ -131,9 +131,9 @@ impl Spare {
         self.held_bytes.load(Ordering::Acquire)
     }
 
-    /// Opens the file. If it has other hard links, or this user may not write to it, it is removed first, and created
-    /// again if `may_create` is set. No handle is kept between calls, because an operator may remove the file at any
-    /// time.
+    /// Opens the file, and creates it if it is missing and `may_create` is set. An existing file is removed first if it
+    /// has other hard links, or if this user may not write to it. No handle is kept between calls, because an operator
+    /// may remove the file at any time.
     fn open(&self, may_create: bool) -> io::Result<File> {
         let path = self.directory.join(SPARE);
         let mut options = File::options();
@@ -152,40 +152,41 @@ impl Spare {
     }
 
     /// Creates, grows or shrinks the file, and keeps its note up to date.
-    pub(super) fn hold(&self, holding: Holding) {
+    pub(super) fn hold(&self, target: SpareTarget) {
         let mut note = lock(&self.note);
-        if self.is_final.load(Ordering::Acquire) {
+        if self.is_exiting.load(Ordering::Acquire) {
             return;
         }
         let file = self.open(true).ok();
         if let Some(file) = &file {
             // After an error, the next call tries again.
             let _ =
-                self.update_note(file, &mut note, holding.recoverable_bytes).and_then(|()| self.resize(file, holding));
+                self.update_note(file, &mut note, target.recoverable_bytes).and_then(|()| self.resize(file, target));
         }
         self.update_held_bytes(file.as_ref());
     }
 
     fn update_note(&self, file: &File, note: &mut Option<Note>, recoverable_bytes: u64) -> io::Result<()> {
-        // The capacity varies a little with each measurement. A change of up to one step is not worth a write and a
+        // The capacity varies a little with each measurement. A change of up to `step_bytes` is not worth a write and a
         // sync.
         let is_close = |noted: u64| noted.abs_diff(recoverable_bytes) <= self.step_bytes;
-        let is_current = note.is_some_and(|note| !note.has_run_out && note.recoverable_bytes.is_some_and(is_close));
+        let is_current =
+            note.is_some_and(|note| !note.ran_out_of_space && note.recoverable_bytes.is_some_and(is_close));
         if is_current && file.metadata()?.len() > 0 {
             return Ok(());
         }
-        let new = Note { recoverable_bytes: Some(recoverable_bytes), has_run_out: false };
-        // Until the write has succeeded, the file may have no valid line. Remember it that way, so that the next call
-        // writes the note again after an error.
+        let new = Note { recoverable_bytes: Some(recoverable_bytes), ran_out_of_space: false };
+        // If the write fails, the file may have no valid line. So first set `note` to what an invalid line parses to,
+        // which makes the next call write the note again.
         *note = Some(Note::parse(&[]));
         file.write_all_at(new.line().as_bytes(), 0)?;
         *note = Some(new);
         file.sync_all()
     }
 
-    fn resize(&self, file: &File, Holding { wanted_bytes, most_bytes, .. }: Holding) -> io::Result<()> {
+    fn resize(&self, file: &File, SpareTarget { wanted_bytes, max_bytes, .. }: SpareTarget) -> io::Result<()> {
         let metadata = file.metadata()?;
-        let held = releasable_bytes(&metadata).min(most_bytes);
+        let held = releasable_bytes(&metadata).min(max_bytes);
         if metadata.len() > NOTE_BYTES + held {
             self.held_bytes.store(held, Ordering::Release);
             file.set_len(NOTE_BYTES + held)?;
@@ -205,7 +206,7 @@ impl Spare {
     /// Frees the space and removes the file.
     pub(super) fn remove(&self) {
         let mut note = lock(&self.note);
-        if !self.is_final.load(Ordering::Acquire) && note.take().is_some() {
+        if !self.is_exiting.load(Ordering::Acquire) && note.take().is_some() {
             self.update_held_bytes(None);
             // Truncate first. XFS frees a removed file in the background, and until then the disk would appear to be
             // low on space again.
@@ -248,13 +249,13 @@ impl Spare {
         if !result.as_ref().is_err_and(is_full) {
             return result;
         }
-        // The lock keeps the watcher from taking the space back.
+        // The lock keeps the watcher thread from growing the file again meanwhile.
         let (_note, mut bytes) = (lock(&self.note), self.step_bytes);
         while result.as_ref().is_err_and(is_full)
             && let Some(file) = self.truncate_by(bytes)
         {
-            // ext4 reuses freed blocks only after a journal commit, which the sync forces. Its error can be ignored,
-            // because `change` then fails too.
+            // ext4 reuses freed blocks only after a journal commit, which the sync forces. An error of the sync can be
+            // ignored, because `change` then fails too.
             let _ = file.sync_all();
             result = change();
             bytes = bytes.saturating_add(bytes / 2);
@@ -264,10 +265,10 @@ impl Spare {
 
     /// Records in the note that this process is exiting for lack of space. After this call, the note is not changed and
     /// the file is not removed.
-    pub(super) fn note_run_out(&self, recoverable_bytes: u64) {
+    pub(super) fn record_out_of_space(&self, recoverable_bytes: u64) {
         let _note = lock(&self.note);
-        self.is_final.store(true, Ordering::Release);
-        let line = Note { recoverable_bytes: Some(recoverable_bytes), has_run_out: true }.line();
+        self.is_exiting.store(true, Ordering::Release);
+        let line = Note { recoverable_bytes: Some(recoverable_bytes), ran_out_of_space: true }.line();
         let _ = self.open(true).and_then(|file| file.write_all_at(line.as_bytes(), 0));
     }
 }
@@ -278,19 +279,19 @@ mod tests {
 
     const STEP: u64 = 64 << 10;
 
-    fn holding(steps: u64) -> Holding {
-        Holding { wanted_bytes: steps * STEP, most_bytes: (steps + 1) * STEP, recoverable_bytes: 1 << 30 }
+    fn target(steps: u64) -> SpareTarget {
+        SpareTarget { wanted_bytes: steps * STEP, max_bytes: (steps + 1) * STEP, recoverable_bytes: 1 << 30 }
     }
 
     #[test]
     fn a_note_is_read_back_and_any_other_line_means_that_the_disk_was_full() {
         for recoverable_bytes in [None, Some(1), Some(u64::MAX)] {
-            for note in [false, true].map(|has_run_out| Note { recoverable_bytes, has_run_out }) {
+            for note in [false, true].map(|ran_out_of_space| Note { recoverable_bytes, ran_out_of_space }) {
                 assert_eq!((Note::parse(note.line().as_bytes()), note.line().len()), (note, 23));
             }
         }
         for line in [&b""[..], &[0; 23], b"\xff 0\n", b"7 0", b"70\n"] {
-            assert_eq!(Note::parse(line), Note { recoverable_bytes: None, has_run_out: true });
+            assert_eq!(Note::parse(line), Note { recoverable_bytes: None, ran_out_of_space: true });
         }
     }
 
@@ -299,19 +300,22 @@ mod tests {
         let data = tempfile::tempdir().expect("a directory");
         let spare = Spare::new(data.path(), STEP);
         let held = [8, 7, 3].map(|steps| {
-            spare.hold(holding(steps));
+            spare.hold(target(steps));
             spare.held_bytes() / STEP
         });
         assert_eq!(held, [8, 8, 4]);
-        assert_eq!(Spare::new(data.path(), STEP).note(), Note { recoverable_bytes: Some(1 << 30), has_run_out: false });
-        spare.note_run_out(5);
-        spare.hold(holding(9));
+        assert_eq!(
+            Spare::new(data.path(), STEP).note(),
+            Note { recoverable_bytes: Some(1 << 30), ran_out_of_space: false }
+        );
+        spare.record_out_of_space(5);
+        spare.hold(target(9));
         spare.remove();
 
         let spare = Spare::new(data.path(), STEP);
         assert_eq!(
             (spare.held_bytes(), spare.note()),
-            (4 * STEP, Note { recoverable_bytes: Some(5), has_run_out: true })
+            (4 * STEP, Note { recoverable_bytes: Some(5), ran_out_of_space: true })
         );
         spare.remove();
         assert!(spare.held_bytes() == 0 && !data.path().join(SPARE).exists());
@@ -321,7 +325,7 @@ mod tests {
     fn space_is_released_for_a_snapshot_and_for_a_full_disk_but_not_for_other_errors() {
         let data = tempfile::tempdir().expect("a directory");
         let spare = Spare::new(data.path(), STEP);
-        spare.hold(holding(8));
+        spare.hold(target(8));
         let held = [0..1, 1..STEP, STEP..3 * STEP].map(|part| {
             spare.release_for_snapshot(part);
             spare.held_bytes() / STEP
@@ -338,12 +342,12 @@ mod tests {
     fn a_linked_copy_of_the_file_is_never_changed() {
         let data = tempfile::tempdir().expect("a directory");
         let (spare, saved) = (Spare::new(data.path(), STEP), data.path().join("saved"));
-        spare.hold(holding(8));
+        spare.hold(target(8));
         fs::hard_link(data.path().join(SPARE), &saved).expect("a link");
         let before = fs::read(&saved).expect("a file");
         spare.release_for_snapshot(0..STEP);
         assert_eq!(spare.held_bytes(), 0);
-        spare.hold(Holding { recoverable_bytes: 7, ..holding(2) });
+        spare.hold(SpareTarget { recoverable_bytes: 7, ..target(2) });
         assert!(spare.held_bytes() == 2 * STEP && fs::read(saved).expect("a file") == before);
     }
 }

@@ -8,7 +8,7 @@
 //! # Terms
 //!
 //! - The [*history*](super::history) is a subdirectory that keeps old snapshots and log segments, as hard links, for
-//!   point-in-time recovery. To *prune* it is to remove its oldest files.
+//!   point-in-time recovery. *Pruning* removes its oldest files.
 //! - The [`Guard`] knows which data files must exist. It does the checking and pruning for this thread.
 //! - A snapshot or segment is *obsolete*, or *replaced*, once a newer snapshot covers all its entries.
 
@@ -20,10 +20,10 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use super::guarded::{Guard, lock, space_of};
-use super::history::{self, Extent, HISTORY};
+use super::history::{self, HISTORY, HistorySummary};
 use super::pruning::Space;
 use super::read_only::ReadOnly;
-use super::spare::{Holding, SPARE, Spare};
+use super::spare::{SPARE, Spare, SpareTarget};
 use leasekv::disk::log::index_before;
 
 /// The interval between measurements.
@@ -46,7 +46,7 @@ pub(super) struct Measurement {
     /// The value of [`Watcher::written_bytes`] when the measurement began.
     pub written_bytes: u64,
     pub files: FileSizes,
-    pub history: Extent,
+    pub history: HistorySummary,
     pub is_out_of_inodes: bool,
 }
 
@@ -68,13 +68,15 @@ pub(super) struct FileSizes {
 
 /// What the event loop wants done with the spare file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum SpareOrder {
+pub(super) enum SpareAction {
     /// Leave the file as the previous process has left it. This applies until the log is replayed, because the size of
     /// the keyspace is not known before that.
     #[default]
     Keep,
+    /// Remove the file, because the disk has enough space.
     Remove,
-    Hold(Holding),
+    /// Create or resize the file, because the disk is low on space.
+    Hold(SpareTarget),
 }
 
 /// The state that the event loop shares with the thread. The event loop takes only locks that are never held during I/O.
@@ -85,19 +87,19 @@ pub(super) struct Watcher {
     /// Set by the event loop when the disk becomes low on space. The watcher thread resets it, and warns about any
     /// saved copies of data files that take up space.
     pub has_become_low: AtomicBool,
-    pub order: Mutex<SpareOrder>,
+    pub spare_action: Mutex<SpareAction>,
     pub measurement: Mutex<Measurement>,
     /// `None` if the thread only measures the disk.
     pub guard: Option<Arc<Guard>>,
     /// A cache for [`replaced_segments`](Self::replaced_segments): the index of the newest snapshot, and the number of
-    /// the first segment that is still needed after it.
+    /// the first segment that this snapshot has not made obsolete.
     pub log_start: Mutex<(u64, u64)>,
 }
 
 /// A fingerprint for detecting that the directory is idle. It changes whenever the server writes to the log, or anybody
 /// creates, renames or removes a file in the data directory or its history.
 #[derive(Debug, PartialEq, Eq)]
-struct Activity {
+struct Fingerprint {
     written_bytes: u64,
     /// The inode number and the time of the last change, for each of the two directories.
     directories: [Option<(u64, i64, i64)>; 2],
@@ -105,14 +107,14 @@ struct Activity {
 
 /// A file in the data directory.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Listed {
+struct DataFile {
     name: String,
     bytes: u64,
     /// Whether it has hard links besides the server's own, so that removing it frees nothing.
     is_shared: bool,
 }
 
-impl Listed {
+impl DataFile {
     /// The segment number or snapshot index in the file's name. `None` if the server would not create such a name, as
     /// with `snapshot-saved` or `log-7` (which is not padded to 12 digits).
     fn number(&self) -> Option<u64> {
@@ -150,11 +152,11 @@ impl Watcher {
     pub(super) fn examine(&self, directory: &Path) {
         let measure = |history| self.measure(directory, history, || self.list(directory), space_of);
         let Some(guard) = &self.guard else {
-            return measure(Extent::default());
+            return measure(HistorySummary::default());
         };
         guard.check();
         guard.prune_in_background();
-        guard.with_extent(measure);
+        guard.with_history_summary(measure);
     }
 
     /// A cheap measurement for a directory that has not changed: it reuses the last file sizes, and only reads the free
@@ -176,7 +178,7 @@ impl Watcher {
     pub(super) fn measure(
         &self,
         directory: &Path,
-        history: Extent,
+        history: HistorySummary,
         list: impl FnOnce() -> FileSizes,
         space_of: impl Fn(&Path) -> Option<Space>,
     ) {
@@ -196,7 +198,7 @@ impl Watcher {
 
     /// Lists the snapshots and segments in `directory`, and adds up their sizes.
     pub(super) fn list(&self, directory: &Path) -> FileSizes {
-        let own_links = self.guard.as_ref().map_or(1, |guard| guard.own_links());
+        let own_link_count = self.guard.as_ref().map_or(1, |guard| guard.own_link_count());
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
         let files = entries.filter_map(|entry| {
             let (name, metadata) = (entry.file_name().into_string().ok()?, entry.metadata().ok()?);
@@ -204,24 +206,25 @@ impl Watcher {
             // count the allocated blocks of an unfinished file, not its length.
             let is_growing = name.ends_with(".tmp") && self.spare().is_some();
             let bytes = if is_growing { metadata.blocks() * 512 } else { metadata.len() };
-            Some(Listed { name, bytes, is_shared: metadata.nlink() > own_links })
+            Some(DataFile { name, bytes, is_shared: metadata.nlink() > own_link_count })
         });
         let (snapshots, mut log): (Vec<_>, Vec<_>) = files
             .filter(|file| file.number().is_some() && file.name != SPARE)
             .partition(|file| file.name.starts_with("snapshot-"));
         let has_shared_files = snapshots.iter().chain(&log).any(|file| file.is_shared);
         let count = u32::try_from(snapshots.len() + log.len()).unwrap_or(u32::MAX);
-        let (unfinished, mut whole): (Vec<_>, Vec<_>) = snapshots.into_iter().partition(|it| it.name.ends_with(".tmp"));
-        whole.sort_unstable();
-        let newest = whole.pop();
+        let (unfinished, mut finished): (Vec<_>, Vec<_>) =
+            snapshots.into_iter().partition(|it| it.name.ends_with(".tmp"));
+        finished.sort_unstable();
+        let newest = finished.pop();
         log.sort_unstable();
-        let index = newest.as_ref().and_then(Listed::number);
+        let index = newest.as_ref().and_then(DataFile::number);
         let replaced = index.and_then(|index| self.replaced_segments(directory, index, &log));
         let (replaced, log) = log.split_at(replaced.unwrap_or(0));
         // Replaced files count as free space, because they will soon be removed. An unfinished snapshot counts as free
         // space too. The server always demands room for a complete new snapshot, and the part that is already written
         // belongs to that room.
-        let transient = whole.iter().chain(replaced).filter(|file| !file.is_shared).chain(&unfinished);
+        let transient = finished.iter().chain(replaced).filter(|file| !file.is_shared).chain(&unfinished);
         FileSizes {
             snapshot_bytes: newest.map_or(0, |file| file.bytes),
             snapshot_index: index.unwrap_or(0),
@@ -236,38 +239,38 @@ impl Watcher {
 
     /// Returns how many segments at the start of the sorted list `log` are made obsolete by the snapshot with this
     /// `index`. This takes a binary search that reads from the segments, so the result is cached for each snapshot.
-    fn replaced_segments(&self, directory: &Path, index: u64, log: &[Listed]) -> Option<usize> {
+    fn replaced_segments(&self, directory: &Path, index: u64, log: &[DataFile]) -> Option<usize> {
         let mut start = lock(&self.log_start);
         if start.0 != index {
-            let last_before = |segment: &Listed| index_before(&ReadOnly(directory), segment.number()?);
+            let last_before = |segment: &DataFile| index_before(&ReadOnly(directory), segment.number()?);
             let count = log.get(1..)?.partition_point(|it| last_before(it).is_some_and(|last| last <= index));
             *start = (index, log[count].number()?);
         }
         log.iter().position(|it| it.number() == Some(start.1))
     }
 
-    fn activity(&self, directory: &Path) -> Activity {
+    fn fingerprint(&self, directory: &Path) -> Fingerprint {
         let stamp = |path: PathBuf| fs::metadata(path).ok().map(|it| (it.ino(), it.ctime(), it.ctime_nsec()));
         let directories = [directory.to_owned(), directory.join(HISTORY)].map(stamp);
-        Activity { written_bytes: self.written_bytes.load(Ordering::Relaxed), directories }
+        Fingerprint { written_bytes: self.written_bytes.load(Ordering::Relaxed), directories }
     }
 
-    /// Carries out the [`SpareOrder`]. Does nothing once the guard has found that somebody removed or damaged a data
-    /// file for good, so that the operator finds the directory unchanged.
+    /// Carries out the [`SpareAction`]. Does nothing once the guard has found a removed or damaged data file that it
+    /// cannot restore, so that the operator finds the directory unchanged.
     fn resize_spare(&self) {
         let is_intact = self.guard.as_ref().is_some_and(|guard| !guard.has_lost_files());
         let Some(spare) = self.spare().filter(|_| is_intact) else { return };
-        let order = *lock(&self.order);
-        match order {
-            SpareOrder::Keep => {}
-            SpareOrder::Remove => spare.remove(),
-            SpareOrder::Hold(holding) => {
+        let spare_action = *lock(&self.spare_action);
+        match spare_action {
+            SpareAction::Keep => {}
+            SpareAction::Remove => spare.remove(),
+            SpareAction::Hold(target) => {
                 // Unfinished files, obsolete files and the history already keep their space from other programs, and
                 // the server can free them when it needs to. So the spare file only has to reserve the rest.
                 let Measurement { files, history, .. } = self.measurement();
                 let wanted_bytes =
-                    holding.wanted_bytes.saturating_sub(files.transient_bytes + history.reclaimable_bytes);
-                spare.hold(Holding { wanted_bytes, ..holding });
+                    target.wanted_bytes.saturating_sub(files.transient_bytes + history.reclaimable_bytes);
+                spare.hold(SpareTarget { wanted_bytes, ..target });
             }
         }
     }
@@ -275,12 +278,12 @@ impl Watcher {
 
 /// Runs until the watcher is dropped. Calls `wake` after the first measurement that includes a new snapshot.
 pub(super) fn watch(directory: &Path, watcher: &Weak<Watcher>, wake: impl Fn()) {
-    let (mut activity, mut examined_at) = (None, Instant::now());
+    let (mut fingerprint, mut examined_at) = (None, Instant::now());
     while let Some(watcher) = watcher.upgrade() {
         let before = watcher.measurement().files;
-        let previous = activity.replace(watcher.activity(directory));
+        let previous = fingerprint.replace(watcher.fingerprint(directory));
         let is_due = examined_at.elapsed() >= (IDLE_TIME_PER_FILE * before.count).min(MAX_IDLE_TIME);
-        if is_due || previous != activity || !watcher.examine_idle(directory) {
+        if is_due || previous != fingerprint || !watcher.examine_idle(directory) {
             watcher.examine(directory);
             examined_at = Instant::now();
         }

@@ -30,17 +30,17 @@ pub(super) fn of_one_cluster(mut at: Vec<String>, settings: &Settings) -> Result
     }
     let find = || survey(&at, settings, find_leader);
     let mut leaders = find();
-    if sides(&leaders).len() > 1 {
+    if clusters(&leaders).len() > 1 {
         // Check again: a failover between two replies can make one cluster look like two.
         leaders = find();
     }
-    if let sides @ [_, _, ..] = &sides(&leaders)[..] {
+    if let clusters @ [_, _, ..] = &clusters(&leaders)[..] {
         let dumps: Vec<String> =
-            sides.iter().map(|side| format!("`leasekv-server --dump --at {}`", side.through)).collect();
+            clusters.iter().map(|cluster| format!("`leasekv-server --dump --at {}`", cluster.through)).collect();
         return Err(format!(
             "split brain: these addresses lead to {} separate clusters, whose leaders do not list each other. \
              `leasekv-server status` shows them. Save each side to a file of its own, with {}",
-            sides.len(),
+            clusters.len(),
             dumps.join(" and ")
         ));
     }
@@ -49,15 +49,17 @@ pub(super) fn of_one_cluster(mut at: Vec<String>, settings: &Settings) -> Result
 }
 
 /// Returns one leader for each distinct cluster.
-fn sides(leaders: &[Leader]) -> Vec<&Leader> {
-    let mut sides: Vec<&Leader> = Vec::new();
+fn clusters(leaders: &[Leader]) -> Vec<&Leader> {
+    let mut clusters: Vec<&Leader> = Vec::new();
     for leader in leaders {
-        if !sides.iter().any(|side| side.voters.contains(&leader.voters[0]) && leader.voters.contains(&side.voters[0]))
+        if !clusters
+            .iter()
+            .any(|cluster| cluster.voters.contains(&leader.voters[0]) && leader.voters.contains(&cluster.voters[0]))
         {
-            sides.push(leader);
+            clusters.push(leader);
         }
     }
-    sides
+    clusters
 }
 
 fn find_leader(address: &str, settings: &Settings) -> Option<Leader> {
@@ -89,7 +91,7 @@ mod tests {
         for (lists, count) in [("abc bac cab", 1), ("a b", 2), ("ab b", 2), ("b ab", 2), ("abc d bac", 2)] {
             let leader =
                 |list: &str| Leader { through: String::new(), voters: list.chars().map(String::from).collect() };
-            assert_eq!(sides(&Vec::from_iter(lists.split(' ').map(leader))).len(), count, "{lists}");
+            assert_eq!(clusters(&Vec::from_iter(lists.split(' ').map(leader))).len(), count, "{lists}");
         }
     }
 }

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `resp` | the RESP client, and the parser of `INFO` |
 //! | [`remote`] | a connection to a member: TLS, the password, and the meaning of its errors |
-//! | `leaders` | checks that several addresses lead to one cluster |
+//! | `leaders` | checks that several addresses belong to the same cluster |
 //! | [`history`] | reads a member's history, for `--list-writes` and `--dump --until` |
 //! | [`dump`] | `--dump`: prints all keys as a backup |
 //! | [`members`] | `member`, `--join` and `--members`: lists, changes and compares the members |

@@ -22,8 +22,8 @@ const MAX_INFO_BYTES: usize = 1 << 20;
 /// The error message for a connection on which a read or a write has timed out.
 pub(super) const NO_REPLY: &str = "it does not reply";
 
-/// The longest wait in a [`survey`]. It is short, because the servers are queried only as an extra check, and some may
-/// be down.
+/// The longest wait in a [`survey`], which queries several servers concurrently. It is short, because the servers are
+/// queried only as an extra check, and some may be down.
 pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum number of reasons that [`Reported`] remembers.
@@ -255,8 +255,8 @@ impl Server {
             None => server.request(&["PING"]),
         };
         match reply {
-            // The server needs no password. That is not an error, because the password may come from an environment
-            // variable that was set for another server.
+            // A password was sent, but the server needs none. That is not an error, because the password may come from
+            // an environment variable that was set for another server.
             Err(RequestError::Reply(problem)) if ErrorReply::parse(&problem) == ErrorReply::NeedsNoPassword => {
                 Ok(server)
             }

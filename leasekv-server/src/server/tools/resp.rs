@@ -39,6 +39,7 @@ pub(super) fn info_field<'a>(info: &'a [u8], name: &str) -> Option<&'a str> {
     info_lines(info).find(|line| line.0 == name).map(|line| line.1)
 }
 
+/// A parsed RESP reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
     Null,
@@ -118,6 +119,7 @@ pub(crate) fn open_socket(address: SocketAddr, timeout: Duration) -> io::Result<
     Ok(socket)
 }
 
+/// A byte stream to a server, with or without TLS.
 pub(crate) trait Wire: Read + Write {}
 
 impl<T: Read + Write> Wire for T {}
@@ -167,14 +169,14 @@ impl Client {
         if self.line.starts_with(TLS_ALERT) {
             return Err(io::Error::new(ErrorKind::InvalidData, UsesTls));
         }
-        let [mark, text @ .., b'\r', b'\n'] = &self.line[..] else {
+        let [type_byte, text @ .., b'\r', b'\n'] = &self.line[..] else {
             // An unfinished line that begins like RESP was cut off. Anything else is another protocol.
             let is_cut =
                 self.line.last() != Some(&b'\n') && self.line.first().is_none_or(|it| b"+-:$*>%_".contains(it));
             return Err(if is_cut { closed() } else { invalid() });
         };
         self.reply_bytes_so_far = self.reply_bytes_so_far.saturating_add(size_of::<Value>() + text.len());
-        Ok((*mark, text, str::from_utf8(text).ok().and_then(|text| text.parse().ok())))
+        Ok((*type_byte, text, str::from_utf8(text).ok().and_then(|text| text.parse().ok())))
     }
 
     fn read_value(&mut self, limits: &Limits, depth: usize) -> io::Result<Value> {
@@ -184,8 +186,8 @@ impl Client {
             (b':', _, Some(number)) => Value::Integer(number),
             (b'$' | b'*', _, Some(-1)) | (b'_', _, None) => Value::Null,
             (b'$', _, Some(length @ 0..)) => self.read_text(limits, length as u64)?,
-            (mark @ (b'*' | b'>' | b'%'), _, Some(count @ 0..)) if depth < limits.depth => {
-                let count = if mark == b'%' { count.saturating_mul(2) } else { count };
+            (type_byte @ (b'*' | b'>' | b'%'), _, Some(count @ 0..)) if depth < limits.depth => {
+                let count = if type_byte == b'%' { count.saturating_mul(2) } else { count };
                 let mut items = Vec::with_capacity(count.min(1_024) as usize);
                 for _ in 0..count {
                     let item = self.read_value(limits, depth + 1)?;

@@ -19,7 +19,7 @@ impl DiskSpace {
     /// Measures the disk as if it had `free` bytes left.
     pub(in crate::server::storage) fn measure_as(&self, free: u64) {
         let (space, list) = (Space { free, total: u64::MAX }, || self.watcher.list(&self.directory));
-        self.watcher.measure(&self.directory, Extent::default(), list, |_| Some(space));
+        self.watcher.measure(&self.directory, HistorySummary::default(), list, |_| Some(space));
     }
 
     /// Applies the rules for ext4 and XFS.
@@ -103,11 +103,11 @@ fn replaced_files_do_not_count_as_free_while_a_copy_has_links_of_them() {
 
 #[test]
 fn members_take_their_first_snapshots_apart_and_a_single_server_as_usual() {
-    let mib = |own, peers: &[Id]| head_start(1_200 << 20, &Members::new(Id(own), peers), false, None) >> 20;
+    let mib = |own, peers: &[Id]| first_snapshot_offset(1_200 << 20, &Members::new(Id(own), peers), false, None) >> 20;
     assert_eq!([mib(1, &[Id(4), Id(7)]), mib(4, &[Id(1), Id(7)]), mib(7, &[Id(1), Id(4)])], [0, 100, 200]);
     assert_eq!(mib(7, &[]), 0);
     for (is_low, since) in [(true, None), (false, Some(Duration::from_secs(3_600)))] {
-        assert_eq!(head_start(1_200 << 20, &Members::new(Id(7), &[Id(1), Id(4)]), is_low, since), 0);
+        assert_eq!(first_snapshot_offset(1_200 << 20, &Members::new(Id(7), &[Id(1), Id(4)]), is_low, since), 0);
     }
 }
 
@@ -207,9 +207,9 @@ fn at(ms: u64) -> Time {
 
 impl DiskSpace {
     /// Measures a disk with a snapshot of [`KEY_BYTES`], and takes a turn of the event loop at `ms`.
-    fn turn(&mut self, ms: u64, free: u64, log_bytes: u64, key_bytes: usize) {
+    fn turn(&mut self, ms: u64, free: u64, log_bytes: u64, keyspace_bytes: usize) {
         self.record(free, log_bytes, 800 * MIB);
-        self.update(key_bytes);
+        self.update(keyspace_bytes);
         self.advance(at(ms), true);
     }
 }
@@ -256,7 +256,7 @@ fn a_start_on_a_filled_disk_keeps_the_noted_bound_and_has_none_if_the_disk_is_to
         space.record(500 * MIB, 0, 800 * MIB);
         space.update(0);
         space.advance(at(0), false);
-        assert_eq!(space.order, SpareOrder::Keep);
+        assert_eq!(space.spare_action, SpareAction::Keep);
         space.turn(0, 500 * MIB, 0, KEY_BYTES);
         assert_eq!(space.log_allowance(), allowance, "{disk_mib} MiB, {noted_mib:?}");
     }
@@ -294,15 +294,15 @@ fn space_is_held_only_while_the_disk_is_low_and_for_a_snapshot_only_if_that_fits
     let mut space = protected_with(200 * MIB);
     let wanted_mib = [928, 927, 804, 803, 943, 944].map(|free_mib| {
         space.turn(0, free_mib * MIB, 0, KEY_BYTES);
-        match space.order {
-            SpareOrder::Hold(holding) => Some(holding.wanted_bytes / MIB),
+        match space.spare_action {
+            SpareAction::Hold(holding) => Some(holding.wanted_bytes / MIB),
             _ => None,
         }
     });
     assert_eq!(wanted_mib, [None, Some(864), Some(864), Some(64), Some(864), None]);
     let mut other = with_headroom(0);
     other.advance(at(0), true);
-    assert_eq!((other.order, other.log_allowance()), (SpareOrder::Keep, u64::MAX));
+    assert_eq!((other.spare_action, other.log_allowance()), (SpareAction::Keep, u64::MAX));
 }
 
 #[test]

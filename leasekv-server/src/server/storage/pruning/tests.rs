@@ -62,7 +62,7 @@ struct Life {
     disk_bytes: u64,
     /// What other programs leave of the disk.
     usable_bytes: u64,
-    key_bytes: u64,
+    keyspace_bytes: u64,
     log_bytes: u64,
     /// The first stands for the empty store until its generation is removed. The last is live.
     snapshots: Vec<Snapshot>,
@@ -104,7 +104,7 @@ impl Life {
             fails_at_sync,
             disk_bytes,
             usable_bytes,
-            key_bytes: 0,
+            keyspace_bytes: 0,
             log_bytes: 0,
             snapshots: vec![Snapshot { index: 0, bytes: 0, written_at: true_time }],
             retired: VecDeque::new(),
@@ -133,7 +133,7 @@ impl Life {
             5 => {
                 // The deletion of a small key takes more log than the key takes in a snapshot.
                 let percent = [1, 30, 100, 200][self.random.random_range(0..4)];
-                self.delete(64, self.key_bytes / 64 * percent / 100)
+                self.delete(64, self.keyspace_bytes / 64 * percent / 100)
             }
             6 => (0..steps).try_for_each(|_| self.wait(HOUR / 2)),
             7 => {
@@ -154,7 +154,7 @@ impl Life {
         (self.rules, self.space) = (Rules::new(self.retention), DiskSpace::unwatched(self.disk_bytes, self.reserve));
         (self.started_at, self.snapshot_at) = (self.now, None);
         (self.shrunk_at, self.disturbed_at) = (self.live().index + 1, self.live().index + 1);
-        self.peak = Peak(self.key_bytes);
+        self.peak = Peak(self.keyspace_bytes);
         self.wait(Duration::ZERO)
     }
 
@@ -163,23 +163,23 @@ impl Life {
         if is_low || log_bytes + new_bytes > self.space.room(is_low).for_growth as u64 {
             return self.wait(SECOND);
         }
-        self.key_bytes += new_bytes;
+        self.keyspace_bytes += new_bytes;
         self.write(log_bytes)
     }
 
     /// Deletes all keys, or a part of them, as a `FLUSHDB` may.
     fn delete(&mut self, steps: u64, log_bytes: u64) -> Verdict {
         // A slow deletion of a part is like any other load: it can fill `--max-history`.
-        let kept = if steps == 1 { self.key_bytes / 4 * self.random.random_range(0..4) } else { 0 };
+        let kept = if steps == 1 { self.keyspace_bytes / 4 * self.random.random_range(0..4) } else { 0 };
         // The log of a deletion counts, and its snapshots do not.
         let is_protected = self.retention.max_bytes.is_none_or(|limit| limit > (steps - 1) * log_bytes);
         self.way_back = is_protected.then(|| self.live().index + 1);
-        let (before, end) = (self.key_bytes, self.live().index + 1);
+        let (before, end) = (self.keyspace_bytes, self.live().index + 1);
         for left in (1..=steps).rev() {
             let is_low = self.measure();
-            self.key_bytes -= (self.key_bytes - kept) / left;
+            self.keyspace_bytes -= (self.keyspace_bytes - kept) / left;
             self.disturbed_at = self.live().index + 1;
-            if self.key_bytes < before / 10 * 9 && self.disturbed_at == end {
+            if self.keyspace_bytes < before / 10 * 9 && self.disturbed_at == end {
                 self.flushed_at = end;
             }
             self.write(log_bytes.min(self.space.room(is_low).for_others as u64))?;
@@ -189,7 +189,7 @@ impl Life {
     }
 
     fn write(&mut self, bytes: u64) -> Verdict {
-        if self.peak.note(self.key_bytes) {
+        if self.peak.note(self.keyspace_bytes) {
             self.shrunk_at = self.live().index + 1;
         }
         self.make_room(bytes)?;
@@ -197,9 +197,10 @@ impl Life {
         self.measure();
         let (stored, since) = (self.stored_bytes(), self.snapshot_at.map(|at| self.now - at));
         let logged = if since.is_some() { self.log_bytes } else { stored };
-        if self.space.is_snapshot_due(self.key_bytes as usize, stored as usize, logged as usize, since) {
-            self.make_room(self.key_bytes)?;
-            let end = Snapshot { index: self.live().index + 1, bytes: self.key_bytes, written_at: self.time_of_day() };
+        if self.space.is_snapshot_due(self.keyspace_bytes as usize, stored as usize, logged as usize, since) {
+            self.make_room(self.keyspace_bytes)?;
+            let end =
+                Snapshot { index: self.live().index + 1, bytes: self.keyspace_bytes, written_at: self.wall_clock() };
             let (is_misdated, has_flush) = (self.wrong_time.is_some(), self.flushed_at == end.index);
             self.retired.push_back(Generation { bytes: stored, end, ended_at: self.now, is_misdated, has_flush });
             self.snapshots.push(end);
@@ -244,7 +245,7 @@ impl Life {
     }
 
     fn decide(&mut self, lacks_space: bool) -> Option<Reason> {
-        let (bytes, time_of_day, oldest) = (self.history_bytes(), self.time_of_day(), self.retired.front().copied());
+        let (bytes, wall_clock, oldest) = (self.history_bytes(), self.wall_clock(), self.retired.front().copied());
         let candidate = oldest.map(|it| Candidate {
             end: it.end.index,
             is_usable: true,
@@ -252,13 +253,13 @@ impl Life {
             reclaimable_bytes: bytes,
             lacks_space,
             space: (!matches!(self.flaw, Some(Flaw::OthersGetOnlyTheMargin))).then(|| self.real_space()),
-            may_undo_flush: match self.flaw {
+            may_precede_mass_deletion: match self.flaw {
                 Some(Flaw::OnlySnapshotsShowFlushes) => shrinks(self.snapshots[0].bytes, it.end.bytes),
                 _ => self.snapshots[0].index < self.shrunk_at,
             },
         });
-        let (decision, oldest) = (self.rules.decide(candidate, &self.snapshots, self.now, time_of_day), oldest?);
-        let looks_old = time_of_day > oldest.end.written_at + self.retention.time;
+        let (decision, oldest) = (self.rules.decide(candidate, &self.snapshots, self.now, wall_clock), oldest?);
+        let looks_old = wall_clock > oldest.end.written_at + self.retention.time;
         match self.flaw {
             Some(Flaw::OwnSizeCounts) if bytes > self.limit() => Some(Reason::Size),
             Some(Flaw::TenthOfDiskStaysFree) if self.free_bytes() < self.disk_bytes / 10 => Some(Reason::Space),
@@ -336,7 +337,7 @@ impl Life {
     /// Returns whether the disk is low on space.
     fn measure(&mut self) -> bool {
         self.space.record(self.free_bytes() + self.history_bytes(), self.log_bytes, self.live().bytes);
-        self.space.update(self.key_bytes as usize);
+        self.space.update(self.keyspace_bytes as usize);
         self.space.is_low_on_space()
     }
 
@@ -364,7 +365,7 @@ impl Life {
         Space { free: self.free_bytes(), total: self.disk_bytes }
     }
 
-    fn time_of_day(&self) -> SystemTime {
+    fn wall_clock(&self) -> SystemTime {
         self.wrong_time.unwrap_or(self.true_time)
     }
 }

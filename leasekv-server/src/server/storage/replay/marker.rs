@@ -7,8 +7,8 @@
 //! that entry 5 was skipped, and that the process was applying entry 20. The record is not synced, because it only has
 //! to survive the end of the process, not a power loss.
 //!
-//! An entry is recorded only if it was on disk at the start and may be expensive to apply. So a server that is killed
-//! while it serves clients leaves no record, and normal operation has no overhead.
+//! An entry is recorded only if it was already on disk when the process started, and may be expensive to apply. So a
+//! server that is killed while it serves clients leaves no record, and normal operation has no overhead.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -37,13 +37,13 @@ pub struct Marker {
     /// The record that an earlier process has left. This process overwrites that record while it applies an expensive
     /// entry, and restores it afterwards. The record is dropped once a server has successfully applied the entry that
     /// it names.
-    earlier: Vec<Index>,
+    previous_record: Vec<Index>,
     /// The entries that this process skips.
     skipped: BTreeSet<Index>,
     /// The last entry that was on disk at the start. Later entries are not recorded.
     last: Index,
     /// Whether the file names the entry that is being applied.
-    is_set: bool,
+    is_entry_recorded: bool,
     /// The file's original contents and modification time. Only set for a command-line tool, which must leave the file
     /// as it found it.
     original: Option<(Vec<u8>, SystemTime)>,
@@ -56,10 +56,10 @@ impl Marker {
         Marker {
             path: directory.join(LOCK),
             file: None,
-            earlier: read(directory),
+            previous_record: read(directory),
             skipped: BTreeSet::new(),
             last: Index(u64::MAX),
-            is_set: false,
+            is_entry_recorded: false,
             original: None,
         }
     }
@@ -74,7 +74,7 @@ impl Marker {
         marker
     }
 
-    /// Ignores the entries after `last`.
+    /// Makes the marker record no entry after `last`.
     pub fn stop_after(&mut self, last: Index) {
         self.last = last;
     }
@@ -104,31 +104,31 @@ impl ApplyObserver for Marker {
         if index <= self.last && is_expensive(batch) {
             let skipped = self.skipped.iter().copied();
             self.write(&skipped.chain([index]).collect::<Vec<_>>());
-            self.is_set = true;
+            self.is_entry_recorded = true;
         }
     }
 
     fn after(&mut self, index: Index) {
         // If the entry at which the earlier process stopped has now been applied, its record is obsolete. Only a server
-        // removes it, because a tool must leave the file unchanged.
-        let passed = self.earlier.last().copied();
-        let passed = passed.filter(|it| *it <= index && self.original.is_none());
-        if let Some(passed) = passed {
-            info!("entry {} was replayed successfully, so it does not need to be skipped", passed.0);
-            self.earlier.clear();
+        // removes the record, because a tool must leave the file unchanged.
+        let replayed = self.previous_record.last().copied();
+        let replayed = replayed.filter(|it| *it <= index && self.original.is_none());
+        if let Some(replayed) = replayed {
+            info!("entry {} was replayed successfully, so it does not need to be skipped", replayed.0);
+            self.previous_record.clear();
         }
-        if std::mem::take(&mut self.is_set) || passed.is_some() {
-            self.write(&self.earlier.clone());
+        if std::mem::take(&mut self.is_entry_recorded) || replayed.is_some() {
+            self.write(&self.previous_record.clone());
         }
     }
 }
 
 impl Drop for Marker {
     fn drop(&mut self) {
-        // If `is_set` is still true, applying the entry has panicked. Then keep the record instead of restoring the
-        // file.
+        // If `is_entry_recorded` is still true, applying the entry has panicked. Then keep the record instead of
+        // restoring the file.
         if let (Some(file), Some((bytes, modified))) = (&self.file, &self.original)
-            && !self.is_set
+            && !self.is_entry_recorded
         {
             let _ = file.write_all_at(bytes, 0);
             let _ = file.set_len(bytes.len() as u64);

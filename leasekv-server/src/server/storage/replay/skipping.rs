@@ -1,7 +1,7 @@
 //! `--skip-entry`: checks that entries can be skipped, and describes what is lost with them.
 //!
-//! An operator skips a log entry that cannot be applied, or that was a mistake. Only entries with client requests that
-//! are still in the log can be skipped.
+//! With this option, an operator drops a log entry that cannot be applied, or that was a mistake. Only entries with
+//! client requests that are still in the log can be skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -115,8 +115,8 @@ impl Found {
 /// Returns a copy of an entry without its client requests. The timestamp and the internal records, such as a change of
 /// the log version, are kept because later entries depend on them.
 ///
-/// If the entry is one part of an outcome that spans several entries, that part is dropped. This drops the whole
-/// outcome, because an incomplete outcome is never applied.
+/// The writes of a large script or transaction (its *outcome*) span several entries. If the entry holds one part of
+/// such an outcome, that part is dropped. This drops the whole outcome, because an incomplete outcome is never applied.
 pub(crate) fn without_requests(batch: &Batch) -> Batch {
     let dropped = batch.part().map_or(batch.writes().len(), |(record, part)| {
         let mut packed = Vec::new();
@@ -140,13 +140,13 @@ fn describe(index: Index, batch: &Batch) -> String {
     for args in batch.requests().take(MAX_REQUESTS) {
         let plain = split_prefix(&args).1;
         if find_write(plain[0]).is_none_or(|spec| spec.op != Op::Exec) {
-            text += &format!("  {}\n", shown(&args));
+            text += &format!("  {}\n", format_request(&args));
             continue;
         }
         let commands = transaction::commands(plain).count();
         text += &format!("  MULTI … EXEC with {commands} commands:\n");
         for (_, args) in transaction::commands(plain).take(MAX_REQUESTS) {
-            text += &format!("    {}\n", shown(&args));
+            text += &format!("    {}\n", format_request(&args));
         }
         if commands > MAX_REQUESTS {
             text += &format!("    and {} more\n", commands - MAX_REQUESTS);
@@ -155,7 +155,7 @@ fn describe(index: Index, batch: &Batch) -> String {
     if count > MAX_REQUESTS {
         let mut names: BTreeMap<String, usize> = BTreeMap::new();
         for args in batch.requests().skip(MAX_REQUESTS) {
-            *names.entry(name(split_prefix(&args).1[0])).or_default() += 1;
+            *names.entry(command_name(split_prefix(&args).1[0])).or_default() += 1;
         }
         let names: Vec<String> = names.iter().map(|(name, count)| format!("{count} {name}")).collect();
         text += &format!("  and {}\n", names.join(", "));
@@ -173,22 +173,23 @@ fn describe_outcome(index: Index, mut start: &[u8]) -> String {
         let Ok((args, rest)) = unpack(start) else {
             break;
         };
+        // Leave out marks, which are internal records about forwarded requests, and change no data.
         if !Mark::is_one(&args) {
-            text += &format!("  {}\n", shown(&args));
+            text += &format!("  {}\n", format_request(&args));
         }
         start = rest;
     }
     text + "  …\n"
 }
 
-fn name(word: &[u8]) -> String {
+fn command_name(word: &[u8]) -> String {
     word.to_ascii_uppercase().escape_ascii().to_string()
 }
 
 /// Formats a request as one short line.
-fn shown(args: &[&[u8]]) -> String {
+fn format_request(args: &[&[u8]]) -> String {
     let (database, args) = split_prefix(args);
-    let mut line = name(args[0]);
+    let mut line = command_name(args[0]);
     for word in args[1..].iter().take(MAX_WORDS) {
         line += &format!(" {}", quoted(word));
     }

@@ -32,7 +32,8 @@ pub(super) enum Source {
     History,
 }
 
-/// Reads all keys from the data directory, or returns the other source that must be used.
+/// Reads all keys from the data directory's files. If they cannot supply the keys, returns the [`Source`] to use
+/// instead.
 ///
 /// One member's files do not show which of the last log entries are committed. So the result may include writes that
 /// were never acknowledged. Entries that are skipped are described on stderr.

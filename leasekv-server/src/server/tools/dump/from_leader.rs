@@ -4,9 +4,10 @@
 //! turn, following `MOVED` redirects, until one server answers a linearizable read. That server is asked for its keys.
 //!
 //! There is one exception. A member whose files are deleted while it runs stops storing writes, but keeps its keys in
-//! memory. If that happens to so many members that the rest is no majority, the cluster cannot commit. The memory of
-//! such a member may then be the *last copy* of the keys. After every address has been tried, the backup is taken from
-//! the last copy with the highest applied index. A warning says that it may lack acknowledged writes.
+//! memory. If the members that still have their files are not a majority, the cluster cannot commit. The memory of a
+//! member without files may then be the *last copy* of the keys. After every address has been tried, the backup is
+//! taken from the member without files that has the highest applied index. A warning says that the backup may lack
+//! acknowledged writes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Write};
@@ -25,6 +26,7 @@ use leasekv::text::printable;
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest wait for a connection or a reply, after which another member is tried.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// A connection on which a leader has begun to send its keys.
@@ -43,10 +45,10 @@ pub(super) struct Download {
 /// `timeout`.
 pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Result<Download, String> {
     let (directory, listen) = (settings.data.display(), settings.listen);
-    let own = &settings.own_address(Identity::read(settings)?.id, None);
+    let advertised = &settings.own_address(Identity::read(settings)?.id, None);
     // The `DIRECTORY` request below checks that the server at `--listen` really is the one that uses this directory.
     let identity = directory_id(&settings.data).map_err(|error| format!("{directory}: {error}"))?;
-    let mut waiting = Waiting::new(timeout);
+    let mut timer = SearchTimer::new(timeout);
     let unreachable = |error: RequestError| {
         format!(
             "a server uses {directory}, but cannot be reached at --listen {listen}: {error}. Unless it is starting, give the \
@@ -54,11 +56,11 @@ pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Resu
         )
     };
     loop {
-        let server = Server::connect(own_address(listen), own, settings, waiting.attempt_timeout());
+        let server = Server::connect(own_address(listen), advertised, settings, timer.attempt_timeout());
         match server.map(|mut server| server.request(&[COMMAND, "DIRECTORY", &identity])) {
             Ok(Ok(_)) => break,
             Err(error @ RequestError::Connection(_)) | Ok(Err(error @ RequestError::Connection(_))) => {
-                waiting.pause(&unreachable(error))?;
+                timer.pause(&unreachable(error))?;
             }
             Err(error) => return Err(unreachable(error)),
             Ok(Err(RequestError::Reply(error))) if ErrorReply::parse(&error) == ErrorReply::UnknownCommand => {
@@ -71,8 +73,8 @@ pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Resu
             }
         }
     }
-    search(vec![own.clone()], settings, waiting, |name, wait| match name == own {
-        true => Server::connect(own_address(listen), own, settings, wait),
+    search(vec![advertised.clone()], settings, timer, |name, wait| match name == advertised {
+        true => Server::connect(own_address(listen), advertised, settings, wait),
         false => Server::resolve_and_connect(name, settings, wait),
     })
 }
@@ -83,21 +85,21 @@ pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Resu
 ///
 /// An error message: one of them refuses, or no leader is found within `timeout`.
 pub(super) fn through_members(at: Vec<String>, settings: &Settings, timeout: Duration) -> Result<Download, String> {
-    search(at, settings, Waiting::new(timeout), |name, wait| Server::resolve_and_connect(name, settings, wait))
+    search(at, settings, SearchTimer::new(timeout), |name, wait| Server::resolve_and_connect(name, settings, wait))
 }
 
 /// The time limit for finding the leader, and the reasons for waiting that have been printed so far.
-struct Waiting {
+struct SearchTimer {
     start: Instant,
     timeout: Duration,
     reported: Reported,
     reported_at: Instant,
 }
 
-impl Waiting {
-    fn new(timeout: Duration) -> Waiting {
+impl SearchTimer {
+    fn new(timeout: Duration) -> SearchTimer {
         let start = Instant::now();
-        Waiting { start, timeout, reported: Reported::default(), reported_at: start }
+        SearchTimer { start, timeout, reported: Reported::default(), reported_at: start }
     }
 
     fn attempt_timeout(&self) -> Duration {
@@ -119,15 +121,15 @@ impl Waiting {
     }
 }
 
-/// Tries the members in turn and follows their redirects, until a download starts. It starts at the leader, or at the
-/// most recent last copy (see the module comment).
+/// Tries the members in turn and follows their redirects, until a download starts. The download comes from the leader,
+/// or from the memory of a member that has lost its files (the *last copy*; see the module comment).
 fn search(
     at: Vec<String>,
     settings: &Settings,
-    mut waiting: Waiting,
+    mut timer: SearchTimer,
     connect: impl Fn(&str, Duration) -> Result<Server, RequestError>,
 ) -> Result<Download, String> {
-    let (mut addresses, wait) = (VecDeque::from(at), waiting.attempt_timeout());
+    let (mut addresses, wait) = (VecDeque::from(at), timer.attempt_timeout());
     let mut reason = "the members disagree about who the leader is".to_owned();
     // The first redirect is followed without a pause or a message, because it is normal to start at a follower.
     let mut is_redirected = false;
@@ -146,8 +148,8 @@ fn search(
                 server.request(&["DBSIZE"])?;
                 return Download::begin(server, settings.max_request_bytes).map(Some);
             };
-            // Use a last copy only when this member is asked for the second time. All other addresses must have been
-            // tried by then, and no other last copy may have a higher applied index.
+            // Download from this member's memory only if it has reported a last copy before, all other addresses have
+            // been tried, and no other last copy has a higher applied index.
             let is_best = seen.is_some() && unasked.is_empty() && last_copies.values().all(|other| *other <= applied);
             last_copies.insert(address.clone(), applied);
             if !is_best {
@@ -194,7 +196,7 @@ fn search(
             },
         }
         // Ignore the timeout while a last copy is known: giving up could lose the only remaining copy of the keys.
-        waiting.pause(&reason).or_else(|problem| if last_copies.is_empty() { Err(problem) } else { Ok(()) })?;
+        timer.pause(&reason).or_else(|problem| if last_copies.is_empty() { Err(problem) } else { Ok(()) })?;
     }
 }
 

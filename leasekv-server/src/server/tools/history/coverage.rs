@@ -56,16 +56,19 @@ impl Coverage {
                 self.ranges.push(Range { first: index, last: index, from: stamp, to: stamp });
                 self.unreachable = None;
             }
-            Event::Entry(step) if !step.can_rebuild_keys => _ = self.unreachable.get_or_insert(step.index),
-            Event::Entry(step) if !step.is_committed => _ = self.unconfirmed.get_or_insert(step.index),
-            Event::Entry(step) => match self.ranges.last_mut() {
-                None => {
-                    self.ranges.push(Range { first: Index::ZERO, last: step.index, from: step.stamp, to: step.stamp })
-                }
+            Event::Entry(entry) if !entry.can_rebuild_keys => _ = self.unreachable.get_or_insert(entry.index),
+            Event::Entry(entry) if !entry.is_committed => _ = self.unconfirmed.get_or_insert(entry.index),
+            Event::Entry(entry) => match self.ranges.last_mut() {
+                None => self.ranges.push(Range {
+                    first: Index::ZERO,
+                    last: entry.index,
+                    from: entry.stamp,
+                    to: entry.stamp,
+                }),
                 Some(range) => {
-                    (range.last, range.to) = (step.index, step.stamp);
+                    (range.last, range.to) = (entry.index, entry.stamp);
                     if range.from == UnixTime::NONE {
-                        range.from = step.stamp;
+                        range.from = entry.stamp;
                     }
                 }
             },
@@ -111,14 +114,14 @@ impl fmt::Display for Coverage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::history::timeline::Step;
+    use crate::server::tools::history::timeline::LogEntry;
     use leasekv::consensus::Payload;
 
     #[test]
     fn the_ranges_are_named_by_the_values_of_until() {
         let entry = |index, is_committed, can_rebuild_keys| {
             let (index, payload) = (Index(index), &Payload::Noop);
-            Event::Entry(Step {
+            Event::Entry(LogEntry {
                 index,
                 stamp: UnixTime::NONE,
                 payload,

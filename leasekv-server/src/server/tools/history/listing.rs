@@ -14,7 +14,7 @@ use std::ops::ControlFlow::{Break, Continue};
 use super::coverage::{Coverage, gap};
 use super::moment::{Moment, UnixTime};
 use super::print_message;
-use super::timeline::{Event, Step, Timeline};
+use super::timeline::{Event, LogEntry, Timeline};
 use crate::member::batch::Record;
 use crate::redis::database::split_prefix;
 use crate::redis::marks::Mark;
@@ -69,7 +69,7 @@ pub(super) fn count_writes(timeline: &Timeline, before: Index, last: Index) -> u
     listing.lines
 }
 
-/// The first and the last index and time of the entries to list.
+/// The entries to list. Both the index and the time of an entry must be within these inclusive limits.
 #[derive(Clone, Copy, Debug)]
 struct Range {
     indexes: (Index, Index),
@@ -104,6 +104,7 @@ impl Range {
     }
 }
 
+/// Prints the writes in `range` as the walk over the log yields them.
 struct Listing<W: Write> {
     to: BufWriter<W>,
     range: Range,
@@ -112,6 +113,7 @@ struct Listing<W: Write> {
     /// The concatenated parts of an outcome whose last part has not been read yet. `parts` counts them.
     outcome: Vec<u8>,
     parts: u64,
+    /// The number of writes that were printed.
     lines: u64,
 }
 
@@ -130,20 +132,20 @@ impl<W: Write> Listing<W> {
     fn add(&mut self, event: Event<'_>) -> io::Result<()> {
         match event {
             Event::Snapshot(index, stamp) => self.advance(index, (index, stamp)),
-            Event::Entry(step) => {
-                let (Index(index), (since, until)) = (step.index, self.range.times);
+            Event::Entry(entry) => {
+                let (Index(index), (since, until)) = (entry.index, self.range.times);
                 // `side` ranks a time: earlier than the range, inside it, or later than it. If the rank drops from one
                 // entry to the next, the wall clock was set back across a limit of the range. The selected entries are
                 // then not contiguous. After a gap (`!can_rebuild_keys`), times are only estimates, so there is no
                 // warning.
                 let side = |stamp| (stamp >= since, stamp > until);
-                if step.can_rebuild_keys && side(step.stamp) < side(self.last.1) {
+                if entry.can_rebuild_keys && side(entry.stamp) < side(self.last.1) {
                     self.remark(&format!(
                         "warning: the time steps back at entry {index}, so writes may be missing here"
                     ))?;
                 }
-                self.advance(Index(step.index.0 - 1), (step.index, step.stamp))?;
-                self.add_entry(&step)
+                self.advance(Index(entry.index.0 - 1), (entry.index, entry.stamp))?;
+                self.add_entry(&entry)
             }
             Event::Flaw(flaw) => self.remark(&format!("warning: {flaw}")),
         }
@@ -171,8 +173,8 @@ impl<W: Write> Listing<W> {
 
     /// Prints the writes of an entry that is in the range. The writes of a split outcome are printed with its last
     /// part, because that is where they take effect.
-    fn add_entry(&mut self, step: &Step<'_>) -> io::Result<()> {
-        let Payload::Command(batch) = step.payload else { return Ok(()) };
+    fn add_entry(&mut self, entry: &LogEntry<'_>) -> io::Result<()> {
+        let Payload::Command(batch) = entry.payload else { return Ok(()) };
         let is_listed = self.range.overlaps(self.last, self.last);
         let (mut outcome, parts) = (std::mem::take(&mut self.outcome), std::mem::take(&mut self.parts));
         match batch.part() {
@@ -182,22 +184,22 @@ impl<W: Write> Listing<W> {
                 (self.outcome, self.parts) = (outcome, parts + 1);
             }
             _ if !is_listed => {}
-            None => self.print_all(step, batch.writes())?,
+            None => self.print_all(entry, batch.writes())?,
             Some((Record::LastPart(parts_before), last)) if parts_before == parts => {
                 outcome.extend_from_slice(last.bytes());
-                self.print_all(step, &outcome)?;
+                self.print_all(entry, &outcome)?;
             }
             Some((Record::LastPart(_), _)) => {
-                self.remark(&format!("the writes of entry {} begin in an entry that is missing", step.index.0))?;
+                self.remark(&format!("the writes of entry {} begin in an entry that is missing", entry.index.0))?;
             }
             Some(_) => {}
         }
         Ok(())
     }
 
-    fn print_all(&mut self, step: &Step<'_>, mut writes: &[u8]) -> io::Result<()> {
-        let start = format!("{} {}", step.index.0, step.stamp);
-        let end = if step.is_committed { "" } else { " (not known to be committed)" };
+    fn print_all(&mut self, entry: &LogEntry<'_>, mut writes: &[u8]) -> io::Result<()> {
+        let start = format!("{} {}", entry.index.0, entry.stamp);
+        let end = if entry.is_committed { "" } else { " (not known to be committed)" };
         let mut lines = Vec::new();
         while let Ok((args, rest)) = unpack(writes) {
             describe(&args, "", &mut lines);
@@ -211,7 +213,8 @@ impl<W: Write> Listing<W> {
     }
 }
 
-/// Adds a line to `lines` for each write in a logged request. It has the database, the command, the keys and `note`.
+/// Adds a line to `lines` for each write in a logged request. A line has the database, the command, the keys and
+/// `note`. Marks, which are internal records about forwarded requests, change no data and are left out.
 fn describe(request: &[&[u8]], note: &str, lines: &mut Vec<String>) {
     let (database, outer) = split_prefix(request);
     let Some(wrapper) = find_write(outer[0]).filter(|_| !Mark::is_one(outer)) else { return };
@@ -238,7 +241,7 @@ fn describe(request: &[&[u8]], note: &str, lines: &mut Vec<String>) {
     let library = args.get(1).filter(|_| matches!(spec.op, Op::KeepLibrary | Op::ForgetLibraries));
     for key in spec.keys(args).chain(library.copied()) {
         line.push(' ');
-        line += &shown(key);
+        line += &format_key(key);
     }
     line += if wrapper.op == Op::Once { " (ONCE)" } else { "" };
     lines.push(line + note);
@@ -246,7 +249,7 @@ fn describe(request: &[&[u8]], note: &str, lines: &mut Vec<String>) {
 
 /// Formats a key for the listing. It is quoted and escaped, in the syntax of `redis-cli`, if it is empty, has spaces or
 /// special characters, or could be mistaken for a remark in parentheses. A long key is truncated.
-fn shown(key: &[u8]) -> String {
+fn format_key(key: &[u8]) -> String {
     let (start, rest) = key.split_at(key.len().min(MAX_KEY_BYTES));
     let escaped = start.escape_ascii().to_string();
     let is_plain = escaped.len() == start.len() && !start.contains(&b' ') && !matches!(start, [] | [b'(', ..]);

@@ -5,8 +5,8 @@
 //! The moment is first resolved to the last log entry to include:
 //!
 //! - For an index N, that is entry N - 1.
-//! - For a time, it is the entry before the first one with a later time. If the wall clock was set back across that
-//!   time, there are several such entries, and the time is rejected.
+//! - For a time, it is the entry before the first one with a later time. If the wall clock was set back, the entries'
+//!   times may cross the requested time more than once. The time is then ambiguous, and is rejected.
 //! - For `now`, it is the last entry that is known to be committed.
 //!
 //! Then the newest readable snapshot at or before that entry is loaded, and the entries after the snapshot are
@@ -27,7 +27,7 @@ use super::coverage::Coverage;
 use super::listing::count_writes;
 use super::moment::{Moment, UnixTime};
 use super::print_message;
-use super::timeline::{Event, Step, Timeline};
+use super::timeline::{Event, LogEntry, Timeline};
 use crate::member::run_without_replies;
 use crate::redis::Keyspace;
 use crate::server::config::settings::Settings;
@@ -64,9 +64,9 @@ pub(crate) struct Rewound {
 pub(super) struct LogPosition {
     /// The last entry before the moment. `None` if the history does not cover the moment.
     pub last: Option<Index>,
-    /// The entry for which the tool should wait. Either the entry is not yet known to be committed, or it is the last
-    /// one in the log, and only a later entry can show that nothing else was written before the requested time. `None`
-    /// if waiting for the member cannot change the result.
+    /// The entry for which the tool should wait. There are two reasons to wait. The entry may not be known to be
+    /// committed yet. Or it may be the last entry in the log, so that only a later entry can show that nothing else was
+    /// written before the requested time. `None` if waiting for the member cannot change the result.
     awaited: Option<Index>,
     /// A note about the result, to be printed for the operator.
     remark: Option<String>,
@@ -92,8 +92,8 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
         // Keep waiting only for the entry that the first attempt has found, which `awaited` remembers. Under load, the
         // log always ends with entries that are not known to be committed, so waiting for the newest one would never
         // end.
-        let is_early = position.awaited.is_some_and(|index| position.last < Some(*awaited.get_or_insert(index)));
-        if is_early && started.elapsed() < MAX_WAIT && await_write(&timeline, modified) {
+        let must_wait = position.awaited.is_some_and(|index| position.last < Some(*awaited.get_or_insert(index)));
+        if must_wait && started.elapsed() < MAX_WAIT && await_write(&timeline, modified) {
             continue;
         }
         let mut flaws = Vec::new();
@@ -109,7 +109,7 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
         }
         restarts += 1;
         if restarts > MAX_RESTARTS || Timeline::open(&settings.data)?.files == timeline.files {
-            return Err(refusal(&timeline, until, moment, &settings.skipped_entries, &flaws));
+            return Err(not_covered_message(&timeline, until, moment, &settings.skipped_entries, &flaws));
         }
     }
 }
@@ -138,7 +138,13 @@ fn summary(last: Index, stamp: UnixTime) -> String {
 }
 
 /// Builds the error message for a moment that the history does not cover. It lists the ranges that are covered.
-fn refusal(timeline: &Timeline, until: &str, moment: Moment, skipped: &BTreeSet<Index>, flaws: &[String]) -> String {
+fn not_covered_message(
+    timeline: &Timeline,
+    until: &str,
+    moment: Moment,
+    skipped: &BTreeSet<Index>,
+    flaws: &[String],
+) -> String {
     let until = match moment {
         Moment::Time(time) if time.to_string() != until => format!("--until {time}"),
         _ => format!("--until {}", until.trim()),
@@ -178,9 +184,9 @@ pub(super) fn find_index(timeline: &Timeline, last: Index) -> LogPosition {
     let position = timeline.walk(timeline.start(last), |event| match event {
         Event::Snapshot(index, _) if index == last => Break(covered()),
         Event::Snapshot(index, _) if index > last => Break(LogPosition::default()),
-        Event::Entry(step) if !step.can_rebuild_keys => Break(LogPosition::default()),
-        Event::Entry(step) if step.index >= last && step.is_committed => Break(covered()),
-        Event::Entry(step) if step.index >= last => {
+        Event::Entry(entry) if !entry.can_rebuild_keys => Break(LogPosition::default()),
+        Event::Entry(entry) if entry.index >= last && entry.is_committed => Break(covered()),
+        Event::Entry(entry) if entry.index >= last => {
             Break(LogPosition { awaited: Some(last), ..LogPosition::default() })
         }
         _ => Continue(()),
@@ -193,7 +199,7 @@ pub(super) fn find_index(timeline: &Timeline, last: Index) -> LogPosition {
 fn check_crossings(timeline: &Timeline, time: UnixTime) -> Result<(), String> {
     let (mut is_later, mut crossings) = (false, Vec::new());
     timeline.walk(Index::ZERO, |event| {
-        if let Event::Snapshot(Index(index), stamp) | Event::Entry(Step { index: Index(index), stamp, .. }) = event
+        if let Event::Snapshot(Index(index), stamp) | Event::Entry(LogEntry { index: Index(index), stamp, .. }) = event
             && is_later != (stamp > time)
         {
             is_later = !is_later;
@@ -211,16 +217,16 @@ fn check_crossings(timeline: &Timeline, time: UnixTime) -> Result<(), String> {
     ))
 }
 
-/// Finds the entry before the first one whose time is later than `time`. `is_complete` means that the files are the
+/// Finds the entry before the first one whose time is later than `time`. `has_all_entries` means that the files are the
 /// member's own directory and not a copy, so the member has no later entries.
-fn find_time(timeline: &Timeline, time: UnixTime, is_complete: bool) -> LogPosition {
-    // The last entry so far, if the keys after it can be rebuilt, and its time.
+fn find_time(timeline: &Timeline, time: UnixTime, has_all_entries: bool) -> LogPosition {
+    // `last` is the last entry so far, or `None` if the keys after that entry cannot be rebuilt. `stamp` is its time.
     let (mut last, mut stamp) = (None, UnixTime::NONE);
     // The index and time of the first entry that is left out, if that time is later than this machine's clock.
     let mut in_future = None;
     let (mut is_committed, mut is_sole_voter, mut first_at_time) = (true, false, None);
     // The walk looks for the first entry or snapshot that is later than `time`. Its result is:
-    // - `Some(true)`: that is an entry, with no gap before it, and the previous entry's time is known.
+    // - `Some(true)`: it has found an entry with no gap before it, and the previous entry's time is known.
     // - `Some(false)`: `time` falls into a gap, or is before the history begins.
     // - `None`: nothing in the history is later than `time`.
     let later = timeline.walk(Index::ZERO, |event| {
@@ -229,15 +235,15 @@ fn find_time(timeline: &Timeline, time: UnixTime, is_complete: bool) -> LogPosit
             Event::Snapshot(index, at) => {
                 (last, stamp, is_sole_voter) = (Some(index), at, timeline.is_sole_voter_at(index))
             }
-            Event::Entry(step) if step.stamp > time => {
-                in_future = (step.stamp > UnixTime::now()).then_some((step.index.0, step.stamp));
-                return Break(step.can_rebuild_keys && stamp != UnixTime::NONE);
+            Event::Entry(entry) if entry.stamp > time => {
+                in_future = (entry.stamp > UnixTime::now()).then_some((entry.index.0, entry.stamp));
+                return Break(entry.can_rebuild_keys && stamp != UnixTime::NONE);
             }
-            Event::Entry(step) => {
+            Event::Entry(entry) => {
                 (last, stamp, is_committed) =
-                    (step.can_rebuild_keys.then_some(step.index), step.stamp, step.is_committed);
-                is_sole_voter = step.is_sole_voter;
-                first_at_time = first_at_time.or((stamp == time && has_writes(&step)).then_some(step.index));
+                    (entry.can_rebuild_keys.then_some(entry.index), entry.stamp, entry.is_committed);
+                is_sole_voter = entry.is_sole_voter;
+                first_at_time = first_at_time.or((stamp == time && has_writes(&entry)).then_some(entry.index));
             }
             Event::Flaw(_) => {}
         }
@@ -255,7 +261,7 @@ fn find_time(timeline: &Timeline, time: UnixTime, is_complete: bool) -> LogPosit
         None if time > UnixTime::now() || stamp == UnixTime::NONE => LogPosition::default(),
         // A sole voter appends nothing while it is idle, so its last entry is still current. In a larger cluster, the
         // other members may have committed more, so wait for a later entry.
-        None if is_complete && is_sole_voter => LogPosition { last, awaited: None, remark },
+        None if has_all_entries && is_sole_voter => LogPosition { last, awaited: None, remark },
         None => LogPosition { awaited: last, ..LogPosition::default() },
         Some(false) => LogPosition::default(),
     }
@@ -267,9 +273,9 @@ fn find_end(timeline: &Timeline) -> LogPosition {
     timeline.walk(timeline.start(Index(u64::MAX)), |event| {
         match event {
             Event::Snapshot(index, _) => position.last = Some(index),
-            Event::Entry(step) if !step.can_rebuild_keys => position = LogPosition::default(),
-            Event::Entry(step) if step.is_committed => position.last = Some(step.index),
-            Event::Entry(step) if has_writes(&step) => position.awaited = Some(step.index),
+            Event::Entry(entry) if !entry.can_rebuild_keys => position = LogPosition::default(),
+            Event::Entry(entry) if entry.is_committed => position.last = Some(entry.index),
+            Event::Entry(entry) if has_writes(&entry) => position.awaited = Some(entry.index),
             Event::Entry(_) => {}
             Event::Flaw(flaw) => position.remark = Some(format!("warning: {flaw}")),
         }
@@ -283,8 +289,8 @@ fn find_end(timeline: &Timeline) -> LogPosition {
 }
 
 /// Whether an entry has client writes, or one part of a large script or transaction that spans several entries.
-fn has_writes(step: &Step<'_>) -> bool {
-    matches!(step.payload, Payload::Command(batch) if batch.part().is_some() || batch.requests().next().is_some())
+fn has_writes(entry: &LogEntry<'_>) -> bool {
+    matches!(entry.payload, Payload::Command(batch) if batch.part().is_some() || batch.requests().next().is_some())
 }
 
 /// Returns the keys after the entry `last`, and descriptions of the skipped entries. Returns `None` if no readable
@@ -307,13 +313,13 @@ pub(super) fn rebuild(
     let mut found = Found::default();
     let is_reached = timeline.walk(start, |event| match event {
         Event::Snapshot(index, _) if index != start || start == last => Break(index == start),
-        Event::Entry(step) if !(step.can_rebuild_keys && step.is_committed) => Break(false),
-        Event::Entry(step) => {
-            if step.index <= last {
-                found.note(step.index, step.payload, skipped);
-                apply(&mut keys, &step, skipped);
+        Event::Entry(entry) if !(entry.can_rebuild_keys && entry.is_committed) => Break(false),
+        Event::Entry(entry) => {
+            if entry.index <= last {
+                found.note(entry.index, entry.payload, skipped);
+                apply(&mut keys, &entry, skipped);
             }
-            if step.index < last { Continue(()) } else { Break(true) }
+            if entry.index < last { Continue(()) } else { Break(true) }
         }
         Event::Snapshot(..) | Event::Flaw(_) => Continue(()),
     });
@@ -323,9 +329,9 @@ pub(super) fn rebuild(
     Ok(Some((keys, skipped.iter().map(|index| found.describe(*index)).collect::<Result<_, _>>()?)))
 }
 
-fn apply(keys: &mut Keyspace, step: &Step<'_>, skipped: &BTreeSet<Index>) {
-    match step.payload {
-        Payload::Command(batch) if skipped.contains(&step.index) => {
+fn apply(keys: &mut Keyspace, entry: &LogEntry<'_>, skipped: &BTreeSet<Index>) {
+    match entry.payload {
+        Payload::Command(batch) if skipped.contains(&entry.index) => {
             run_without_replies(keys, &skipping::without_requests(batch));
         }
         Payload::Command(batch) => run_without_replies(keys, batch),
@@ -399,7 +405,7 @@ mod tests {
         let (_data, timeline) = stored(true, &[(1, &[100, 300, 200, 400], 0)]);
         let positions = [(500, true), (500, false), (u64::MAX, true)];
         assert_eq!(
-            positions.map(|(ms, is_complete)| indexes(find_time(&timeline, UnixTime(ms), is_complete))[0]),
+            positions.map(|(ms, has_all_entries)| indexes(find_time(&timeline, UnixTime(ms), has_all_entries))[0]),
             [4, 0, 0]
         );
         assert_eq!(

@@ -5,11 +5,11 @@
 //! The log on disk is append-only, so it also contains uncommitted entries that a later leader has overwritten.
 //! Replaying those would produce keys that never existed. A *walk* over the log therefore reads the frames (the units
 //! in which the log is written) in order, and keeps each entry in a pending queue. A truncation removes entries from
-//! that queue, as it did from the member's Raft log. A pending entry is passed on as committed if one of these holds:
+//! that queue, as it did from the member's Raft log. A pending entry is yielded as committed if one of these holds:
 //!
-//! - The member stores its commit index along with each write to the log, and a commit index that was stored after the
-//!   entry covers it. No frame may be missing between the entry and that commit index. Nor may a snapshot from a leader
-//!   have been installed between them. In both cases, the entry could have been replaced.
+//! - A commit index that was stored after the entry covers it. (The member stores its commit index along with each
+//!   write to the log.) This does not count if a frame is missing between the entry and that commit index, or if a
+//!   snapshot from a leader was installed between them, because the entry could then have been replaced.
 //! - A snapshot confirms this entry or a later pending one: the snapshot covers that entry's index, and records the
 //!   same term for it. By Raft's log matching property, the pending entries up to that one are then the committed ones.
 //! - The member is the only voter, so that every entry that it has stored is committed.
@@ -69,14 +69,14 @@ pub(super) enum Event<'a> {
     /// A snapshot of the keys after this index, with its time. It is yielded only where the preceding entries do not
     /// already lead to that state: at the start of a walk, or after a gap.
     Snapshot(Index, UnixTime),
-    Entry(Step<'a>),
+    Entry(LogEntry<'a>),
     /// A message that says why a part of the log cannot be read.
     Flaw(&'a str),
 }
 
 /// A log entry that was decoded successfully, and what the walk knows about it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Step<'a> {
+pub(super) struct LogEntry<'a> {
     pub index: Index,
     /// The entry's wall-clock time. An entry that carries no time gets that of the previous entry.
     pub stamp: UnixTime,
@@ -99,8 +99,9 @@ impl Timeline {
         let (mut files, mut flaws) = (History::list(vec![data.to_owned()])?, Vec::new());
         let kept = data.join(HISTORY);
         if kept.is_dir() {
+            // The incarnation is a number that differs each time that the member's data directory is created anew.
             match (files.incarnation(), History::list(vec![kept.clone()])?.incarnation()) {
-                (Some(own), Some(other)) if own != other => flaws.push(format!(
+                (Some(current), Some(other)) if current != other => flaws.push(format!(
                     "{} is ignored, because it was written before this data directory was created anew. To read it, pass it as --data",
                     kept.display()
                 )),
@@ -156,7 +157,7 @@ impl Timeline {
             timeline: self,
             visit,
             members: member::initial_members(self.identity.id, &BTreeMap::new()),
-            ahead: &self.snapshots[self.snapshots.partition_point(|it| it.index < start)..],
+            remaining_snapshots: &self.snapshots[self.snapshots.partition_point(|it| it.index < start)..],
             last: Index::ZERO,
             clock: Clock::default(),
             can_rebuild_keys: true,
@@ -173,8 +174,8 @@ impl Timeline {
     }
 
     fn is_sole_voter(&self, configuration: Option<&Configuration>) -> bool {
-        let own = self.identity.id;
-        configuration.map_or_else(|| self.identity.is_only_initial_member(own), |it| it.voters().eq([own]))
+        let own_id = self.identity.id;
+        configuration.map_or_else(|| self.identity.is_only_initial_member(own_id), |it| it.voters().eq([own_id]))
     }
 
     /// Whether `entry` has the term of the committed entry at its index, according to the first snapshot that covers
@@ -202,14 +203,14 @@ impl Snapshot {
     }
 }
 
-/// The state of one [`Timeline::walk`]. To *pass* an entry or a snapshot is to hand it to `visit`.
+/// The state of one [`Timeline::walk`]. It *emits* an entry or a snapshot by calling `visit` with it.
 struct Walk<'t, V> {
     timeline: &'t Timeline,
     visit: V,
     members: Members,
-    /// The snapshots that the walk has not passed yet.
-    ahead: &'t [Snapshot],
-    /// The index of the last entry or snapshot that was passed.
+    /// The snapshots that the walk has not reached yet.
+    remaining_snapshots: &'t [Snapshot],
+    /// The index of the last entry or snapshot that was emitted.
     last: Index,
     clock: Clock,
     can_rebuild_keys: bool,
@@ -222,24 +223,24 @@ struct Walk<'t, V> {
 
 impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
     fn run(&mut self, start: Index) -> ControlFlow<B> {
-        self.pass_snapshots(start)?;
+        self.emit_snapshots(start)?;
         let timeline = self.timeline;
         timeline.files.read_log(start.0, |logged| self.read(logged))?;
         // A snapshot from a leader that was installed after the last frame has replaced the pending entries.
         if timeline.snapshots.iter().any(|it| Some(it.log_from) > self.frame) {
             self.drop_pending()?;
         }
-        self.pass_confirmed()?;
-        self.pass_snapshots(Index(u64::MAX))?;
+        self.emit_confirmed()?;
+        self.emit_snapshots(Index(u64::MAX))?;
         // No commit index covers the remaining entries. They are committed only if this member is the only voter, both
         // before and after the entry, and no entry is missing before it.
         while let Some((id, payload)) = self.pending.pop_front() {
             if timeline.confirms(id) == Some(false) {
                 break;
             }
-            let has_others = matches!(&payload, Payload::Configuration(new) if !timeline.is_sole_voter(Some(new)));
-            let is_committed = self.is_sole_voter && !has_others && id.index.0 - 1 == self.last.0;
-            self.pass(id.index, &payload, is_committed)?;
+            let ends_sole_voter = matches!(&payload, Payload::Configuration(new) if !timeline.is_sole_voter(Some(new)));
+            let is_committed = self.is_sole_voter && !ends_sole_voter && id.index.0 - 1 == self.last.0;
+            self.emit(id.index, &payload, is_committed)?;
         }
         Continue(())
     }
@@ -292,7 +293,7 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
         self.pending.truncate(self.pending.partition_point(|(id, _)| id.index <= index));
     }
 
-    /// Handles a stored commit index: passes the pending entries up to `index` as committed.
+    /// Handles a stored commit index: emits the pending entries up to `index` as committed.
     fn commit(&mut self, index: Index) -> ControlFlow<B> {
         let count = self.pending.partition_point(|(id, _)| id.index <= index);
         let Some(&(last, _)) = count.checked_sub(1).and_then(|at| self.pending.get(at)) else {
@@ -302,37 +303,37 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
         // That is the case if no pending entry has exactly this index, or if a snapshot shows another term for the
         // index.
         match last.index == index && self.timeline.confirms(last) != Some(false) {
-            true => self.pass_pending(count),
+            true => self.emit_pending(count),
             false => self.drop_pending(),
         }
     }
 
-    /// Passes the pending entries that a snapshot confirms, and discards the rest. This is called when they may have
-    /// been overwritten, so that a later commit index could refer to different entries.
+    /// Emits the pending entries that a snapshot confirms, and discards the rest. This is called when the pending
+    /// entries may have been overwritten, so that a later commit index could refer to different entries.
     fn drop_pending(&mut self) -> ControlFlow<B> {
-        self.pass_confirmed()?;
+        self.emit_confirmed()?;
         self.pending.clear();
         Continue(())
     }
 
-    /// Passes the pending entries up to the last one whose term a snapshot confirms.
-    fn pass_confirmed(&mut self) -> ControlFlow<B> {
+    /// Emits the pending entries up to the last one whose term a snapshot confirms.
+    fn emit_confirmed(&mut self) -> ControlFlow<B> {
         let last = self.pending.iter().rposition(|(id, _)| self.timeline.confirms(*id) == Some(true));
-        self.pass_pending(last.map_or(0, |at| at + 1))
+        self.emit_pending(last.map_or(0, |at| at + 1))
     }
 
-    fn pass_pending(&mut self, count: usize) -> ControlFlow<B> {
+    fn emit_pending(&mut self, count: usize) -> ControlFlow<B> {
         for _ in 0..count {
             let (id, payload) = self.pending.pop_front().expect("they were counted");
-            self.pass(id.index, &payload, true)?;
+            self.emit(id.index, &payload, true)?;
         }
         Continue(())
     }
 
-    /// Passes one entry, after any snapshots that precede it. Ignores an entry that a passed snapshot already covers.
-    fn pass(&mut self, index: Index, payload: &Payload<Batch>, is_committed: bool) -> ControlFlow<B> {
+    /// Emits one entry, after any snapshots that precede it. Ignores an entry that an emitted snapshot already covers.
+    fn emit(&mut self, index: Index, payload: &Payload<Batch>, is_committed: bool) -> ControlFlow<B> {
         let before = Index(index.0 - 1);
-        self.pass_snapshots(before)?;
+        self.emit_snapshots(before)?;
         if before < self.last {
             return Continue(());
         }
@@ -341,7 +342,7 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
             // Entries carry *log time*, the cluster's own clock, and only some of them also say which wall-clock time
             // that corresponds to. The entries that are missing here may have changed the offset between the two
             // clocks. The best estimate is the offset in the next snapshot.
-            if let Some(next) = self.ahead.first() {
+            if let Some(next) = self.remaining_snapshots.first() {
                 self.clock.set_unix_time(next.clock.to_unix_ms(self.clock.ms()));
             }
         }
@@ -353,16 +354,16 @@ impl<B, V: FnMut(Event<'_>) -> ControlFlow<B>> Walk<'_, V> {
         self.last = index;
         let (stamp, can_rebuild_keys, is_sole_voter) =
             (UnixTime(self.clock.unix_ms()), self.can_rebuild_keys, self.is_sole_voter);
-        (self.visit)(Event::Entry(Step { index, stamp, payload, is_committed, can_rebuild_keys, is_sole_voter }))
+        (self.visit)(Event::Entry(LogEntry { index, stamp, payload, is_committed, can_rebuild_keys, is_sole_voter }))
     }
 
-    /// Moves past the snapshots up to the index `through`. A snapshot is handed to `visit` only if the entries so far
-    /// do not already lead to its state.
-    fn pass_snapshots(&mut self, through: Index) -> ControlFlow<B> {
-        while let [snapshot, later @ ..] = self.ahead
+    /// Moves past the snapshots up to the index `through`. A snapshot is emitted only if the entries so far do not
+    /// already lead to its state.
+    fn emit_snapshots(&mut self, through: Index) -> ControlFlow<B> {
+        while let [snapshot, later @ ..] = self.remaining_snapshots
             && snapshot.index <= through
         {
-            self.ahead = later;
+            self.remaining_snapshots = later;
             if snapshot.index > self.last || !self.can_rebuild_keys {
                 (self.last, self.clock, self.can_rebuild_keys) = (snapshot.index, snapshot.clock, true);
                 self.is_sole_voter = self.timeline.is_sole_voter(snapshot.configuration.as_ref());

@@ -28,7 +28,7 @@ use leasekv::text::printable;
 const PAUSE: Duration = Duration::from_millis(40);
 /// A leader that is asked to remove itself first transfers its leadership. This is the pause before the request is
 /// repeated at the new leader. The pause gives the former leader time to redirect its clients before it is removed.
-/// They may not know the address of any other current member.
+/// The clients may not know the address of any other current member.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait for a connection or a reply, after which another member is tried.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
@@ -164,6 +164,7 @@ pub(super) struct ClusterClient<'s> {
     settings: &'s Settings,
     /// The deadline for the request, including all retries.
     until: Instant,
+    /// The connection errors that were already reported, so that each is reported only once.
     connection_errors: Reported,
     /// `Some` if the client gives up once TLS has failed at all addresses. The first successful request sets it to
     /// `None`, because that proves the TLS options correct.
@@ -279,8 +280,8 @@ pub(crate) fn explain_error(error: &str, address: &str) -> String {
             "the server at {address} needs its password, from --password-file FILE or LEASEKV_PASSWORD (with --user, that user's): {error}"
         ),
         ErrorReply::NoPermission => format!(
-            "the server at {address}: {error}. Grant that in its --users-file. To change or verify members, leave out \
-             --user, and give the members' password"
+            "the server at {address}: {error}. Grant that permission in its --users-file. To change or verify \
+             members, leave out --user, and give the members' password"
         ),
         _ => format!("the server at {address}: {error}"),
     }

@@ -4,12 +4,12 @@
 //! new or already exists. Founding a second cluster by mistake would be a split brain. The server therefore asks all
 //! other listed servers for their state, in repeated rounds:
 //!
-//! - If all are empty and have the same list, it becomes a *founder*, one of the initial members. Its ID is its
-//!   position in the sorted list.
-//! - If any of them belongs to a cluster, it joins that cluster as a learner, under a new ID. It then asks the leader
-//!   to make it a voter, replacing the voter that had its address.
-//! - If the listed servers belong to different clusters, it waits. This can happen when a stale DNS name points to
-//!   another cluster that has the same password.
+//! - If all are empty and have the same list, this server becomes a *founder*, one of the initial members. Its ID is
+//!   its position in the sorted list.
+//! - If any of them belongs to a cluster, this server joins that cluster as a learner, under a new ID. It then asks the
+//!   leader to make it a voter, replacing the voter that had its address.
+//! - If the listed servers belong to different clusters, this server waits. This can happen when a stale DNS name
+//!   points to another cluster that has the same password.
 //! - In all other cases, such as an unreachable server, it waits too.
 //!
 //! A server does not count as empty if its data files were removed, but its `history` subdirectory of old snapshots and
@@ -49,7 +49,7 @@ use leasekv::text::printable;
 /// The pause between two rounds.
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long a request to the leader is retried within one round.
-const ROUND: Duration = Duration::from_secs(2);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a server stays in [`Joiners`] after its last request.
 const JOINER_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -123,7 +123,7 @@ fn round(settings: &Settings, refusal: Option<&str>, joiners: &Joiners, ticket: 
         return Ok(owner);
     }
     let (at, is_minority) = (members.join(", "), 2 * members.len() <= settings.members.len());
-    let mut cluster = ClusterClient::for_server(members, settings, Instant::now() + ROUND);
+    let mut cluster = ClusterClient::for_server(members, settings, Instant::now() + ROUND_TIMEOUT);
     let owner = cluster.join(ticket, |_| ()).map_err(|problem| {
         let problem = problem.trim_start_matches(TIMED_OUT);
         let mut reason = format!("this server waits to join the cluster at {at}: {problem}");
@@ -196,7 +196,7 @@ pub(crate) enum CheckError {
 
 /// Looks for another cluster member at `address`, for the split-brain check. Returns `None` if there is no member, if
 /// it has stopped serving, or if it is this process itself. A process can be reachable under several names, so it is
-/// recognized by its `run_id`.
+/// recognized by the `run_id` in `INFO`.
 ///
 /// # Errors
 /// If a server replies at `address`, but cannot be checked. A server that is down or still loading is not an error.
@@ -206,11 +206,11 @@ pub(crate) fn find_other_member(
     run_id: &[u8],
 ) -> Result<Option<OtherMember>, CheckError> {
     let server = Server::resolve_and_connect(address, settings, TIMEOUT);
-    server.and_then(|server| other_member(server, run_id)).or_else(|error| judge_failure(error).map(|()| None))
+    server.and_then(|server| other_member(server, run_id)).or_else(|error| classify_failure(error).map(|()| None))
 }
 
 /// Classifies a failed request. Returns `Ok` if the failure means that no member is serving at that address.
-fn judge_failure(error: RequestError) -> Result<(), CheckError> {
+fn classify_failure(error: RequestError) -> Result<(), CheckError> {
     match error {
         RequestError::Tls(problem) => Err(CheckError::Refused(problem)),
         RequestError::Connection(problem) if problem.contains(TOO_LONG) || problem.contains(NOT_RESP) => {
@@ -235,20 +235,23 @@ pub(crate) fn is_used(has_keys: bool, peak_bytes: usize, mut called: impl Iterat
     has_keys || peak_bytes > 0 && called.any(|spec| spec.kind == Kind::Write)
 }
 
-fn unknown() -> RequestError {
+fn not_leasekv_error() -> RequestError {
     RequestError::Reply("its reply is not that of a leasekv-server".to_owned())
 }
 
+/// Asks a connected server whether it is another cluster member; see [`find_other_member`].
 fn other_member(mut server: Server, run_id: &[u8]) -> Result<Option<OtherMember>, RequestError> {
-    if State::parse(&server.request(&[COMMAND, "STATE"])?).ok_or_else(unknown)? != State::Member {
+    if State::parse(&server.request(&[COMMAND, "STATE"])?).ok_or_else(not_leasekv_error)? != State::Member {
         return Ok(None);
     }
     // Use `INFO`, because a starting server replies to it at once, whereas it delays commands that access keys.
-    member_in(&server.info(&["server", "replication", "keyspace", "memory", "commandstats"])?, run_id)
+    parse_other_member(&server.info(&["server", "replication", "keyspace", "memory", "commandstats"])?, run_id)
 }
 
-fn member_in(info: &str, run_id: &[u8]) -> Result<Option<OtherMember>, RequestError> {
-    let other_run_id = info_field(info.as_bytes(), "run_id").ok_or_else(unknown)?;
+/// Reads a member's reply to `INFO`. Returns `None` if the reply is from this process, whose ID is `run_id`, or if the
+/// member has stopped serving because of a split brain.
+fn parse_other_member(info: &str, run_id: &[u8]) -> Result<Option<OtherMember>, RequestError> {
+    let other_run_id = info_field(info.as_bytes(), "run_id").ok_or_else(not_leasekv_error)?;
     let field = |name| info_field(info.as_bytes(), name).unwrap_or_default();
     let is_other = other_run_id != hex(run_id) && !field("not_ready_reason").contains(HAS_STOPPED);
     let called = info.lines().filter_map(|line| find(line.strip_prefix("cmdstat_")?.split_once(':')?.0.as_bytes()));
@@ -259,6 +262,7 @@ fn member_in(info: &str, run_id: &[u8]) -> Result<Option<OtherMember>, RequestEr
     }))
 }
 
+/// Asks one listed server for its state, and for its cluster's ID if it belongs to a cluster.
 fn ask(address: &str, settings: &Settings) -> Result<(State, Option<String>), String> {
     let ask = |mut server: Server| {
         let state = State::parse(&server.request(&[COMMAND, "STATE"])?);
@@ -302,9 +306,9 @@ fn obstacle((asked, state): &Answer<'_>, settings: &Settings, joiners: &Joiners)
 /// Starts a thread that asks the leader to make this member a voter, and retries until that is done.
 ///
 /// Only a member with `--members` that has joined an existing cluster does this. A founder is a voter from the start.
-/// It is recognized by its entry in the cluster's configuration, which has no `ticket` from a join request. The request
-/// is repeated at every start, even if the member's own log shows it as a voter, because that configuration entry may
-/// not be committed.
+/// It is recognized by its record in the cluster's configuration (its `seat`), which lacks the random `ticket` that a
+/// join request carries. Any other member repeats the request at every start, even if its own log shows it as a voter,
+/// because that configuration entry may not be committed.
 ///
 /// # Errors
 ///
@@ -328,12 +332,12 @@ pub(crate) fn claim_vote(settings: &Settings, node: &Node) -> io::Result<()> {
             }
             // An unresponsive member uses up the time of a whole round, so start each round with a different member.
             members.rotate_left(1);
-            let mut leader = ClusterClient::for_server(members.clone(), &settings, Instant::now() + ROUND);
+            let mut leader = ClusterClient::for_server(members.clone(), &settings, Instant::now() + ROUND_TIMEOUT);
             match leader.submit_with_retries(&["CLAIM", &id, &address, &cluster], |_| ()) {
                 Ok(_) if is_voter => return,
                 Ok(text) => return info!("{}", printable(text.trim_end())),
                 Err(reason) if !is_voter && reason != reported => {
-                    info!("waiting for a vote: {}", printable(reason.trim_start_matches(TIMED_OUT)));
+                    info!("waiting to become a voter: {}", printable(reason.trim_start_matches(TIMED_OUT)));
                     reported = reason;
                 }
                 Err(_) => {}
@@ -414,7 +418,7 @@ mod tests {
             (Reply("ERR unknown command".into()), "unreadable"),
         ] {
             let text = error.to_string();
-            let found = match judge_failure(error) {
+            let found = match classify_failure(error) {
                 Ok(()) => "none",
                 Err(CheckError::Refused(_)) => "refused",
                 Err(CheckError::Unreadable(_)) => "unreadable",
@@ -435,9 +439,9 @@ mod tests {
             ("run_id:01;ready:0;not_ready_reason:this server has stopped serving", None),
             ("run_id:ab;ready:1", None),
         ] {
-            let member = member_in(&info.replace(';', "\r\n"), &[0xab]).expect(info);
+            let member = parse_other_member(&info.replace(';', "\r\n"), &[0xab]).expect(info);
             assert_eq!(member.map(|it| (it.is_ready, it.is_used, it.uptime_seconds)), expected, "{info}");
         }
-        assert!(member_in("ready:1", &[0xab]).is_err());
+        assert!(parse_other_member("ready:1", &[0xab]).is_err());
     }
 }

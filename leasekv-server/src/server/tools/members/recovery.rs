@@ -67,11 +67,11 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
     // With `--force`, this directory may be a copy from a cluster that is still in use. That cluster's members must not
     // be made to exit, so no former cluster is recorded.
     let mut former = FormerClusters::default();
-    let has_others = has_others(&log, &identity);
+    let has_other_members = has_other_members(&log, &identity);
     if !settings.is_forced {
         check_others_stopped(&log, &identity, settings)?;
         former = FormerClusters::read(&contents.metadata)?;
-        if has_others {
+        if has_other_members {
             former.add(identity.cluster, store.clock().cluster_id(), &contents.metadata)?;
         }
     }
@@ -89,7 +89,7 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
     directory.write([&batch]).map_err(|failure| failure.to_string())?;
     let cluster = rand::random();
     directory.move_to_cluster(cluster).map_err(|failure| failure.to_string())?;
-    for job in jobs(&last_write(&log, &identity, settings), &attachment) {
+    for job in jobs(&recovery_write(&log, &identity, settings), &attachment) {
         if let Job::Write(batch) = job {
             directory.write([&batch]).map_err(|failure| failure.to_string())?;
         }
@@ -112,7 +112,7 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
     );
     if settings.is_forced {
         report += "Because of --force, former members go on serving even if they reach this one.\n";
-    } else if has_others {
+    } else if has_other_members {
         report += "A former member exits when it connects to this one. It keeps its data, and can start again once this member is stopped.\n";
     }
     if settings.cluster.is_some() {
@@ -123,7 +123,7 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
 
 /// Whether the old cluster has other members. This reads the configuration from the snapshot in `log`. That snapshot is
 /// up to date, because [`recover`] has applied all entries to it.
-fn has_others(log: &Restored<Batch>, identity: &Identity) -> bool {
+fn has_other_members(log: &Restored<Batch>, identity: &Identity) -> bool {
     match log.snapshot.as_ref().and_then(|it| it.configuration.as_ref()) {
         Some(configuration) => configuration.seats.keys().any(|id| *id != identity.id),
         None => !identity.is_only_initial_member(identity.id),
@@ -148,7 +148,7 @@ fn check_others_stopped(log: &Restored<Batch>, identity: &Identity, settings: &S
     let answering = std::thread::scope(|scope| -> Result<Vec<String>, Fatal> {
         let probe = |(id, address)| {
             std::thread::Builder::new()
-                .spawn_scoped(scope, move || answers(address).then(|| format!("member {id} at {address}")))
+                .spawn_scoped(scope, move || accepts_connection(address).then(|| format!("member {id} at {address}")))
         };
         let probes: Result<Vec<_>, _> = others.iter().map(|(id, address)| probe((**id, address.as_str()))).collect();
         let probes = probes.map_err(Fatal::no_thread)?;
@@ -165,7 +165,8 @@ fn check_others_stopped(log: &Restored<Batch>, identity: &Identity, settings: &S
     }
 }
 
-fn answers(address: &str) -> bool {
+/// Whether anything accepts a TCP connection at `address`.
+fn accepts_connection(address: &str) -> bool {
     let mut found = address.to_socket_addrs().into_iter().flatten();
     found.any(|address| TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_ok())
 }
@@ -217,20 +218,20 @@ fn check_user(settings: &Settings) -> Result<(), String> {
 
 /// Builds the log write for the recovery: a configuration entry that removes all other members. The snapshot in
 /// `log` must cover all entries.
-fn last_write(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -> Write<Batch> {
+fn recovery_write(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -> Write<Batch> {
     let before = log.snapshot.as_ref().and_then(|it| it.configuration.as_ref());
-    let own = (identity.id, settings.own_address(identity.id, None));
-    let mut alone = Configuration::initial([own], Options::default().consensus.timing.lease);
-    alone.removed.extend(before.into_iter().flat_map(Configuration::ids));
-    alone.removed.extend(identity.initial_members.keys());
-    alone.removed.remove(&identity.id);
+    let this_member = (identity.id, settings.own_address(identity.id, None));
+    let mut configuration = Configuration::initial([this_member], Options::default().consensus.timing.lease);
+    configuration.removed.extend(before.into_iter().flat_map(Configuration::ids));
+    configuration.removed.extend(identity.initial_members.keys());
+    configuration.removed.remove(&identity.id);
     let term = Term(log.base().term.max(log.hard_state.term).0.saturating_add(1));
     Write {
         number: 1,
         snapshot: None,
         truncate_after: None,
         first: log.last_index().next(),
-        entries: vec![Entry { term, payload: Payload::Configuration(Box::new(alone)) }],
+        entries: vec![Entry { term, payload: Payload::Configuration(Box::new(configuration)) }],
         hard_state: Some(HardState {
             term,
             voted_for: None,
@@ -268,11 +269,15 @@ mod tests {
     fn the_last_entry_removes_the_others_in_a_new_term() {
         let settings = Settings::with("--peers 2=localhost:1,3=localhost:2", None);
         let (identity, log) = (Identity::read(&settings).expect("it is new"), log(vec![(Id(2), Incarnation(1))]));
-        let write = last_write(&log, &identity, &settings);
-        let [Entry { term: Term(5), payload: Payload::Configuration(alone) }] = &write.entries[..] else {
+        let write = recovery_write(&log, &identity, &settings);
+        let [Entry { term: Term(5), payload: Payload::Configuration(configuration) }] = &write.entries[..] else {
             panic!("{write:?}")
         };
-        assert!(has_others(&log, &identity) && alone.voters().eq([Id(1)]) && alone.removed.iter().eq(&[Id(2), Id(3)]));
+        assert!(
+            has_other_members(&log, &identity)
+                && configuration.voters().eq([Id(1)])
+                && configuration.removed.iter().eq(&[Id(2), Id(3)])
+        );
         let state = HardState {
             term: Term(5),
             voted_for: None,

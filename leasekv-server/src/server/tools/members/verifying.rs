@@ -49,7 +49,7 @@ pub struct Verdict {
 /// Why a member has given no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Unanswered {
-    /// It does not have the checkpoint, and will not get it.
+    /// The member does not have the checkpoint, and will not get it.
     Missed,
     Failed(String),
 }
@@ -85,7 +85,7 @@ pub fn verify(
         };
         let summaries = round.ask_all("SUMMARY", until, |_| true, &report);
         let is_final = !summaries.contains(&Err(Unanswered::Missed)) || Instant::now() >= until;
-        let verdict = is_final.then(|| round.judge(&summaries, until, &report));
+        let verdict = is_final.then(|| round.build_verdict(&summaries, until, &report));
         round.ask_all("FORGET", Instant::now() + GRACE_PERIOD, |position| summaries[position].is_ok(), |_| ());
         match verdict {
             Some(verdict) => return Ok(verdict),
@@ -213,7 +213,7 @@ impl Round<'_> {
 
     /// Builds the report from the members' summaries. If they differ, it fetches the keys of some differing buckets as
     /// examples.
-    fn judge(&self, answers: &[Answer], until: Instant, report: impl Fn(&str)) -> Verdict {
+    fn build_verdict(&self, answers: &[Answer], until: Instant, report: impl Fn(&str)) -> Verdict {
         let summaries: Vec<&str> = answers.iter().flatten().map(String::as_str).collect();
         let most_common_summary = most_common(&summaries);
         let (mut text, mut are_equal) = (String::new(), !summaries.is_empty());
@@ -320,7 +320,7 @@ mod tests {
             (Ok("2 b".to_owned()), "false & DIFFERS, with 2 keys & differ at entry 7.\n & for example key"),
             (Err(Unanswered::Missed), "false & NOT COMPARED & Not all members & !DIFFERS"),
         ] {
-            let verdict = round.judge(&[first, same(), same()], Instant::now(), |_| ());
+            let verdict = round.build_verdict(&[first, same(), same()], Instant::now(), |_| ());
             assert_has(&format!("{} {}", verdict.are_equal, verdict.text), expected);
         }
     }

@@ -22,6 +22,7 @@ pub(super) enum Failure {
     Refused(String),
 }
 
+/// One server's replies to one poll.
 #[derive(Clone, Debug)]
 pub(super) struct Answer {
     pub(super) info: String,
@@ -32,7 +33,7 @@ pub(super) struct Answer {
 
 /// A member as it appears in a server's list of members. `state` is known only if the list is the leader's table.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Listed<'a> {
+pub(super) struct ListedMember<'a> {
     pub(super) id: &'a str,
     pub(super) address: &'a str,
     pub(super) role: Option<&'a str>,
@@ -53,7 +54,8 @@ impl Answer {
         self.field(name).unwrap_or_default().split(',').filter_map(|pair| pair.split_once('=')).collect()
     }
 
-    pub(super) fn leads(&self) -> bool {
+    /// Whether this server says that it is the leader, and has answered `member list` instead of redirecting it.
+    pub(super) fn is_leader(&self) -> bool {
         self.field("raft_role") == Some("leader") && self.list.is_ok()
     }
 
@@ -62,13 +64,13 @@ impl Answer {
         let mut voters = self.members();
         voters.retain(|member| member.role != Some("learner"));
         let working = voters.iter().filter(|member| matches!(member.state, Some("up to date" | "catching up"))).count();
-        self.leads() && working > voters.len() / 2
+        self.is_leader() && working > voters.len() / 2
     }
 
     /// A sort key that is highest for the server with the most current view of its cluster. The highest term wins.
     /// Within a term, the leader comes before followers that hear from it, and those come before other servers.
     pub(super) fn rank(&self) -> impl Ord + use<> {
-        (self.number("term"), self.leads(), self.heard_leader().is_some(), self.members().len())
+        (self.number("term"), self.is_leader(), self.heard_leader().is_some(), self.members().len())
     }
 
     /// The ID of the leader, if this follower has heard from it within the last second. A leader that is too busy to
@@ -78,7 +80,7 @@ impl Answer {
     }
 
     /// The members that this server knows. A follower of an earlier release reports only its leader.
-    pub(super) fn members(&self) -> Vec<Listed<'_>> {
+    pub(super) fn members(&self) -> Vec<ListedMember<'_>> {
         match &self.list {
             Ok(table) => table.lines().skip(1).filter_map(read_line).take(MAX_MEMBERS).collect(),
             Err(leader_address) => {
@@ -89,13 +91,14 @@ impl Answer {
                 }
                 let role = |id| (leader == Some(id)).then_some("leader");
                 let members = addresses.into_iter().take(MAX_MEMBERS);
-                members.map(|(id, address)| Listed { id, address, role: role(id), state: None }).collect()
+                members.map(|(id, address)| ListedMember { id, address, role: role(id), state: None }).collect()
             }
         }
     }
 }
 
-fn read_line(line: &str) -> Option<Listed<'_>> {
+/// Parses a line of the table of `member list`, whose columns are separated by at least two spaces.
+fn read_line(line: &str) -> Option<ListedMember<'_>> {
     let mut cells = line.split("  ").map(str::trim).filter(|cell| !cell.is_empty());
-    Some(Listed { id: cells.next()?, address: cells.next()?, role: cells.next(), state: cells.next() })
+    Some(ListedMember { id: cells.next()?, address: cells.next()?, role: cells.next(), state: cells.next() })
 }

@@ -1,7 +1,7 @@
 //! Builds the report of `status` from the servers' replies, without I/O.
 //!
 //! The servers are first grouped by cluster; more than one cluster is reported as a split brain. Within a cluster, the
-//! reply of the server with the most current information, normally the leader, is the *view*. It supplies the list of
+//! server with the most current information, normally the leader, is the *reference*. Its reply supplies the list of
 //! members and their lag.
 //!
 //! Each member has a row in the report, which shows the first of these problems that applies:
@@ -20,7 +20,7 @@
 
 use std::collections::BTreeSet;
 
-use super::answer::{Answer, Answers, Failure, Listed};
+use super::answer::{Answer, Answers, Failure, ListedMember};
 use super::{Report, Row, Verdict, sides};
 use crate::member::peers::split_brain::UNCHECKED_FIELD;
 use crate::server::process::bootstrap_risk;
@@ -51,31 +51,31 @@ pub(super) fn judge(answers: &Answers) -> Report {
 }
 
 fn judge_cluster(answers: &Answers) -> Report {
-    let view = answers.values().flatten().max_by_key(|answer| answer.rank());
+    let reference = answers.values().flatten().max_by_key(|answer| answer.rank());
     let (mut rows, mut shown) = (Vec::new(), BTreeSet::new());
-    if let Some(view) = view {
-        for member in view.members() {
+    if let Some(reference) = reference {
+        for member in reference.members() {
             let answer = answer_of(member, answers);
             shown.extend(answer.map(|answer| answer.field("run_id")));
-            rows.push(member_row(member, answer, view, answers));
+            rows.push(member_row(member, answer, reference, answers));
         }
     }
-    // Add rows for the addresses that the view does not list. A config file may still have the addresses of former
+    // Add rows for the addresses that the reference does not list. A config file may still have the addresses of former
     // members, so such an address gets a row only if a server replies there, or if no server replies at all. `run_id`
     // identifies a process that is reached at several addresses.
     for (address, result) in answers {
         let (answer, problem) = match result {
-            Err(_) if view.is_none() => (None, Some(describe_absence(result, None))),
-            Ok(answer) if shown.insert(answer.field("run_id")) => match view.is_some_and(Answer::leads) {
+            Err(_) if reference.is_none() => (None, Some(describe_absence(result, None))),
+            Ok(answer) if shown.insert(answer.field("run_id")) => match reference.is_some_and(Answer::is_leader) {
                 true => (Some(answer), Some("no member: the leader does not list this server".to_owned())),
-                false => (Some(answer), own_problem(answer)),
+                false => (Some(answer), self_reported_problem(answer)),
             },
             _ => continue,
         };
-        rows.push(Row { problem, ..own_row(address, answer) });
+        rows.push(Row { problem, ..self_reported_row(address, answer) });
     }
-    let (verdict, reason) = match view {
-        Some(view) => verdict(view, &rows),
+    let (verdict, reason) = match reference {
+        Some(reference) => verdict(reference, &rows),
         None => (Verdict::NotServing, "no member answers. If there are others, name them in --at".to_owned()),
     };
     // Collect the notes, which are risks that do not change the verdict. These two `INFO` fields hold a server's own
@@ -126,6 +126,7 @@ fn certificate_note(answer: &Answer) -> Option<String> {
     Some(format!("the certificate of member {member} or one of its issuers {expiry}. Renew it, and send SIGHUP"))
 }
 
+/// Whether a server has reached `--max-clients`.
 fn refuses_clients(answer: &Answer) -> bool {
     match answer.number("maxclients_reached") {
         Some(reached) => reached == 1,
@@ -136,56 +137,59 @@ fn refuses_clients(answer: &Answer) -> bool {
 
 /// Finds a member's reply by its ID. The listed address is tried first, but the member may have been reached at another
 /// one, for example through a forwarded port.
-fn answer_of<'a>(member: Listed<'_>, answers: &'a Answers) -> Option<&'a Answer> {
+fn answer_of<'a>(member: ListedMember<'_>, answers: &'a Answers) -> Option<&'a Answer> {
     let mut candidates = answers.get(member.address).into_iter().chain(answers.values()).flatten();
     candidates.find(|answer| answer.field("member") == Some(member.id))
 }
 
 /// Builds a row from what a server reports about itself. The lag and the problem are left empty.
-fn own_row(address: &str, answer: Option<&Answer>) -> Row {
+fn self_reported_row(address: &str, answer: Option<&Answer>) -> Row {
     let field = |name| Some(answer?.field(name)?.to_owned());
     let role = field("raft_role").map(|role| if role.ends_with("candidate") { "follower".to_owned() } else { role });
     let (version, password) = (field("leasekv_version"), field("login_password"));
     Row { id: field("member"), address: address.to_owned(), role, version, password, ..Row::default() }
 }
 
-/// Builds the row of a member that the `view` lists. `answer` is that member's own reply, if there is one.
-fn member_row(member: Listed<'_>, answer: Option<&Answer>, view: &Answer, answers: &Answers) -> Row {
-    let lag = |name| match view.leads() && view.field("member") == Some(member.id) {
+/// Builds the row of a member that the `reference` server lists. `answer` is that member's own reply, if there is one.
+fn member_row(member: ListedMember<'_>, answer: Option<&Answer>, reference: &Answer, answers: &Answers) -> Row {
+    let lag = |name| match reference.is_leader() && reference.field("member") == Some(member.id) {
         true => Some(0),
-        false => view.by_member(name).get(member.id)?.parse::<u64>().ok(),
+        false => reference.by_member(name).get(member.id)?.parse::<u64>().ok(),
     };
     let (lag_entries, lag_ms) = match lag("follower_lag_entries") {
         // If a member has been down since the election, the leader does not know its log, and reports all committed
         // entries as its lag. Show that as unknown.
-        entries if answer.is_none() && entries == view.number("commit_index") => (None, None),
+        entries if answer.is_none() && entries == reference.number("commit_index") => (None, None),
         entries => (entries, lag("follower_lag_ms")),
     };
-    // Whether the server that supplied the `view` receives messages from this member; `None` if that is unknown.
+    // Whether the `reference` server receives messages from this member; `None` if that is unknown.
     let is_heard = match member.state {
         Some(state) => Some(state != "unreachable"),
-        None if view.heard_leader() == Some(member.id) => Some(true),
-        None => view.field("unlinked_members").map(|ids| !ids.contains(member.id)),
+        None if reference.heard_leader() == Some(member.id) => Some(true),
+        None => reference.field("unlinked_members").map(|ids| !ids.contains(member.id)),
     };
     let problem = match answer {
         None => Some(describe_absence(answers.get(member.address).unwrap_or(&Err(Failure::Silent)), is_heard)),
-        Some(answer) => own_problem(answer).or_else(|| {
-            // Ignore links to a member that is down or not ready, because that member's own row reports the cause.
-            let is_unlinked = |other: &Listed<'_>| {
+        Some(answer) => self_reported_problem(answer).or_else(|| {
+            // `unlinked_members` lists the peers with which this member lacks a connection. Ignore a peer that is down
+            // or not ready, because that peer's own row reports the cause.
+            let is_unlinked = |other: &ListedMember<'_>| {
                 answer.field("unlinked_members").is_some_and(|ids| ids.contains(other.id))
                     && answer_of(*other, answers).is_some_and(|answer| answer.number("ready") != Some(0))
             };
-            match (view.members().into_iter().find(is_unlinked), lag_ms) {
+            match (reference.members().into_iter().find(is_unlinked), lag_ms) {
                 (Some(other), _) => Some(format!("no link: it is not connected with member {} both ways", other.id)),
                 (_, Some(LONG_LAG_MS..)) => Some(format!("lags: it lacks {} of the committed entries", lag_entries?)),
-                _ if view.leads() && is_heard == Some(false) => Some("no link: the leader does not hear it".to_owned()),
+                _ if reference.is_leader() && is_heard == Some(false) => {
+                    Some("no link: the leader does not hear it".to_owned())
+                }
                 _ => None,
             }
         }),
     };
-    let own = own_row(member.address, answer);
-    let role = member.role.map(str::to_owned).or(own.role);
-    Row { id: Some(member.id.to_owned()), role, lag_entries, lag_ms, problem, ..own }
+    let self_reported = self_reported_row(member.address, answer);
+    let role = member.role.map(str::to_owned).or(self_reported.role);
+    Row { id: Some(member.id.to_owned()), role, lag_entries, lag_ms, problem, ..self_reported }
 }
 
 /// Describes why a member has not replied. A busy member still sends keep-alive messages to its peers from a separate
@@ -203,7 +207,7 @@ fn describe_absence(result: &Result<Answer, Failure>, is_heard: Option<bool>) ->
 }
 
 /// Returns the most important problem that a server reports about itself in `INFO`.
-fn own_problem(answer: &Answer) -> Option<String> {
+fn self_reported_problem(answer: &Answer) -> Option<String> {
     // Memory counts as full from 99 % of the limit, because writes are refused before the limit is reached exactly.
     let full = answer.number("maxmemory").filter(|bytes| *bytes > 0).map(|bytes| bytes - bytes / 100);
     let missing = answer.number("disk_missing_bytes").filter(|bytes| *bytes > 0).map(disk_space::advice_to_free);
@@ -231,24 +235,24 @@ fn own_problem(answer: &Answer) -> Option<String> {
 }
 
 /// Returns the verdict for one cluster, and the reason that is printed with it.
-fn verdict(view: &Answer, rows: &[Row]) -> (Verdict, String) {
-    if !view.leads() {
-        return match view.heard_leader() {
+fn verdict(reference: &Answer, rows: &[Row]) -> (Verdict, String) {
+    if !reference.is_leader() {
+        return match reference.heard_leader() {
             Some(leader) => (Verdict::Problem, format!("member {leader} leads, but has not answered")),
             None => (Verdict::NotServing, "there is no leader".to_owned()),
         };
     }
-    let leader = view.field("member").unwrap_or("-");
+    let leader = reference.field("member").unwrap_or("-");
     let with_problems: Vec<&str> =
         rows.iter().filter(|row| row.problem.is_some()).filter_map(|row| row.id.as_deref()).collect();
-    if !view.has_majority() {
+    if !reference.has_majority() {
         // A sole voter is a majority by itself, so the cause is local. Report its own reason for not being ready.
-        let is_sole_voter = view.number("voters") == Some(1);
-        match view.field("not_ready_reason").filter(|_| is_sole_voter) {
+        let is_sole_voter = reference.number("voters") == Some(1);
+        match reference.field("not_ready_reason").filter(|_| is_sole_voter) {
             Some(reason) => (Verdict::NotServing, reason.to_owned()),
             None => (Verdict::NotServing, format!("member {leader} leads, but has no working majority")),
         }
-    } else if view.number("commit_wait_ms") >= Some(STUCK_COMMIT_MS) {
+    } else if reference.number("commit_wait_ms") >= Some(STUCK_COMMIT_MS) {
         (Verdict::NotServing, format!("member {leader} leads, but completes no write in time"))
     } else if with_problems.is_empty() {
         (Verdict::Healthy, format!("member {leader} leads"))

@@ -17,11 +17,13 @@ use crate::server::session::commands::members::COMMAND;
 use crate::server::tools::members::asking::{MAX_ADDRESSES, TIMEOUT, explain_error};
 use crate::server::tools::remote::{ErrorReply, NO_REPLY, RequestError, Server};
 
+/// The pause between two polls of one server.
 const INTERVAL: Duration = Duration::from_millis(200);
 /// A server whose latest reply is older than this counts as silent. This is also how long the first evaluation waits
 /// for addresses that have not replied, and how long [`SlowCommits`] remembers a slow commit.
 const MAX_AGE: Duration = Duration::from_secs(2);
-/// Polling does not end early while a commit has been pending for this long, because it may turn out to be slow.
+/// Polling does not end early while an entry has been uncommitted for at least this long, because its commit may turn
+/// out to be slow.
 const QUICK_COMMIT_MS: u64 = 100;
 
 /// Asks the servers in `at`, and the members that they name, until the cluster is healthy or `timeout` has passed.
@@ -53,8 +55,8 @@ pub fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -> Resul
                 *result = Err(Failure::Silent);
             }
         }
-        let is_over = began.elapsed() >= timeout;
-        if !is_over && answered_at.len() < answers.len() && began.elapsed() < MAX_AGE {
+        let is_timed_out = began.elapsed() >= timeout;
+        if !is_timed_out && answered_at.len() < answers.len() && began.elapsed() < MAX_AGE {
             continue;
         }
         if answers.values().all(Result::is_err)
@@ -64,7 +66,7 @@ pub fn ask(mut at: Vec<String>, settings: &Settings, timeout: Duration) -> Resul
             return Err(reason.clone());
         }
         let wait_ms = answers.values().flatten().filter_map(|answer| answer.number("commit_wait_ms")).max();
-        if let Some(report) = commits.conclude(judging::judge(&answers), wait_ms, began.elapsed(), is_over) {
+        if let Some(report) = commits.conclude(judging::judge(&answers), wait_ms, began.elapsed(), is_timed_out) {
             return Ok(report);
         }
     }
@@ -84,12 +86,12 @@ struct SlowCommits {
 
 impl SlowCommits {
     /// Returns the final report; `None` if the servers must be asked again. `report` is the current evaluation, and
-    /// `wait_ms` the highest `commit_wait_ms` of any server. `now` is the time since polling began, and `is_over` is
-    /// true once the timeout has passed.
-    fn conclude(&mut self, report: Report, wait_ms: Option<u64>, now: Duration, is_over: bool) -> Option<Report> {
+    /// `wait_ms` the highest `commit_wait_ms` of any server. `now` is the time since polling began, and `is_timed_out`
+    /// is true once the timeout has passed.
+    fn conclude(&mut self, report: Report, wait_ms: Option<u64>, now: Duration, is_timed_out: bool) -> Option<Report> {
         self.last_seen.take_if(|(at, _)| now >= *at + MAX_AGE);
         let is_healthy = report.verdict == Verdict::Healthy;
-        if is_over || is_healthy && self.last_seen.is_none() && wait_ms < Some(QUICK_COMMIT_MS) {
+        if is_timed_out || is_healthy && self.last_seen.is_none() && wait_ms < Some(QUICK_COMMIT_MS) {
             return Some(self.last_seen.take().filter(|_| is_healthy).map_or(report, |(_, report)| report));
         }
         if wait_ms >= Some(judging::SLOW_COMMIT_MS) {

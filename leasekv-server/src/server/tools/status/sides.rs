@@ -1,8 +1,8 @@
 //! Groups the servers that have replied by cluster, to detect a split brain. Each group is called a *side*.
 //!
 //! Terms and member IDs can be compared only within one cluster, so this must happen before the replies are evaluated.
-//! Cluster IDs alone are not enough: a new cluster and releases up to 0.7.0 report none, and separate clusters can have
-//! the same ID. Two servers count as separate if any of these holds:
+//! Cluster IDs alone are not enough: a new cluster reports no ID yet, releases up to 0.7.0 never report one, and
+//! separate clusters can have the same ID. Two servers count as separate if any of these holds:
 //!
 //! - They report different cluster IDs.
 //! - At least one of them has no cluster ID, and the `not_ready_reason` in one server's `INFO` shows a conflict. Either
@@ -30,57 +30,59 @@ pub(super) fn split(answers: &Answers) -> Vec<Answers> {
     let mut servers: Vec<_> = answers.iter().filter_map(|(address, it)| Some((address, it.as_ref().ok()?))).collect();
     servers.sort_by_cached_key(|(_, answer)| Reverse((leads_working_cluster(answer), answer.rank())));
     let foreign = Failure::Unavailable("unreachable: a server of another cluster has its address".to_owned());
-    let mut none = answers.clone();
-    none.values_mut().filter(|it| it.is_ok()).for_each(|it| *it = Err(foreign.clone()));
+    let mut empty_side = answers.clone();
+    empty_side.values_mut().filter(|it| it.is_ok()).for_each(|it| *it = Err(foreign.clone()));
     // Each side is stored with the reply of its first server, which has the most reliable information.
     let mut sides: Vec<(&Answer, Answers)> = Vec::new();
     for (address, answer) in servers {
-        if sides.iter().all(|(view, _)| are_separate(view, answer)) {
-            sides.push((answer, none.clone()));
+        if sides.iter().all(|(first, _)| are_separate(first, answer)) {
+            sides.push((answer, empty_side.clone()));
         }
-        let best = sides.iter_mut().min_by_key(|(view, _)| Reverse(closeness(view, answer)));
+        let best = sides.iter_mut().min_by_key(|(first, _)| Reverse(closeness(first, answer)));
         best.expect("there is a side").1.insert(address.clone(), Ok(answer.clone()));
     }
     sides.into_iter().map(|(_, side)| side).collect()
 }
 
-/// The evidence that the server `other` belongs to the side whose first server is `view`. The result is a sort key,
+/// The evidence that the server `other` belongs to the side whose first server is `first`. The result is a sort key,
 /// with the strongest kind of evidence first.
 ///
 /// No single kind of evidence is enough. Two clusters that were started with the same `--peers` list the same members.
 /// The newer cluster also has no cluster ID until all of those members have joined it.
-fn closeness(view: &Answer, other: &Answer) -> [bool; 4] {
-    let is_same = |name| view.field(name) == other.field(name);
+fn closeness(first: &Answer, other: &Answer) -> [bool; 4] {
+    let is_same = |name| first.field(name) == other.field(name);
     let follows = other.heard_leader().is_some() && is_same("leader") && is_same("term");
-    [!are_separate(view, other), lists(view, other), follows, is_same("cluster_id")]
+    [!are_separate(first, other), lists(first, other), follows, is_same("cluster_id")]
 }
 
 /// Whether a server leads a working cluster: it has a majority, or it is the only member. A single server counts even
 /// if it has stopped serving.
 fn leads_working_cluster(answer: &Answer) -> bool {
-    answer.has_majority() || answer.leads() && answer.members().len() == 1
+    answer.has_majority() || answer.is_leader() && answer.members().len() == 1
 }
 
-/// Whether two servers belong to different clusters, by the three rules in the module comment. `view` is the first
+/// Whether two servers belong to different clusters, by the three rules in the module comment. `first` is the first
 /// server of a side.
-fn are_separate(view: &Answer, other: &Answer) -> bool {
+fn are_separate(first: &Answer, other: &Answer) -> bool {
     let says = |answer: &Answer, text| answer.field("not_ready_reason").is_some_and(|it| it.contains(text));
-    let ids_differ = match (view.field("cluster_id"), other.field("cluster_id")) {
+    let ids_differ = match (first.field("cluster_id"), other.field("cluster_id")) {
         (Some(one), Some(other)) => one != other,
         // A new cluster has no ID yet, and releases up to 0.7.0 show none.
         _ => {
-            leads_working_cluster(view) && says(other, OF_ANOTHER_CLUSTER)
-                || says(view, REMEMBERS_ANOTHER) && !lists(view, other)
+            leads_working_cluster(first) && says(other, OF_ANOTHER_CLUSTER)
+                || says(first, REMEMBERS_ANOTHER) && !lists(first, other)
         }
     };
     ids_differ
-        || leads_working_cluster(view) && leads_working_cluster(other) && !(lists(view, other) && lists(other, view))
+        || leads_working_cluster(first) && leads_working_cluster(other) && !(lists(first, other) && lists(other, first))
 }
 
-/// Whether `view` names `other` as a member, with the ID and the address that `other` has for itself.
-fn lists(view: &Answer, other: &Answer) -> bool {
-    let own = other.members().into_iter().find(|it| Some(it.id) == other.field("member"));
-    own.is_some_and(|own| view.members().iter().any(|it| (it.id, it.address) == (own.id, own.address)))
+/// Whether the server `first` lists `other` as a member, with the ID and the address that `other` has for itself.
+fn lists(first: &Answer, other: &Answer) -> bool {
+    let self_listed = other.members().into_iter().find(|it| Some(it.id) == other.field("member"));
+    self_listed.is_some_and(|self_listed| {
+        first.members().iter().any(|it| (it.id, it.address) == (self_listed.id, self_listed.address))
+    })
 }
 
 /// Formats the addresses of one side's servers, and the number of keys on the server that has applied the most entries.
@@ -89,13 +91,14 @@ pub(super) fn describe(side: &Answers) -> String {
         side.iter().filter_map(|(at, it)| Some((it.as_ref().ok()?.field("run_id"), &**at))).collect();
     let mut addresses: Vec<&str> = by_process.into_values().collect();
     addresses.sort_unstable();
-    let view = side.values().flatten().max_by_key(|it| it.number("applied_index")).expect("a side has a server");
-    let counts = info_lines(view.info.as_bytes())
+    let most_current =
+        side.values().flatten().max_by_key(|it| it.number("applied_index")).expect("a side has a server");
+    let counts = info_lines(most_current.info.as_bytes())
         .filter_map(|(_, line)| line.strip_prefix("keys=")?.split(',').next()?.parse().ok());
     let keys = match counts.fold(0, u64::saturating_add) {
         // A member that has restarted and has no leader may not have applied its log. It can then report zero keys
         // although it has all the data.
-        _ if view.field("state_age_ms") == Some("-1") => {
+        _ if most_current.field("state_age_ms") == Some("-1") => {
             "an unknown number of keys (its log is not applied yet)".to_owned()
         }
         1 => "1 key".to_owned(),
