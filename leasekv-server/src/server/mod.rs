@@ -1,10 +1,10 @@
 //! The server program. It runs one member of the Raft cluster, and talks to Redis clients and the other members over
-//! TCP. A single thread runs the event loop.
+//! TCP. A *member* is one server of the cluster. A single thread runs its event loop.
 //!
 //! This module decides which requests are admitted and which connections are closed. All decisions about replication
 //! are made in [`member`](crate::member).
 //!
-//! A module may use only those above it in this table. The test `architecture` checks that.
+//! Each module may use only the modules above it in this table. The test `architecture` checks that.
 //!
 //! | module | contents |
 //! | --- | --- |

@@ -5,14 +5,16 @@
 //!
 //! - The *cluster port* (`--listen`) redirects clients to the leader. The *standalone port* (`--listen-standalone`)
 //!   makes the cluster look like a single Redis server, so its clients never look for the leader.
-//! - To *end a session* is to close a connection after its pending replies are sent. `cut_off` closes a connection at
-//!   once. That function is unrelated to a member that is *cut off*, which means partitioned from the majority.
+//! - To *end a session* is to close a connection after its pending replies are sent. [`close_now`] does not wait for
+//!   those replies.
+//! - A member is *cut off* if it has been without a leader that reaches a majority for so long that its clients should
+//!   try another member.
 //! - *Backpressure* means that the server pauses a client's requests while that client has too many unsent replies.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::closing::cut_off;
+use super::closing::close_now;
 use super::output::Output;
 use crate::member::ConnectionId;
 use crate::server::session::Shared;
@@ -46,8 +48,8 @@ pub(super) fn disconnect_leader_clients(shared: &mut Shared, output: &mut Output
 /// treat this member as the leader. All other clients stay connected and get `CLUSTERDOWN`.
 pub(super) fn disconnect_stranded_clients(now: Time, shared: &mut Shared, output: &mut Output) {
     let node = &shared.node;
-    // A write that has waited for long may still commit if the disks are merely slow. So give up on it only if this
-    // member also lacks connections to a majority.
+    // A write that has been waiting for a long time may still commit if the disks are merely slow. So give up on the
+    // write only if this member also lacks connections to a majority.
     let has_timed_out = |since: Time| now.since(since) >= STRANDED_TIMEOUT && !node.peers.reaches_majority();
     // The leader has already chosen the elements for these clients' blocking pops (such as `BLPOP`), in a log entry
     // that is not committed yet. Keep their requests: if the majority returns, that entry may commit, and the popped
@@ -72,8 +74,8 @@ pub(super) fn disconnect_stranded_clients(now: Time, shared: &mut Shared, output
 /// only a disconnect shows them that there is a gap. The subscribers are unsubscribed at once, so that they receive no
 /// message from after the gap.
 ///
-/// A subscription to the invalidation channel of client-side caching does not count. Its subscribers have just been
-/// sent an invalidation of all keys, so they have missed nothing.
+/// A client that subscribes only to the invalidation channel of client-side caching stays connected. It has just been
+/// sent an invalidation of all keys, so it has missed nothing.
 pub(super) fn disconnect_subscribers(shared: &mut Shared, output: &mut Output) {
     for connection in shared.connections.iter_mut() {
         if let Remote::Client(client) = &mut connection.remote
@@ -87,30 +89,31 @@ pub(super) fn disconnect_subscribers(shared: &mut Shared, output: &mut Output) {
     }
 }
 
-/// Closes the connections that use client-side caching: those that track keys, and those that receive their
-/// invalidations. Does not wait for pending replies.
+/// Closes the connections that use client-side caching: those that have turned on `CLIENT TRACKING`, and those to which
+/// their invalidations are redirected. Does not wait for pending replies.
 pub(super) fn disconnect_caches(shared: &mut Shared) {
     let ids = tracking::trackers(shared).into_iter().flat_map(|(tracker, receiver)| [tracker, receiver]);
     let open = ids.filter(|id| shared.connections.by_id(*id).is_some());
     let indices: BTreeSet<usize> = open.map(Connections::index_of).collect();
-    indices.into_iter().for_each(|index| cut_off(index, shared));
+    indices.into_iter().for_each(|index| close_now(index, shared));
 }
 
 /// Disconnects the clients with the largest buffers, until two limits hold: buffered requests must fit into
 /// `--max-buffers`, and unsent replies into the [hard limit](has_too_many_replies).
 pub(super) fn limit_buffers(shared: &mut Shared) {
     while shared.connections.buffer_usage.requests > shared.settings.max_buffer_bytes
-        && cut_off_largest(shared, |connection| connection.measured_usage.requests)
+        && disconnect_largest(shared, |connection| connection.measured_usage.requests)
     {}
-    while has_too_many_replies(shared) && cut_off_largest(shared, |connection| connection.measured_usage.replies) {}
+    while has_too_many_replies(shared) && disconnect_largest(shared, |connection| connection.measured_usage.replies) {}
 }
 
-/// If unsent replies exceed `--max-buffers`, disconnects one client that is not reading its replies at all: the one
-/// with the most unsent bytes. Slow readers can stay, because backpressure keeps their buffers from growing.
+/// If unsent replies exceed `--max-buffers`, disconnects one client that is not reading its replies at all. Among
+/// several such clients, it chooses the one with the most unsent bytes. Slow readers can stay, because backpressure
+/// keeps their buffers from growing.
 pub(super) fn disconnect_stuck_reader(now: Time, shared: &mut Shared) {
     if shared.connections.buffer_usage.replies > shared.settings.max_buffer_bytes {
         let is_stuck = |since: Time| now.since(since) >= LOW_MEMORY_STALL_TIMEOUT;
-        cut_off_largest(shared, |connection| match connection.stuck_since {
+        disconnect_largest(shared, |connection| match connection.stuck_since {
             Some(since) if is_stuck(since) => connection.measured_usage.replies,
             _ => 0,
         });
@@ -118,8 +121,8 @@ pub(super) fn disconnect_stuck_reader(now: Time, shared: &mut Shared) {
 }
 
 /// Whether unsent replies exceed the hard limit, which is twice `--max-buffers` plus 32 MiB. Backpressure relies on
-/// estimates of reply sizes, so this can happen if many replies are far longer than estimated. The client with the most
-/// unsent bytes is not counted, because a single reply is allowed to exceed the limit.
+/// estimates of reply sizes, so the limit can be exceeded if many replies are far longer than estimated. The client
+/// with the most unsent bytes is not counted, because a single reply is allowed to exceed the limit.
 fn has_too_many_replies(shared: &Shared) -> bool {
     let (connections, limit) = (&shared.connections, shared.settings.max_unread_bytes());
     let largest = || connections.iter().map(|connection| connection.measured_usage.replies).max();
@@ -128,7 +131,7 @@ fn has_too_many_replies(shared: &Shared) -> bool {
 }
 
 /// Disconnects the client that uses the most memory, as measured by `bytes`. Returns `false` if no client uses any.
-fn cut_off_largest(shared: &mut Shared, bytes: impl Fn(&Connection) -> usize) -> bool {
+fn disconnect_largest(shared: &mut Shared, bytes: impl Fn(&Connection) -> usize) -> bool {
     let connections = shared.connections.iter();
     let sizes = connections.map(|connection| (bytes(connection), connection.id, connection.from));
     let Some((bytes @ 1.., number, from)) = sizes.max() else {
@@ -139,6 +142,6 @@ fn cut_off_largest(shared: &mut Shared, bytes: impl Fn(&Connection) -> usize) ->
         .connections
         .closings
         .log(from, &format!("it buffers {bytes} bytes, and all clients together exceed --max-buffers of {limit}"));
-    cut_off(Connections::index_of(number), shared);
+    close_now(Connections::index_of(number), shared);
     true
 }

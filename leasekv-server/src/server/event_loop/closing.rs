@@ -40,6 +40,7 @@ pub(super) fn close(connection: &Connection, reason: &str, shared: &mut Shared) 
             info!("the connection from member {id} is closed: {reason}");
             let now = node.now();
             let is_other = |it: &Connection| matches!(it.remote, Remote::Member(other) if other == *id);
+            // The peer counts as disconnected only if it has no other connection to this member.
             if !connections.iter().any(is_other) {
                 node.peers.note_disconnected(*id);
             }
@@ -54,8 +55,9 @@ pub(super) fn close(connection: &Connection, reason: &str, shared: &mut Shared) 
     connections.remove(connection);
 }
 
-/// Closes the connection at `index` immediately, and discards its unsent output. Does nothing if there is none.
-pub(super) fn cut_off(index: usize, shared: &mut Shared) {
+/// Closes the connection at `index` immediately, and discards its unsent output. Does nothing if there is no such
+/// connection.
+pub(super) fn close_now(index: usize, shared: &mut Shared) {
     if let Some(connection) = shared.connections.take(index) {
         close(&connection, "it was disconnected by the server", shared);
     }

@@ -2,7 +2,8 @@
 //!
 //! These commands wait until enough members have stored the client's writes. The leader knows how much of the log each
 //! member has stored. A follower does not, so it polls the leader while a client is waiting. Such a poll is called a
-//! *survey* here. Its response lists the *copies*: for each member, the last committed entry on that member's disk.
+//! *survey* here. For each member, the leader's response gives the last committed entry on that member's disk. The code
+//! calls this list the *copies*.
 //!
 //! A *turn* is one iteration of the event loop.
 

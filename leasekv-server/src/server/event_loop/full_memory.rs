@@ -10,6 +10,7 @@ use leasekv::consensus::Time;
 /// The refusals count as ended after this long without a refused write, provided that memory is no longer full.
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
+/// Tracks whether this member is currently refusing writes for `--max-memory`.
 #[derive(Debug, Default)]
 pub(super) struct FullMemory {
     /// The number of writes that were refused since the warning. Zero if no warning is active.
@@ -17,6 +18,7 @@ pub(super) struct FullMemory {
     last_refusal: Time,
 }
 
+/// The start or the end of a period in which writes are refused.
 #[derive(Debug, PartialEq, Eq)]
 enum Change {
     Began,

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::closing::{cut_off, indices_where};
+use super::closing::{close_now, indices_where};
 use super::full_memory::FullMemory;
 use super::output::Output;
 use super::ports::Ports;
@@ -84,11 +84,13 @@ impl Housekeeping {
     fn protect_caches(&mut self, now: Time, shared: &mut Shared, output: &mut Output) {
         let node = &shared.node;
         let is_cut_off = node.is_cut_off(now);
+        // A follower that has been up to date at some time since its start (so its staleness is known), but whose data
+        // is now too old even for `READONLY` clients.
         let is_stale =
             node.member.is_following() && node.member.staleness(now).is_some() && !node.member.is_readable(now);
         let was_at_risk = std::mem::replace(&mut self.are_caches_at_risk, is_cut_off || is_stale);
-        // A tick that is a second or more late means that this member itself was busy or paused. In that case, allow it
-        // one more tick to reconnect and catch up before the caches are dropped.
+        // A tick that is a second or more late means that this member itself was busy or paused. If the caches were not
+        // at risk before that, allow the member one more tick to reconnect and catch up before the caches are dropped.
         let has_paused = now.since(self.next_tick) >= TICK;
         if !self.are_caches_at_risk || has_paused && !was_at_risk {
             return;
@@ -118,13 +120,13 @@ fn recount_shared_messages(shared: &mut Shared) {
 /// - connections whose user has lost the necessary rights in a reload of the users file, once their deadline for
 ///   receiving pending replies (`closes_at`) has passed;
 /// - connections that have been stalled for [`STALL_TIMEOUT`];
-/// - connections that were accepted beyond `--max-clients`, so that operators can still connect, and have been idle for
-///   too long.
+/// - extra connections that have been idle for too long. The server accepts a few extra connections beyond
+///   `--max-clients`, so that operators can still connect.
 fn disconnect_overdue(now: Time, shared: &mut Shared) {
     for index in indices_where(shared, |connection| {
         connection.client().and_then(|client| client.closes_at).is_some_and(|at| at <= now)
     }) {
-        cut_off(index, shared);
+        close_now(index, shared);
     }
     let is_stuck = |since: Time| now.since(since) > STALL_TIMEOUT;
     for index in indices_where(shared, |connection| {
@@ -133,7 +135,7 @@ fn disconnect_overdue(now: Time, shared: &mut Shared) {
         if let Some(from) = shared.connections.get(index).filter(|it| it.stuck_since.is_some()).map(|it| it.from) {
             shared.connections.closings.log(from, &format!("it has read nothing for {} s", STALL_TIMEOUT.as_secs()));
         }
-        cut_off(index, shared);
+        close_now(index, shared);
     }
 }
 

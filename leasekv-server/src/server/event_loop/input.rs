@@ -4,16 +4,16 @@
 //! Each *turn* (one iteration of the event loop) reads at most once from each ready connection, so that a busy client
 //! cannot starve the others. Socket events are edge-triggered, so a connection that may have more data stays in the
 //! `ready` list for the next turn. If the server cannot run more of a client's requests for now, for example because
-//! their replies would not fit into the buffers, the client moves to the `paused` list. It is then not read until it
-//! can continue (backpressure). The exception is a blocked client, whose disconnect must be noticed (see
-//! [`must_read_ahead`]).
+//! their replies would not fit into the buffers, the client moves to the `paused` list. The server then stops reading
+//! from that client until its requests can run again (backpressure). The exception is a client that is blocked in a
+//! command such as `BLPOP`: the server keeps reading, to notice if that client disconnects (see [`must_read_ahead`]).
 //!
 //! A connection is identified by its *index* in the table of [`Connections`].
 
 use std::io::{ErrorKind, Read};
 use std::sync::{Arc, Mutex};
 
-use super::closing::{close, cut_off, indices_where, unblock_if_closed};
+use super::closing::{close, close_now, indices_where, unblock_if_closed};
 use super::copies::Waiters;
 use super::members;
 use super::output::Output;
@@ -29,10 +29,11 @@ use crate::server::session::connections::{Connection, Connections, Remote};
 use crate::server::session::{Shared, greeting, http, serving};
 use leasekv::consensus::Time;
 
-/// The maximum number of bytes to read from one connection per turn. Servers use the `usual` value. The simulation may
-/// lower it as far as `least`.
+/// The maximum number of bytes to read from one connection per turn. A real server uses the `usual` value. The
+/// simulation in the unit tests may lower it as far as `least`.
 const READ_BYTES: Budget = Budget { usual: 256 << 10, least: 256 };
-/// The maximum number of reads from each member's connection in [`Input::read_members`].
+/// The maximum number of reads from each peer's connection in [`Input::read_members`]. The limit keeps a peer that
+/// never stops sending from holding up the event loop.
 const CATCH_UP_READS: usize = 256;
 
 /// The receiving side of all connections.
@@ -132,12 +133,12 @@ impl Input {
             if client.wait.is_some() {
                 waiters.add(connection.id);
             }
-            // Close the connections that this client has named in `CLIENT KILL`. If it has named its own connection,
-            // that one is closed only after the reply is sent.
+            // Close the connections that this client has named in `CLIENT KILL`. The client's own connection is not in
+            // the table at this point. If it was named too, it is closed only after the reply is sent.
             while let Some(id) = client.killed.pop_first() {
                 connection.is_closing |= id == connection.id;
                 if shared.connections.by_id(id).is_some() {
-                    cut_off(Connections::index_of(id), shared);
+                    close_now(Connections::index_of(id), shared);
                 }
             }
         }
@@ -172,6 +173,7 @@ impl Input {
             }
         }
         let count = match connection.stream.read(&mut self.buffer) {
+            // EOF while reading ahead. The connection is paused and may have buffered requests, so only record the EOF.
             Ok(0) if connection.is_paused => {
                 (connection.is_half_closed, connection.is_drained) = (true, true);
                 return Ok(());

@@ -1,9 +1,11 @@
-//! Prevents a split brain between a single server and the other servers in its `--members`.
+//! Prevents a split brain between a *single server* (the only member that its cluster has ever had) and the other
+//! servers in its `--members`.
 //!
-//! A server whose directory has only ever belonged to a single server needs no quorum, so it would serve on its own. If
-//! `--members` lists other addresses, another cluster may be running there, and clients could reach both. So this
-//! server keeps polling those addresses, and stops serving if it finds a member of another cluster. The polls run on
-//! threads, and the event loop keeps running, because the other servers may be polling this one at the same time.
+//! A single server is a quorum by itself, so it can serve without hearing from any other server. If `--members` lists
+//! other addresses, another cluster may be running there, and clients could write to both clusters. So this server
+//! keeps polling those addresses, and may stop serving if it finds a member of another cluster. This polling is called
+//! the *inquiry*. The polls run on threads, and the event loop keeps running, because the other servers may be polling
+//! this one at the same time.
 //!
 //! Terms:
 //!
@@ -19,8 +21,8 @@
 //! - If this server is still starting, it stops serving. (A poll ignores a member that has itself stopped serving.)
 //! - Otherwise, if the other member is not ready, this server keeps serving.
 //! - If the other member is ready and in use, this server stops. It stops at once if it has not run longer than the
-//!   other member. If it has run longer, it stops only after the other member has been ready for [`GRACE`], which gives
-//!   the newer server time to stop first.
+//!   other member. If it has run longer, it stops only after the other member has been ready for
+//!   [`OLDER_SERVER_DELAY`], which gives the newer server time to stop first.
 //! - If the other member is ready but not in use, this server stops only if it is not in use either, and has not run
 //!   longer than the other member.
 
@@ -44,25 +46,26 @@ const MAX_PAUSE: Duration = Duration::from_secs(2);
 /// The pause after a refused login or TLS handshake. It is long because the other server logs each refusal.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 /// If two servers are both serving, the older one waits this long for the newer one to stop, before it stops itself.
-const GRACE: Duration = Duration::from_secs(5);
+const OLDER_SERVER_DELAY: Duration = Duration::from_secs(5);
 /// How much of another server's error a warning quotes.
 const MAX_QUOTED_CHARACTERS: usize = 400;
 
 /// The result of one poll: the address's position in [`Inquiry::listed`], and the member that was found there, if any.
-type Answer = (usize, Result<Option<OtherMember>, CheckError>);
+type PollResult = (usize, Result<Option<OtherMember>, CheckError>);
 
 /// Polls the other addresses in `--members`.
 #[derive(Debug)]
 pub(super) struct Inquiry {
-    listed: Vec<Listed>,
+    /// The addresses in `--members`, except this server's own.
+    listed: Vec<PolledAddress>,
     /// The channel on which the polling threads send their results.
-    answers: (SyncSender<Answer>, Receiver<Answer>),
+    answers: (SyncSender<PollResult>, Receiver<PollResult>),
     waker: Arc<Waker>,
 }
 
 /// This server's own state, as far as the rules depend on it.
 #[derive(Clone, Copy, Debug)]
-struct Own {
+struct OwnState {
     /// Whether this server still delays client requests after its start.
     is_starting: bool,
     /// See [`enrolling::is_used`].
@@ -72,23 +75,23 @@ struct Own {
 /// One of the other addresses in `--members`. Each is polled on its own schedule, so that an address that hangs does
 /// not delay the others.
 #[derive(Debug)]
-struct Listed {
+struct PolledAddress {
     address: String,
     /// When to poll next. `Time::NEVER` while a poll is running.
-    ask_at: Time,
+    poll_at: Time,
     /// The pause after the next poll.
     pause: Duration,
     /// Whether at least one poll of this address has finished.
-    was_asked: bool,
+    was_polled: bool,
     /// The warning to show if the last poll has failed.
     warning: Option<String>,
-    /// Since when every poll has found a ready member. `None` if the last poll has not.
-    serves_since: Option<Time>,
+    /// The time since which every poll has found a ready member. `None` if the last poll found no ready member.
+    ready_since: Option<Time>,
 }
 
-impl Listed {
+impl PolledAddress {
     /// Records the result of a poll, and schedules the next one. Returns whether this server must stop serving.
-    fn note(&mut self, answer: Result<Option<OtherMember>, CheckError>, own: Own, now: Time) -> bool {
+    fn note(&mut self, answer: Result<Option<OtherMember>, CheckError>, own: OwnState, now: Time) -> bool {
         let warning = answer.as_ref().err().map(|(CheckError::Refused(problem) | CheckError::Unreadable(problem))| {
             let (address, problem) = (&self.address, excerpt(problem, MAX_QUOTED_CHARACTERS));
             format!("cannot check whether {address} in --members serves another cluster: {problem}")
@@ -97,10 +100,10 @@ impl Listed {
             warn!("{warning}");
         }
         let pause = if matches!(answer, Err(CheckError::Refused(_))) { REFUSED_PAUSE } else { self.pause };
-        (self.was_asked, self.ask_at, self.warning) = (true, now + pause, warning);
+        (self.was_polled, self.poll_at, self.warning) = (true, now + pause, warning);
         self.pause = MAX_PAUSE.min(self.pause * 2);
         let other = answer.unwrap_or_default();
-        self.serves_since = other.filter(|member| member.is_ready).map(|_| self.serves_since.unwrap_or(now));
+        self.ready_since = other.filter(|member| member.is_ready).map(|_| self.ready_since.unwrap_or(now));
         let Some(other) = other else {
             return false;
         };
@@ -108,32 +111,32 @@ impl Listed {
         let is_other_newer = other.uptime_seconds < now.since_epoch().as_secs();
         // Whether this server must stop for a member that has been ready since the time `since`.
         let must_yield = |since| match other.is_used {
-            true => !is_other_newer || now.since(since) >= GRACE,
+            true => !is_other_newer || now.since(since) >= OLDER_SERVER_DELAY,
             // If the other server runs without --members, it never stops by itself. But it does no harm while nobody
             // uses it, so a server that is older or in use keeps serving.
             false => !is_other_newer && !own.is_used,
         };
-        own.is_starting || self.serves_since.is_some_and(must_yield)
+        own.is_starting || self.ready_since.is_some_and(must_yield)
     }
 }
 
 impl Inquiry {
     pub(super) fn new(settings: &Settings, waker: Arc<Waker>) -> Inquiry {
         let others = settings.members.iter().filter(|address| Some(*address) != settings.advertise.as_ref());
-        let listed = Vec::from_iter(others.map(|address| Listed {
+        let listed = Vec::from_iter(others.map(|address| PolledAddress {
             address: address.clone(),
-            ask_at: Time::ZERO,
+            poll_at: Time::ZERO,
             pause: MIN_PAUSE,
-            was_asked: false,
+            was_polled: false,
             warning: None,
-            serves_since: None,
+            ready_since: None,
         }));
         Inquiry { answers: sync_channel(listed.len()), listed, waker }
     }
 
     /// Records the results of finished polls, and starts the polls that are due. To stop this server, it sets
-    /// `evidence.listed_member`, which the node checks in its next step. Returns whether polling is over, because this
-    /// server must stop serving or is no longer a single server.
+    /// `evidence.listed_member`, which the `Node` acts on later in the same iteration of the event loop. Returns
+    /// whether polling is over, because this server must stop serving or is no longer a single server.
     ///
     /// Call this only once the server is listening. If two servers start together, each then listens before it polls,
     /// so at least one finds the other.
@@ -141,7 +144,9 @@ impl Inquiry {
         let called = shared.statistics().commands().map(|(spec, _)| spec);
         let is_used = enrolling::is_used(!shared.keyspace().is_empty(), shared.metrics.peak_bytes.get(), called);
         let node = &mut shared.node;
-        let own = Own { is_starting: node.standing == Standing::Starting, is_used };
+        let own = OwnState { is_starting: node.standing == Standing::Starting, is_used };
+        // `evidence` holds the signs of a split brain that this server has seen. Its list `unchecked` has a warning for
+        // each address whose last poll has failed.
         let (now, evidence) = (node.now(), &mut node.peers.evidence);
         for (position, other) in self.answers.1.try_iter() {
             if self.listed[position].note(other, own, now) {
@@ -153,8 +158,8 @@ impl Inquiry {
         if is_over {
             evidence.unchecked.clear();
         }
-        evidence.awaits_listed = !is_over && self.listed.iter().any(|listed| !listed.was_asked);
-        for (position, listed) in self.listed.iter_mut().enumerate().filter(|(_, it)| !is_over && it.ask_at <= now) {
+        evidence.awaits_listed = !is_over && self.listed.iter().any(|listed| !listed.was_polled);
+        for (position, listed) in self.listed.iter_mut().enumerate().filter(|(_, it)| !is_over && it.poll_at <= now) {
             let (address, settings, run_id) = (listed.address.clone(), shared.settings.clone(), shared.metrics.run_id);
             let (answers, waker) = (self.answers.0.clone(), Arc::clone(&self.waker));
             let ask = move || {
@@ -164,14 +169,14 @@ impl Inquiry {
                 }
             };
             let thread = std::thread::Builder::new().name("inquiry".to_owned()).spawn(ask);
-            listed.ask_at = thread.map_or(now + listed.pause, |_| Time::NEVER);
+            listed.poll_at = thread.map_or(now + listed.pause, |_| Time::NEVER);
         }
         is_over
     }
 
     /// The time by which [`advance`](Self::advance) must be called again.
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.listed.iter().map(|listed| listed.ask_at).min()
+        self.listed.iter().map(|listed| listed.poll_at).min()
     }
 }
 
@@ -181,7 +186,7 @@ mod tests {
     use crate::server::process::system::Registry;
     use mio::Token;
 
-    const SERVING: Own = Own { is_starting: false, is_used: true };
+    const SERVING: OwnState = OwnState { is_starting: false, is_used: true };
     /// A member in use that has started after the server that asks.
     const YOUNGER: OtherMember = OtherMember { is_ready: true, is_used: true, uptime_seconds: 99 };
     const OLDER: OtherMember = OtherMember { uptime_seconds: 100, ..YOUNGER };
@@ -196,7 +201,7 @@ mod tests {
         Inquiry::new(&settings, Arc::new(Waker::new(&Registry, Token(0)).expect("it is simulated")))
     }
 
-    fn listed() -> Listed {
+    fn listed() -> PolledAddress {
         inquiry().listed.remove(0)
     }
 
@@ -206,7 +211,7 @@ mod tests {
         assert_eq!(Vec::from_iter(inquiry.listed.iter().map(|it| &it.address)), ["a:1", "c:1"]);
         assert_eq!(inquiry.deadline(), Some(Time::ZERO));
         inquiry.listed[0].note(Ok(None), SERVING, at(50));
-        assert_eq!([0, 1].map(|it| inquiry.listed[it].was_asked), [true, false]);
+        assert_eq!([0, 1].map(|it| inquiry.listed[it].was_polled), [true, false]);
         inquiry.listed[1].note(Ok(None), SERVING, at(0));
         assert_eq!(inquiry.deadline(), Some(at(100)));
     }
@@ -216,7 +221,7 @@ mod tests {
         let mut listed = listed();
         let mut pause_ms = |answer| {
             assert!(!listed.note(answer, SERVING, at(0)));
-            listed.ask_at.since(at(0)).as_millis()
+            listed.poll_at.since(at(0)).as_millis()
         };
         assert_eq!([(); 8].map(|()| pause_ms(Ok(None))), [100, 200, 400, 800, 1_600, 2_000, 2_000, 2_000]);
         assert_eq!(pause_ms(Err(CheckError::Refused(String::new()))), 60_000);
@@ -226,11 +231,11 @@ mod tests {
     #[test]
     fn an_error_stops_nothing_and_is_a_warning_until_the_next_answer() {
         for error in [CheckError::Refused, CheckError::Unreadable] {
-            let (mut listed, starting) = (listed(), Own { is_starting: true, ..SERVING });
+            let (mut listed, starting) = (listed(), OwnState { is_starting: true, ..SERVING });
             assert!(!listed.note(Err(error("x".repeat(401))), starting, at(0)));
             let expected =
                 format!("cannot check whether a:1 in --members serves another cluster: {}…", "x".repeat(400));
-            assert_eq!((listed.was_asked, &listed.warning), (true, &Some(expected)));
+            assert_eq!((listed.was_polled, &listed.warning), (true, &Some(expected)));
             assert!(!listed.note(Ok(None), starting, at(0)));
             assert_eq!(listed.warning, None);
         }
@@ -238,10 +243,10 @@ mod tests {
 
     #[test]
     fn a_server_stops_at_its_start_for_any_member_and_later_only_for_one_that_serves() {
-        let unused = Own { is_used: false, ..SERVING };
+        let unused = OwnState { is_used: false, ..SERVING };
         for (own, other, stops_at_once, stops_later) in [
             (
-                Own { is_starting: true, ..SERVING },
+                OwnState { is_starting: true, ..SERVING },
                 OtherMember { is_ready: false, is_used: false, ..YOUNGER },
                 true,
                 true,

@@ -17,19 +17,20 @@ use crate::server::session::Shared;
 
 /// How long a connection lingers at most.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// If a request was refused as too long, the client reads the error only after it has sent the rest of that request.
-/// Such a connection therefore lingers until the client has sent nothing for this long.
+/// If the server has refused a request as too long, the client will not read the error until it has sent the rest of
+/// that request. Such a connection therefore lingers until the client has sent nothing for this long.
 const SENDING_PAUSE: Duration = Duration::from_secs(1);
-/// Lingering connections must be checked periodically, because no event reports that output has been delivered. The
-/// time between two checks is this interval for every [`PER_INTERVAL`] connections, rounded up. For example, 250
-/// connections are checked every 30 ms.
-const INTERVAL: Duration = Duration::from_millis(10);
-const PER_INTERVAL: usize = 100;
+/// Lingering connections must be checked periodically, because no event reports that output has been delivered. To
+/// limit the CPU time for that, the time between two checks grows with the number of connections: it is this interval
+/// for every [`CONNECTIONS_PER_INTERVAL`] connections, rounded up. For example, 250 connections are checked every 30
+/// ms.
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+const CONNECTIONS_PER_INTERVAL: usize = 100;
 /// The maximum number of reads from one connection per check.
-const READS: usize = 32;
+const MAX_READS: usize = 32;
 const READ_BYTES: usize = 64 << 10;
 /// The number of connections that may linger even when `--max-clients` is reached.
-const SPARE: usize = 16;
+const EXTRA_CONNECTIONS: usize = 16;
 
 /// A connection whose session has ended, but whose socket is still open.
 #[derive(Debug)]
@@ -51,22 +52,22 @@ pub(super) struct Lingering {
 }
 
 impl Lingering {
-    /// Closes a connection whose output has all been written to the socket. It lingers first, if necessary.
+    /// Closes a connection whose output has all been written to the socket. The connection lingers first, if necessary.
     /// `may_be_sending` means that the client may be in the middle of a request.
     pub(super) fn add(&mut self, mut stream: Stream, may_be_sending: bool) {
         stream.end_output();
         let mut closed = Closed { stream, since: system::now(), sending_at: may_be_sending.then(system::now) };
         if must_stay(&mut closed) {
             self.streams.push_back(closed);
-            self.due_at.get_or_insert_with(|| system::now() + INTERVAL);
+            self.due_at.get_or_insert_with(|| system::now() + CHECK_INTERVAL);
         }
     }
 
-    /// Limits the file descriptors of lingering connections to those that `--max-clients` leaves unused, plus
-    /// [`SPARE`]. Closes the oldest connections beyond that.
+    /// Keeps lingering connections from using up the file descriptors. As many may linger as `--max-clients` still has
+    /// room for, plus [`EXTRA_CONNECTIONS`]. Closes the oldest connections beyond that number.
     pub(super) fn limit(&mut self, shared: &Shared) {
         let unused = shared.settings.max_clients.saturating_sub(shared.connections.count());
-        self.streams.drain(..self.streams.len().saturating_sub(unused + SPARE));
+        self.streams.drain(..self.streams.len().saturating_sub(unused + EXTRA_CONNECTIONS));
     }
 
     /// The time until [`advance`](Self::advance) has something to do. `None` if no connection lingers.
@@ -78,8 +79,8 @@ impl Lingering {
     pub(super) fn advance(&mut self) {
         if self.pause() == Some(Duration::ZERO) {
             self.streams.retain_mut(|closed| must_stay(closed) && system::now() - closed.since < TIMEOUT);
-            let intervals = u32::try_from(self.streams.len().div_ceil(PER_INTERVAL)).unwrap_or(u32::MAX);
-            self.due_at = (intervals > 0).then(|| system::now() + INTERVAL * intervals);
+            let intervals = u32::try_from(self.streams.len().div_ceil(CONNECTIONS_PER_INTERVAL)).unwrap_or(u32::MAX);
+            self.due_at = (intervals > 0).then(|| system::now() + CHECK_INTERVAL * intervals);
         }
     }
 }
@@ -89,10 +90,11 @@ impl Lingering {
 /// request.
 fn must_stay(Closed { stream, sending_at, .. }: &mut Closed) -> bool {
     let (socket, mut discarded) = (stream.socket(), [0; READ_BYTES]);
-    for _ in 0..READS {
+    for _ in 0..MAX_READS {
         match socket.read(&mut discarded) {
             Ok(1..) => *sending_at = sending_at.map(|_| system::now()),
-            // The FIN that ends the output counts as one undelivered byte.
+            // The FIN that ends the output counts as one undelivered byte, so only a count above 1 means that data is
+            // left.
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 return system::undelivered_bytes(&*socket) > 1
                     || sending_at.is_some_and(|at| system::now() - at < SENDING_PAUSE);

@@ -50,7 +50,8 @@ pub(super) fn handle_event(links: &Mutex<Links>, token: Token, node: &mut Node) 
     }
 }
 
-/// Processes bytes that a member has sent after its handshake. Returns the number of processed bytes.
+/// Processes bytes that the peer `from` has sent after its handshake. Returns the number of processed bytes, or the
+/// reason to close the connection.
 pub(super) fn receive(
     connection: &mut Connection,
     from: Id,
@@ -61,8 +62,8 @@ pub(super) fn receive(
 ) -> Result<usize, String> {
     if !connection.liveness.is_in_use() {
         // These are the first bytes after the handshake, so the peer now uses this connection, and its earlier ones can
-        // be closed. The handshake alone did not prove that: it could have been a delayed attempt that the peer had
-        // already abandoned.
+        // be closed. The handshake alone did not justify closing them, because it could have come from a delayed
+        // connection attempt that the peer had already abandoned.
         let is_old = |other: &Connection| other.liveness.is_in_use() || other.id < connection.id;
         disconnect(from, "the member has opened a new connection", is_old, shared);
         shared.node.member.note_peer_connected(from);
@@ -81,6 +82,8 @@ pub(super) fn receive(
         }
         shared.node.receive_with(now, from, frame, supplement);
     }
+    // The bytes after `at` are an incomplete frame. Report them too, so that a peer does not seem silent while it is
+    // sending a long message.
     shared.node.member.note_bytes(from, bytes.len(), bytes.len() - at);
     if at < bytes.len() {
         shared.node.member.note_receiving(now, from);
@@ -106,8 +109,9 @@ pub(super) fn disconnect_silent(polled_at: Time, shared: &mut Shared) {
         let Remote::Member(id) = connection.remote else {
             return false;
         };
-        // Whether this member may send the peer the Raft message that replaces a ping for release 0.1.0. A working peer
-        // must respond to that message, so silence then shows that the connection is dead.
+        // Release 0.1.0 has no pings. A peer with that release instead gets an *echo request*, a Raft message to which
+        // it must respond. Its silence shows that the connection is dead only if this member may currently send echo
+        // requests.
         let sends_echoes = shared.node.echo_request(id, polled_at).is_some();
         connection.liveness.is_dead(connection.since, polled_at, sends_echoes)
     };

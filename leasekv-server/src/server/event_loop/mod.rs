@@ -7,11 +7,12 @@
 //! slow disk stalls the loop only when that queue is full.
 //!
 //! An iteration is called a *turn*. Start reading at `Server::run` in `turn.rs`, which lists the steps of a turn in
-//! order. The simulation calls the same function.
+//! order. The simulation in the unit tests calls the same function.
 //!
 //! An expensive command can make a turn take seconds. During such a *long turn*, the thread in
 //! [`keep_alive`](super::process::keep_alive) sends heartbeats, so that the other members do not consider this one
-//! failed. Afterwards, the turn's duration is not counted as silence of the peers or as a stall of the clients.
+//! failed. The server reads nothing during that time, so it does not count the turn's duration towards the timeouts of
+//! peers and clients.
 //!
 //! Below, *the member* is this server's Raft state machine with its keyspace, which does no I/O. The *standalone port*
 //! (`--listen-standalone`) makes the cluster look like a single Redis server.
@@ -34,7 +35,7 @@
 //! | `full_memory` | `FullMemory` logs when writes are refused for `--max-memory` |
 //! | `housekeeping` | `Housekeeping` runs the checks that are due once a second |
 //! | `inquiry` | `Inquiry` polls the other addresses in a single server's `--members`, to detect a split brain |
-//! | `reloading` | `Reloads` reloads the TLS, password and users files after SIGHUP or a change |
+//! | `reloading` | `Reloaders` reloads the TLS, password and users files after SIGHUP or a change |
 //! | `shutdown` | `Shutdown` shuts the server down gracefully |
 //! | `turn` | `Server` consists of these parts, and calls them in each turn |
 //! | `waiting` | a minimal loop for a server with an empty directory, until it has bootstrapped or joined a cluster |

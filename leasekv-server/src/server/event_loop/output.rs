@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::closing::{close, cut_off, unblock_if_closed};
+use super::closing::{close, close_now, unblock_if_closed};
 use super::lingering::Lingering;
 use crate::member::tracking::Invalidation;
 use crate::member::{ConnectionId, Delivery, Outgoing};
@@ -42,7 +42,7 @@ impl Output {
         mark_dirty(connection, &mut self.dirty);
     }
 
-    /// Runs no more requests of a connection, and closes it once its pending replies are sent.
+    /// Stops running a connection's requests, and closes the connection once its pending replies are sent.
     pub(super) fn end_session(&mut self, connection: &mut Connection) {
         connection.is_closing = true;
         self.mark_dirty(connection);
@@ -71,7 +71,8 @@ impl Output {
         node.member.drain_deliveries(|to, delivery| {
             let outgoing = match delivery {
                 Delivery::Outcome(outgoing) => outgoing,
-                // The member's next delivery closes this connection, because its replies exceed the memory limit.
+                // This client's replies exceed the memory limit. The member's next delivery closes the connection, so
+                // only record the reason here.
                 Delivery::Flooded => {
                     if let Some(client) = connections.by_id(to.0).and_then(Connection::client_mut) {
                         client.closing_reason = flooded();
@@ -109,6 +110,7 @@ impl Output {
                 Some(bytes) => {
                     client.next_command().inspect(|number| statistics.note_reply(*number, &bytes));
                     if let Some(request) = client.answer_with(bytes, &mut connection.output) {
+                        // A blocking command such as `BLPOP` waits on purpose, so its time does not count as latency.
                         let latency = request.blocking_bytes.is_none().then(|| now.since(request.at));
                         latency.inspect(|latency| metrics.note_answer(request.is_write, *latency));
                         if request.is_write {
@@ -126,21 +128,24 @@ impl Output {
             connection.is_closing |= client.closing_reason.is_some();
             mark_dirty(connection, &mut self.dirty);
         });
+        // Report the longest command times and the longest write of this turn to the latency monitor (`LATENCY`).
         let [fast, other] = statistics.take_longest();
         for (event, delay) in [(Event::FastCommand, fast), (Event::Command, other), (Event::Commit, longest_write)] {
             metrics.note_delay(event, delay);
         }
         metrics.peak_bytes.set(metrics.peak_bytes.get().max(node.member.keyspace().used_memory()));
         latency::add_clients_to_slow_log(shared, None);
+        // Disconnect the clients that read their invalidations or their `MONITOR` output too slowly.
         for index in budget.slow.into_iter().chain(monitor::end_turn(shared, &mut self.dirty)) {
-            cut_off(index, shared);
+            close_now(index, shared);
         }
     }
 
-    /// Copies published messages to the subscribers' output buffers.
+    /// Copies published messages to the subscribers' output buffers, and disconnects the subscribers that read too
+    /// slowly or have missed a keyspace notification.
     pub(super) fn deliver_messages(&mut self, shared: &mut Shared) {
         for index in channels::deliver(shared, &mut self.dirty) {
-            cut_off(index, shared);
+            close_now(index, shared);
         }
     }
 
@@ -150,14 +155,14 @@ impl Output {
         for (tracker, _) in tracking::trackers(shared) {
             tracking::deliver(tracker, &Invalidation::All, &mut shared.connections, &mut budget, &mut self.dirty);
         }
-        budget.slow.into_iter().for_each(|index| cut_off(index, shared));
+        budget.slow.into_iter().for_each(|index| close_now(index, shared));
     }
 
     /// Sends the output of the dirty connections.
     ///
     /// The `QUEUED` replies of a transaction are held back while the transaction is *untried*: its `EXEC` has arrived,
-    /// but the leader has not yet run it to produce its log entry. The reason is ioredis: after a disconnect, it does
-    /// not retry a transaction for which it has already received some replies.
+    /// but the leader has not yet done the trial run that precedes logging the transaction. The reason is ioredis:
+    /// after a disconnect, it does not retry a transaction for which it has already received some replies.
     pub(super) fn send_all(&mut self, shared: &mut Shared) {
         let untried: BTreeSet<ConnectionId> = shared.node.member.untried_transactions().collect();
         for index in std::mem::take(&mut self.dirty) {
@@ -196,7 +201,8 @@ impl Output {
                 shared.metrics.output_bytes += (unsent - connection.output.len()) as u64;
             }
             match sent {
-                // All output is sent. If requests were refused for lack of memory, their errors go out next.
+                // All output is sent. If requests were refused for lack of memory, `write_refusals` now appends their
+                // error replies, and the loop sends them.
                 Ok(true) if connection.write_refusals() => {}
                 sent => break sent,
             }
@@ -211,6 +217,7 @@ impl Output {
                     bytes.shrink_to(2 * bytes.len());
                 }
                 let now = shared.node.now();
+                // Output is left. Restart the stall timer if some bytes were sent, and otherwise keep it running.
                 let has_moved = connection.output.len() < before;
                 let since = connection.stuck_since.filter(|_| !has_moved);
                 connection.stuck_since = since.or(Some(now));
@@ -231,7 +238,7 @@ impl Output {
         }
         let id = ConnectionId(connection.id);
         shared.connections.put_back(connection);
-        // Report whether this client has too many unsent replies. If so, the member pauses the client's reads.
+        // Report whether this client has too many unsent replies. If so, the member pauses the client's read requests.
         let is_full = shared
             .connections
             .get(index)

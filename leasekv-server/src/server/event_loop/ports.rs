@@ -9,13 +9,13 @@
 //! - There are `--max-clients` *client* slots.
 //! - Once those are taken, a new connection at the cluster port gets an *operator* slot. That keeps the server
 //!   reachable for operators and other members.
-//! - At the standalone port, such a connection gets a *surplus* slot instead, only to be sent the error that there are
-//!   too many clients.
+//! - At the standalone port, a connection beyond `--max-clients` gets a *surplus* slot instead. That slot is held only
+//!   so that the client can be sent the error that there are too many clients.
 //! - HTTP connections have their own slots.
 //!
-//! If all operator slots or all HTTP slots are taken, a new connection evicts an old one whose *grace period* is over.
-//! The grace period is the short time that a connection gets to send its request. If no connection can be evicted, the
-//! new one stays in the listen backlog, and accepting is retried shortly.
+//! If all operator slots or all HTTP slots are taken, a new connection evicts an old connection whose *grace period* is
+//! over. The grace period is the short time that a connection gets to send its request. If no connection can be
+//! evicted, the new connection stays in the listen backlog, and accepting is retried shortly.
 
 use std::io::{ErrorKind, Write};
 use std::net::SocketAddr;
@@ -25,7 +25,7 @@ use std::time::Duration;
 use log::{info, warn};
 use mio::{Interest, Token};
 
-use super::closing::cut_off;
+use super::closing::close_now;
 use super::lingering::Lingering;
 use super::output::Output;
 use super::standalone::Port;
@@ -125,7 +125,7 @@ impl Ports {
             match accepted {
                 Ok((socket, from)) => {
                     if let Some(index) = evicted {
-                        cut_off(index, shared);
+                        close_now(index, shared);
                     }
                     lingering.limit(shared);
                     if let Err(problem) = self.add_connection(socket, from, listener, kind, shared) {
@@ -185,8 +185,8 @@ impl Ports {
     }
 }
 
-/// Chooses a connection to evict from a slot of this kind, and returns its index. It takes the connection whose grace
-/// period ended first. Returns `None` if all connections are still in their grace period.
+/// Chooses a connection to evict from a slot of this kind, and returns its index. The choice is the connection whose
+/// grace period ended first. Returns `None` if all connections are still in their grace period.
 fn find_evictable(kind: SlotKind, shared: &mut Shared) -> Option<usize> {
     let (connections, now) = (&mut shared.connections, shared.node.now());
     let indices = connections.slots.of(kind).iter().map(|id| Connections::index_of(*id));

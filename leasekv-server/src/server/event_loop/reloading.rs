@@ -2,16 +2,16 @@
 //! they have changed.
 //!
 //! The files are read on threads, because a file system may hang. Files that are used together form a [`Group`], such
-//! as a certificate and its key. Each group is read on its own thread, so that one that hangs does not delay the
-//! others. If a group's new files are invalid, its previous contents stay in use.
+//! as a certificate and its key. Each group is read on its own thread, so that a read that hangs does not delay the
+//! other groups. If a group's new files are invalid, its previous contents stay in use.
 //!
 //! To detect changes, the files are read once a second and their contents are compared. That works on any file system,
 //! and with the symbolic links that Kubernetes swaps. A half-written file can look valid, so a change is applied only
 //! after two consecutive reads have returned the same bytes.
 //!
 //! A [`Reloader`] runs the reads of one group, and produces a [`Reload`] when there are new contents to apply.
-//! [`Reloads`] holds the reloaders of a running server. A read that is caused by `--reload-on-change`, and not by
-//! SIGHUP, is called a *check for changes*.
+//! [`Reloaders`] holds the reloaders of a running server. A read that is caused by `--reload-on-change`, and not by
+//! SIGHUP, is called a *check for changes*. To *watch* files is to run these checks.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -39,7 +39,7 @@ use leasekv::text::{excerpt, printable};
 
 /// A reload is reported as failed after this time. If its read completes later, the files are still applied.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The time between two checks whether a reading thread has finished. This applies until the read times out.
+/// How often the event loop polls a reading thread to see whether it has finished, until the read times out.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The maximum number of reading threads per group of files. If that many hang, a further reload waits until one of
 /// them has finished.
@@ -48,10 +48,10 @@ const MAX_THREADS: usize = 16;
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Checks for changes are suspended while this many threads hang. That reserves the remaining threads for SIGHUP.
 const MAX_WATCH_THREADS: usize = MAX_THREADS / 2;
-/// The maximum size of a file that is checked for changes. A check refuses a larger one.
+/// The maximum size of a file that is checked for changes. For a larger file, the check reports an error.
 const MAX_WATCHED_BYTES: u64 = 16 << 20;
 /// If a reload takes away rights that a connection needs, the connection stays open for at most this long to receive
-/// its pending replies. A reply may have to wait for a failover, so this is longer than a failover takes.
+/// its pending replies. A reply may have to wait for a failover, so the timeout is longer than a failover takes.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum length of a list of changes in the log, in characters.
 const MAX_LISTED_CHARS: usize = 2_000;
@@ -103,9 +103,9 @@ pub(super) struct Reload {
 
 /// The result of a reading thread.
 #[derive(Debug)]
-struct Reading {
+struct ReadResult {
     /// The raw bytes of the group's files, or the errors from reading them.
-    copies: Arc<FileContents>,
+    raw_files: Arc<FileContents>,
     /// `None` if a check for changes has found nothing to apply.
     outcome: Option<Outcome>,
 }
@@ -126,7 +126,7 @@ impl Group {
 
     /// Returns the names of the files that the error message `problem` mentions, or of all files in the group if it
     /// mentions none. Only these names are shown outside the log, because the message itself may quote a secret.
-    fn files_with(&self, problem: &str, settings: &Settings) -> String {
+    fn affected_files(&self, problem: &str, settings: &Settings) -> String {
         let mut names = Vec::from_iter(self.files(settings).iter().map(|file| printable(&file.to_string_lossy())));
         // Match the character after the name too, because one path may be a prefix of another.
         let is_named = |name: &String| [':', '"'].iter().any(|end| problem.contains(&format!("{name}{end}")));
@@ -136,8 +136,8 @@ impl Group {
         names.join(" or ")
     }
 
-    fn parse(&self, copies: &FileContents, settings: &Settings) -> Outcome {
-        let source = copies.source()?;
+    fn parse(&self, raw_files: &FileContents, settings: &Settings) -> Outcome {
+        let source = raw_files.source()?;
         match (self, &settings.tls, &settings.password, &settings.standalone_password_file) {
             (Group::Tls, Some(files), ..) => Ok(Some(Contents::Tls(Tls::read_from(source, files)?))),
             (Group::Passwords, _, Some(password), _) => Ok(password.read_again(source)?.map(Contents::Passwords)),
@@ -152,26 +152,28 @@ impl Group {
 
 /// What the earlier reads of a group have found.
 #[derive(Clone, Debug, Default)]
-struct Seen {
+struct ReadHistory {
     /// The file contents that the latest read returned.
     last: Option<Arc<FileContents>>,
-    /// The file contents that were last applied or rejected.
-    judged: Option<Arc<FileContents>>,
-    /// Whether the `judged` contents could be parsed, but were rejected when they were applied. The same contents may
+    /// The file contents that the server last tried to apply, whether or not it accepted them.
+    tried: Option<Arc<FileContents>>,
+    /// Whether the `tried` contents could be parsed, but were rejected when they were applied. The same contents may
     /// be accepted later. For example, a certificate may not be valid yet, or it may be rejected only while this member
     /// has peers.
     may_be_accepted_later: bool,
 }
 
-impl Seen {
-    /// Whether a check for changes that has read `copies` must try to apply them. The contents must equal those of the
-    /// previous read. They must also differ from the `judged` contents, unless those may be accepted later.
-    fn is_due(&self, copies: &FileContents) -> bool {
-        self.last.as_deref() == Some(copies) && (self.judged.as_deref() != Some(copies) || self.may_be_accepted_later)
+impl ReadHistory {
+    /// Whether a check for changes that has read `raw_files` must try to apply them. That requires two things. The
+    /// contents must equal those of the previous read, so that a half-written file is not applied. And they must not
+    /// have been tried already, unless they were rejected for a reason that may pass.
+    fn is_due(&self, raw_files: &FileContents) -> bool {
+        self.last.as_deref() == Some(raw_files)
+            && (self.tried.as_deref() != Some(raw_files) || self.may_be_accepted_later)
     }
 }
 
-/// The reloads of one group of files.
+/// Reads one group of files on a thread, after a signal or to check for changes, and tracks the result.
 #[derive(Debug)]
 pub(super) struct Reloader {
     group: Group,
@@ -180,15 +182,15 @@ pub(super) struct Reloader {
     /// When the next check for changes is due. `None` without `--reload-on-change`.
     watch_at: Option<Instant>,
     /// The thread of the last read, until it has ended.
-    reader: Option<JoinHandle<Reading>>,
+    reader: Option<JoinHandle<ReadResult>>,
     /// The cause of that read.
     trigger: Trigger,
     /// When `reader` times out. `None` if no read is running, or if it has already timed out.
     deadline: Option<Instant>,
-    /// The threads of earlier reads that still hang. Their outcomes are outdated.
-    abandoned: Vec<JoinHandle<Reading>>,
-    seen: Seen,
-    /// Why `seen.judged` was refused.
+    /// The threads of earlier reads that still hang. Their results will be ignored, because a newer read has started.
+    abandoned: Vec<JoinHandle<ReadResult>>,
+    history: ReadHistory,
+    /// Why the contents in `history.tried` were rejected. `None` if they were accepted.
     refusal: Option<String>,
     /// Why the latest read is overdue, if it is: it has timed out, or its thread could not be started.
     overdue_reason: Option<String>,
@@ -204,7 +206,7 @@ impl Reloader {
             trigger: Trigger::Signal,
             deadline: None,
             abandoned: Vec::new(),
-            seen: Seen::default(),
+            history: ReadHistory::default(),
             refusal: None,
             overdue_reason: None,
         }
@@ -220,8 +222,11 @@ impl Reloader {
     }
 
     /// The names of the affected files, if the last reload has failed or a read hangs.
-    fn failed(&self, settings: &Settings) -> Option<String> {
-        self.overdue_reason.as_ref().or(self.refusal.as_ref()).map(|problem| self.group.files_with(problem, settings))
+    fn failed_files(&self, settings: &Settings) -> Option<String> {
+        self.overdue_reason
+            .as_ref()
+            .or(self.refusal.as_ref())
+            .map(|problem| self.group.affected_files(problem, settings))
     }
 
     /// The time until [`advance`](Self::advance) must be called again. `None` if no timer is running.
@@ -232,7 +237,8 @@ impl Reloader {
         }
     }
 
-    /// Begins a read that is due, and passes the contents of a finished one to `apply`. Never blocks.
+    /// Starts a read if one is due. If a read has finished with contents to apply, passes them to `apply`. Never
+    /// blocks.
     pub(super) fn advance(
         &mut self,
         settings: &mut Settings,
@@ -240,33 +246,34 @@ impl Reloader {
     ) {
         if let Some(reader) = self.reader.take_if(|it| it.is_finished()) {
             (self.deadline, self.overdue_reason) = (None, None);
-            self.watch_in(WATCH_INTERVAL);
-            self.conclude(reader.join().expect("reading does not panic"), |reload| apply(reload, settings));
+            self.schedule_check(WATCH_INTERVAL);
+            self.finish_read(reader.join().expect("reading does not panic"), |reload| apply(reload, settings));
         }
         if self.deadline.take_if(|at| *at <= system::now()).is_some() {
-            // Double the wait before a timed-out read is replaced by a new one. A read that is merely slow then
-            // eventually gets enough time to finish.
-            self.watch_in(TIMEOUT * (1 << self.abandoned.len().min(MAX_WATCH_THREADS)));
+            // The next check for changes will abandon this read and start another. Double the delay before that check
+            // for each thread that already hangs, so that a read that is merely slow eventually gets enough time to
+            // finish.
+            self.schedule_check(TIMEOUT * (1 << self.abandoned.len().min(MAX_WATCH_THREADS)));
             self.note_overdue(format!("reading the files has not finished within {TIMEOUT:?}"));
         }
         // A signal replaces a running check for changes, because that check may have read the files before they were
         // changed.
         if self.is_requested && (self.deadline.is_none() || self.trigger == Trigger::Change) {
-            self.begin(Trigger::Signal, settings);
+            self.start_read(Trigger::Signal, settings);
         }
         if self.deadline.is_none() && self.watch_at.is_some_and(|at| at <= system::now()) {
-            self.watch_in(WATCH_INTERVAL);
-            self.begin(Trigger::Change, settings);
+            self.schedule_check(WATCH_INTERVAL);
+            self.start_read(Trigger::Change, settings);
         }
     }
 
     /// Schedules the next check for changes after `time`. Does nothing without `--reload-on-change`.
-    fn watch_in(&mut self, time: Duration) {
+    fn schedule_check(&mut self, time: Duration) {
         self.watch_at = self.watch_at.map(|_| system::now() + time);
     }
 
     /// Starts a thread that reads the files. Does nothing while too many earlier threads hang.
-    fn begin(&mut self, trigger: Trigger, settings: &Settings) {
+    fn start_read(&mut self, trigger: Trigger, settings: &Settings) {
         let (max_threads, max_bytes) = match trigger {
             Trigger::Signal => (MAX_THREADS, u64::MAX),
             Trigger::Change => (MAX_WATCH_THREADS, MAX_WATCHED_BYTES),
@@ -277,11 +284,11 @@ impl Reloader {
         }
         (self.is_requested, self.trigger, self.deadline) = (false, trigger, None);
         self.abandoned.extend(self.reader.take());
-        let (group, settings, seen) = (self.group.clone(), settings.clone(), self.seen.clone());
+        let (group, settings, history) = (self.group.clone(), settings.clone(), self.history.clone());
         let read = move || {
-            let copies = Arc::new(FileContents::read(group.files(&settings), max_bytes));
-            let is_due = trigger == Trigger::Signal || seen.is_due(&copies);
-            Reading { outcome: is_due.then(|| group.parse(&copies, &settings)), copies }
+            let raw_files = Arc::new(FileContents::read(group.files(&settings), max_bytes));
+            let is_due = trigger == Trigger::Signal || history.is_due(&raw_files);
+            ReadResult { outcome: is_due.then(|| group.parse(&raw_files, &settings)), raw_files }
         };
         match thread::Builder::new().name("reload".to_owned()).spawn(read) {
             Ok(reader) => (self.reader, self.deadline) = (Some(reader), Some(system::now() + TIMEOUT)),
@@ -291,25 +298,30 @@ impl Reloader {
 
     /// Applies the result of a finished read. Logs an error, unless a check for changes has already logged the same
     /// error for the same contents.
-    fn conclude(&mut self, Reading { copies, outcome }: Reading, apply: impl FnOnce(Reload) -> Result<(), String>) {
-        let is_first = self.seen.last.replace(Arc::clone(&copies)).is_none();
-        // The first check may find a file that is not regular, such as a pipe. It was read at startup and cannot be
-        // read again. Do not report that as a failure until a file of this group changes.
-        if is_first && outcome.is_none() && copies.source().is_err() {
-            self.seen.judged = Some(Arc::clone(&copies));
+    fn finish_read(
+        &mut self,
+        ReadResult { raw_files, outcome }: ReadResult,
+        apply: impl FnOnce(Reload) -> Result<(), String>,
+    ) {
+        let is_first = self.history.last.replace(Arc::clone(&raw_files)).is_none();
+        // The first check may find something other than a regular file, such as a pipe, which was read at startup and
+        // cannot be read again. Do not report that as a failure until a file of this group changes.
+        if is_first && outcome.is_none() && raw_files.source().is_err() {
+            self.history.tried = Some(Arc::clone(&raw_files));
         }
         let Some(outcome) = outcome else { return };
         let (trigger, earlier, is_valid) = (self.trigger, self.refusal.take(), outcome.is_ok());
         let skips_if_unchanged = trigger == Trigger::Change && earlier.is_none();
         let apply = |contents| apply(Reload { contents, trigger, skips_if_unchanged });
         self.refusal = outcome.and_then(|contents| contents.map_or(Ok(()), apply)).err();
-        let is_retry = trigger == Trigger::Change && self.seen.judged.as_ref() == Some(&copies);
+        let is_retry = trigger == Trigger::Change && self.history.tried.as_ref() == Some(&raw_files);
         if let Some(problem) = &self.refusal
             && !(is_retry && self.refusal == earlier)
         {
             self.warn(problem);
         }
-        (self.seen.judged, self.seen.may_be_accepted_later) = (Some(copies), is_valid && self.refusal.is_some());
+        (self.history.tried, self.history.may_be_accepted_later) =
+            (Some(raw_files), is_valid && self.refusal.is_some());
     }
 
     /// Records that a read has timed out or could not start. Logs that for every signal, but only once for a series of
@@ -333,10 +345,10 @@ impl Reloader {
 }
 
 impl Reload {
-    /// Applies new certificates or passwords. Must not be called for new users, which [`Reloads::advance`] applies.
+    /// Applies new certificates or passwords. Must not be called for new users, which [`Reloaders::advance`] applies.
     ///
-    /// `usage` holds this member's address and whether it has peers, against which a new certificate is checked. It is
-    /// `None` while the server is not a member yet.
+    /// A new certificate is checked against `usage`, which holds this member's address and whether it has peers.
+    /// `usage` is `None` while the server is not a member yet.
     pub(super) fn apply(
         self,
         settings: &mut Settings,
@@ -350,7 +362,7 @@ impl Reload {
                 return;
             }
             new.iter().flat_map(Password::warnings).for_each(|warning| warn!("{warning}"));
-            let changes = list_if([
+            let changes = describe_changes_if([
                 (after.iter().any(|text| !before.contains(text)), "a password is new"),
                 (before.iter().any(|text| !after.contains(text)), "a password is removed"),
                 (before.first() != after.first(), "the first password has changed"),
@@ -364,13 +376,13 @@ impl Reload {
                 if skips_if_unchanged && changes.iter().all(|(applies, _)| !applies) {
                     return Ok(());
                 }
-                // Postpone a certificate that is not valid yet, but only for a detected change, which is retried. A
-                // signal is not retried, so it must take effect now.
+                // Postpone a certificate that is not valid yet if a check for changes has found it, because later
+                // checks will try it again. A reload after SIGHUP is not retried, so it must take effect now.
                 if trigger == Trigger::Change {
-                    tls.check_is_due(&new, files)?;
+                    tls.check_not_premature(&new, files)?;
                 }
                 tls.adopt(new, usage)?;
-                info!("{trigger}: reloaded the TLS files for new connections; {}", list_if(changes));
+                info!("{trigger}: reloaded the TLS files for new connections; {}", describe_changes_if(changes));
             }
             Contents::Passwords(new) => {
                 note_passwords("--listen", settings.password.as_slice(), std::slice::from_ref(&new));
@@ -380,15 +392,15 @@ impl Reload {
                 note_passwords("--listen-standalone", &settings.standalone_passwords, &new);
                 settings.standalone_passwords = new;
             }
-            Contents::Users(_) => unreachable!("new users are applied by `Reloads::advance`"),
+            Contents::Users(_) => unreachable!("new users are applied by `Reloaders::advance`"),
         }
         Ok(())
     }
 }
 
-/// The reloads of all files of a running server.
+/// The reloaders of a running server, one for each group of files.
 #[derive(Debug)]
-pub(super) struct Reloads {
+pub(super) struct Reloaders {
     reloaders: Vec<Reloader>,
     /// A shared handle: new certificates take effect for both incoming and outgoing connections.
     tls: Option<Tls>,
@@ -396,11 +408,11 @@ pub(super) struct Reloads {
     links: Arc<Mutex<Links>>,
 }
 
-impl Reloads {
-    pub(super) fn new(tls: Option<Tls>, users: Option<PathBuf>, links: Arc<Mutex<Links>>) -> Reloads {
+impl Reloaders {
+    pub(super) fn new(tls: Option<Tls>, users: Option<PathBuf>, links: Arc<Mutex<Links>>) -> Reloaders {
         let groups =
             [Group::Tls, Group::Passwords, Group::StandalonePasswords].into_iter().chain(users.map(Group::Users));
-        Reloads { reloaders: groups.map(Reloader::new).collect(), tls, links }
+        Reloaders { reloaders: groups.map(Reloader::new).collect(), tls, links }
     }
 
     pub(super) fn watch(&mut self, settings: &Settings) {
@@ -443,19 +455,24 @@ impl Reloads {
         if let Some((users, trigger)) = users {
             replace_users(users, trigger, shared, output);
         }
-        shared.metrics.failed_reloads = self.reloaders.iter().filter_map(|it| it.failed(&shared.settings)).collect();
+        shared.metrics.failed_reloads =
+            self.reloaders.iter().filter_map(|it| it.failed_files(&shared.settings)).collect();
     }
 }
 
-fn list(changes: &[String]) -> String {
+/// Joins descriptions of changes for a log line.
+fn describe_changes(changes: &[String]) -> String {
     match changes {
         [] => "nothing has changed".to_owned(),
         _ => excerpt(&changes.join(", "), MAX_LISTED_CHARS),
     }
 }
 
-fn list_if(changes: impl IntoIterator<Item = (bool, &'static str)>) -> String {
-    list(&Vec::from_iter(changes.into_iter().filter(|(applies, _)| *applies).map(|(_, what)| what.to_owned())))
+/// Like [`describe_changes`], but includes only the descriptions that are paired with `true`.
+fn describe_changes_if(changes: impl IntoIterator<Item = (bool, &'static str)>) -> String {
+    describe_changes(&Vec::from_iter(
+        changes.into_iter().filter(|(applies, _)| *applies).map(|(_, what)| what.to_owned()),
+    ))
 }
 
 /// Replaces the users, and applies their new permissions to the open connections.
@@ -486,7 +503,12 @@ pub(super) fn replace_users(users: Users, trigger: Trigger, shared: &mut Shared,
     }
     closing.iter().for_each(|id| connections.monitors.remove(*id, Connections::index_of(*id)));
     let changes = connections.users.as_ref().map(|earlier| users.changes_since(earlier)).unwrap_or_default();
-    info!("{trigger}: users: {}; {}; connections to close: {}", users.names().len(), list(&changes), closing.len());
+    info!(
+        "{trigger}: users: {}; {}; connections to close: {}",
+        users.names().len(),
+        describe_changes(&changes),
+        closing.len()
+    );
     connections.users = Some(users);
 }
 
@@ -496,18 +518,18 @@ mod tests {
     use std::sync::mpsc::{Sender, channel};
 
     /// A reader that hangs until the sender is dropped.
-    fn hanging() -> (Sender<()>, JoinHandle<Reading>) {
+    fn hanging() -> (Sender<()>, JoinHandle<ReadResult>) {
         let (sender, receiver) = channel();
         (
             sender,
-            thread::spawn(move || Reading {
+            thread::spawn(move || ReadResult {
                 outcome: receiver.recv().ok().and(None),
-                copies: Arc::new(FileContents::read([], 0)),
+                raw_files: Arc::new(FileContents::read([], 0)),
             }),
         )
     }
 
-    fn await_end(reader: &JoinHandle<Reading>) {
+    fn await_end(reader: &JoinHandle<ReadResult>) {
         while !reader.is_finished() {
             thread::yield_now();
         }
@@ -517,8 +539,8 @@ mod tests {
         reloader.advance(&mut Settings::with("", None), |_, _| Ok(()));
     }
 
-    fn failed(reloader: &Reloader) -> Option<String> {
-        reloader.failed(&Settings::with("", None))
+    fn failed_files(reloader: &Reloader) -> Option<String> {
+        reloader.failed_files(&Settings::with("", None))
     }
 
     /// Lets a watching reloader read once, without its pause. Returns the number of users that it has passed on.
@@ -564,7 +586,7 @@ mod tests {
         let mut reloader = Reloader::new(Group::Users(file.path().to_owned()));
         let steps = [false, false, false, true, true].map(|is_accepted| {
             let applied = if is_accepted { Ok(()) } else { Err("not yet".to_owned()) };
-            (search(&mut reloader, applied, || ()).is_some(), failed(&reloader).is_some())
+            (search(&mut reloader, applied, || ()).is_some(), failed_files(&reloader).is_some())
         });
         assert_eq!(steps, [(false, false), (true, true), (true, true), (true, false), (false, false)]);
     }
@@ -591,7 +613,7 @@ mod tests {
             ("\"/ca\" is not a regular file", "/ca"),
             ("reading the files has not finished within 5s", "/tls or /tls.key or /ca"),
         ] {
-            assert_eq!(Group::Tls.files_with(problem, &settings), files, "{problem}");
+            assert_eq!(Group::Tls.affected_files(problem, &settings), files, "{problem}");
         }
     }
 
@@ -610,7 +632,7 @@ mod tests {
         let settings = Settings::with(&options, None);
         let groups = [Group::Tls, Group::Passwords, Group::StandalonePasswords, Group::Users("a\nb".into())];
         let expected = ["", &format!("{first} or {second}"), &standalone, "a\u{fffd}b"];
-        assert_eq!(groups.map(|group| group.files_with("", &settings)), expected);
+        assert_eq!(groups.map(|group| group.affected_files("", &settings)), expected);
     }
 
     #[test]
@@ -630,7 +652,7 @@ mod tests {
             assert_eq!(reloader.deadline.map(|at| (at - before).as_millis()), Some(5_000));
             await_end(reloader.reader.as_ref().expect("it has begun"));
             reloader.advance(&mut Settings::with("", None), |_, _| applied);
-            assert_eq!(failed(&reloader), has_failed.then(|| file.display().to_string()), "{text}");
+            assert_eq!(failed_files(&reloader), has_failed.then(|| file.display().to_string()), "{text}");
             assert!(reloader.reader.is_none() && reloader.deadline.is_none(), "one signal causes one reload");
         }
     }
@@ -640,14 +662,14 @@ mod tests {
         let ((sender, reader), mut reloader) = (hanging(), Reloader::new(Group::Users("users".into())));
         (reloader.reader, reloader.deadline) = (Some(reader), Some(system::now() + Duration::from_millis(1)));
         advance(&mut reloader);
-        assert_eq!(failed(&reloader), None);
+        assert_eq!(failed_files(&reloader), None);
         reloader.deadline = Some(system::now());
         advance(&mut reloader);
-        assert_eq!((failed(&reloader).as_deref(), reloader.deadline), (Some("users"), None));
+        assert_eq!((failed_files(&reloader).as_deref(), reloader.deadline), (Some("users"), None));
         drop(sender);
         await_end(reloader.reader.as_ref().expect("it is still awaited"));
         advance(&mut reloader);
-        assert_eq!(failed(&reloader), None);
+        assert_eq!(failed_files(&reloader), None);
     }
 
     #[test]
@@ -669,8 +691,8 @@ mod tests {
 
     #[test]
     fn the_list_of_changes_is_bounded() {
-        assert_eq!(list_if([(false, "a")]), "nothing has changed");
-        assert_eq!(list_if([(true, "a"), (false, "b"), (true, "c")]), "a, c");
-        assert_eq!(list(&["x".repeat(2_001)]), "x".repeat(2_000) + "…");
+        assert_eq!(describe_changes_if([(false, "a")]), "nothing has changed");
+        assert_eq!(describe_changes_if([(true, "a"), (false, "b"), (true, "c")]), "a, c");
+        assert_eq!(describe_changes(&["x".repeat(2_001)]), "x".repeat(2_000) + "…");
     }
 }

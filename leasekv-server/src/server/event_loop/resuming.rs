@@ -1,7 +1,7 @@
 //! Resumes read requests that were paused for backpressure.
 //!
 //! The [member](crate::member::Member), this server's state machine, pauses a client's read requests while there is no
-//! buffer space for their replies. They continue once the client has received enough of its earlier replies.
+//! buffer space for their replies. The requests continue once the client has received enough of its earlier replies.
 
 use crate::member::ConnectionId;
 use crate::server::session::connections::{Connection, Connections};

@@ -41,7 +41,8 @@ use leasekv::disk::Failure;
 ///
 /// If the server cannot start, or its disk fails.
 pub fn run_server(settings: Settings, safeguards: Safeguards, users: Option<UsersFile>) -> Result<(), Fatal> {
-    // Warn if the previous start ended while it was replaying a log entry, because that may happen again.
+    // Warn if the previous process died while it was replaying a log entry at startup, because the same entry may crash
+    // this process too.
     marker::warning(&settings).iter().for_each(|warning| warn!("{warning}"));
     if users.is_some() && settings.password.is_none() {
         return Err(format!(
@@ -144,8 +145,8 @@ fn start(
     if has_peers && let Some((limit, max_memory)) = memory_limit.zip(settings.max_memory) {
         machine::low_limit_warning(limit, max_memory).inspect(|warning| warn!("{warning}"));
     }
-    // This server has joined earlier, but has received nothing from the leader. It may have joined with a wrong
-    // address, so it sends its current address to the cluster.
+    // If this server joined in an earlier run but has received nothing from the leader, it may have joined with a wrong
+    // address. So it sends its current address to the cluster.
     if has_joined && !settings.join.is_empty() && node.awaits_first_entry() {
         asking::announce(&settings, &node).map_err(Fatal::no_thread)?;
     }

@@ -17,6 +17,7 @@ use leasekv::consensus::Time;
 /// The longest wait for pending replies at shutdown.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The progress of a graceful shutdown.
 #[derive(Debug, Default)]
 pub(super) struct Shutdown {
     /// `None` until a shutdown is requested.
@@ -45,8 +46,11 @@ impl Shutdown {
             }
             return false;
         };
-        // Do not wait for a handover if no voter could take over and no request is pending. Do not wait for clients
-        // that are blocked in a command such as `BLPOP` either, because they may never get a reply.
+        // The shutdown is complete when two conditions hold:
+        // - The member has answered its requests and handed over any leadership. This is not required if no voter could
+        //   take over and no request is pending.
+        // - Every connection has been sent all its replies. Commands such as `BLPOP` that are still blocked do not
+        //   count, because they may never get a reply.
         let is_done = (node.member.has_resigned() || has_lost_other_voters(node) && !node.member.has_requests())
             && shared
                 .connections

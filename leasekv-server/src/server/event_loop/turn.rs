@@ -26,7 +26,7 @@ use super::input::Input;
 use super::inquiry::Inquiry;
 use super::output::Output;
 use super::ports::Ports;
-use super::reloading::Reloads;
+use super::reloading::Reloaders;
 use super::shutdown::{Ending, Shutdown};
 use super::tokens::{FIRST_CONNECTION, FIRST_LINK, HTTP, LISTENER, SIGNALS, STANDALONE, WAKER};
 use super::{clients, members, resuming};
@@ -64,7 +64,7 @@ pub(crate) struct Server {
     /// For a single server, polls the other addresses in `--members` to detect a split brain. `None` if that is not
     /// needed.
     inquiry: Option<Inquiry>,
-    reloads: Reloads,
+    reloaders: Reloaders,
     shutdown: Shutdown,
     turn: Turn,
 }
@@ -74,14 +74,14 @@ pub(crate) struct Server {
 struct Turn {
     /// When this turn polled the sockets. Input that arrived later may not have been read yet.
     polled_at: Time,
-    /// The last known leader before the step.
+    /// The last known leader before this turn's `Step` phase.
     old_leader: Option<Id>,
     /// Whether the last complete turn took [`LONG_TURN`] or longer.
     was_long: bool,
 }
 
 /// The phases of a turn, in order. `Input` waits up to `pause` for events. The phases are separate calls so that the
-/// simulation can run other events between them.
+/// simulation in the unit tests can run other events between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Input { pause: Duration },
@@ -124,9 +124,11 @@ impl Server {
         shared.metrics.tls.clone_from(&tls);
         // Commands that were replayed from the log at startup must not show in the statistics.
         shared.metrics.reset_all(&shared.node, &shared.connections);
-        // Clear the flag that a snapshot has made subscribers miss messages. There are no subscribers yet.
+        // Loading a snapshot sets a flag which says that subscribers may have missed messages. Clear the flag, because
+        // there are no subscribers yet.
         shared.node.member.take_skipped();
-        // Let the member pause reads whose replies do not fit into the buffers. `resuming` continues them.
+        // Let the member pause read requests whose replies do not fit into the buffers. The module `resuming` continues
+        // them.
         shared.node.member.allow_pauses();
         ports.update_standalone(&mut shared, &mut output);
         Ok(Server {
@@ -139,7 +141,7 @@ impl Server {
             waiters: Waiters::default(),
             housekeeping,
             inquiry,
-            reloads: Reloads::new(tls, users_path, Arc::clone(&links)),
+            reloaders: Reloaders::new(tls, users_path, Arc::clone(&links)),
             links,
             shutdown: Shutdown::default(),
             turn: Turn::default(),
@@ -154,7 +156,7 @@ impl Server {
                 self.wait(events, pause);
                 self.begin_turn();
                 self.handle_events(events);
-                self.reloads.advance(&mut self.shared, &mut self.output);
+                self.reloaders.advance(&mut self.shared, &mut self.output);
                 self.read_input();
                 Ok(Some(Phase::Step))
             }
@@ -181,6 +183,7 @@ impl Server {
         }
     }
 
+    /// Waits up to `pause` for socket events, and stores them in `events`.
     fn wait(&mut self, events: &mut Events, pause: Duration) {
         let mut result = self.ports.poll.poll(events, Some(pause));
         // SIGSTOP followed by SIGCONT interrupts the poll without returning events. Poll again, or the messages that
@@ -200,7 +203,7 @@ impl Server {
         self.turn.polled_at = self.shared.node.now();
     }
 
-    /// Passes each event to the part that it concerns.
+    /// Dispatches each event by its token: to a listener, the signal handling, a link or an accepted connection.
     fn handle_events(&mut self, events: &Events) {
         // Handle the listeners last. A new connection may evict another one and reuse its token, and must not receive
         // the events that were meant for the evicted one.
@@ -232,13 +235,13 @@ impl Server {
         let requested = self.signals.take();
         self.shared.is_shutdown_requested |= requested.shutdown || earlier.shutdown;
         if requested.reload || earlier.reload {
-            self.reloads.request();
+            self.reloaders.request();
         }
     }
 
     /// From now on, reloads files when they change.
     pub(super) fn watch_files(&mut self) {
-        self.reloads.watch(&self.shared.settings);
+        self.reloaders.watch(&self.shared.settings);
     }
 
     /// Replaces the users as a reload would, but without reading a file or starting a thread.
@@ -277,7 +280,7 @@ impl Server {
         }
     }
 
-    /// Lets the member process the input, and its timeouts.
+    /// Lets the member process this turn's input and any timeouts that have expired.
     fn step(&mut self) -> Result<(), Failure> {
         self.inquiry.take_if(|inquiry| inquiry.advance(&mut self.shared));
         self.turn.old_leader = self.shared.node.known_leader();
@@ -311,7 +314,7 @@ impl Server {
         }
         ports.update_standalone(shared, output);
 
-        // Publish a change of the leader on Sentinel's channels.
+        // If the leader has changed, publish that on the Pub/Sub channels on which Redis Sentinel announces a failover.
         if let Some(before) = turn.old_leader.filter(|leader| *leader != shared.node.leader()) {
             channels::announce(before, shared);
         }
@@ -362,7 +365,7 @@ impl Server {
             self.inquiry.as_ref().and_then(Inquiry::deadline),
         ];
         let next = deadlines.into_iter().flatten().fold(self.housekeeping.next_tick, Time::min);
-        let pauses = self.reloads.time_until_due().into_iter().chain(self.output.lingering.pause());
+        let pauses = self.reloaders.time_until_due().into_iter().chain(self.output.lingering.pause());
         pauses.fold(next.since(now), Duration::min)
     }
 

@@ -27,7 +27,7 @@ use crate::redis::statistics::audit::Audit;
 use crate::redis::{Limits, Parser};
 use crate::server::config::fatal::Fatal;
 use crate::server::config::settings::{Password, Settings};
-use crate::server::process::node::FIRST_START;
+use crate::server::process::node::FIRST_START_GRACE;
 use crate::server::process::stream::{Output, Stream};
 use crate::server::process::system::{self, Event, Events, Poll, TcpListener, bind, listen};
 use crate::server::process::tls::Tls;
@@ -128,8 +128,8 @@ pub(super) fn wait_for_identity(
     }
     // Reserve the address of `--listen-standalone` without listening, so that a conflict is reported before the wait.
     let _reserved = settings.listen_standalone.map(|mut address| Port::bind(&mut address)).transpose()?;
-    // This is `Some` if the directory only looks empty (see `has_history`). The server may then join a cluster, but
-    // must not bootstrap one.
+    // `refusal` is the reason why this server must not bootstrap a cluster, if there is one: the directory looks empty,
+    // but still holds older data (see `WaitLoop::has_history`). The server may still join a cluster.
     let refusal = identity::refusal_to_found(&settings.data);
     wait_loop.has_history = refusal.is_some();
     if let Some(refusal) = &refusal {
@@ -189,7 +189,8 @@ struct WaitLoop {
     /// subdirectory that keeps snapshots and log files for recovery. The server must then not report itself as empty,
     /// or the others could bootstrap a new cluster without that data.
     has_history: bool,
-    /// The servers that have asked to join this one. They are recorded to explain why both sides are waiting.
+    /// The servers that have asked to join this server's cluster, which does not exist yet. They are recorded so that
+    /// the reason for the wait can explain that both sides are waiting for each other.
     joiners: Joiners,
     /// Logs failed logins.
     audit: Audit,
@@ -266,7 +267,7 @@ impl WaitLoop {
             }
             // Waiting is normal while the servers of a new cluster are being started. Only a long wait causes a
             // warning.
-            if level == Level::Info && started.elapsed() >= FIRST_START {
+            if level == Level::Info && started.elapsed() >= FIRST_START_GRACE {
                 level = Level::Warn;
                 warn!("not ready: {}", self.reason);
             }
@@ -434,8 +435,8 @@ fn reply(
         [_, _] if is("AUTH") => "-CLUSTERDOWN this server is no member yet".to_owned(),
         _ if !*is_authenticated => "-NOAUTH Authentication required.".to_owned(),
         [] if is("PING") => "+PONG".to_owned(),
-        // This server must not report itself as empty. Reply with an error instead of a new kind of state, because
-        // servers of every release react to this error by waiting and showing its text.
+        // This server must not report itself as empty. Older releases would not understand a new reply to `STATE`. So
+        // reply with this error, to which servers of every release react by waiting and showing its text.
         _ if is(COMMAND) && has_history => {
             format!("-{TRY_AGAIN}its files were removed, but its history has data. Its log says what to do")
         }

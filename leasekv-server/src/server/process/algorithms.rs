@@ -1,7 +1,8 @@
 //! Detects algorithms in a certificate chain that ring, the cryptography library, cannot verify.
 //!
 //! This is only used for better error messages. rustls reports some unsupported algorithms as a bad signature or an
-//! unknown issuer, and others as a list of hexadecimal identifiers. Neither shows the operator what to change.
+//! unknown issuer, and others as a list of hexadecimal identifiers. Neither kind of message shows the operator what to
+//! change.
 //!
 //! *Authorities* are the CA certificates in `--tls-ca`. A `chain` is this server's certificate, followed by its
 //! intermediate certificates.

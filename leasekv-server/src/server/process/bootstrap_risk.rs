@@ -16,7 +16,8 @@ pub(crate) const FIELD: &str = "bootstrap_warning";
 /// voter, `--members` must list the learners instead, because they are the only other servers with the data.
 pub(crate) fn warning(settings: &Settings, node: &Node) -> Option<String> {
     let (member, own) = (&node.member, node.peers.own_address());
-    // A learner with `--members` is still catching up, so its configuration may be outdated.
+    // `--join` is always safe. A learner with `--members` gets no warning either: it is still catching up, so its Raft
+    // configuration may be outdated.
     if !settings.join.is_empty() || !settings.members.is_empty() && !member.is_voter() {
         return None;
     }
@@ -25,7 +26,7 @@ pub(crate) fn warning(settings: &Settings, node: &Node) -> Option<String> {
     let seats = configuration.seats.iter().filter(|(_, seat)| seat.is_voter || member.is_sole_voter());
     let mut addresses: Vec<&str> =
         seats.filter(|(id, _)| **id != member.id()).map(|(_, seat)| &*seat.address).collect();
-    // It is not enough to list the addresses in `--peers`. With that option, a majority of empty servers bootstraps a
+    // It is not enough to list the addresses in `--peers`. With `--peers`, a majority of empty servers bootstraps a
     // cluster without waiting for the rest.
     if addresses.iter().all(|address| settings.members.iter().any(|listed| listed == address)) {
         return None;

@@ -43,11 +43,11 @@ type Answers = Mutex<BTreeMap<Question, String>>;
 
 /// The latest checkpoints, oldest first.
 #[derive(Debug, Default)]
-pub struct Checkpoints(VecDeque<Kept>);
+pub struct Checkpoints(VecDeque<Handle>);
 
 /// The event loop's handle to a checkpoint. Dropping it ends the thread, which frees the keys.
 #[derive(Debug)]
-struct Kept {
+struct Handle {
     id: u64,
     index: Index,
     questions: SyncSender<Question>,
@@ -59,7 +59,7 @@ impl Checkpoints {
     /// Keeps a checkpoint that the member has taken.
     pub fn add(&mut self, checkpoint: Checkpoint) {
         let Checkpoint { id, index, keys } = checkpoint;
-        self.0.retain(|kept| !kept.thread.is_finished());
+        self.0.retain(|handle| !handle.thread.is_finished());
         if self.0.len() == MAX_CHECKPOINTS {
             self.0.pop_front();
         }
@@ -67,7 +67,7 @@ impl Checkpoints {
         let shared = Arc::downgrade(&answers);
         let thread = std::thread::Builder::new().name("checkpoint".to_owned());
         match thread.spawn(move || answer(&keys, &asked, &shared)) {
-            Ok(thread) => self.0.push_back(Kept { id, index, questions, answers, thread }),
+            Ok(thread) => self.0.push_back(Handle { id, index, questions, answers, thread }),
             Err(error) => warn!("cannot keep a checkpoint: {error}"),
         }
     }
@@ -75,27 +75,27 @@ impl Checkpoints {
     /// Returns the log index of the checkpoint `id`, and the result of the query if it has been computed. If it has
     /// not, the caller must repeat the query later. Returns `None` if there is no such checkpoint.
     pub(crate) fn ask(&self, id: u64, question: Question) -> Option<(Index, Option<String>)> {
-        let kept = self.0.iter().find(|kept| kept.id == id && !kept.thread.is_finished())?;
-        let answers = kept.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let handle = self.0.iter().find(|handle| handle.id == id && !handle.thread.is_finished())?;
+        let answers = handle.answers.lock().unwrap_or_else(PoisonError::into_inner);
         let answer = answers.get(&question).cloned();
         // Send the query even if its result is cached, because that restarts the thread's idle timeout.
-        let _ = kept.questions.try_send(question);
-        Some((kept.index, answer))
+        let _ = handle.questions.try_send(question);
+        Some((handle.index, answer))
     }
 
     pub(crate) fn remove(&mut self, id: u64) {
-        self.0.retain(|kept| kept.id != id);
+        self.0.retain(|handle| handle.id != id);
     }
 }
 
-/// The thread of one checkpoint. Computes results until it has been idle for [`IDLE_TIMEOUT`] or its handle ([`Kept`])
-/// is dropped.
+/// The thread of one checkpoint. Computes results until it has been idle for [`IDLE_TIMEOUT`] or its handle
+/// ([`Handle`]) is dropped.
 fn answer(keys: &Frozen, questions: &Receiver<Question>, answers: &Weak<Answers>) {
     machine::lower_thread_priority();
     let is_wanted = || answers.strong_count() > 0;
-    let mut known = BTreeMap::new();
+    let mut cached = BTreeMap::new();
     while let Ok(question) = questions.recv_timeout(IDLE_TIMEOUT) {
-        if known.contains_key(&question) {
+        if cached.contains_key(&question) {
             continue;
         }
         let text = match &question {
@@ -105,11 +105,12 @@ fn answer(keys: &Frozen, questions: &Receiver<Question>, answers: &Weak<Answers>
         let Some(answers) = answers.upgrade() else {
             return;
         };
-        if known.len() == MAX_ANSWERS {
-            known.pop_last();
+        // `Summary` sorts first, so this drops a list of keys and keeps the summary.
+        if cached.len() == MAX_ANSWERS {
+            cached.pop_last();
         }
-        known.insert(question, text);
-        let copy = known.clone();
+        cached.insert(question, text);
+        let copy = cached.clone();
         *answers.lock().unwrap_or_else(PoisonError::into_inner) = copy;
     }
 }

@@ -19,13 +19,14 @@ use crate::redis::types::rows::field_deadline;
 use crate::redis::{Frozen, unpack};
 use crate::server::storage::replay::skipping::quoted;
 
+/// The number of buckets into which the keys are grouped.
 pub(crate) const BUCKETS: usize = 4_096;
 /// The maximum number of keys that [`list`] returns.
 pub(crate) const MAX_LISTED: usize = 50_000;
 /// The keys are read in their snapshot encoding, in chunks of about this many bytes.
 const CHUNK_BYTES: usize = 1 << 18;
 
-/// The pseudo database number of function libraries.
+/// Function libraries belong to no database, so they are hashed with this number in place of a database's.
 const LIBRARIES: usize = usize::MAX;
 
 /// A key whose value is being hashed.
@@ -92,7 +93,8 @@ pub(crate) fn list(keys: &Frozen, buckets: &[usize], is_wanted: impl Fn() -> boo
 /// fields are left out of their key's digest.
 fn each_key(keys: &Frozen, is_wanted: impl Fn() -> bool, mut visit: impl FnMut(&Key)) {
     let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
-    let (mut next, mut now_ms, mut open) = (0, None, None::<Key>);
+    // `next` is the position of the next chunk, and `current_key` is the key whose records are being hashed.
+    let (mut next, mut now_ms, mut current_key) = (0, None, None::<Key>);
     while next < keys.end_number() && is_wanted() {
         let (chunk, after) = keys.encode_chunk(next, CHUNK_BYTES);
         next = after;
@@ -119,16 +121,16 @@ fn each_key(keys: &Frozen, is_wanted: impl Fn() -> bool, mut visit: impl FnMut(&
                         continue;
                     }
                     // A large collection spans several records, so a key is complete only when the next key begins.
-                    if let Some(done) = open.take_if(|key| key.database != database || key.name != name) {
+                    if let Some(done) = current_key.take_if(|key| key.database != database || key.name != name) {
                         visit(&done);
                     }
-                    open.get_or_insert_with(|| Key::new(database, name, tag, expiry)).add(&rows);
+                    current_key.get_or_insert_with(|| Key::new(database, name, tag, expiry)).add(&rows);
                 }
                 _ => {}
             }
         }
     }
-    open.iter().for_each(visit);
+    current_key.iter().for_each(visit);
 }
 
 #[cfg(test)]

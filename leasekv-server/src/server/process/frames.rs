@@ -9,9 +9,10 @@
 //! 3. Each further frame holds a consensus message or, if the highest bit of the length is set, a [`StatusUpdate`]. A
 //!    status update reports facts that Raft does not track, such as whether the sender is low on disk space.
 //!
-//! The second highest bit marks a [`forwarding`] message. These messages carry the client requests that a follower
-//! passes on to the leader, and related traffic. They are sent only once the cluster uses version 5 or later of the log
-//! format. Between members of releases after 0.6.0, frames also have checksums (see `checksums.rs`).
+//! If the second highest bit of the length is set, the frame holds a [`forwarding`] message. These messages carry the
+//! client requests that a follower passes on to the leader, and related traffic. They are sent only once the cluster
+//! uses version 5 or later of the log format. If both members run a release after 0.6.0, all frames after the handshake
+//! also have checksums (see `checksums.rs`).
 //!
 //! If the handshake response ends with `PING_OFFER`, the connecting member may also send two frames without data,
 //! [`Frame::Ping`] and [`Frame::Busy`]. After the first ping, the peer sends single bytes back as acknowledgements (see
@@ -97,9 +98,10 @@ pub enum Frame {
 }
 
 impl Frame {
-    /// Whether the frame indicates that its sender receives this member's messages. Release 0.1.0 does not acknowledge
-    /// pings, so this is the only evidence that a connection to such a peer works. A Raft response counts as evidence.
-    /// So does a message from a leader that still hears from a quorum, which is what `!in_doubt` means.
+    /// Whether the frame is evidence that its sender receives this member's messages. Release 0.1.0 does not
+    /// acknowledge pings, so this is the only evidence that a connection to such a peer works. A Raft response counts
+    /// as evidence. So does a message from a leader that still hears from a quorum. (A leader sets `in_doubt` in its
+    /// messages if it suspects that it has lost its quorum.)
     pub fn is_answer(&self) -> bool {
         let Frame::Message(message) = self else {
             return false;
@@ -203,7 +205,8 @@ pub fn write_forwarded(message: &forwarding::Message, to: &mut Vec<u8>) {
     let start = to.len();
     write(to, |to| {
         encode(message, to);
-        // A parcel is a batch of forwarded requests. Its appendix holds data that older releases must ignore.
+        // A parcel is a batch of forwarded requests. Its appendix holds fields that were added later. They are encoded
+        // after the message, where older releases ignore them.
         if let forwarding::Message::Parcel(forwarding::Parcel { appendix: Some(appendix), .. }) = message {
             encode(appendix, to);
         }
@@ -389,6 +392,7 @@ fn next_checked<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8]>,
     Ok(Some(checksums::strip(frame)?))
 }
 
+/// Decodes a frame's length field, without the flags in its two highest bits.
 fn read_length(field: [u8; 4], max: usize) -> Result<usize, String> {
     match (u32::from_le_bytes(field) & !(STATUS_FLAG | FORWARDED_FLAG)) as usize {
         length if length > max => Err(format!("a frame has {length} bytes, but at most {max} are allowed")),

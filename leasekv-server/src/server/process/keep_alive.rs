@@ -9,8 +9,8 @@
 //! quickly as they would for an idle member. If only the event loop hangs, the thread stops sending after
 //! [`hang_timeout`].
 //!
-//! The keep-alives renew no lease, so safety does not depend on their timing. Turns can therefore be measured with a
-//! clock that stops while the machine is suspended.
+//! The keep-alives do not renew the leader's lease, so safety does not depend on their timing. Turns can therefore be
+//! measured with a clock that stops while the machine is suspended.
 //!
 //! The thread also distinguishes a long turn from a freeze of the whole process, such as a paused VM. During a long
 //! turn, the thread keeps running. So if neither the thread nor the event loop has run for `LONG_FREEZE` (5 s), the
@@ -30,14 +30,14 @@ use crate::member::Batch;
 use crate::member::forwarding::LONG_FREEZE;
 use leasekv::consensus::Envelope;
 
-/// A turn is long from this duration on. It equals the heartbeat interval.
+/// A turn counts as long once it has lasted this long. The value equals the heartbeat interval.
 pub const LONG_TURN: Duration = Duration::from_millis(100);
 /// The time between two keep-alives.
 const INTERVAL: Duration = Duration::from_millis(50);
 /// The time between two attempts to send, while a link has unsent bytes and its peer is reading them.
 const SENDING_INTERVAL: Duration = Duration::from_millis(2);
 /// The minimum of [`hang_timeout`]. `--max-request-time` does not interrupt a single ordinary command. So if that
-/// option is small, a healthy turn may take far longer than three times its value.
+/// option is small, a healthy turn may take far longer than three times the option's value.
 const MIN_HANG_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the keep-alives go on while the event loop waits for room in the disk's queue.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -83,6 +83,7 @@ impl State {
     }
 }
 
+/// The turn that the event loop is running.
 #[derive(Clone, Copy, Debug)]
 struct Turn {
     began: Instant,
@@ -90,7 +91,7 @@ struct Turn {
     timeout: Duration,
 }
 
-/// Locks a value that the event loop shares with the thread.
+/// Locks a value that the event loop shares with the keep-alive thread. Panics if the mutex is poisoned.
 pub fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().expect("no thread panics while it holds the lock")
 }
@@ -187,6 +188,7 @@ struct Watcher {
     links: Arc<Mutex<Links>>,
     /// When the next keep-alives are due.
     due_at: Instant,
+    /// The duty in the previous iteration. It is kept so that giving up is logged only once.
     last_duty: Duty,
 }
 
@@ -197,7 +199,8 @@ impl Watcher {
         let Some(state) = self.state.upgrade() else {
             return Pause::End;
         };
-        // Keep the lock while sending, so that no keep-alive follows the messages of a later turn.
+        // Hold the lock while sending. Otherwise the event loop could start another turn meanwhile, and an outdated
+        // keep-alive could be sent after that turn's messages.
         let mut state = lock(&state);
         state.note_running();
         let now = system::now();

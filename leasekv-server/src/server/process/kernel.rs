@@ -53,6 +53,7 @@ pub(crate) fn total_bytes() -> Option<u64> {
     read_size("/proc/meminfo", "MemTotal:")
 }
 
+/// Reads a line such as `VmRSS: 1234 kB` from a file in `/proc`, and returns the size in bytes.
 fn read_size(path: &str, name: &str) -> Option<u64> {
     let status = read_status(path)?;
     let size = status.lines().find_map(|line| line.strip_prefix(name))?;

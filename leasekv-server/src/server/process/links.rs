@@ -1,5 +1,5 @@
 //! Links: this member's outgoing connections to its peers. A link carries messages in one direction only, so each peer
-//! opens its own link back.
+//! opens its own link to this member.
 //!
 //! A broken link reconnects with exponential backoff. While a link is down or its buffer is full, messages are dropped.
 //! Raft tolerates that. An open link on which the peer acknowledges nothing counts as broken (see
@@ -7,7 +7,7 @@
 //!
 //! A peer's address may have changed, so a link tries up to three addresses, one after the other: the one that the peer
 //! has announced in its handshake, the one in the Raft configuration, and the one in `--peers`. A host name may resolve
-//! to several IP addresses, which are also tried one after the other. One pass over all of them is a *round*.
+//! to several IP addresses, which are also tried one after the other. One pass over all addresses is a *round*.
 //!
 //! Connection attempts have short timeouts, because after a partition a new attempt succeeds sooner than TCP's
 //! retransmissions would. A distant or overloaded peer might never answer that quickly. So every fourth round has
@@ -19,7 +19,7 @@
 //!
 //! A peer sends only two things back on a link: its *response* to the handshake, and an *acknowledgement* of each ping.
 //! Release 0.1.0 has no pings. For such a peer, a Raft message on the peer's own link stands in for the
-//! acknowledgement. The code calls that message an *echo*, and either sign of life an *answer*.
+//! acknowledgement. The code calls that message an *echo*. An *answer* is an acknowledgement or an echo.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -35,7 +35,7 @@ use mio::{Interest, Token};
 use super::checksums;
 use super::frames::{self, Hello};
 use super::liveness::{ANSWER_TIMEOUT, Outgoing};
-use super::node::{FIRST_START, Node};
+use super::node::{FIRST_START_GRACE, Node};
 use super::stream::{Output, Stream};
 use super::system::{self, Registry, TcpStream, Waker};
 use super::tls::{self, Tls};
@@ -50,9 +50,10 @@ use leasekv::id::Id;
 /// The limit for a link's send buffer. While it is exceeded, new messages are dropped.
 const MAX_WAITING_BYTES: usize = 64 << 20;
 /// The capacity that a link's buffer keeps when it is empty.
-const KEPT_BYTES: usize = 1 << 20;
-/// The pause before a broken link is opened again. It doubles each time that one of the peer's addresses has failed,
-/// which for a host name means all its IP addresses. The link pauses only at the end of a round.
+const IDLE_CAPACITY: usize = 1 << 20;
+/// The pause before a broken link is opened again. The backoff doubles each time that one of the peer's addresses has
+/// failed. A host name has failed once all its IP addresses have. The link waits for the backoff only at the end of a
+/// round.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// The upper limit for the reconnect backoff.
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
@@ -68,16 +69,17 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 /// busy.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// The extended timeout for a whole attempt. It applies in a round with long timeouts. It also applies if the peer has
-/// recently connected to this member: such a peer is running, so a late response only means that it is slow. The same
-/// duration defines how long a connection counts as recent.
+/// recently connected to this member: such a peer is running, so a late response only means that it is slow. Here,
+/// "recently" means within this same duration.
 const EXTENDED_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this many failed rounds over a peer's addresses, one round gets longer timeouts, because the peer may be far away.
+/// After this many failed rounds over a peer's addresses, one round gets longer timeouts, because the peer may be far
+/// away.
 const QUICK_ROUNDS: u8 = 3;
-/// The timeout for establishing the TCP connection in such a round. It allows for one retransmitted SYN: TCP sends the
-/// first after one second, and the next only after three.
+/// The timeout for establishing the TCP connection in a round with long timeouts. It allows for one retransmission of
+/// the SYN, which TCP sends after one second. The next retransmission would come only after three seconds.
 const LONG_CONNECT_TIMEOUT: Duration = Duration::from_millis(1_700);
 /// When the peer connects to this member, a pending attempt to reach that peer is restarted if it is at least this old.
-/// Its packets were probably lost before the network recovered.
+/// That attempt's packets were probably lost before the network recovered.
 const STALE_AFTER: Duration = Duration::from_millis(300);
 /// If a DNS lookup takes longer than this, the result of the previous lookup is used.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
@@ -91,11 +93,11 @@ pub struct Links {
     /// The lowest mio token that a link may use.
     first_token: usize,
     /// Fallback addresses of the other members, from the command-line option `--peers`.
-    hints: BTreeMap<Id, String>,
+    fallback_addresses: BTreeMap<Id, String>,
     registry: Registry,
     tls: Option<Tls>,
     cluster: u128,
-    own: Id,
+    own_id: Id,
     password: String,
     /// A channel for the results of address lookups, which run on separate threads.
     lookups: (Sender<Lookup>, Receiver<Lookup>),
@@ -116,12 +118,12 @@ struct Link {
     addresses: Vec<String>,
     /// The peer address that the link is using, or will try next.
     address: String,
-    /// The IP addresses of `address` that are left to try, the next one last.
+    /// The IP addresses of `address` that are left to try. They are taken from the end.
     untried: Vec<SocketAddr>,
     /// The host name that was last resolved successfully, and its IP addresses.
     found: Option<(String, Vec<SocketAddr>)>,
     /// The IP address at which the link was last open. It is tried first.
-    reached: Option<SocketAddr>,
+    last_reached: Option<SocketAddr>,
     is_looking_up: bool,
     /// Attempts that begin before this time get the [`EXTENDED_TIMEOUT`]. The time is set whenever the peer connects to
     /// this member.
@@ -141,7 +143,7 @@ struct Link {
     /// The last logged reason why the link cannot be opened.
     problem: String,
     /// The level at which `problem` was logged.
-    problem_level: Level,
+    logged_level: Level,
     /// The end of the grace period for a peer that has never taken part in the cluster, and may simply not have been
     /// started yet. Until then, failures that may be transient are logged as information and not as warnings. A refusal
     /// may also be retried after the short backoff, instead of [`REFUSED_BACKOFF`].
@@ -242,11 +244,11 @@ impl Links {
         Links {
             links: Vec::new(),
             first_token: first,
-            hints: settings.peers.clone(),
+            fallback_addresses: settings.peers.clone(),
             registry,
             tls,
             cluster: identity.cluster,
-            own: identity.id,
+            own_id: identity.id,
             password: password.map_or(String::new(), |password| password.text().to_owned()),
             lookups: channel(),
             wake,
@@ -273,7 +275,8 @@ impl Links {
         let gone = gone.map(|link| link.to).collect();
         for to in node.peers.ids() {
             let announced = node.peers.announced().find_map(|(id, address, _)| (id == to).then_some(address));
-            let all = [announced, node.address(to), self.hints.get(&to).map(String::as_str)];
+            let all = [announced, node.address(to), self.fallback_addresses.get(&to).map(String::as_str)];
+            // Keep this order of preference, but leave out missing addresses and duplicates.
             let addresses = (0..all.len()).filter_map(|at| all[at].filter(|_| !all[..at].contains(&all[at])));
             let Some(first) = addresses.clone().next() else {
                 continue;
@@ -284,7 +287,7 @@ impl Links {
                 let token = token.expect("the number of links fits into a token");
                 let mut link = Link::new(to, addresses.map(str::to_owned).collect(), token);
                 if !node.peers.has_met(to) {
-                    link.startup_grace_until = node.now() + FIRST_START;
+                    link.startup_grace_until = node.now() + FIRST_START_GRACE;
                 }
                 self.links.push(link);
                 continue;
@@ -323,7 +326,7 @@ impl Links {
             }
         }
         frame.clear();
-        frame.shrink_to(KEPT_BYTES);
+        frame.shrink_to(IDLE_CAPACITY);
     }
 
     /// Flushes the buffers of the open links. `messages` is `None` if no keep-alives are due. Otherwise it holds each
@@ -366,8 +369,9 @@ impl Links {
     }
 
     /// Records that a ping has arrived from the peer `to`, on that peer's own link. A member sends pings only at the
-    /// end of a turn. So a peer that was busy has had a chance to acknowledge this link's ping, and the link counts the
-    /// turns in which it does not.
+    /// end of a turn. So if that peer was busy, it has now completed a long turn. The link counts the long turns that
+    /// the peer completes without acknowledging this member's ping. After too many, the peer's `Busy` frames no longer
+    /// keep the link open.
     pub(crate) fn note_ping(&mut self, to: Id) {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
             if let State::Open(_, liveness, _) = &mut link.state {
@@ -456,7 +460,7 @@ impl Links {
             if let State::Open(mut stream, ..) = std::mem::replace(&mut link.state, State::Closed(now + MIN_BACKOFF)) {
                 stream.abort();
             }
-            link.output = Output::with_idle_capacity(KEPT_BYTES);
+            link.output = Output::with_idle_capacity(IDLE_CAPACITY);
             peers.note_link(link.to, LinkState::Connecting);
         }
     }
@@ -479,7 +483,7 @@ impl Links {
                 State::Closed(_) if link.untried.is_empty() => self.resolve(index, now, peers),
                 State::Closed(_) => self.open(index, now, peers),
                 State::Resolving(_) => {
-                    link.use_found(now);
+                    link.use_resolved(now);
                     Ok(())
                 }
             };
@@ -501,8 +505,8 @@ impl Links {
         (open.count(), self.links.iter().map(|link| link.output.len()).sum())
     }
 
-    /// Looks up the address of a link, or opens the link if it is an IP address. Host names are looked up on a separate
-    /// thread, because this may take seconds.
+    /// Starts the DNS lookup for a link's address. If the address is already an IP address, starts connecting instead.
+    /// Host names are looked up on a separate thread, because this may take seconds.
     fn resolve(&mut self, index: usize, now: Time, peers: &Peers) -> Result<(), Problem> {
         let link = &mut self.links[index];
         let (to, address) = (link.to, link.address.clone());
@@ -548,8 +552,8 @@ impl Links {
         let both = Interest::READABLE | Interest::WRITABLE;
         let registered = self.registry.register(stream.socket(), link.token, both);
         registered?;
-        let hello = Hello { cluster: self.cluster, from: self.own, to: link.to, password: &self.password };
-        link.output = Output::with_idle_capacity(KEPT_BYTES);
+        let hello = Hello { cluster: self.cluster, from: self.own_id, to: link.to, password: &self.password };
+        link.output = Output::with_idle_capacity(IDLE_CAPACITY);
         frames::write_opening(&hello, &peers.handshake(), link.output.buffer_mut());
         let attempt = Attempt {
             since: now,
@@ -580,18 +584,18 @@ impl Link {
             addresses,
             untried: Vec::new(),
             found: None,
-            reached: None,
+            last_reached: None,
             is_looking_up: false,
             peer_up_until: Time::ZERO,
             token,
             state: State::Closed(Time::ZERO),
-            output: Output::with_idle_capacity(KEPT_BYTES),
+            output: Output::with_idle_capacity(IDLE_CAPACITY),
             takes_status_updates: false,
             takes_checksums: false,
             backoff: MIN_BACKOFF,
             failed_rounds: 0,
             problem: String::new(),
-            problem_level: Level::Warn,
+            logged_level: Level::Warn,
             startup_grace_until: Time::ZERO,
         }
     }
@@ -605,10 +609,11 @@ impl Link {
         self.is_open() && self.output.len() <= max_waiting_bytes
     }
 
+    /// When this link next needs attention: to reconnect, to send a ping, or because a timeout expires.
     fn deadline(&self) -> Time {
         match &self.state {
             State::Closed(until) => *until,
-            State::Resolving(since) if self.has_found() => *since + LOOKUP_TIMEOUT,
+            State::Resolving(since) if self.has_resolved() => *since + LOOKUP_TIMEOUT,
             State::Resolving(_) => Time::NEVER,
             State::Opening(_, attempt) => attempt.fails_at(),
             State::Open(_, liveness, _) => liveness.deadline(),
@@ -616,20 +621,22 @@ impl Link {
     }
 
     /// Whether an earlier lookup has found IP addresses for the present address.
-    fn has_found(&self) -> bool {
+    fn has_resolved(&self) -> bool {
         (self.found.as_ref()).is_some_and(|(name, _)| *name == self.address)
     }
 
     /// Ends the wait for a lookup. The next attempt uses the IP addresses that were last found for the current name,
     /// beginning with the one that last worked. If there are none, it looks the name up again.
-    fn use_found(&mut self, now: Time) {
-        if let Some((_, all)) = self.found.as_ref().filter(|_| self.has_found()) {
+    fn use_resolved(&mut self, now: Time) {
+        if let Some((_, all)) = self.found.as_ref().filter(|_| self.has_resolved()) {
             self.untried = all.iter().rev().copied().collect();
-            self.untried.sort_by_key(|address| Some(*address) == self.reached);
+            self.untried.sort_by_key(|address| Some(*address) == self.last_reached);
         }
         self.state = State::Closed(now);
     }
 
+    /// Records the result of a DNS lookup. If the link is waiting for the result, it goes on to connect, or treats a
+    /// failed lookup as a failed attempt.
     fn finish_lookup(&mut self, name: String, found: io::Result<Vec<SocketAddr>>, now: Time, peers: &mut Peers) {
         self.is_looking_up = false;
         let is_waiting = matches!(self.state, State::Resolving(_));
@@ -639,7 +646,7 @@ impl Link {
             Ok(all) => {
                 self.found = Some((name, all));
                 if is_waiting {
-                    self.use_found(now);
+                    self.use_resolved(now);
                 }
                 return;
             }
@@ -727,9 +734,9 @@ impl Link {
                 self.takes_checksums = frames::offers_checksums(frame).map_err(Problem::Invalid)?;
                 let liveness = Outgoing::new(frames::offers_pings(frame), now);
                 let response = frames::read_response_with_time(frame);
-                // The reason for a refusal may simply be that this member is new, and the peer does not know it yet.
-                // Such a refusal counts as temporary, so that the link retries after the usual short backoff. But the
-                // peer logs each refusal, so the quick retries end at `startup_grace_until`.
+                // The peer may have refused only because this member is new, and the peer does not know it yet. A new
+                // member treats such a refusal as temporary, so that the link retries after the usual short backoff.
+                // But the peer logs each refusal, so the quick retries end at `startup_grace_until`.
                 if response.is_err() && now < self.startup_grace_until {
                     peers.note_unrecognised(self.to);
                 }
@@ -744,6 +751,7 @@ impl Link {
         }
     }
 
+    /// Marks the link as open after a successful handshake, and resets the state of its retries.
     fn note_open(&mut self, liveness: Outgoing, now: Time, peers: &mut Peers) {
         info!("linked to member {} at {}", self.to, self.address);
         peers.note_link(self.to, LinkState::Open);
@@ -755,11 +763,11 @@ impl Link {
         self.untried.clear();
         let opening = std::mem::replace(&mut self.state, State::Closed(now));
         if let State::Opening(mut stream, _) = opening {
-            self.reached = stream.socket().peer_addr().ok();
+            self.last_reached = stream.socket().peer_addr().ok();
             if !liveness.takes_pings {
-                // This peer does not support pings. If it leads, its heartbeats keep this link alive (see `note_echo`),
-                // although they do not prove that this link delivers anything. So also let TCP fail the connection if
-                // sent bytes stay unacknowledged.
+                // This peer does not support pings. If the peer is the leader, its heartbeats keep this link alive (see
+                // `note_echo`), although they do not prove that this link delivers anything. So also let TCP fail the
+                // connection if sent bytes stay unacknowledged.
                 system::limit_retransmission(&*stream.socket(), ANSWER_TIMEOUT);
             }
             self.state = State::Open(stream, liveness, now);
@@ -772,7 +780,7 @@ impl Link {
     fn close_and_retry(&mut self, now: Time, problem: &Problem, peers: &mut Peers) {
         let was_open = self.is_open();
         let mut state = std::mem::replace(&mut self.state, State::Closed(now));
-        self.output = Output::with_idle_capacity(KEPT_BYTES);
+        self.output = Output::with_idle_capacity(IDLE_CAPACITY);
         if let (Problem::Silent, State::Open(stream, ..)) = (problem, &mut state) {
             stream.abort();
         }
@@ -784,11 +792,13 @@ impl Link {
         let is_refusal_temporary = matches!(problem, Problem::Refused(_)) && peers.take_temporary_refusal(self.to);
         let may_be_transient = is_refusal_temporary || matches!(problem, Problem::Unreachable(_) | Problem::Silent);
         let level = if may_be_transient && now < self.startup_grace_until { Level::Info } else { Level::Warn };
-        if (self.problem != text || self.problem_level != level) && self.address == self.addresses[0] {
+        if (self.problem != text || self.logged_level != level) && self.address == self.addresses[0] {
             log!(level, "no link to member {} at {}: {text}", self.to, self.address);
             peers.note_link_problem(self.to, &text);
-            (self.problem, self.problem_level) = (text, level);
+            (self.problem, self.logged_level) = (text, level);
         }
+        // The backoff counts from the start of a failed attempt, so an attempt that has timed out adds no further
+        // pause.
         let (began, is_stable) = match state {
             State::Opening(_, attempt) => (attempt.since, false),
             State::Open(_, _, since) => (now, now.since(since) >= STABLE_AFTER),
@@ -803,6 +813,8 @@ impl Link {
             Problem::Refused(_) => (LinkState::Unaccepted, now + REFUSED_BACKOFF),
         };
         peers.note_link(self.to, link_state);
+        // After a failed attempt, go on with the next address. After the last address, or if an open link has broken,
+        // start again with the first.
         let mut later = self.addresses.iter().skip_while(|address| **address != self.address);
         let next = later.nth(1).filter(|_| !was_open);
         if next.is_none() && !was_open {
@@ -827,7 +839,7 @@ mod tests {
         let mut peers = peers.expect("nothing is stored");
         let all = [1, 2, 3].map(|last| SocketAddr::from(([192, 0, 2, last], 7001)));
         let mut link = Link::new(Id(2), vec![name.to_owned()], Token(0));
-        (link.state, link.reached) = (State::Resolving(now), Some(all[1]));
+        (link.state, link.last_reached) = (State::Resolving(now), Some(all[1]));
         link.finish_lookup(name.to_owned(), Ok(all.to_vec()), now, &mut peers);
         let mut tried = Vec::new();
         while link.deadline() == now {

@@ -17,8 +17,8 @@
 //!   links instead. Each `Busy` frame restarts the timeout of the peer that is waiting for an acknowledgement.
 //!
 //! Release 0.1.0 does not support pings. A peer with that release is sent an [echo
-//! request](leasekv::consensus::Consensus::echo_request) instead, which is a Raft message that it answers on its own
-//! link.
+//! request](leasekv::consensus::Consensus::echo_request) instead, which is a Raft message that the peer answers on its
+//! own link.
 
 use std::time::Duration;
 
@@ -36,8 +36,8 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// timeout. A peer reads its connections in every turn. So if it has not answered after that many turns, the link is
 /// not delivering the pings.
 const MAX_UNANSWERED_TURNS: u8 = 3;
-/// A peer without pings answers only after it has received a whole message, which takes a while for a long message. So
-/// its timeout is extended by this much for each byte of the longest message that it has been sent.
+/// A peer that does not support pings answers only after it has received a whole message, which takes a while for a
+/// long message. So its timeout is extended by this much for each byte of the longest message that it has been sent.
 const TIME_PER_BYTE: Duration = Duration::from_micros(1);
 
 /// The state of the side that has opened the connection.
@@ -49,8 +49,8 @@ pub struct Outgoing {
     ping_at: Time,
     /// When the oldest unanswered ping was sent.
     awaiting_since: Option<Time>,
-    /// The extension of the timeout for a peer without pings. See [`TIME_PER_BYTE`].
-    allowance: Duration,
+    /// The extension of the timeout for a peer that does not support pings. See [`TIME_PER_BYTE`].
+    extra_timeout: Duration,
     /// Whether the peer is in a long turn: it has sent a `Busy` frame, and no ping since.
     is_peer_busy: bool,
     /// The number of long turns that the peer has completed without answering the pending ping.
@@ -63,7 +63,7 @@ impl Outgoing {
             takes_pings,
             ping_at: now,
             awaiting_since: None,
-            allowance: Duration::ZERO,
+            extra_timeout: Duration::ZERO,
             is_peer_busy: false,
             unanswered_turns: 0,
         }
@@ -82,10 +82,11 @@ impl Outgoing {
         self.awaiting_since.get_or_insert(now);
     }
 
+    /// Extends the timeout of a peer that does not support pings, so that it has time to receive this many bytes.
     pub fn note_message_sent(&mut self, bytes: usize) {
         if !self.takes_pings {
             let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-            self.allowance = self.allowance.max(TIME_PER_BYTE * bytes);
+            self.extra_timeout = self.extra_timeout.max(TIME_PER_BYTE * bytes);
         }
     }
 
@@ -115,7 +116,7 @@ impl Outgoing {
 
     /// When the link counts as dead, unless an answer arrives first.
     pub fn dead_at(&self) -> Time {
-        let end = |since| since + ANSWER_TIMEOUT + self.allowance;
+        let end = |since| since + ANSWER_TIMEOUT + self.extra_timeout;
         self.awaiting_since.map_or(Time::NEVER, end)
     }
 
@@ -144,7 +145,8 @@ impl Incoming {
         self.heard_at.is_some()
     }
 
-    /// Whether the peer has sent something within the last two and a half ping intervals.
+    /// Whether the peer has sent something recently. The limit is two and a half ping intervals, so that one late ping
+    /// is tolerated.
     pub fn is_lively(&self, now: Time) -> bool {
         self.heard_at.is_some_and(|at| now.since(at) < PING_INTERVAL * 5 / 2)
     }

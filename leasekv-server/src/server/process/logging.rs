@@ -19,10 +19,11 @@ use log::{Level, LevelFilter, warn};
 
 /// The capacity of the queue, in bytes.
 const MAX_QUEUED_BYTES: usize = 256 << 10;
-/// How long a caller waits for its line to be written. If stderr is working, the line is thus written even if the
-/// process dies right afterwards.
+/// How long a caller waits for its line to be written. Because of this wait, a working stderr gets the line even if the
+/// process dies right after logging it.
 const LINE_TIMEOUT: Duration = Duration::from_millis(10);
-/// After a line has exceeded [`LINE_TIMEOUT`], callers do not wait for their lines during this period.
+/// After a wait for a line has exceeded [`LINE_TIMEOUT`], callers skip the wait for this long. Otherwise a slow stderr
+/// would delay the server at every line.
 const NO_WAIT_PERIOD: Duration = Duration::from_secs(1);
 /// How long the process waits for the queue to drain before it exits.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,8 +44,14 @@ const MODULES: [&str; 11] = [
     "leasekv_server::server::tools",
 ];
 
-static QUEUE: Mutex<Queue> =
-    Mutex::new(Queue { has_writer: false, lines: VecDeque::new(), bytes: 0, dropped: 0, unreported: 0, late_at: None });
+static QUEUE: Mutex<Queue> = Mutex::new(Queue {
+    has_writer: false,
+    lines: VecDeque::new(),
+    bytes: 0,
+    dropped: 0,
+    unreported: 0,
+    timed_out_at: None,
+});
 /// Wakes the writer thread when a line is queued.
 static FILLED: Condvar = Condvar::new();
 /// Wakes the waiting callers when all queued lines are written.
@@ -80,7 +87,7 @@ struct Queue {
     /// The number of dropped lines that have not yet been reported in the log.
     unreported: u64,
     /// When a caller's wait for its line last timed out.
-    late_at: Option<Instant>,
+    timed_out_at: Option<Instant>,
 }
 
 impl Queue {
@@ -123,7 +130,7 @@ pub fn start() -> Log {
     let spawned = thread::Builder::new().name("log".to_owned()).spawn(write_queued);
     queue().has_writer = spawned.is_ok();
     let wanted = env::var_os("RUST_LOG").map_or("info".to_owned(), |it| it.to_string_lossy().into_owned());
-    let is_usable = selects_own_lines(&wanted);
+    let is_usable = covers_own_modules(&wanted);
     let mut builder = Builder::new();
     match *IS_JOURNAL {
         true => {
@@ -143,7 +150,7 @@ pub fn start() -> Log {
         flush();
     }));
     if let Err(error) = spawned {
-        warn!("cannot start a thread for the log, so a full stderr would stop this server: {error}");
+        warn!("cannot start a thread for the log, so this server will block if stderr is not read: {error}");
     }
     if !is_usable {
         warn!("RUST_LOG={wanted:?}: expected off, error, warn, info, debug or trace; using info");
@@ -153,7 +160,7 @@ pub fn start() -> Log {
 
 /// Whether a value of `RUST_LOG` sets a level for this program's modules. `env_logger` treats any unknown word as a
 /// module name, so a misspelled level would silently turn the log off.
-fn selects_own_lines(filter: &str) -> bool {
+fn covers_own_modules(filter: &str) -> bool {
     let is_level = |word: &str| word.trim().parse::<LevelFilter>().is_ok();
     let is_own = |module: &str| {
         let overlaps = |own: &&str| own.starts_with(module) || module.starts_with(&format!("{own}::"));
@@ -199,9 +206,9 @@ fn enqueue(text: &[u8]) {
     }
     queue.report_dropped();
     queue.push(text.to_vec());
-    if is_idle && queue.late_at.is_none_or(|at| at.elapsed() >= NO_WAIT_PERIOD) {
+    if is_idle && queue.timed_out_at.is_none_or(|at| at.elapsed() >= NO_WAIT_PERIOD) {
         let mut queue = await_empty(queue, LINE_TIMEOUT);
-        queue.late_at = (queue.bytes > 0).then(Instant::now);
+        queue.timed_out_at = (queue.bytes > 0).then(Instant::now);
     }
 }
 
@@ -256,26 +263,26 @@ mod tests {
     #[test]
     fn a_filter_needs_a_level_for_this_program() {
         for usable in ["off", "WARN", "hyper=warn, debug", "leasekv_server::member=debug", "leasekv", "info/leader"] {
-            assert!(selects_own_lines(usable), "{usable}");
+            assert!(covers_own_modules(usable), "{usable}");
         }
         for useless in ["", " ", "warning", "notice", "hyper=debug", "leasekv=verbose", "/info"] {
-            assert!(!selects_own_lines(useless), "{useless}");
+            assert!(!covers_own_modules(useless), "{useless}");
         }
     }
 
     #[test]
     fn the_lines_of_storage_are_selected_by_their_targets() {
-        assert!(selects_own_lines("leasekv::disk=warn") && selects_own_lines("leasekv::stored::opening=info"));
-        assert!(!selects_own_lines("leasekv::storage=debug"));
+        assert!(covers_own_modules("leasekv::disk=warn") && covers_own_modules("leasekv::stored::opening=info"));
+        assert!(!covers_own_modules("leasekv::storage=debug"));
     }
 
     #[test]
     fn a_filter_needs_a_module_that_logs_in_a_server() {
         for usable in ["leasekv::consensus::role", "leasekv_server::server", module_path!()] {
-            assert!(selects_own_lines(&format!("{usable}=debug")), "{usable}");
+            assert!(covers_own_modules(&format!("{usable}=debug")), "{usable}");
         }
         for useless in ["leasekv::server", "leasekv::kv", "leasekv_server::consensus", "leasekv_server::members"] {
-            assert!(!selects_own_lines(useless) && !selects_own_lines(&format!("{useless}=debug")), "{useless}");
+            assert!(!covers_own_modules(useless) && !covers_own_modules(&format!("{useless}=debug")), "{useless}");
         }
     }
 }

@@ -85,8 +85,8 @@ pub(crate) fn low_limit_warning(limit: usize, max_memory: usize) -> Option<Strin
 /// can accept: `clients`, or fewer if the system does not allow that many files.
 pub fn raise_file_limit(clients: usize) -> usize {
     let needed = clients as u64 + RESERVED_FILES;
-    // Ask for more than `needed`, as a margin. The server accepts some operators' connections beyond `--max-clients`.
-    // If all of those are in use in a cluster of the maximum size, `RESERVED_FILES` is not enough.
+    // Ask for more than `needed`, because `RESERVED_FILES` is not enough in the worst case: a cluster of the maximum
+    // size, in which operators also use all the extra connections that are allowed beyond `--max-clients`.
     let wanted = needed + RESERVED_FILES;
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current.is_none_or(|current| current >= wanted) {

@@ -71,9 +71,9 @@ impl Node {
         for envelope in self.member.take_messages() {
             send(envelope.to, &|frame| frames::write_message(&envelope.message, frame));
         }
-        // Most forwarding messages are repeated or safe to lose. Subscriber counts, however, are normally resent only
-        // when a new link opens. So the member must learn of each message that was dropped while its link stayed open,
-        // for example because the link's buffer was full.
+        // Most forwarding messages are repeated or safe to lose. The messages with the number of Pub/Sub subscribers,
+        // however, are normally resent only when a new link opens. So the member must learn of each message that was
+        // dropped while its link stayed open, for example because the link's buffer was full.
         let mut dropped = Vec::new();
         for (to, message) in self.member.take_forwarded() {
             if !send(to, &|frame| frames::write_forwarded(&message, frame)) && self.peers.link(to) == LinkState::Open {

@@ -1,4 +1,5 @@
-//! Switches on a deliberate bug, to show that the fault test finds it. Only the Cargo feature `mistakes` compiles this.
+//! Switches on a deliberate bug (a *mistake*), to show that the fault-injection test detects it. The environment
+//! variable `LEASEKV_MISTAKE` names the bug. This module is compiled only with the Cargo feature `mistakes`.
 
 use leasekv::consensus::mistakes::Mistake;
 use log::warn;

@@ -8,9 +8,11 @@
 //! Terms:
 //!
 //! - A *working leader* is a leader that can reach a majority.
-//! - A member is *ready* if it can serve clients and can stand in for another member in the quorum.
-//! - A member's data is *fresh* if it is recent enough, not counting the network delay. It is *readable* if it is
-//!   recent enough even with that delay, which `READONLY` clients require.
+//! - A member is *ready* if it can serve clients and also counts towards a quorum, so that another member may be
+//!   stopped, as in a rolling upgrade.
+//! - A member's data is *fresh* if it is at most 5 s old, not counting the network delay of the leader's messages. The
+//!   data is *readable* if it is at most 5 s old even with that delay. Readiness requires fresh data, and `READONLY`
+//!   clients require readable data.
 //! - A *long turn* is one that an expensive command has made slow. A background thread sends heartbeats meanwhile.
 //! - A member has *lost files* if files in its data directory were removed or replaced while it was running, and it
 //!   cannot restore them.
@@ -49,18 +51,19 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
 /// `CLUSTER INFO` reports a failure only after this long without a leader. A normal election should not show as a
 /// failure, because some clients would refuse to connect.
 const REPORT_FAILURE_AFTER: Duration = Duration::from_secs(1);
-/// A member whose files were removed exits once the other members have worked without it for this long. It waits
-/// because they may have lost their files at the same time, and its memory would then hold the last copy of the data.
-const END_WITHOUT_FILES_AFTER: Duration = Duration::from_secs(2);
+/// A member that has lost files exits once the other members have worked without it for this long. It waits because the
+/// others may have lost their files at the same time. This member's memory would then hold the last copy of the data.
+const EXIT_AFTER_LOST_FILES: Duration = Duration::from_secs(2);
 /// The longest time that a follower gets to catch up after a long turn, before it counts as behind.
 const MAX_CATCH_UP: Duration = Duration::from_secs(5);
 /// The time within which all servers of a new cluster are expected to start. Until then, waiting for them is logged as
 /// information and not as a warning.
-pub(crate) const FIRST_START: Duration = Duration::from_secs(60);
-/// Like [`FIRST_START`], for the time that a restarted member may take to find the leader.
-const RESTART: Duration = Duration::from_secs(5);
-/// An initial voter is reported as absent if it has not been heard from this long after the cluster's first election.
-const FOUNDER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const FIRST_START_GRACE: Duration = Duration::from_secs(60);
+/// Like [`FIRST_START_GRACE`], for the time that a restarted member may take to find the leader.
+const RESTART_GRACE: Duration = Duration::from_secs(5);
+/// This long after the cluster's first election, a warning is logged for each initial voter that this member has not
+/// heard from.
+const INITIAL_VOTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This server's Raft member, together with its data directory and clocks.
 #[derive(Debug)]
@@ -81,29 +84,30 @@ pub struct Node {
     has_led: bool,
     /// The last time that this member knew of a working leader, one that could reach a majority.
     working_leader_at: Option<Time>,
-    /// Why the member was not ready at the end of the last step, as far as Raft and the connections are concerned.
+    /// The reason why the member was not ready at the end of the last step, if any. Only reasons that concern Raft and
+    /// the connections are recorded here.
     problem: Option<Problem>,
     /// Whether the member serves, is still starting, or has stopped serving to prevent a split brain, as of the last
     /// step.
     pub(crate) standing: Standing,
     /// The reason why this member is not ready, as last logged, with the line's level. `None` if it is ready.
-    logged: Option<(Level, Unready)>,
+    logged_reason: Option<(Level, Unready)>,
     /// Whether this member has been ready since it started.
     was_ready: bool,
     /// Until this time, the states that are normal during startup are not logged as warnings.
     starts_until: Time,
     /// When this member voted in its cluster's first election. Cleared once it has checked for absent initial voters.
-    founded_at: Option<Time>,
+    bootstrapped_at: Option<Time>,
     /// Whether `--learner` is set, so that this member counts as ready although it is not a voter.
     may_be_learner: bool,
     /// The Raft state last submitted to the disk thread, as (term, vote, last log entry). Changes are reported to
     /// `peers`, so that the other members can recognize an outdated copy of the directory.
     written: (Term, Option<Id>, LogId),
     /// The pending disk write, if any, that saves the persistent part of `self.peers`.
-    storing_peers: Option<Ticket>,
+    pending_peers_write: Option<Ticket>,
     /// The last time that the disk made progress or was idle: it completed a write or part of a snapshot, or had no
     /// Raft state to write. A hanging disk is detected by the time since then.
-    disk_current_at: Time,
+    disk_progress_at: Time,
     /// Set by the disk's thread after each sync.
     pub(crate) has_synced: Arc<AtomicBool>,
     /// If this member has lost files: since when the other members have been a working majority without it.
@@ -111,9 +115,9 @@ pub struct Node {
     /// Until this time, stale data is tolerated, because a long turn of this member has caused the delay. See
     /// [`is_catching_up`](Self::is_catching_up).
     catches_up_until: Time,
-    /// Whether the keys were fresh, or the member was catching up, when the present turn began.
-    was_current: bool,
-    /// Whether the keys were readable, or the member was catching up, when the present turn began.
+    /// Whether the data was fresh, or `catches_up_until` had not passed, when the present turn began.
+    was_fresh: bool,
+    /// Whether the data was readable, or `catches_up_until` had not passed, when the present turn began.
     was_readable: bool,
     /// The buffer in which a message is encoded.
     pub(super) frame: Vec<u8>,
@@ -214,8 +218,8 @@ impl Node {
             outcome_bytes: settings.max_outcome_bytes,
         });
         member.keyspace().statistics().set_stopwatch(Stopwatch::new(move || clock.now().since_epoch()));
-        // The marker records which log entry is being replayed, so that an entry that crashes the process can be named
-        // at the next start.
+        // The marker records on disk which log entry is being replayed. If that entry crashes the process, the next
+        // start can report which entry it was.
         member.observer = directory.marker.take().map(|marker| Box::new(marker) as _);
         let metadata = std::mem::take(&mut directory.metadata);
         check_options(settings, &member)?;
@@ -233,7 +237,7 @@ impl Node {
         let peers = peers.map_err(|problem| format!("{}: {problem}", path.display()))?;
         info!("member {id} of cluster {:032x}", identity.cluster);
         let has_led = member.consensus().voted_for() == Some(id);
-        let starts_until = clock.now() + if member.has_log() { RESTART } else { FIRST_START };
+        let starts_until = clock.now() + if member.has_log() { RESTART_GRACE } else { FIRST_START_GRACE };
         let mut node = Node {
             member,
             peers,
@@ -246,18 +250,18 @@ impl Node {
             working_leader_at: None,
             problem: None,
             standing: Standing::Starting,
-            logged: None,
+            logged_reason: None,
             was_ready: false,
             starts_until,
-            founded_at: None,
+            bootstrapped_at: None,
             may_be_learner: settings.is_learner,
             written: Default::default(),
-            storing_peers: None,
-            disk_current_at: now,
+            pending_peers_write: None,
+            disk_progress_at: now,
             has_synced: Arc::default(),
             dispensable_since: None,
             catches_up_until: Time::ZERO,
-            was_current: false,
+            was_fresh: false,
             was_readable: false,
             frame: Vec::new(),
         };
@@ -275,7 +279,7 @@ impl Node {
     pub(crate) fn record_start(&mut self) -> Ticket {
         self.peers.record_start(system::random());
         self.store();
-        self.storing_peers.expect("every start stores the peers' state")
+        self.pending_peers_write.expect("every start stores the peers' state")
     }
 
     /// Runs one step during startup. Call this whenever the disk thread has made progress. Returns whether the startup
@@ -312,7 +316,8 @@ impl Node {
         self.now().since(self.working_leader_at.unwrap_or(Time::ZERO))
     }
 
-    /// Whether another member has replaced this one as the leader. Returns `true` only once for each replacement.
+    /// Whether this member was the leader and another member has replaced it. Returns `true` only once for each
+    /// replacement.
     pub fn take_replaced(&mut self) -> bool {
         self.has_led |= self.member.is_leader();
         let is_other = self.member.leader().is_some() && !self.member.is_leader();
@@ -323,17 +328,17 @@ impl Node {
     /// a peer's silence counts only up to `now`.
     pub fn begin_turn(&mut self, now: Time) {
         self.member.note_input_read(now);
-        self.was_current = self.member.is_fresh(now) || now < self.catches_up_until;
+        self.was_fresh = self.member.is_fresh(now) || now < self.catches_up_until;
         self.was_readable = self.member.is_readable(now) || now < self.catches_up_until;
     }
 
-    /// Records that the current turn was long. A follower applied no new entries during it, so its data may be stale
-    /// now. If the follower was up to date before, it gets as much time to catch up as the turn took (`length`), but at
-    /// most `MAX_CATCH_UP`.
+    /// Records that the current turn was long. A follower applies no new entries during a long turn, so its data may be
+    /// stale now. If the follower was up to date before, it gets as much time to catch up as the turn took (`length`),
+    /// but at most `MAX_CATCH_UP`.
     pub fn note_long_turn(&mut self, length: Duration) {
         let now = self.now();
         self.member.note_sent_late(now);
-        if self.was_current {
+        if self.was_fresh {
             let until = now + length.min(MAX_CATCH_UP);
             self.catches_up_until = self.catches_up_until.max(until);
         }
@@ -343,7 +348,7 @@ impl Node {
     /// of getting an error, and the member stays ready.
     pub fn is_catching_up(&self, now: Time) -> bool {
         !self.member.is_leader()
-            && (self.was_current && !self.member.is_fresh(now) || self.was_readable && !self.member.is_readable(now))
+            && (self.was_fresh && !self.member.is_fresh(now) || self.was_readable && !self.member.is_readable(now))
     }
 
     /// Processes everything that has happened since the last call: progress of the disk, messages, requests and
@@ -351,7 +356,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// If the disk has failed, or files were removed and the other members have the data.
+    /// If the disk has failed, or if this member has lost files and the other members work without it.
     pub fn step(&mut self) -> Result<(), Failure> {
         self.step_with(|_| ())
     }
@@ -361,15 +366,15 @@ impl Node {
         let now = self.now();
         if let Some(number) = self.directory.durable(now)? {
             self.member.note_durable(now, number);
-            self.disk_current_at = now;
+            self.disk_progress_at = now;
         }
         if self.has_synced.swap(false, Ordering::Relaxed) {
-            self.disk_current_at = now;
+            self.disk_progress_at = now;
         }
         self.check_disk(now)?;
-        let ticket = self.storing_peers;
+        let ticket = self.pending_peers_write;
         if ticket.is_some_and(|ticket| self.directory.is_durable(ticket)) {
-            self.storing_peers = None;
+            self.pending_peers_write = None;
             self.peers.note_durable(now);
         }
         self.directory.space.update(self.member.keyspace().bytes());
@@ -395,8 +400,8 @@ impl Node {
             Standing::Starting if self.standing == Standing::Serving => Standing::Serving,
             standing => standing,
         };
-        self.note_problem();
-        self.warn_of_absent_founders(now);
+        self.update_readiness();
+        self.warn_of_absent_initial_voters(now);
         if self.has_working_leader() {
             self.working_leader_at = Some(self.now());
         }
@@ -407,7 +412,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// If this member has lost files, and the other members have worked without it for [`END_WITHOUT_FILES_AFTER`]. The
+    /// If this member has lost files, and the other members have worked without it for [`EXIT_AFTER_LOST_FILES`]. The
     /// process then exits.
     fn check_disk(&mut self, now: Time) -> Result<(), Failure> {
         let disk = match self.sync_wait(now) >= DISK_HANGS_AFTER {
@@ -419,7 +424,7 @@ impl Node {
         let is_dispensable =
             disk == DiskState::LostFiles && self.peers.are_others_a_majority() && self.member.is_following();
         self.dispensable_since = is_dispensable.then(|| self.dispensable_since.unwrap_or(now));
-        match self.dispensable_since.is_some_and(|since| now.since(since) >= END_WITHOUT_FILES_AFTER) {
+        match self.dispensable_since.is_some_and(|since| now.since(since) >= EXIT_AFTER_LOST_FILES) {
             true => Err(self.directory.space.loss_of_files()),
             false => Ok(()),
         }
@@ -435,11 +440,11 @@ impl Node {
     pub(crate) fn sync_wait(&self, now: Time) -> Duration {
         match self.directory.unsynced() {
             0 => Duration::ZERO,
-            _ => now.since(self.disk_current_at),
+            _ => now.since(self.disk_progress_at),
         }
     }
 
-    /// Whether this member has joined its cluster, but has received nothing yet, and so knows no other member.
+    /// Whether this member has joined its cluster, but has received no log entry yet, and so knows no other member.
     pub fn awaits_first_entry(&self) -> bool {
         !self.member.has_log() && !self.member.is_voter()
     }
@@ -496,10 +501,10 @@ impl Node {
         self.peers.note_durable_index(consensus.log().durable_index());
         let metadata = self.peers.take_metadata_to_save(now);
         if !metadata.is_empty() {
-            self.storing_peers = Some(self.directory.store_metadata(metadata));
+            self.pending_peers_write = Some(self.directory.store_metadata(metadata));
         }
         if self.directory.unsynced() == 0 {
-            self.disk_current_at = now;
+            self.disk_progress_at = now;
         }
         self.directory.store(&mut self.member, now);
     }
@@ -510,14 +515,15 @@ impl Node {
             && !self.is_stopped()
     }
 
+    /// Whether this member has stopped serving, because its data may be outdated or wrong.
     pub(crate) fn is_stopped(&self) -> bool {
         matches!(self.standing, Standing::Stopped(_))
     }
 
     /// Whether client requests should fail immediately instead of waiting for a leader.
     ///
-    /// This is normally true only after a long time without a working leader. It is true at once if this member
-    /// has stopped serving or was removed.
+    /// This is normally true only after a long time without a working leader. It is true at once if this member has
+    /// stopped serving, or if a peer has rejected its handshake, for example because it was removed.
     pub fn is_down(&self, now: Time) -> bool {
         !self.has_working_leader()
             && (now.since(self.working_leader_at.unwrap_or(Time::ZERO)) >= FAIL_FAST_AFTER
@@ -528,10 +534,13 @@ impl Node {
     /// Whether this member has been without a working leader for so long that its clients should try another member.
     pub fn is_cut_off(&self, now: Time) -> bool {
         let is_long_ago = |at: Time| now.since(at) >= CUT_OFF_AFTER;
-        // `is_overdue` means that the member has gone without a leader's updates for too long. A follower that has been
-        // up to date since its start (its staleness is known) is overdue as soon as its data is stale. Any other member
-        // is overdue after `CUT_OFF_AFTER` without a working leader. An overdue member counts as cut off only if it
-        // also lacks connections to a majority, because a slow election or a backlog is not a partition.
+        // `is_overdue` means that the member has gone without a leader's updates for too long:
+        // - A follower that has caught up at least once since its start (its staleness is known) is overdue as soon as
+        //   its data is no longer fresh.
+        // - Any other member is overdue `CUT_OFF_AFTER` after it last knew a working leader.
+        //
+        // An overdue member counts as cut off only if it also lacks connections to a majority, because a slow election
+        // or a backlog is not a partition.
         let is_overdue = match self.problem {
             Some(Problem::Behind) => self.staleness().is_some(),
             Some(Problem::NoLeader(_)) if self.staleness().is_some() && !self.member.is_fresh(now) => true,
@@ -568,9 +577,9 @@ impl Node {
         self.readiness().1.map(|reason| reason.to_string())
     }
 
-    /// Returns two reasons why the member is not ready, each `None` if there is none. The first considers only Raft and
-    /// the connections, and decides how clients are treated. The second is the one that operators see; it also covers
-    /// the disk and the risk of a split brain. See [`Facts`] for the rules.
+    /// Returns the reason why the member is not ready in two forms, each `None` if there is no such reason. The first
+    /// considers only Raft and the connections, and decides how clients are treated. The second is the one that
+    /// operators see; it also covers the disk and the risk of a split brain. See [`Facts`] for the rules.
     fn readiness(&self) -> (Option<Problem>, Option<Unready>) {
         let (Node { member, peers, .. }, consensus, now) = (self, self.member.consensus(), self.now());
         let role = match member.leader() {
@@ -608,27 +617,27 @@ impl Node {
         self.member.durable_index() == Index::ZERO && self.member.consensus().log().base().index > Index::ZERO
     }
 
-    /// Logs a line if this member's readiness to serve clients has changed.
-    fn note_problem(&mut self) {
+    /// Recomputes this member's readiness, and logs a line if it has changed.
+    fn update_readiness(&mut self) {
         let (problem, unready) = self.readiness();
         self.problem = problem;
         self.was_ready |= unready.is_none();
         let is_starting = !self.was_ready && self.now() < self.starts_until;
         let unready = unready.map(|reason| (level_of(&reason, is_starting), reason));
         match &unready {
-            _ if unready == self.logged => {}
+            _ if unready == self.logged_reason => {}
             Some((level, reason)) => log!(*level, "not ready: {reason}"),
             None => info!("ready: member {} leads", self.last_leader),
         }
-        self.logged = unready;
+        self.logged_reason = unready;
     }
 
     /// Warns once if this member has helped to bootstrap a cluster without hearing from all initial voters. An absent
     /// voter may hold the data of an earlier cluster, and there would then be two clusters.
-    fn warn_of_absent_founders(&mut self, now: Time) {
+    fn warn_of_absent_initial_voters(&mut self, now: Time) {
         if !self.member.has_log() {
-            self.founded_at = self.member.consensus().voted_for().map(|_| now);
-        } else if self.founded_at.take_if(|at| now.since(*at) >= FOUNDER_TIMEOUT).is_some() {
+            self.bootstrapped_at = self.member.consensus().voted_for().map(|_| now);
+        } else if self.bootstrapped_at.take_if(|at| now.since(*at) >= INITIAL_VOTER_TIMEOUT).is_some() {
             for id in self.peers.unheard_voters() {
                 warn!(
                     "this cluster was founded without member {id}. If that member has data, there are now two \

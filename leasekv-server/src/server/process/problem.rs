@@ -1,6 +1,6 @@
-//! The reasons why a member is not ready, and their messages. A member is *ready* if it can serve clients, and can also
-//! stand in for another member in the quorum, as a rolling upgrade requires. The messages appear in the log, in `INFO`
-//! and at `/ready`, where programs read them, so keep their wording.
+//! The reasons why a member is not ready, and their messages. A member is *ready* if it can serve clients and also
+//! counts towards a quorum, so that a rolling upgrade may stop another member. The messages appear in the log, in
+//! `INFO` and at `/ready`, where programs read them, so keep their wording.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,8 +1,9 @@
 //! Decides whether a member is ready and, if it is not, which reason it reports.
 //!
-//! A member is ready if it can serve clients and can also stand in for another member in the quorum. The second
-//! condition makes a rolling upgrade safe, because the upgrade stops the next member as soon as the restarted member
-//! reports that it is ready. The decision is a pure function of the [`Facts`].
+//! A member is ready if it can serve clients and also counts towards a quorum, so that another member may be stopped.
+//! (A member that was started with `--learner` only has to serve clients.) The second condition makes a rolling upgrade
+//! safe, because the upgrade stops the next member as soon as the restarted member reports that it is ready. The
+//! decision is a pure function of the [`Facts`].
 //!
 //! Two members need one connection in each direction. They are *linked* if both connections are open, and *half linked*
 //! if only one is.
@@ -46,16 +47,17 @@ pub(super) struct Facts<'a> {
     pub degraded_link: Option<Id>,
 }
 
+/// The member's role in Raft, with the facts that matter only in that role.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Role {
     Leaderless,
     Follower {
-        /// Whether its data is recent. Also true if the data is stale only because an expensive command has just
-        /// blocked this member's event loop.
+        /// Whether this follower's data is recent. Also true if the data is stale only because an expensive command has
+        /// just blocked this member's event loop.
         is_current: bool,
     },
     Leader {
-        /// Whether it has connections to a majority.
+        /// Whether this leader has connections to a majority.
         reaches_majority: bool,
         /// Whether it is waiting for a majority to respond.
         awaits_quorum: bool,
@@ -118,7 +120,8 @@ impl Facts<'_> {
         }
     }
 
-    /// The reason why a member that serves clients could not stand in for another one, as in a rolling update.
+    /// The reason, if any, why the quorum cannot rely on this member although it serves clients: it is not a voter, or
+    /// it lacks a connection to or from another voter.
     fn quorum_problem(&self) -> Option<Problem> {
         if !self.is_voter {
             return (!self.may_be_learner).then_some(Problem::Learner);

@@ -16,16 +16,19 @@ use crate::server::config::fatal::{Cause, Fatal};
 #[expect(deprecated, reason = "released under these paths")]
 pub use released::{status_of_options, status_of_start};
 
+/// The exit status after which systemd does not restart the server.
 const UNUSABLE: u8 = 2;
+/// The exit status for a temporary failure, from `sysexits.h`.
 const EX_TEMPFAIL: u8 = 75;
 
-/// Notifies systemd that startup has succeeded: the options, the ports and the directory are usable. This must not wait
-/// for other members. Operators start one machine after another, so `systemctl start` would hang on the first.
+/// Notifies systemd that startup has succeeded: the options, the ports and the directory are usable. Call this before
+/// waiting for other members. Operators start one machine after another, so `systemctl start` would otherwise hang on
+/// the first machine.
 pub(crate) fn report_ready() {
     static REPORTED: Once = Once::new();
     REPORTED.call_once(|| {
         if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
-            warn!("cannot report the start to NOTIFY_SOCKET: {error}");
+            warn!("cannot notify systemd (NOTIFY_SOCKET) that the server has started: {error}");
         }
     });
 }

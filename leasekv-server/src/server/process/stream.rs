@@ -163,6 +163,7 @@ struct Part {
 }
 
 impl Part {
+    /// Recomputes `others_bytes` from the number of connections that now hold the buffer, and returns it.
     fn count_others_bytes(&mut self) -> usize {
         self.others_bytes = self.bytes.len() - self.bytes.len().div_ceil(Arc::strong_count(&self.bytes));
         self.others_bytes
@@ -207,7 +208,7 @@ impl Output {
         &mut self.bytes
     }
 
-    /// Appends bytes. Owned ones are not copied.
+    /// Appends bytes. Borrowed bytes are copied, and an owned vector is queued as it is.
     pub fn append(&mut self, bytes: Cow<'_, [u8]>) {
         match bytes {
             Cow::Borrowed(bytes) => buffer::append(&mut self.bytes, bytes),

@@ -2,8 +2,8 @@
 //! data directory.
 //!
 //! Unit tests get simulated items with the same names, so that they can run whole servers deterministically from a
-//! seed. Traits could do the same, but would make every command generic. Code that runs in the simulation must access
-//! the system only through this module.
+//! seed. Traits could achieve the same, but the code of every command would then need a type parameter. Code that runs
+//! in the simulation must access the system only through this module.
 
 #[cfg(not(test))]
 mod real;

@@ -3,9 +3,9 @@
 //! A member uses one certificate both as a server and, on the connections that it opens to other members (its *links*),
 //! as a client. If its peers reject that certificate, the error appears only when a new connection is opened, possibly
 //! long after a reload. So at startup and at each reload, a member verifies its own certificate as its peers would. A
-//! *flaw* is a reason why peers would reject the certificate. A flaw that every peer is certain to reject, such as
-//! expiry, is an error if the member depends on peers. Most other flaws only cause a warning, because the peers may
-//! trust other CAs, or know this member under another name.
+//! *flaw* is a reason why peers would reject the certificate. If every peer is certain to reject the certificate, for
+//! example because it has expired, the flaw is an error for a member that depends on peers. Most other flaws only cause
+//! a warning, because the peers may trust other CAs, or know this member under another name.
 //!
 //! *Authorities* are the CA certificates in `--tls-ca`.
 
@@ -47,7 +47,7 @@ struct Configs {
     for_applications: Arc<ServerConfig>,
     /// The configuration for connections to other members. `None` if no CA file is configured.
     opening: Option<Arc<ClientConfig>>,
-    /// `None` if no CA file is configured.
+    /// This server's certificate, with the checks that peers apply to it. `None` if no CA file is configured.
     own: Option<OwnCertificate>,
     /// See [`Tls::expires_at`].
     expires_at: Option<i64>,
@@ -59,10 +59,10 @@ struct Configs {
 /// How a server uses its certificate. This decides which flaws of the certificate are errors.
 #[derive(Clone, Copy, Debug)]
 pub struct Usage<'a> {
-    /// The "host:port" at which other members connect to it.
+    /// The "host:port" at which other members connect to this server.
     address: &'a str,
     has_peers: bool,
-    /// Whether it cannot work without its peers. False for a sole voter, even if that has learners.
+    /// Whether this server needs its peers for a quorum. False for a sole voter, even if the cluster has learners.
     needs_peers: bool,
 }
 
@@ -82,9 +82,11 @@ impl Usage<'_> {
 struct OwnCertificate {
     path: PathBuf,
     chain: Vec<CertificateDer<'static>>,
+    /// The verifier that a peer applies when this server connects to it.
     as_client: Arc<dyn ClientCertVerifier>,
+    /// The verifier that a peer applies when it connects to this server.
     as_server: Arc<WebPkiServerVerifier>,
-    /// Whether none of this server's own authorities has signed it.
+    /// Whether the certificate is signed by none of this server's own authorities.
     has_unknown_issuer: bool,
     /// The unsupported algorithm, if any, that keeps this server from verifying the certificate.
     unsupported: Option<Unsupported>,
@@ -112,7 +114,7 @@ enum Flaw {
 /// Verifies a chain as a peer does when it accepts a connection. Returns the flaw, or `None` if the chain is accepted.
 /// A chain that is not valid yet is verified as of the start of its validity, because it may have just been issued by a
 /// machine whose clock is ahead.
-fn flaw_for(verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>]) -> Option<Flaw> {
+fn flaw_as_client(verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>]) -> Option<Flaw> {
     let error_at = |time| verifier.verify_client_cert(&chain[0], &chain[1..], time).err();
     let error = match error_at(UnixTime::now())? {
         rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. }) => {
@@ -136,9 +138,9 @@ impl OwnCertificate {
         if let (Some(unsupported), None) = (self.unsupported, present.unsupported) {
             return Err(self.refusal(&Flaw::Algorithm(unsupported)));
         }
-        if self.has_unknown_issuer && flaw_for(&*self.as_client, &present.chain).is_none() {
+        if self.has_unknown_issuer && flaw_as_client(&*self.as_client, &present.chain).is_none() {
             let advice = "First add its authority to that file on all members";
-            return Err(problem(
+            return Err(file_error(
                 &self.path,
                 format!("other members would refuse this certificate: {}. {advice}", Flaw::Issuer),
             ));
@@ -179,8 +181,9 @@ impl OwnCertificate {
         Ok(())
     }
 
+    /// The message that reports a flaw to the operator.
     fn refusal(&self, flaw: &Flaw) -> String {
-        problem(&self.path, format!("other members would refuse this certificate: {flaw}"))
+        file_error(&self.path, format!("other members would refuse this certificate: {flaw}"))
     }
 }
 
@@ -249,10 +252,10 @@ impl Tls {
     }
 
     /// Rejects a `new` certificate that is not valid yet, unless the present one has already expired.
-    pub(crate) fn check_is_due(&self, new: &Tls, files: &TlsFiles) -> Result<(), String> {
+    pub(crate) fn check_not_premature(&self, new: &Tls, files: &TlsFiles) -> Result<(), String> {
         let is_in_future = |time: Option<i64>| time.is_some_and(|it| it > UnixTime::now().as_secs().cast_signed());
         match is_in_future(expiry::valid_from(&new.configs().contents[0])) && is_in_future(self.expires_at()) {
-            true => Err(problem(
+            true => Err(file_error(
                 &files.certificates,
                 "it is not valid yet by this machine's clock, and will be loaded later",
             )),
@@ -261,7 +264,7 @@ impl Tls {
     }
 
     /// Checks the certificates in `new`, and starts using them for new connections. This is the part of a reload that
-    /// does no I/O. `new` must not be a clone of this handle, because both are locked.
+    /// does no I/O. `new` must not be a clone of this handle: both handles are locked at once, so that would deadlock.
     #[expect(clippy::needless_pass_by_value, reason = "`new` is left with the previous certificates")]
     pub(crate) fn adopt(&self, new: Tls, usage: Option<&Usage<'_>>) -> Result<(), String> {
         let mut new = new.configs();
@@ -288,7 +291,7 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// If the server needs other members, and these would certainly refuse the certificate.
+    /// If the server needs other members, and they would certainly refuse the certificate.
     pub fn check_member(&self, usage: &Usage<'_>) -> Result<(), String> {
         let is_fatal = |flaw: &Flaw| usage.needs_peers && flaw.is_certain();
         self.configs().check(usage.address, is_fatal)
@@ -369,12 +372,12 @@ impl Configs {
         let own = certificates(source, &files.certificates)?;
         let key = private_key(source, &files.key)?;
         if provider.key_provider.load_private_key(key.clone_key()).is_err() {
-            return Err(problem(&files.key, format!("the key is damaged, or has an unsupported type. {KEY_TYPES}")));
+            return Err(file_error(&files.key, format!("the key is damaged, or has an unsupported type. {KEY_TYPES}")));
         }
         let issuers = files.authorities.as_deref().map(|path| certificates(source, path)).transpose()?;
         let contents = [own.clone(), issuers.unwrap_or_default()];
         let expires_at = expiry::of_chain(&own, &contents[1]);
-        let unusable = |error| problem(&files.certificates, describe(&error));
+        let unusable = |error| file_error(&files.certificates, describe(&error));
         let versions = [&version::TLS13, &version::TLS12];
         let accepting = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&versions)
@@ -390,12 +393,12 @@ impl Configs {
         // which is checked later, when they identify themselves.
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&authorities), Arc::clone(&provider));
         let clients = clients.allow_unauthenticated().build();
-        let clients = clients.map_err(|error| problem(path, error))?;
+        let clients = clients.map_err(|error| file_error(path, error))?;
         let accepting = accepting.with_client_cert_verifier(Arc::clone(&clients));
         let accepting = accepting.with_single_cert(own.clone(), key.clone_key()).map_err(unusable)?;
         let servers = WebPkiServerVerifier::builder_with_provider(authorities, Arc::clone(&provider)).build();
-        let servers = servers.map_err(|error| problem(path, error))?;
-        let flaw = flaw_for(&*clients, &own);
+        let servers = servers.map_err(|error| file_error(path, error))?;
+        let flaw = flaw_as_client(&*clients, &own);
         let find = || algorithms::find_unsupported(&own, &contents[1], &provider.signature_verification_algorithms);
         let unsupported = match flaw {
             Some(Flaw::Issuer) => find(),
@@ -406,7 +409,7 @@ impl Configs {
             .with_protocol_versions(&[&version::TLS13])
             .map(|config| config.with_webpki_verifier(Arc::clone(&servers)))
             .and_then(|config| config.with_client_auth_cert(own.clone(), key))
-            .map_err(|error| problem(path, error))?;
+            .map_err(|error| file_error(path, error))?;
         Ok(Configs {
             accepting: Arc::new(accepting),
             for_applications,
@@ -441,10 +444,10 @@ pub fn connect_blocking(
     let signed = files.authorities.as_ref().map(|path| {
         let authorities = Arc::new(authorities(Source::Disk, path)?);
         let signed = WebPkiServerVerifier::builder_with_provider(authorities, provider.clone());
-        signed.build().map_err(|error| problem(path, error))
+        signed.build().map_err(|error| file_error(path, error))
     });
-    let known = OwnOrSignedVerifier {
-        own,
+    let known = PinnedOrSignedVerifier {
+        pinned: own,
         signed: signed.transpose()?,
         algorithms: provider.signature_verification_algorithms,
     };
@@ -487,9 +490,9 @@ pub(crate) fn foreign_config(
                 Arc::new(authorities(Source::Disk, path)?),
                 provider.clone(),
             );
-            config.dangerous().with_custom_certificate_verifier(Arc::new(OwnOrSignedVerifier {
-                own: certificates(Source::Disk, path)?.swap_remove(0),
-                signed: Some(signed.build().map_err(|error| problem(path, error))?),
+            config.dangerous().with_custom_certificate_verifier(Arc::new(PinnedOrSignedVerifier {
+                pinned: certificates(Source::Disk, path)?.swap_remove(0),
+                signed: Some(signed.build().map_err(|error| file_error(path, error))?),
                 algorithms: provider.signature_verification_algorithms,
             }))
         }
@@ -503,32 +506,32 @@ pub(crate) fn foreign_config(
         return Ok(Arc::new(config.with_no_client_auth()));
     };
     let config = config.with_client_auth_cert(certificates(Source::Disk, chain)?, private_key(Source::Disk, key)?);
-    config.map(Arc::new).map_err(|error| problem(chain, describe(&error)))
+    config.map(Arc::new).map_err(|error| file_error(chain, describe(&error)))
 }
 
 /// A certificate verifier that accepts:
 ///
-/// - exactly the certificate `own`, which was read from a local file, for any host name;
+/// - exactly the certificate `pinned`, which was read from a local file, for any host name;
 /// - a certificate that `signed` accepts: one from a trusted CA that matches the host name.
 #[derive(Debug)]
-struct OwnOrSignedVerifier {
-    own: CertificateDer<'static>,
+struct PinnedOrSignedVerifier {
+    pinned: CertificateDer<'static>,
     signed: Option<Arc<WebPkiServerVerifier>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for OwnOrSignedVerifier {
+impl ServerCertVerifier for PinnedOrSignedVerifier {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         match &self.signed {
-            _ if *shown == self.own => Ok(ServerCertVerified::assertion()),
-            Some(signed) => signed.verify_server_cert(shown, intermediates, name, ocsp_response, now),
+            _ if *presented == self.pinned => Ok(ServerCertVerified::assertion()),
+            Some(signed) => signed.verify_server_cert(presented, intermediates, name, ocsp_response, now),
             None => Err(rustls::Error::General(
                 "its certificate differs from the one in --tls-cert (a server reads its files again after SIGHUP)"
                     .to_owned(),
@@ -577,15 +580,15 @@ fn server_name(address: &str) -> Result<ServerName<'static>, String> {
 
 /// Reads a PEM file.
 fn read(source: Source<'_>, path: &Path) -> Result<Vec<u8>, String> {
-    let bytes = source.read(path).map_err(|error| problem(path, error))?;
+    let bytes = source.read(path).map_err(|error| file_error(path, error))?;
     // Recognize a binary DER file by its start: a SEQUENCE tag, followed by a length of one or two bytes.
     if matches!(bytes[..], [0x30, 0x81 | 0x82, ..]) {
-        return Err(problem(
+        return Err(file_error(
             path,
             "it is binary, and not in PEM format. Convert it with `openssl x509`, `openssl pkey` or `openssl pkcs12 -nodes`",
         ));
     }
-    let text = text::strip_bom(&bytes).map_err(|what| problem(path, what))?;
+    let text = text::strip_bom(&bytes).map_err(|what| file_error(path, what))?;
     Ok(text.to_vec())
 }
 
@@ -593,20 +596,23 @@ fn private_key(source: Source<'_>, path: &Path) -> Result<PrivateKeyDer<'static>
     let bytes = read(source, path)?;
     let has = |line: &str| String::from_utf8_lossy(&bytes).contains(line);
     if has("BEGIN ENCRYPTED PRIVATE KEY") || has("Proc-Type: 4,ENCRYPTED") {
-        return Err(problem(path, "the key has a passphrase. Make a copy without one: openssl pkey -in KEY -out COPY"));
+        return Err(file_error(
+            path,
+            "the key has a passphrase. Make a copy without one: openssl pkey -in KEY -out COPY",
+        ));
     }
     PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| match error {
-        pem::Error::NoItemsFound => problem(path, "there is no private key in it"),
-        _ => problem(path, error),
+        pem::Error::NoItemsFound => file_error(path, "there is no private key in it"),
+        _ => file_error(path, error),
     })
 }
 
 fn certificates(source: Source<'_>, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let bytes = read(source, path)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-    let found = found.map_err(|error| problem(path, error))?;
+    let found = found.map_err(|error| file_error(path, error))?;
     match found.is_empty() {
-        true => Err(problem(path, "there is no certificate in it")),
+        true => Err(file_error(path, "there is no certificate in it")),
         false => Ok(found),
     }
 }
@@ -614,7 +620,7 @@ fn certificates(source: Source<'_>, path: &Path) -> Result<Vec<CertificateDer<'s
 fn authorities(source: Source<'_>, path: &Path) -> Result<RootCertStore, String> {
     let mut store = RootCertStore::empty();
     for certificate in certificates(source, path)? {
-        store.add(certificate).map_err(|error| problem(path, error))?;
+        store.add(certificate).map_err(|error| file_error(path, error))?;
     }
     Ok(store)
 }
@@ -670,7 +676,8 @@ pub(crate) fn describe_handshake(error: &rustls::Error) -> String {
     format!("the TLS handshake has failed: {}{advice}", describe(error))
 }
 
-fn problem(path: &Path, error: impl std::fmt::Display) -> String {
+/// Formats an error message that begins with the file's path.
+fn file_error(path: &Path, error: impl std::fmt::Display) -> String {
     format!("{}: {error}", path.display())
 }
 

@@ -2,7 +2,7 @@
 //! period and the algorithms. It verifies nothing.
 
 const SEQUENCE: u8 = 0x30;
-/// The tag of the optional first field of a certificate.
+/// The DER tag of a certificate's version, which is its optional first field.
 const VERSION: u8 = 0xa0;
 /// The tag of a time with two digits for the year.
 const UTC_TIME: u8 = 0x17;
@@ -16,7 +16,7 @@ pub(super) struct Fields<'a> {
     pub not_before: i64,
     pub not_after: i64,
     pub subject: &'a [u8],
-    /// The contents of its `SubjectPublicKeyInfo`.
+    /// The subject's public key, as the contents of a `SubjectPublicKeyInfo`.
     pub key_info: &'a [u8],
 }
 
@@ -38,6 +38,7 @@ impl Fields<'_> {
 pub(super) fn elements(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let (&[tag, first], rest) = bytes.split_first_chunk()?;
+        // In DER, a byte below 0x80 is the length itself. `0x80 + n` means that the next `n` bytes hold the length.
         let (length, rest) = match first {
             0..=0x7f => (usize::from(first), rest),
             0x81..=0x83 => {
