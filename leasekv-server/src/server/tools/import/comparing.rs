@@ -42,13 +42,13 @@ const OTHER_FIELD_TTL: &str = "a field has a different TTL in the target";
 pub(super) struct Difference {
     how: &'static str,
     /// When the key expires at the source.
-    end_ms: Option<i64>,
+    expiry_ms: Option<i64>,
 }
 
 impl Difference {
     /// Whether the key may have expired on one side already.
     pub(super) fn is_expiring(&self) -> bool {
-        fields::is_expiring(self.end_ms)
+        fields::is_expiring(self.expiry_ms)
     }
 }
 
@@ -81,11 +81,11 @@ pub(super) fn compare_all(
     report.end();
     report.begin("looked up", Some(writer.target_after_batch()?.count(scope.clone())?));
     // If the source may have evicted keys or lost them in a restart, extra keys are reported with that reason.
-    let doubt = source.eviction.doubt;
+    let suspected_loss = source.eviction.suspected_loss;
     find_surplus(source, writer, scope, report, |_, database, name, is_expiring| {
-        match doubt {
+        match suspected_loss {
             _ if is_expiring => {}
-            Some(doubt) => report.kept(database, name, doubt.reason()),
+            Some(suspected_loss) => report.kept(database, name, suspected_loss.reason()),
             None => report.differs(database, name, "only the target has it"),
         }
         Ok(())
@@ -130,7 +130,7 @@ pub(super) fn only_at_target(
     names.retain(|name| database < DATABASES && !writer.is_marker(database, name) && writer.fits(&[b"PTTL", name]));
     let (mut is_missing, selection) = (vec![true; names.len()], source.selection());
     if let Some(source_database) = source_database {
-        source.link.ask(source_database, &for_each(b"TYPE", &names), |index, reply, _| {
+        source.link.ask(source_database, &request_per_key(b"TYPE", &names), |index, reply, _| {
             is_missing[index] = reply.bytes() == b"none" || !selection.matches(&names[index]);
             Ok(())
         })?;
@@ -142,7 +142,7 @@ pub(super) fn only_at_target(
         source.check_eviction(0)?;
     }
     let mut ttls = Vec::new();
-    writer.target_after_batch()?.ask(database, &for_each(b"PTTL", &missing), |_, reply, _| {
+    writer.target_after_batch()?.ask(database, &request_per_key(b"PTTL", &missing), |_, reply, _| {
         ttls.push(reply.integer().unwrap_or(-1));
         Ok(())
     })?;
@@ -162,7 +162,7 @@ pub(super) fn split_by_target(
     names: Vec<Vec<u8>>,
 ) -> Result<[Vec<Vec<u8>>; 2], Error> {
     let (mut asked, mut absent): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| writer.may_have(database, name));
-    let (requests, mut present) = (for_each(b"EXISTS", &asked), Vec::new());
+    let (requests, mut present) = (request_per_key(b"EXISTS", &asked), Vec::new());
     writer.target_after_batch()?.ask(database, &requests, |index, reply, _| {
         if reply == Value::Integer(0) { &mut absent } else { &mut present }.push(std::mem::take(&mut asked[index]));
         Ok(())
@@ -170,7 +170,8 @@ pub(super) fn split_by_target(
     Ok([present, absent])
 }
 
-fn for_each(command: &[u8], names: &[Vec<u8>]) -> Requests {
+/// Builds a pipeline with one request `COMMAND name` for each name.
+fn request_per_key(command: &[u8], names: &[Vec<u8>]) -> Requests {
     let mut requests = Requests::default();
     names.iter().for_each(|name| requests.push(&[command, name]));
     requests
@@ -197,7 +198,7 @@ pub(super) fn differences(
     })?;
     checks.run(writer)?;
     let fields_may_expire = source.reports_field_ttls && writer.has_field_ttls();
-    // These hashes may have extra fields in the target, judging by their counts. Without field TTLs, the lengths
+    // Check the hashes whose counts do not rule out extra fields in the target. Without field TTLs, the two lengths
     // decide. If fields can expire, the lengths prove nothing, so the target's hash is scanned for extra fields.
     for (key, tally) in checks.hashes.into_values().filter(|(_, tally)| !tally.rules_out_extra_fields()) {
         let differs = match tally.source_length.cmp(&tally.target_length) {
@@ -210,7 +211,12 @@ pub(super) fn differences(
             order => order.is_lt() || order.is_gt() && !source.reports_field_ttls,
         };
         if differs {
-            note(&mut checks.found, &key.name, key.end_ms, if tally.is_missing { ONLY_AT_SOURCE } else { OTHER_VALUE });
+            record_difference(
+                &mut checks.found,
+                &key.name,
+                key.expiry_ms,
+                if tally.is_missing { ONLY_AT_SOURCE } else { OTHER_VALUE },
+            );
         }
     }
     Ok(checks.found)
@@ -244,7 +250,7 @@ impl Checks {
     fn add(&mut self, event: Event, writer: &Writer) {
         match event {
             Event::Begin(key) if self.database >= DATABASES || !writer.fits_key(&key.name) => {
-                note(&mut self.found, &key.name, key.end_ms, ONLY_AT_SOURCE);
+                record_difference(&mut self.found, &key.name, key.expiry_ms, ONLY_AT_SOURCE);
             }
             Event::Begin(key) => {
                 if key.kind == Kind::Hash {
@@ -256,7 +262,9 @@ impl Checks {
             Event::Part(key, ..) if self.found.contains_key(&key.name) => {}
             Event::Part(key, query, part) => self.add_part(key, query, part, writer),
             Event::End(_) => {}
-            Event::Failed { name, end_ms, .. } => note(&mut self.found, name, end_ms, "it has changed at the source"),
+            Event::Failed { name, expiry_ms, .. } => {
+                record_difference(&mut self.found, name, expiry_ms, "it has changed at the source")
+            }
         }
     }
 
@@ -274,7 +282,7 @@ impl Checks {
 
     fn add_members(&mut self, key: &Rc<Key>, mut members: &[Vec<u8>], writer: &Writer) {
         while !members.is_empty() {
-            let some = writer.take_some(&key.name, &mut members, 1);
+            let some = writer.take_for_one_request(&key.name, &mut members, 1);
             let request: Vec<_> =
                 [b"SMISMEMBER", &key.name[..]].into_iter().chain(some.iter().map(Vec::as_slice)).collect();
             self.ask(key, &request, Expected::Reply(Value::List(vec![Value::Integer(1); some.len()])), writer);
@@ -284,7 +292,7 @@ impl Checks {
     fn add_fields(&mut self, key: &Rc<Key>, mut rest: Vec<Field>, writer: &Writer) {
         while !rest.is_empty() {
             let names: Vec<&[u8]> = rest.iter().map(|it| &it.name[..]).collect();
-            let count = writer.take_some(&key.name, &mut &names[..], 1).len();
+            let count = writer.take_for_one_request(&key.name, &mut &names[..], 1).len();
             let some: Rc<[Field]> = rest.drain(..count).collect();
             let names: Vec<&[u8]> = some.iter().map(|it| &it.name[..]).collect();
             self.ask(
@@ -296,15 +304,15 @@ impl Checks {
             if writer.has_field_ttls() {
                 let expected = Expected::FieldTtls(Rc::clone(&some));
                 fields::request(&[b"HPEXPIRETIME", &key.name], &names, |words| self.ask(key, words, expected, writer));
-            } else if some.iter().any(|it| it.end_ms.is_some()) {
-                note(&mut self.found, &key.name, key.end_ms, OTHER_FIELD_TTL);
+            } else if some.iter().any(|it| it.expiry_ms.is_some()) {
+                record_difference(&mut self.found, &key.name, key.expiry_ms, OTHER_FIELD_TTL);
             }
         }
     }
 
     fn ask(&mut self, key: &Rc<Key>, words: &[&[u8]], expected: Expected, writer: &Writer) {
         if !writer.fits(words) {
-            return note(&mut self.found, &key.name, key.end_ms, OTHER_VALUE);
+            return record_difference(&mut self.found, &key.name, key.expiry_ms, OTHER_VALUE);
         }
         self.requests.push(words);
         self.expected.push((Rc::clone(key), expected));
@@ -317,7 +325,7 @@ impl Checks {
             let (key, expected) = &expected[index];
             let tally = self.hashes.get_mut(&key.name).map(|(_, tally)| tally);
             if let Some(how) = mismatch(key, tally, expected, reply, arrival) {
-                note(&mut self.found, &key.name, key.end_ms, how);
+                record_difference(&mut self.found, &key.name, key.expiry_ms, how);
             }
             Ok(())
         })
@@ -325,8 +333,8 @@ impl Checks {
 }
 
 /// Records how a key differs, unless a difference is already recorded for it.
-fn note(found: &mut Differences, name: &[u8], end_ms: Option<i64>, how: &'static str) {
-    found.entry(name.to_vec()).or_insert(Difference { how, end_ms });
+fn record_difference(found: &mut Differences, name: &[u8], expiry_ms: Option<i64>, how: &'static str) {
+    found.entry(name.to_vec()).or_insert(Difference { how, expiry_ms });
 }
 
 /// Returns how the target's reply differs from the expected one, if it does. For a hash, the lengths and a missing key
@@ -353,6 +361,7 @@ fn mismatch(
     None
 }
 
+/// Like [`mismatch`], for the replies that need no [`Tally`].
 fn plain_mismatch(key: &Key, expected: &Expected, reply: Value, arrival: Arrival) -> Option<&'static str> {
     let (is_equal, how) = match expected {
         Expected::Values(fields) => (fields::count_equal(fields, &reply).is_some(), OTHER_VALUE),
@@ -360,9 +369,9 @@ fn plain_mismatch(key: &Key, expected: &Expected, reply: Value, arrival: Arrival
         Expected::Kind if reply.bytes() == b"none" => (false, ONLY_AT_SOURCE),
         Expected::Kind => (Kind::parse(reply.bytes()) == Some(key.kind), "the target has a different type"),
         Expected::Ttl => {
-            let end_ms = reply.integer().filter(|ms| *ms >= 0).map(|ms| ms.saturating_sub(arrival.clock_offset_ms));
+            let expiry_ms = reply.integer().filter(|ms| *ms >= 0).map(|ms| ms.saturating_sub(arrival.clock_offset_ms));
             (
-                key.end_ms.zip(end_ms).map_or(key.end_ms == end_ms, |(a, b)| are_near(a, b)),
+                key.expiry_ms.zip(expiry_ms).map_or(key.expiry_ms == expiry_ms, |(a, b)| are_near(a, b)),
                 "the target has a different TTL",
             )
         }

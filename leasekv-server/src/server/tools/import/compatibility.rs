@@ -1,6 +1,6 @@
-//! Warns about features that the source's applications may rely on, and that the target lacks: eviction, keyspace
-//! notifications that are not enabled, and missing commands. A check is skipped if the source refuses to provide the
-//! information.
+//! Warns about features that the applications of the *source* (the Redis that is copied) may rely on, and that the
+//! *target* cluster lacks: eviction, keyspace notifications that are not enabled, and missing commands. A check is
+//! skipped if the source refuses to provide the information.
 
 use super::connection::Value;
 use super::error::Error;

@@ -2,8 +2,8 @@
 //! pipelines of requests, and reads replies of any size in bounded memory.
 //!
 //! The two servers' clocks may differ. So the import keeps expiry times on its own clock, [`now_ms`], and each
-//! connection measures its server's offset from that clock. Failures are classified as a [`Trouble`], from which
-//! [`link`](super::link) decides whether to reconnect.
+//! connection measures its server's offset from that clock. Failures are classified as a [`ConnectionError`], from
+//! which [`link`](super::link) decides whether to reconnect.
 
 use std::io::{self, ErrorKind};
 use std::sync::LazyLock;
@@ -35,7 +35,7 @@ pub(super) fn now_ms() -> i64 {
 
 /// The reason why a server cannot be used now.
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum ConnectionError {
     /// A transient error: a new connection may succeed. The text is only for messages; decisions use the [`Cause`].
     Transient(Cause, String),
     /// The server has redirected us to this address.
@@ -44,27 +44,27 @@ pub(super) enum Trouble {
     Fatal(Error),
 }
 
-impl Trouble {
+impl ConnectionError {
     /// Classifies an error reply that concerns the whole server. Returns `None` if the error concerns only its request.
-    pub(super) fn of(error: &str) -> Option<Trouble> {
+    pub(super) fn of(error: &str) -> Option<ConnectionError> {
         let cause = match ErrorReply::parse(error) {
-            ErrorReply::Moved(address) => return Some(Trouble::Moved(address.to_owned())),
+            ErrorReply::Moved(address) => return Some(ConnectionError::Moved(address.to_owned())),
             ErrorReply::NeedsPassword => Cause::NeedsPassword,
             ErrorReply::NotReady | ErrorReply::TooManyClients | ErrorReply::TryAgain(_) => Cause::NotReady,
             _ => return None,
         };
-        Some(Trouble::Transient(cause, error.to_owned()))
+        Some(ConnectionError::Transient(cause, error.to_owned()))
     }
 }
 
-impl From<io::Error> for Trouble {
-    fn from(error: io::Error) -> Trouble {
+impl From<io::Error> for ConnectionError {
+    fn from(error: io::Error) -> ConnectionError {
         let cause = Cause::of(&error);
         let reason = match error.kind() {
             ErrorKind::UnexpectedEof => "it has closed the connection".to_owned(),
             _ => RequestError::from(error).to_string(),
         };
-        Trouble::Transient(cause, reason)
+        ConnectionError::Transient(cause, reason)
     }
 }
 
@@ -143,20 +143,20 @@ impl Connection {
         Connection { client, database: 0, clock_offset_ms: None }
     }
 
-    pub(super) fn send(&mut self, bytes: &[u8]) -> Result<(), Trouble> {
+    pub(super) fn send(&mut self, bytes: &[u8]) -> Result<(), ConnectionError> {
         Ok(self.client.send_encoded(bytes)?)
     }
 
     /// Sends one request, and reads its reply.
-    pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Value, Trouble> {
+    pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Value, ConnectionError> {
         self.client.send(words)?;
         self.reply()
     }
 
-    /// Reads the next reply. An error reply is returned as a [`Value`], unless [`Trouble::of`] recognizes it.
-    pub(super) fn reply(&mut self) -> Result<Value, Trouble> {
+    /// Reads the next reply. An error reply is returned as a [`Value`], unless [`ConnectionError::of`] recognizes it.
+    pub(super) fn reply(&mut self) -> Result<Value, ConnectionError> {
         match self.client.reply(&LIMITS)? {
-            Value::Error(error) => Trouble::of(&error).map_or(Ok(Value::Error(error)), Err),
+            Value::Error(error) => ConnectionError::of(&error).map_or(Ok(Value::Error(error)), Err),
             value => Ok(value),
         }
     }
@@ -167,7 +167,7 @@ impl Connection {
     }
 
     /// Selects a database. Returns `None` on success, or the server's error if it refuses.
-    pub(super) fn select(&mut self, database: usize) -> Result<Option<String>, Trouble> {
+    pub(super) fn select(&mut self, database: usize) -> Result<Option<String>, ConnectionError> {
         if self.database != database
             && let Value::Error(error) = self.call(&[b"SELECT", database.to_string().as_bytes()])?
         {
@@ -181,7 +181,7 @@ impl Connection {
     /// shortest round trip, and assumes that the server read its clock halfway through. If the server's time lies
     /// between our send and receive times, the offset is taken as 0, so that expiry times are copied exactly between
     /// synchronized clocks.
-    pub(super) fn compare_clocks(&mut self) -> Result<(), Trouble> {
+    pub(super) fn compare_clocks(&mut self) -> Result<(), ConnectionError> {
         let mut samples = Vec::new();
         for _ in 0..3 {
             let (before, time, after) = (now_ms(), self.call(&[b"TIME"])?, now_ms());
@@ -235,7 +235,10 @@ mod tests {
         assert_eq!(cause(io::Error::other("refused: invalid peer certificate")), Cause::Connection);
         let untrusted = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
         assert_eq!(cause(io::Error::new(ErrorKind::InvalidData, untrusted)), Cause::Certificate);
-        assert!(matches!(receiving(b"-LOADING refused\r\n").reply(), Err(Trouble::Transient(Cause::NotReady, _))));
+        assert!(matches!(
+            receiving(b"-LOADING refused\r\n").reply(),
+            Err(ConnectionError::Transient(Cause::NotReady, _))
+        ));
     }
 
     #[test]
@@ -251,10 +254,15 @@ mod tests {
     #[test]
     fn only_an_error_about_the_server_is_trouble() {
         for error in ["LOADING", "TRYAGAIN later", "ERR max number of clients reached"] {
-            assert!(matches!(Trouble::of(error), Some(Trouble::Transient(Cause::NotReady, _))), "{error}");
+            assert!(
+                matches!(ConnectionError::of(error), Some(ConnectionError::Transient(Cause::NotReady, _))),
+                "{error}"
+            );
         }
-        assert!(matches!(Trouble::of("NOAUTH"), Some(Trouble::Transient(Cause::NeedsPassword, _))));
-        assert!(matches!(Trouble::of("MOVED 0 a:1"), Some(Trouble::Moved(address)) if address == "a:1"));
-        assert!(["NOPERM", "OOM", "WRONGTYPE", "ERR no"].iter().all(|error| Trouble::of(error).is_none()));
+        assert!(matches!(ConnectionError::of("NOAUTH"), Some(ConnectionError::Transient(Cause::NeedsPassword, _))));
+        assert!(
+            matches!(ConnectionError::of("MOVED 0 a:1"), Some(ConnectionError::Moved(address)) if address == "a:1")
+        );
+        assert!(["NOPERM", "OOM", "WRONGTYPE", "ERR no"].iter().all(|error| ConnectionError::of(error).is_none()));
     }
 }

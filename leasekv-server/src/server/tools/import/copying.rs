@@ -22,7 +22,7 @@ use super::reading::{Depth, Failure, Id, Key, Kind, Part, Pending, Query, Step};
 use super::report::Report;
 use super::selection::Selection;
 use super::source::{Database, Event, Source, total_keys};
-use super::writer::{End, Writer};
+use super::writer::{FieldExpiry, Writer};
 
 /// The memory limit for the names of keys that are queued for removal from the target.
 pub(super) const MAX_SURPLUS_BYTES: usize = 8 << 20;
@@ -37,32 +37,32 @@ pub(super) fn resume(
     report: &Report,
 ) -> Result<(), Error> {
     let keys = check_earlier_runs(source, writer, scope.clone())?;
-    let (selection, is_in_doubt) = (source.selection(), source.eviction.doubt.is_some());
-    if is_in_doubt && selection.excluded.is_empty() {
+    let (selection, may_have_lost_keys) = (source.selection(), source.eviction.suspected_loss.is_some());
+    if may_have_lost_keys && selection.excluded.is_empty() {
         return Ok(());
     }
     report.begin("looked up", Some(keys));
     let (mut surplus, mut bytes) = (Vec::new(), 0);
     comparing::find_surplus(source, writer, scope, report, |writer, database, key, _| {
-        if is_in_doubt && !selection.excludes(key) {
+        if may_have_lost_keys && !selection.excludes(key) {
             return Ok(());
         }
         surplus.push((database, key.to_vec()));
         bytes += key.len() + size_of::<(usize, Vec<u8>)>();
         if bytes >= MAX_SURPLUS_BYTES {
             bytes = 0;
-            remove_own(&std::mem::take(&mut surplus), selection, writer, report)?;
+            remove_copies(&std::mem::take(&mut surplus), selection, writer, report)?;
         }
         Ok(())
     })?;
-    remove_own(&surplus, selection, writer, report)?;
+    remove_copies(&surplus, selection, writer, report)?;
     report.end();
     Ok(())
 }
 
 /// Finds out whether the source may have lost keys since the first run, and records the result in
-/// `source.eviction.doubt`. For that, the source's eviction counter and `run_id` are compared with those that an
-/// earlier run has stored as a *note* in the marker. Returns the number of keys in the target.
+/// `source.eviction.suspected_loss`. For that, the source's eviction counter and `run_id` are compared with those that
+/// an earlier run has stored as a *note* in the marker. Returns the number of keys in the target.
 pub(super) fn check_earlier_runs(source: &mut Source, writer: &mut Writer, scope: Range<usize>) -> Result<u64, Error> {
     let keys = writer.target_after_batch()?.count(scope.clone())?;
     // The marker is a key too, but not a copy.
@@ -78,8 +78,9 @@ pub(super) fn check_earlier_runs(source: &mut Source, writer: &mut Writer, scope
     Ok(keys)
 }
 
-/// Deletes those of `keys` that the import has written. Other clients may have created the rest, so they stay.
-fn remove_own(
+/// Deletes those of `keys` that the import has written to the target. The remaining keys stay, because other clients
+/// may have created them.
+fn remove_copies(
     keys: &[(usize, Vec<u8>)],
     selection: &Selection,
     writer: &mut Writer,
@@ -98,7 +99,7 @@ fn remove_own(
 pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), Error> {
     let databases = source.databases()?;
     report.begin("copied", total_keys(&databases).filter(|_| !source.selection().has_patterns()));
-    let mut written = Written::new();
+    let mut written = WrittenKeys::new();
     for database in databases {
         let mut scan = Scan::new(database.number);
         while let Some(mut names) = source.link.next_keys(&mut scan)? {
@@ -137,7 +138,7 @@ pub(super) fn copy_keys(
         },
         // Collect short strings without a TTL, to write them together with `MSET`.
         Event::Part(key, Query { step: Step::String(0), .. }, Part::String(text))
-            if key.end_ms.is_none() && writer.fits_mset(database.into, &key.name, &text) =>
+            if key.expiry_ms.is_none() && writer.fits_mset(database.into, &key.name, &text) =>
         {
             strings.extend([key.name.clone(), text]);
             Ok(())
@@ -153,21 +154,21 @@ pub(super) fn copy_keys(
 }
 
 /// A Bloom filter, with one hash function, of the keys that were written. A false positive only costs a needless `DEL`.
-struct Written {
+struct WrittenKeys {
     bits: Vec<u8>,
     hasher: RandomState,
 }
 
-impl Written {
+impl WrittenKeys {
     const BITS: usize = 1 << 26;
 
-    fn new() -> Written {
-        Written { bits: vec![0; Written::BITS / 8], hasher: RandomState::new() }
+    fn new() -> WrittenKeys {
+        WrittenKeys { bits: vec![0; WrittenKeys::BITS / 8], hasher: RandomState::new() }
     }
 
     /// Adds a key, and returns whether it may have been added before.
     fn insert(&mut self, database: usize, key: &[u8]) -> bool {
-        let index = self.hasher.hash_one((database, key)) as usize % Written::BITS;
+        let index = self.hasher.hash_one((database, key)) as usize % WrittenKeys::BITS;
         let (byte, bit) = (&mut self.bits[index / 8], 1 << (index % 8));
         std::mem::replace(byte, *byte | bit) & bit != 0
     }
@@ -179,8 +180,8 @@ fn copy(event: Event, database: usize, writer: &mut Writer) -> Result<(), Error>
         Event::Part(key, query, part) => copy_part(key, &query.step, part, database, writer),
         // Set the TTL last. Otherwise the key could expire between two parts, and the later parts would recreate it
         // without a TTL.
-        Event::End(key) => match key.end_ms {
-            Some(end_ms) => writer.write_with_time(database, &key.name, &[b"PEXPIREAT", &key.name], end_ms),
+        Event::End(key) => match key.expiry_ms {
+            Some(expiry_ms) => writer.write_with_time(database, &key.name, &[b"PEXPIREAT", &key.name], expiry_ms),
             None => Ok(()),
         },
         Event::Failed { name, failure: Failure::Gone, .. } => writer.write(database, name, &[b"DEL", name]),
@@ -192,8 +193,8 @@ fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut W
     let name = &key.name[..];
     let mut write = |words: &[&[u8]]| writer.write(database, name, words);
     match (step, part) {
-        (Step::String(0), Part::String(text)) => writer.add_text(database, [b"SET", name], &text),
-        (_, Part::String(text)) => writer.add_text(database, [b"APPEND", name], &text),
+        (Step::String(0), Part::String(text)) => writer.add_string(database, [b"SET", name], &text),
+        (_, Part::String(text)) => writer.add_string(database, [b"APPEND", name], &text),
         (Step::List(_), Part::Words(words)) => writer.add(database, [b"RPUSH", name], &words, 1),
         (Step::Set { .. }, Part::Words(words)) => writer.add(database, [b"SADD", name], &words, 1),
         (_, Part::Fields(fields)) => copy_fields(name, &fields, database, writer),
@@ -233,8 +234,10 @@ fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut W
 fn copy_fields(name: &[u8], fields: &[Field], database: usize, writer: &mut Writer) -> Result<(), Error> {
     let words: Vec<&[u8]> = fields.iter().flat_map(|it| [&it.name[..], &it.value]).collect();
     writer.add(database, [b"HSET", name], &words, 2)?;
-    let mut ends = fields::by_end(fields).into_iter();
-    ends.try_for_each(|(end_ms, names)| writer.expire_fields(database, name, &names, End::Own(end_ms)))
+    let mut ends = fields::by_expiry(fields).into_iter();
+    ends.try_for_each(|(expiry_ms, names)| {
+        writer.expire_fields(database, name, &names, FieldExpiry::ImportClock(expiry_ms))
+    })
 }
 
 /// Recreates pending entries of a consumer group. The stream must not have any entries yet.

@@ -16,7 +16,8 @@ pub(super) struct Error {
 pub(super) enum NextStep {
     /// Run the same command again.
     Continue,
-    /// Empty the target first. The source may have lost keys, and another run would refuse to remove their copies.
+    /// Empty the target first. The source may have lost keys, so another run would keep their copies, and could not
+    /// make both sides equal.
     StartOver,
     /// Empty the target, and import from the master. The marker records the source's address, so this import cannot be
     /// continued from another address.

@@ -4,11 +4,11 @@
 //! Replies count towards the source's `maxmemory` until they are sent, so reading can make the source evict. The import
 //! therefore refuses a source that is nearly full and may evict, and stops as soon as `evicted_keys` rises.
 //!
-//! After an eviction, the *target* cluster may have the only copy of a key. An interrupted import can be continued by
-//! another *run* of the command. That run normally deletes the copies of keys that the source no longer has, and must
-//! not do so in this case. So the first run stores the source's `evicted_keys` and `run_id` as a *note* in the
-//! [marker](super::writer), the key in the target that records an unfinished import. If a later run finds that either
-//! has changed, it has a [`Doubt`], and keeps those copies.
+//! After an eviction, the *target* cluster may have the only copy of a key. That matters when an interrupted import is
+//! continued by another *run* of the command. The new run normally deletes the copies of keys that the source no longer
+//! has, which would destroy the only copy. So the first run stores the source's `evicted_keys` and `run_id` as a *note*
+//! in the [marker](super::writer), the key in the target that records an unfinished import. If a later run finds that
+//! either value has changed, it records a [`SuspectedLoss`], and keeps those copies.
 //!
 //! The source's *room* is its free memory below `maxmemory`.
 
@@ -28,7 +28,7 @@ const SPARE_ROOM_BYTES: usize = 8 << 20;
 
 /// The reason to suspect that the source has lost keys. Keys that only the target has must then be kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Doubt {
+pub(super) enum SuspectedLoss {
     /// A run of this import has seen the source evict.
     Evicted,
     /// The source's eviction counter or its `run_id` has changed between two runs.
@@ -37,12 +37,14 @@ pub(super) enum Doubt {
     Uncounted,
 }
 
-impl Doubt {
+impl SuspectedLoss {
     pub(super) fn reason(self) -> &'static str {
         match self {
-            Doubt::Evicted => "the source has evicted keys since the import began",
-            Doubt::Interrupted => "the source may have evicted keys, or lost them in a restart, since the import began",
-            Doubt::Uncounted => "the source's INFO does not report whether keys were evicted",
+            SuspectedLoss::Evicted => "the source has evicted keys since the import began",
+            SuspectedLoss::Interrupted => {
+                "the source may have evicted keys, or lost them in a restart, since the import began"
+            }
+            SuspectedLoss::Uncounted => "the source's INFO does not report whether keys were evicted",
         }
     }
 }
@@ -58,7 +60,7 @@ pub(super) struct Eviction {
     pub used_bytes: usize,
     /// The last value of `evicted_keys`.
     pub count: Option<u64>,
-    pub doubt: Option<Doubt>,
+    pub suspected_loss: Option<SuspectedLoss>,
     /// Whether the source has evicted during this run.
     pub has_happened: bool,
     run_id: String,
@@ -91,7 +93,7 @@ impl Eviction {
             room_bytes: room_bytes.filter(|_| !is_replica),
             used_bytes: used.unwrap_or(usize::MAX),
             count,
-            doubt: (count.is_none() || is_replica && is_limited).then_some(Doubt::Uncounted),
+            suspected_loss: (count.is_none() || is_replica && is_limited).then_some(SuspectedLoss::Uncounted),
             has_happened: false,
             run_id: info.info("run_id").unwrap_or_default().to_owned(),
         }
@@ -113,7 +115,7 @@ impl Eviction {
     }
 
     /// What the source does when it reaches `maxmemory`, as words for a message.
-    pub(super) fn harm(&self) -> &'static str {
+    pub(super) fn effect_of_maxmemory(&self) -> &'static str {
         if self.is_possible { "evict keys" } else { "refuse writes" }
     }
 
@@ -128,7 +130,7 @@ impl Eviction {
              then {}. To rule that out, raise its maxmemory",
             room >> 20,
             needed >> 20,
-            self.harm()
+            self.effect_of_maxmemory()
         ))
     }
 
@@ -142,7 +144,7 @@ impl Eviction {
         if evicted == 0 {
             return Ok(());
         }
-        (self.has_happened, self.doubt) = (true, Some(Doubt::Evicted));
+        (self.has_happened, self.suspected_loss) = (true, Some(SuspectedLoss::Evicted));
         Err(NextStep::StartOver.after(format!(
             "the source has evicted {} during the import, which has stopped. The target keeps what was copied, and may \
              have the only copy of some keys. The source needs more free memory. {ADVICE}",
@@ -150,26 +152,26 @@ impl Eviction {
         )))
     }
 
-    /// Sets `doubt` from the note that earlier runs have left. Without a note, the counter is compared with 0, because
-    /// any eviction since the source started may have happened during those runs.
+    /// Sets `suspected_loss` from the note that earlier runs have left. If there is no note, the eviction counter is
+    /// compared with 0, because any eviction since the source started may have happened during those runs.
     pub(super) fn continue_from(&mut self, note: Option<&str>) {
         let note = note.map_or_else(|| format!("0 {}", self.run_id), str::to_owned);
         let earlier = note.split_once(' ').filter(|(_, id)| *id == self.run_id).and_then(|it| it.0.parse::<u64>().ok());
         if note == "evicted" {
-            self.doubt = Some(Doubt::Evicted);
+            self.suspected_loss = Some(SuspectedLoss::Evicted);
         } else if earlier != self.count {
-            self.doubt.get_or_insert(Doubt::Interrupted);
+            self.suspected_loss.get_or_insert(SuspectedLoss::Interrupted);
         }
     }
 
-    /// The note for later runs: the counter and the `run_id`, or a word that stands for the current [`Doubt`]. `None`
-    /// for [`Doubt::Uncounted`].
+    /// The note for later runs: the counter and the `run_id`, or a word that stands for the current [`SuspectedLoss`].
+    /// `None` for [`SuspectedLoss::Uncounted`].
     pub(super) fn note(&self) -> Option<String> {
-        match self.doubt {
+        match self.suspected_loss {
             None => Some(format!("{} {}", self.count?, self.run_id)),
-            Some(Doubt::Evicted) => Some("evicted".to_owned()),
-            Some(Doubt::Interrupted) => Some("unknown".to_owned()),
-            Some(Doubt::Uncounted) => None,
+            Some(SuspectedLoss::Evicted) => Some("evicted".to_owned()),
+            Some(SuspectedLoss::Interrupted) => Some("unknown".to_owned()),
+            Some(SuspectedLoss::Uncounted) => None,
         }
     }
 }
@@ -204,20 +206,20 @@ mod tests {
         let note = of(FULL).note();
         for (note, info, expected) in [
             (note.as_deref(), FULL, None),
-            (note.as_deref(), "run_id:a evicted_keys:8", Some(Doubt::Interrupted)),
-            (note.as_deref(), "run_id:a evicted_keys:0", Some(Doubt::Interrupted)),
-            (note.as_deref(), "run_id:b evicted_keys:7", Some(Doubt::Interrupted)),
-            (note.as_deref(), "run_id:a evicted_keys:7 role:slave maxmemory:9", Some(Doubt::Uncounted)),
-            (note.as_deref(), "", Some(Doubt::Uncounted)),
-            (Some("evicted"), "run_id:b evicted_keys:0", Some(Doubt::Evicted)),
-            (Some("unknown"), "run_id:a evicted_keys:0", Some(Doubt::Interrupted)),
+            (note.as_deref(), "run_id:a evicted_keys:8", Some(SuspectedLoss::Interrupted)),
+            (note.as_deref(), "run_id:a evicted_keys:0", Some(SuspectedLoss::Interrupted)),
+            (note.as_deref(), "run_id:b evicted_keys:7", Some(SuspectedLoss::Interrupted)),
+            (note.as_deref(), "run_id:a evicted_keys:7 role:slave maxmemory:9", Some(SuspectedLoss::Uncounted)),
+            (note.as_deref(), "", Some(SuspectedLoss::Uncounted)),
+            (Some("evicted"), "run_id:b evicted_keys:0", Some(SuspectedLoss::Evicted)),
+            (Some("unknown"), "run_id:a evicted_keys:0", Some(SuspectedLoss::Interrupted)),
             // Release 0.2.0 leaves no note.
             (None, "run_id:a evicted_keys:0", None),
-            (None, FULL, Some(Doubt::Interrupted)),
+            (None, FULL, Some(SuspectedLoss::Interrupted)),
         ] {
             let mut later = of(info);
             later.continue_from(note);
-            assert_eq!(later.doubt, expected, "{note:?}, {info}");
+            assert_eq!(later.suspected_loss, expected, "{note:?}, {info}");
         }
     }
 

@@ -20,7 +20,7 @@ pub(super) const TOLERANCE_MS: u64 = 2_000;
 const EXPIRY_MARGIN_MS: i64 = 250;
 /// The start of the year 4000. Later expiry times are capped to this, because Valkey accepts later ones for fields than
 /// Redis and the target do.
-const LATEST_END_MS: i64 = 64_060_588_800_000;
+const LATEST_EXPIRY_MS: i64 = 64_060_588_800_000;
 /// The reply of `HPTTL` and `HPEXPIRETIME` for a missing field.
 pub(super) const MISSING: i64 = -2;
 
@@ -29,8 +29,8 @@ pub(super) fn are_near(a_ms: i64, b_ms: i64) -> bool {
 }
 
 /// Whether a key or field with this expiry time at the source may already have expired on one side.
-pub(super) fn is_expiring(end_ms: Option<i64>) -> bool {
-    end_ms.is_some_and(|end_ms| end_ms <= now_ms() + EXPIRY_MARGIN_MS)
+pub(super) fn is_expiring(expiry_ms: Option<i64>) -> bool {
+    expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms() + EXPIRY_MARGIN_MS)
 }
 
 #[derive(Debug, PartialEq)]
@@ -38,27 +38,27 @@ pub(super) struct Field {
     pub name: Vec<u8>,
     pub value: Vec<u8>,
     /// When it expires, on the import's clock.
-    pub end_ms: Option<i64>,
+    pub expiry_ms: Option<i64>,
 }
 
 /// How a server is asked for the TTLs of fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Timing {
+pub(super) enum TtlCommand {
     /// With `HPEXPIRETIME`.
     Absolute,
     /// With `HPTTL`, for a source that refuses `TIME` or `HPEXPIRETIME`. TTLs become longer by the delay of the reply.
     Relative,
 }
 
-impl Timing {
+impl TtlCommand {
     pub(super) fn command(self) -> &'static [u8] {
-        if self == Timing::Absolute { b"HPEXPIRETIME" } else { b"HPTTL" }
+        if self == TtlCommand::Absolute { b"HPEXPIRETIME" } else { b"HPTTL" }
     }
 
     /// Converts a number in the reply to a time on the import's clock; `None` if the field has no TTL or is missing.
-    fn end_ms(self, reported: i64, arrival: Arrival) -> Option<i64> {
-        let start_ms = if self == Timing::Absolute { -arrival.clock_offset_ms } else { arrival.read_at_ms };
-        (reported >= 0).then(|| reported.saturating_add(start_ms).min(LATEST_END_MS))
+    fn expiry_ms(self, reported: i64, arrival: Arrival) -> Option<i64> {
+        let start_ms = if self == TtlCommand::Absolute { -arrival.clock_offset_ms } else { arrival.read_at_ms };
+        (reported >= 0).then(|| reported.saturating_add(start_ms).min(LATEST_EXPIRY_MS))
     }
 }
 
@@ -78,21 +78,21 @@ pub(super) fn numbers(reply: &Value, count: usize) -> Option<Vec<i64>> {
 /// Builds fields from alternating names and values. The fields have no TTLs yet.
 pub(super) fn pair(words: Vec<Vec<u8>>) -> Vec<Field> {
     let mut words = words.into_iter();
-    std::iter::from_fn(|| Some(Field { name: words.next()?, value: words.next()?, end_ms: None })).collect()
+    std::iter::from_fn(|| Some(Field { name: words.next()?, value: words.next()?, expiry_ms: None })).collect()
 }
 
 /// Sets the fields' expiry times from the numbers in the source's reply. Drops the fields that have expired since their
 /// values were read.
-pub(super) fn with_ttls(fields: Vec<Field>, reported: &[i64], timing: Timing, arrival: Arrival) -> Vec<Field> {
+pub(super) fn with_ttls(fields: Vec<Field>, reported: &[i64], timing: TtlCommand, arrival: Arrival) -> Vec<Field> {
     let unexpired = fields.into_iter().zip(reported).filter(|(_, reported)| **reported != MISSING);
-    unexpired.map(|(field, reported)| Field { end_ms: timing.end_ms(*reported, arrival), ..field }).collect()
+    unexpired.map(|(field, reported)| Field { expiry_ms: timing.expiry_ms(*reported, arrival), ..field }).collect()
 }
 
 /// Groups the names of the fields that have a TTL by their expiry time.
-pub(super) fn by_end(fields: &[Field]) -> BTreeMap<i64, Vec<&[u8]>> {
+pub(super) fn by_expiry(fields: &[Field]) -> BTreeMap<i64, Vec<&[u8]>> {
     let mut names = BTreeMap::<_, Vec<_>>::new();
-    for (end_ms, name) in fields.iter().filter_map(|it| Some((it.end_ms?, &it.name[..]))) {
-        names.entry(end_ms).or_default().push(name);
+    for (expiry_ms, name) in fields.iter().filter_map(|it| Some((it.expiry_ms?, &it.name[..]))) {
+        names.entry(expiry_ms).or_default().push(name);
     }
     names
 }
@@ -103,18 +103,19 @@ pub(super) fn count_equal(fields: &[Field], reply: &Value) -> Option<i64> {
     let values = Some(reply.items()).filter(|it| it.len() == fields.len())?;
     fields.iter().zip(values).try_fold(0, |count, (field, value)| match value {
         Value::Text(value) if *value == field.value => Some(count + 1),
-        Value::Null if is_expiring(field.end_ms) => Some(count),
+        Value::Null if is_expiring(field.expiry_ms) => Some(count),
         _ => None,
     })
 }
 
 /// Whether the target's reply to `HPEXPIRETIME` matches the expiry times of `fields`, within the tolerance.
 pub(super) fn have_same_ttls(fields: &[Field], reply: &Value, arrival: Arrival) -> bool {
-    let is_same = |(field, reported): (&Field, i64)| match (field.end_ms, Timing::Absolute.end_ms(reported, arrival)) {
-        _ if reported == MISSING => is_expiring(field.end_ms),
-        (Some(a), Some(b)) => are_near(a, b),
-        (a, b) => a == b,
-    };
+    let is_same =
+        |(field, reported): (&Field, i64)| match (field.expiry_ms, TtlCommand::Absolute.expiry_ms(reported, arrival)) {
+            _ if reported == MISSING => is_expiring(field.expiry_ms),
+            (Some(a), Some(b)) => are_near(a, b),
+            (a, b) => a == b,
+        };
     numbers(reply, fields.len()).is_some_and(|reported| fields.iter().zip(reported).all(is_same))
 }
 
@@ -146,20 +147,20 @@ mod tests {
     }
 
     fn fields(ends_ms: &[Option<i64>]) -> Vec<Field> {
-        ends_ms.iter().map(|end_ms| Field { name: b"f".into(), value: b"v".into(), end_ms: *end_ms }).collect()
+        ends_ms.iter().map(|expiry_ms| Field { name: b"f".into(), value: b"v".into(), expiry_ms: *expiry_ms }).collect()
     }
 
     #[test]
     fn ttls_are_converted_to_the_clock_of_the_import() {
         let convert = |timing| with_ttls(fields(&[None; 4]), &[-1, MISSING, 5_000, i64::MAX], timing, arrival(700));
-        assert_eq!(convert(Timing::Absolute), fields(&[None, Some(4_300), Some(LATEST_END_MS)]));
-        assert_eq!(convert(Timing::Relative), fields(&[None, Some(5_130), Some(LATEST_END_MS)]));
+        assert_eq!(convert(TtlCommand::Absolute), fields(&[None, Some(4_300), Some(LATEST_EXPIRY_MS)]));
+        assert_eq!(convert(TtlCommand::Relative), fields(&[None, Some(5_130), Some(LATEST_EXPIRY_MS)]));
     }
 
     #[test]
     fn only_a_field_that_is_due_may_be_missing() {
         let (due, late) = (now_ms(), now_ms() + 1_000_000);
-        for (end_ms, reported, is_same) in [
+        for (expiry_ms, reported, is_same) in [
             (None, -1, true),
             (None, MISSING, false),
             (None, late, false),
@@ -171,10 +172,10 @@ mod tests {
             (Some(due), -1, false),
         ] {
             let reply = Value::List(vec![Value::Integer(reported)]);
-            assert_eq!(have_same_ttls(&fields(&[end_ms]), &reply, arrival(0)), is_same, "{end_ms:?} {reported}");
+            assert_eq!(have_same_ttls(&fields(&[expiry_ms]), &reply, arrival(0)), is_same, "{expiry_ms:?} {reported}");
         }
         let reply = Value::List(vec![Value::Text(b"v".into()), Value::Null]);
-        let counts = [Some(due), Some(late), None].map(|end_ms| count_equal(&fields(&[None, end_ms]), &reply));
+        let counts = [Some(due), Some(late), None].map(|expiry_ms| count_equal(&fields(&[None, expiry_ms]), &reply));
         assert_eq!(counts, [Some(1), None, None]);
     }
 }

@@ -13,9 +13,9 @@
 //!    gathers the facts for the [verdict], which decides whether both sides are equal. The finish succeeds only if no
 //!    client writes to the source meanwhile.
 //!
-//! A round removes a name from the set of reported names before it reads the key. A change during the read therefore
-//! adds the name again. After a successful finish, each key has therefore been compared after its last change. Tracking
-//! does not cover function libraries, so they are copied before the first pass and in each finish.
+//! A round removes a name from the set of reported names before it reads the key, so a change during the read adds the
+//! name again. After a successful finish, each key has therefore been compared after its last change. Tracking does not
+//! cover function libraries, so they are copied before the first pass and in each finish.
 //!
 //! Besides the current parts of values, the import keeps the reported names and the names of all streams in memory.
 //! `SWAPDB` and `CONFIG RESETSTAT` at the source count as gaps. Any flush ends the import, even in a database that is
@@ -37,7 +37,7 @@ use super::link::{Dialer, Scan};
 use super::mirror::{Mirror, not_expiring, pages};
 use super::operator::Operator;
 use super::ownership::{self, Fingerprint};
-use super::pace::{Effort, LARGE_BYTES, Pace, QUIET};
+use super::pace::{LARGE_BYTES, Pace, QUIET, TimedWork};
 use super::reading::Depth;
 use super::report::{counted, named};
 use super::source::{Source, total_keys};
@@ -91,7 +91,9 @@ pub(super) fn run<'b>(mirror: Mirror<'_, 'b>, libraries: &'b mut Libraries, oper
             if operator.wants_to_finish() {
                 let Some(refusal) = follower.finish()? else { return Ok(()) };
                 report.print_line(&format!("not finished: {refusal}. {}", Operator::prompt()));
-            } else if tracking.is_filling() || follower.pace.is_round_due(last_round_end.elapsed(), tracking.len()) {
+            } else if tracking.has_large_backlog()
+                || follower.pace.is_round_due(last_round_end.elapsed(), tracking.len())
+            {
                 follower.round()?;
                 last_round_end = Instant::now();
             } else {
@@ -103,6 +105,7 @@ pub(super) fn run<'b>(mirror: Mirror<'_, 'b>, libraries: &'b mut Libraries, oper
     }
 }
 
+/// The state of `--follow` on the main thread.
 struct Follower<'a, 'b> {
     mirror: Mirror<'a, 'b>,
     pace: Pace,
@@ -139,7 +142,7 @@ impl Follower<'_, '_> {
     /// Makes all keys equal, except those that change meanwhile. If `is_empty` says that the target is empty, all keys
     /// are copied. Otherwise they are compared first, and only those that differ are copied.
     fn pass(&mut self, is_empty: bool) -> Result<(), Error> {
-        self.mirror.tracking.reset_churn();
+        self.mirror.tracking.reset_change_count();
         let (databases, selection, report) =
             (self.mirror.databases()?, self.mirror.source.selection(), self.mirror.report);
         let total = total_keys(&databases).filter(|_| !selection.has_patterns());
@@ -162,7 +165,7 @@ impl Follower<'_, '_> {
             // A gap makes the number of changed keys unreliable. So the check for keys that `SCAN` has omitted is left
             // to the next pass.
             if !self.mirror.tracking.has_gap() {
-                self.mirror.source.check_scan(database, &scan, self.mirror.tracking.churn())?;
+                self.mirror.source.check_scan(database, &scan, self.mirror.tracking.change_count())?;
             }
         }
         report.end();
@@ -173,7 +176,7 @@ impl Follower<'_, '_> {
     /// Runs a round in the middle of a pass if many names have piled up, so that tracking does not reach its memory
     /// limit, which would cause a gap.
     fn drain_names_if_many(&mut self) -> Result<(), Error> {
-        match self.mirror.tracking.is_filling() {
+        match self.mirror.tracking.has_large_backlog() {
             true => self.round(),
             false => self.mirror.tracking.check(),
         }
@@ -198,13 +201,13 @@ impl Follower<'_, '_> {
                     surplus.push((into, name));
                 }
                 if bytes >= copying::MAX_SURPLUS_BYTES {
-                    self.remove_own(std::mem::take(&mut surplus))?;
+                    self.remove_copies(std::mem::take(&mut surplus))?;
                     bytes = 0;
                 }
                 self.drain_names_if_many()?;
             }
         }
-        self.remove_own(surplus)?;
+        self.remove_copies(surplus)?;
         report.end();
         report.check_target()
     }
@@ -212,7 +215,7 @@ impl Follower<'_, '_> {
     /// Handles `keys` that only the target had, given with the target's database numbers. Each is looked up again,
     /// because the source may have changed. If the source still lacks it, the key is deleted from the target. It is
     /// kept and reported instead if another client has written it to the target, or if the source may have evicted it.
-    fn remove_own(&mut self, keys: Vec<(usize, Vec<u8>)>) -> Result<(), Error> {
+    fn remove_copies(&mut self, keys: Vec<(usize, Vec<u8>)>) -> Result<(), Error> {
         let all = keys.iter().map(|(database, name)| Fingerprint::of(*database, name));
         let foreign = ownership::foreign(self.mirror.writer.target_after_batch()?, all.collect(), None)?;
         let (selection, report) = (self.mirror.source.selection(), self.mirror.report);
@@ -226,13 +229,13 @@ impl Follower<'_, '_> {
                 self.mirror.survey()?;
                 let Mirror { source, writer, tracking, .. } = &mut self.mirror;
                 for (name, is_expiring) in missing {
-                    match source.eviction.doubt {
+                    match source.eviction.suspected_loss {
                         _ if foreign.contains(&Fingerprint::of(into, &name)) && !is_expiring => {
                             report.differs(into, &name, "only the target has it");
                         }
                         // Suspect an eviction only if no expiry, reported change or `--exclude` explains the absence.
-                        Some(doubt) if !is_expiring && !tracking.has(&name) && !selection.excludes(&name) => {
-                            report.kept(into, &name, doubt.reason())
+                        Some(suspected_loss) if !is_expiring && !tracking.has(&name) && !selection.excludes(&name) => {
+                            report.kept(into, &name, suspected_loss.reason())
                         }
                         _ => {
                             report.removed(into, &name, selection.excludes(&name));
@@ -257,7 +260,7 @@ impl Follower<'_, '_> {
             for_large += self.refresh(page)?;
         }
         let bytes = self.mirror.sizes.total;
-        self.pace.note_small(Effort::since(start + for_streams + for_large, Instant::now()));
+        self.pace.note_small(TimedWork::since(start + for_streams + for_large, Instant::now()));
         self.pace.note_round(start.elapsed(), for_streams, bytes);
         if bytes > LARGE_BYTES && for_large.is_zero() {
             self.mirror.report.say_once("load", || {
@@ -290,7 +293,7 @@ impl Follower<'_, '_> {
                     took.as_secs_f64()
                 ));
             }
-            self.pace.note_large(name, Effort { took, ended });
+            self.pace.note_large(name, TimedWork { took, ended });
             for_large += took;
         }
         Ok(for_large.min(ended - start))
@@ -334,7 +337,7 @@ impl Follower<'_, '_> {
         let differing_library =
             self.libraries.find_difference_and_mark(self.mirror.source, self.mirror.writer, report)?;
         tracking.sync()?;
-        let (changed, sent_names) = (self.find_change()?, tracking.sent() - sent_before);
+        let (changed, reported_names) = (self.find_change()?, tracking.sent() - sent_before);
         let (others, after) = (self.mirror.source.other_databases()?, self.mirror.survey()?);
         // If the write counter has changed but no key differs, a client may be rewriting a key with the same value.
         let has_counter_changed = (after.writes, after.saves) != (before.writes, before.saves);
@@ -345,7 +348,7 @@ impl Follower<'_, '_> {
             counters: Some([before, after]),
             has_patterns,
             has_other_databases: !others.is_empty(),
-            sent_names,
+            reported_names,
             has_gap: tracking.has_gap(),
             changed,
             rewritten,
@@ -356,8 +359,8 @@ impl Follower<'_, '_> {
         })
     }
 
-    /// Returns a key that has changed since the last round, and now differs between the two sides. The reported keys
-    /// are compared, because a report alone does not prove a write: the key may have expired.
+    /// Returns a key that has changed since the last round, and now differs between the two sides. Tracking also
+    /// reports keys that have merely expired, so each reported key is compared.
     fn find_change(&mut self) -> Result<Option<SourceKey>, Error> {
         self.mirror.survey()?;
         let names = self.mirror.tracking.peek();
@@ -375,8 +378,8 @@ impl Follower<'_, '_> {
         self.mirror.check_streams()
     }
 
-    /// Returns a selected key that was written since the last round, although its value may be unchanged. Such a key
-    /// was reported by tracking and still exists, so the report was not caused by its expiry.
+    /// Returns a selected key that was written since the last round, although its value may be unchanged. A key
+    /// qualifies if tracking has reported it and it still exists, because an expiry cannot have caused that report.
     ///
     /// Two ambiguous cases are skipped. Reports do not name the database, so a name is skipped if it also exists in one
     /// of the unselected databases `others`. An expiring field causes a report too, so hashes are skipped if any fields
@@ -419,7 +422,7 @@ impl Follower<'_, '_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::tools::import::eviction::Doubt;
+    use crate::server::tools::import::eviction::SuspectedLoss;
     use crate::server::tools::import::report::Report;
     use crate::server::tools::import::test_servers::{Scripted, assert_has, printed};
     use crate::server::tools::import::writer::Writer;
@@ -534,9 +537,9 @@ mod tests {
 
     #[test]
     fn a_later_pass_removes_only_copies_that_the_source_cannot_have_evicted() {
-        for (name, doubt, expected) in [
+        for (name, suspected_loss, expected) in [
             ("k", None, "<0: MSET k v, 0: DEL k> & Ok(())"),
-            ("k", Some(Doubt::Interrupted), "<0: MSET k v> & the target keeps 1 key"),
+            ("k", Some(SuspectedLoss::Interrupted), "<0: MSET k v> & the target keeps 1 key"),
             ("x", None, "<0: MSET k v> & the two sides differ in 1 key"),
         ] {
             let text = follow(STRING, "", |it, [source, target]| {
@@ -544,7 +547,7 @@ mod tests {
                 it.refresh(vec![b"k".to_vec()])?;
                 source.set("TYPE => none");
                 target.set(&format!("0: SCAN => [0 [{name}]]"));
-                it.mirror.source.eviction.doubt = doubt;
+                it.mirror.source.eviction.suspected_loss = suspected_loss;
                 it.find_surplus()
             });
             assert_has(&text, expected);

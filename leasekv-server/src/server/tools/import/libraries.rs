@@ -3,9 +3,11 @@
 //!
 //! An interrupted import can be continued by another *run* of the command. That run must distinguish the copied
 //! libraries from those that the target already had. So the *fingerprint* (a hash) of each library's code is stored in
-//! the [marker](super::writer), the key in the target that records an unfinished import. A library is not loaded in the
-//! same transaction as its fingerprint, so the import can be interrupted between the two. The fingerprint is therefore
-//! stored first. In the other order, the next run would take the copy for one of the target's own libraries.
+//! the [marker](super::writer), the key in the target that records an unfinished import.
+//!
+//! A library is not loaded in the same transaction as its fingerprint, so the import can be interrupted between the
+//! two. The fingerprint is therefore stored first. If the library came first, the next run could mistake the copy for
+//! one of the target's own libraries.
 
 use std::collections::BTreeMap;
 
@@ -23,12 +25,12 @@ use crate::server::tools::remote::ErrorReply;
 const ONLY_KEYS: &str = "To import only the keys, empty the target, and add --match '*'";
 
 /// The code of each library, by name.
-type Texts = BTreeMap<Vec<u8>, Vec<u8>>;
+type CodeByName = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The libraries that the import has copied. The target's other libraries are not deleted.
 #[derive(Default)]
 pub(super) struct Libraries {
-    copied: Texts,
+    copied: CodeByName,
     /// Whether the copies made by earlier runs were already added to `copied`.
     knows_earlier_runs: bool,
     /// Whether the last check left out libraries of the source. It is also set if the source refused to list them, and
@@ -39,13 +41,13 @@ pub(super) struct Libraries {
 impl Libraries {
     /// Gives the target the source's libraries, and deletes the copies of those that the source no longer has. Copies
     /// from earlier runs stay if the source may have lost data since those runs, by eviction or in a restart
-    /// (`source.eviction.doubt`). A missing library may then have been lost and not deleted, and the target may have
-    /// its only copy.
+    /// (`source.eviction.suspected_loss`). A missing library may then have been lost and not deleted, and the target
+    /// may have its only copy.
     pub(super) fn copy(&mut self, source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), Error> {
         let wanted = self.wanted(source, report)?;
         if writer.is_continuing() && !self.are_left_out && !std::mem::replace(&mut self.knows_earlier_runs, true) {
             self.copied = copies_of_earlier_runs(writer)?;
-            if source.eviction.doubt.is_some() {
+            if source.eviction.suspected_loss.is_some() {
                 let surplus = self.copied.extract_if(.., |name, _| !wanted.contains_key(name));
                 surplus.for_each(|(name, _)| report.kept_library(&name));
             }
@@ -99,7 +101,7 @@ impl Libraries {
 
     /// Returns the source's libraries. The result is empty if the options leave libraries out, or if the source does
     /// not list them. Also updates `are_left_out`.
-    fn wanted(&mut self, source: &mut Source, report: &Report) -> Result<Texts, Error> {
+    fn wanted(&mut self, source: &mut Source, report: &Report) -> Result<CodeByName, Error> {
         // A running source cannot have `--existing`, which is only for backups, and `--into` needs `--database`. So
         // this tests just for `--database` and `--match`.
         let is_selected = source.selection().has_no_option_but_exclude();
@@ -110,8 +112,8 @@ impl Libraries {
             .and_then(|it| it.parse::<u64>().ok());
         self.are_left_out = false;
         let explanation = match list(&mut source.link, &[])? {
-            Listed::Refused(_) | Listed::UnknownCommand(_) if count == Some(0) => return Ok(Texts::new()),
-            Listed::UnknownCommand(_) if count.is_none() => return Ok(Texts::new()),
+            Listed::Refused(_) | Listed::UnknownCommand(_) if count == Some(0) => return Ok(CodeByName::new()),
+            Listed::UnknownCommand(_) if count.is_none() => return Ok(CodeByName::new()),
             Listed::All(all) if is_selected || all.is_empty() => return Ok(all),
             Listed::TooLargeOrMalformed if is_selected => {
                 return Err(format!("the source's libraries are too large. {ONLY_KEYS}").into());
@@ -126,15 +128,15 @@ impl Libraries {
         };
         self.are_left_out = true;
         report.say_once("libraries", || explanation);
-        Ok(Texts::new())
+        Ok(CodeByName::new())
     }
 }
 
 /// Returns the target's libraries whose fingerprints are in the marker.
-fn copies_of_earlier_runs(writer: &mut Writer) -> Result<Texts, Error> {
+fn copies_of_earlier_runs(writer: &mut Writer) -> Result<CodeByName, Error> {
     let target = writer.target_after_batch()?;
     let Listed::All(mut present) = list(target, &[])? else {
-        return Ok(Texts::new());
+        return Ok(CodeByName::new());
     };
     let foreign =
         ownership::foreign(target, present.values().map(|text| Fingerprint::of_library(text)).collect(), None)?;
@@ -166,7 +168,7 @@ pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report)
 
 /// The result of `FUNCTION LIST`.
 enum Listed {
-    All(Texts),
+    All(CodeByName),
     TooLargeOrMalformed,
     Refused(String),
     /// The server lacks the command, or has renamed it.

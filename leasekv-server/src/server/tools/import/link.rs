@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::connection::{Connection, Requests, Trouble, Value, now_ms};
+use super::connection::{Connection, ConnectionError, Requests, Value, now_ms};
 use super::error::Error;
 use super::report::Report;
 use crate::server::tools::remote::Reported;
@@ -29,7 +29,7 @@ pub(super) trait Dialer {
     /// Names the side in messages.
     fn name(&self) -> String;
 
-    fn dial(&mut self) -> Result<Connection, Trouble>;
+    fn dial(&mut self) -> Result<Connection, ConnectionError>;
 
     /// Handles a `MOVED` reply: makes the next connection go to `address`, or fails if this side must not be
     /// redirected.
@@ -78,7 +78,7 @@ impl<'a, D: Dialer> Link<'a, D> {
     /// attempt then uses a new connection. Fails after a fatal error, or when the timeout is reached.
     pub(super) fn attempt<T>(
         &mut self,
-        work: impl FnOnce(&mut Connection) -> Result<T, Trouble>,
+        work: impl FnOnce(&mut Connection) -> Result<T, ConnectionError>,
     ) -> Result<Option<T>, Error> {
         let connection = self.connection.take().map_or_else(|| self.dialer.dial(), Ok);
         let reason = match connection.and_then(|mut connection| Ok((work(&mut connection)?, connection))) {
@@ -86,9 +86,9 @@ impl<'a, D: Dialer> Link<'a, D> {
                 self.connection = Some(connection);
                 return Ok(Some(result));
             }
-            Err(Trouble::Fatal(problem)) => return Err(problem),
-            Err(Trouble::Moved(address)) => self.dialer.redirect(address).map(|()| None)?,
-            Err(Trouble::Transient(_, reason)) => Some(reason),
+            Err(ConnectionError::Fatal(problem)) => return Err(problem),
+            Err(ConnectionError::Moved(address)) => self.dialer.redirect(address).map(|()| None)?,
+            Err(ConnectionError::Transient(_, reason)) => Some(reason),
         };
         let name = self.dialer.name();
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.timeout {
@@ -113,7 +113,10 @@ impl<'a, D: Dialer> Link<'a, D> {
     }
 
     /// Repeats `work` until it succeeds.
-    pub(super) fn retry<T>(&mut self, mut work: impl FnMut(&mut Connection) -> Result<T, Trouble>) -> Result<T, Error> {
+    pub(super) fn retry<T>(
+        &mut self,
+        mut work: impl FnMut(&mut Connection) -> Result<T, ConnectionError>,
+    ) -> Result<T, Error> {
         loop {
             if let Some(result) = self.attempt(&mut work)? {
                 self.note_progress();
@@ -151,10 +154,10 @@ impl<'a, D: Dialer> Link<'a, D> {
         let (first, name, mut is_cut) = (*next, self.dialer.name(), false);
         self.attempt(|connection| {
             if let Some(error) = connection.select(database)? {
-                return Err(Trouble::Fatal(format!("{name} refuses SELECT {database}: {error}").into()));
+                return Err(ConnectionError::Fatal(format!("{name} refuses SELECT {database}: {error}").into()));
             }
-            let mut note_cut = |trouble: &Trouble| {
-                is_cut = matches!(trouble, Trouble::Transient(cause, _) if !cause.is_reply());
+            let mut note_cut = |trouble: &ConnectionError| {
+                is_cut = matches!(trouble, ConnectionError::Transient(cause, _) if !cause.is_reply());
             };
             connection.send(requests.from(first)).inspect_err(&mut note_cut)?;
             let (mut first_ms, clock_offset_ms) = (None, connection.clock_offset_ms.unwrap_or(0));
@@ -163,7 +166,7 @@ impl<'a, D: Dialer> Link<'a, D> {
                 let read_at_ms = now_ms();
                 let at_ms = *first_ms.get_or_insert(read_at_ms);
                 let arrival = Arrival { at_ms, read_at_ms, clock_offset_ms, bytes: connection.reply_bytes() };
-                take(*next, reply, arrival).map_err(Trouble::Fatal)?;
+                take(*next, reply, arrival).map_err(ConnectionError::Fatal)?;
                 *next += 1;
             }
             Ok(())

@@ -31,6 +31,7 @@ use super::writer::Writer;
 /// The streams of one database, and whether each has consumer groups.
 type Streams = BTreeMap<Vec<u8>, bool>;
 
+/// Both sides of the import, and what `--follow` must remember about the source's databases and streams.
 pub(super) struct Mirror<'a, 'b> {
     pub source: &'b mut Source<'a>,
     pub writer: &'b mut Writer<'a>,
@@ -134,8 +135,8 @@ impl<'a, 'b> Mirror<'a, 'b> {
         Ok(())
     }
 
-    /// Gives up the keys for which the target has refused a request, unless they may have changed meanwhile. For a
-    /// changed key, a torn value may have caused the refusal, and the next copy may succeed.
+    /// Gives up the keys for which the target has refused a request. A key that may have changed meanwhile is not given
+    /// up, because a torn copy may have caused the refusal, and the next copy may succeed.
     fn give_up_refused(&mut self) -> Result<(), Error> {
         let refused = self.writer.take_refused();
         if !refused.is_empty() {

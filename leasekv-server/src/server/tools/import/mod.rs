@@ -11,7 +11,8 @@
 //! 4. It deletes the marker, if both sides are equal.
 //!
 //! A key that cannot be copied is reported as "not carried over", and the code calls it *lost*. The import then copies
-//! the remaining keys, and fails at the end.
+//! the remaining keys, and fails at the end. A *run* is one execution of the command, so an import that is interrupted
+//! and continued has several runs.
 //!
 //! The import's memory grows with the size of single elements, and not with the number of keys. A continued import
 //! needs up to about 60 MB more, to recognize the keys that it has written.
@@ -91,7 +92,7 @@ mod writer;
 use std::collections::BTreeMap;
 
 use error::Error;
-use eviction::Doubt;
+use eviction::SuspectedLoss;
 use libraries::Libraries;
 use mirror::Mirror;
 use operator::Operator;
@@ -194,10 +195,12 @@ fn transfer<'a>(
             .excluded
             .iter()
             .for_each(|pattern| report.leave_out(&format!("the keys that match --exclude {pattern:?}")));
-        if let Some(doubt @ (Doubt::Evicted | Doubt::Interrupted)) = source.eviction.doubt {
+        if let Some(suspected_loss @ (SuspectedLoss::Evicted | SuspectedLoss::Interrupted)) =
+            source.eviction.suspected_loss
+        {
             report.print_line(&format!(
                 "warning: {}; keys that were lost before they were copied are missing on both sides",
-                doubt.reason()
+                suspected_loss.reason()
             ));
         }
         writer.finish()?;

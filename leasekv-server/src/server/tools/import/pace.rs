@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 /// The source must be unchanged for this long before the import finishes. This is long enough to notice a client that
 /// writes once a second.
 pub(super) const QUIET: Duration = Duration::from_millis(1_200);
-/// A value of more than this size is large.
+/// A key whose value exceeds this size is *large*. The time to copy each large key is tracked separately.
 pub(super) const LARGE_BYTES: usize = 1 << 20;
 /// The rest is at most this many times as long as the round.
 const REST_FACTOR: u32 = 4;
@@ -27,9 +27,8 @@ const MIN_REST: Duration = Duration::from_millis(100);
 /// Limits the rest by the amount of data in the round. A slow round with little data has mostly waited, for example for
 /// a failover, and needs no long rest.
 const BYTES_PER_SECOND_OF_REST: f64 = 256_000.0;
-/// The rest ends early when the number of changed keys reaches this number times the duration of the last round,
-/// rounded up to whole seconds. Resting saves work only if the same keys change repeatedly. If different keys keep
-/// changing, it only lengthens the pause.
+/// The rest ends early once `changed keys >= BACKLOG_PER_SECOND * (whole seconds of the last round + 1)`. Resting saves
+/// work only if the same keys change repeatedly. If different keys keep changing, resting only lengthens the pause.
 const BACKLOG_PER_SECOND: usize = 2_000;
 /// A large key no longer counts towards the pause once it has been unchanged for this time plus [`REST_FACTOR`] times
 /// the duration of its last copy.
@@ -37,14 +36,14 @@ const LARGE_KEY_RETENTION: Duration = Duration::from_secs(60);
 
 /// How long some work took, and when it ended.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Effort {
+pub(super) struct TimedWork {
     pub took: Duration,
     pub ended: Instant,
 }
 
-impl Effort {
-    pub(super) fn since(start: Instant, now: Instant) -> Effort {
-        Effort { took: now - start, ended: now }
+impl TimedWork {
+    pub(super) fn since(start: Instant, now: Instant) -> TimedWork {
+        TimedWork { took: now - start, ended: now }
     }
 
     /// When the longest possible rest after this work ends.
@@ -53,10 +52,11 @@ impl Effort {
     }
 }
 
+/// The durations of recent work, from which the rest and the pause are computed.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     /// The large keys that have changed recently, by name.
-    large: BTreeMap<Vec<u8>, Effort>,
+    large: BTreeMap<Vec<u8>, TimedWork>,
     /// How long the last round took to copy the keys that are not large.
     small: Duration,
     /// How long the last round took to check the streams.
@@ -79,12 +79,12 @@ impl Pace {
     }
 
     /// Records how long the copy of a large key took.
-    pub(super) fn note_large(&mut self, name: Vec<u8>, effort: Effort) {
+    pub(super) fn note_large(&mut self, name: Vec<u8>, effort: TimedWork) {
         self.large.insert(name, effort);
     }
 
     /// Records the copy of the keys that are not large, and forgets the large keys that have stopped changing.
-    pub(super) fn note_small(&mut self, effort: Effort) {
+    pub(super) fn note_small(&mut self, effort: TimedWork) {
         self.small = effort.took;
         self.large.retain(|_, it| effort.ended < it.due() + LARGE_KEY_RETENTION);
     }
@@ -127,11 +127,11 @@ mod tests {
         let (mut pace, start) = (Pace::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         assert_eq!(pace.pause(), Duration::from_millis(1_200));
-        pace.note_large(b"big".to_vec(), Effort::since(at(0), at(3)));
-        pace.note_small(Effort::since(at(20), at(21)));
+        pace.note_large(b"big".to_vec(), TimedWork::since(at(0), at(3)));
+        pace.note_small(TimedWork::since(at(20), at(21)));
         pace.note_round(Duration::from_secs(1), Duration::ZERO, 0);
         assert_eq!(pace.pause(), Duration::from_secs(1 + 1 + 3));
-        pace.note_small(Effort::since(at(80), at(80)));
+        pace.note_small(TimedWork::since(at(80), at(80)));
         pace.note_round(Duration::ZERO, Duration::ZERO, 0);
         assert_eq!(pace.pause(), QUIET);
     }

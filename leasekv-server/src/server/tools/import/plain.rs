@@ -28,7 +28,7 @@ pub(super) fn run(
     copying::copy_all(source, writer, report)?;
     let before = Activity::of(&source.info()?);
     comparing::compare_all(source, writer, selection.scope(), report)?;
-    source.check_losses()?;
+    source.check_for_evictions()?;
     let differing_library = libraries.find_difference_and_mark(source, writer, report)?;
     let (others, after) = (source.other_databases()?, Activity::of(&source.info()?));
     let facts = Facts {

@@ -14,7 +14,7 @@
 use std::num::NonZeroUsize;
 
 use super::connection::{Requests, Value};
-use super::fields::{self, Field, Timing};
+use super::fields::{self, Field, TtlCommand};
 use super::link::Arrival;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::tools::remote::ErrorReply;
@@ -29,8 +29,8 @@ const FIRST_COUNT_IF_UNMEASURED: usize = 8;
 const SPARE_BYTES: usize = 32;
 /// The maximum number of elements that one request asks for.
 const MAX_COUNT: usize = 10_000;
-/// The most that `MEMORY USAGE` counts for a group, a consumer or a pending entry, without its name. A pending entry is
-/// in two radix trees, with up to four nodes of 244 bytes in each.
+/// The most that `MEMORY USAGE` counts for one consumer group, consumer or pending entry of a stream, without its name.
+/// A pending entry is in two radix trees, with up to four nodes of 244 bytes in each.
 const MAX_GROUP_ITEM_BYTES: usize = 2 << 10;
 
 type Bytes = Vec<u8>;
@@ -97,7 +97,7 @@ pub(super) struct Key {
     pub name: Bytes,
     pub kind: Kind,
     /// When it expires, on the import's clock.
-    pub end_ms: Option<i64>,
+    pub expiry_ms: Option<i64>,
     /// The length of a string, or the memory that a collection takes at the source, if that is known.
     pub bytes: Option<usize>,
     /// Whether `bytes` comes from all elements, and not from a sample.
@@ -144,7 +144,7 @@ pub(super) enum Step {
         cursor: Bytes,
     },
     /// The TTLs of the hash fields that the previous step has read.
-    FieldTtls(Timing, Vec<Bytes>),
+    FieldTtls(TtlCommand, Vec<Bytes>),
     /// The length of a long string, to check it against the target's limit for values.
     StringLength,
     /// The number of elements in a collection.
@@ -245,12 +245,12 @@ impl Failure {
             {
                 Failure::Gone
             }
-            Value::LongText(_) | Value::LongReply => Failure::unfit("it has an element of more than 16 MiB"),
+            Value::LongText(_) | Value::LongReply => Failure::unsupported("it has an element of more than 16 MiB"),
             _ => Failure::Unsupported(format!("it cannot be read from the source: {}", reply.problem())),
         }
     }
 
-    fn unfit(reason: &str) -> Failure {
+    fn unsupported(reason: &str) -> Failure {
         Failure::Unsupported(reason.to_owned())
     }
 }
@@ -315,16 +315,16 @@ impl Query {
             }
             Step::FieldTtls(..) => unreachable!("only its reading has the fields"),
             Step::StringLength if reply.integer() > Some(MAX_VALUE_BYTES as i64) => {
-                return Err(Failure::unfit("its value has more than 16 MiB"));
+                return Err(Failure::unsupported("its value has more than 16 MiB"));
             }
-            Step::StringLength | Step::Length => (Part::Length(known(reply.integer(), &reply)?), None),
+            Step::StringLength | Step::Length => (Part::Length(or_failure(reply.integer(), &reply)?), None),
             Step::Groups => {
-                let mut groups = each(reply, |it| known(group(&it), &it))?;
+                let mut groups = each(reply, |it| or_failure(group(&it), &it))?;
                 groups.sort_unstable();
                 (Part::Groups(groups), None)
             }
             Step::Consumers { .. } => {
-                let mut names = each(reply, |it| text(known(it.field("name"), &it)?.clone()))?;
+                let mut names = each(reply, |it| text(or_failure(it.field("name"), &it)?.clone()))?;
                 names.sort_unstable();
                 (Part::Words(names), None)
             }
@@ -334,18 +334,19 @@ impl Query {
                 (Part::Pending(all), from.map(|from| Step::Pending { group: group.clone(), from }))
             }
             Step::Entries(_) => {
-                let all =
-                    each(reply, |it| array(it).and_then(|[id, rest]| Ok((known(Id::parse(&id), &id)?, texts(rest)?))))?;
+                let all = each(reply, |it| {
+                    array(it).and_then(|[id, rest]| Ok((or_failure(Id::parse(&id), &id)?, texts(rest)?)))
+                })?;
                 let from = all.last().filter(|_| is_full).and_then(|last| last.0.next());
                 (Part::Entries(all), from.map(Step::Entries))
             }
-            Step::Counters => (Part::Counters(known(counters(&reply), &reply)?), None),
+            Step::Counters => (Part::Counters(or_failure(counters(&reply), &reply)?), None),
         })
     }
 }
 
 /// Returns `found`, or else the failure that the unexpected `reply` stands for.
-fn known<T>(found: Option<T>, reply: &Value) -> Result<T, Failure> {
+fn or_failure<T>(found: Option<T>, reply: &Value) -> Result<T, Failure> {
     found.ok_or_else(|| Failure::of(reply))
 }
 
@@ -378,17 +379,19 @@ fn group(info: &Value) -> Option<Group> {
 
 fn pending(row: Value, now_ms: i64) -> Result<Pending, Failure> {
     let [id, consumer, idle_ms, deliveries] = array(row)?;
-    let (consumer, idle_ms) = (text(consumer)?, known(idle_ms.integer(), &idle_ms)?);
+    let (consumer, idle_ms) = (text(consumer)?, or_failure(idle_ms.integer(), &idle_ms)?);
     if consumer.is_empty() && idle_ms < 0 {
-        return Err(Failure::unfit("it has pending entries that XNACK has released, and that belong to no consumer"));
+        return Err(Failure::unsupported(
+            "it has pending entries that XNACK has released, and that belong to no consumer",
+        ));
     }
     Ok(Pending {
-        id: known(Id::parse(&id), &id)?,
+        id: or_failure(Id::parse(&id), &id)?,
         consumer,
         // For an entry that was claimed with `TIME 0`, Redis counts the idle time from 1970. A clock difference could
         // then make the result negative.
         delivered_ms: now_ms.saturating_sub(idle_ms.max(0)).max(0),
-        deliveries: known(deliveries.integer(), &deliveries)?,
+        deliveries: or_failure(deliveries.integer(), &deliveries)?,
     })
 }
 
@@ -414,9 +417,9 @@ pub(super) enum Depth {
 
 /// What is read besides the elements.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Extras {
+pub(super) struct ReadOptions {
     /// How to read the TTLs of hash fields; `None` if no field has one.
-    pub field_ttls: Option<Timing>,
+    pub field_ttls: Option<TtlCommand>,
     pub depth: Depth,
 }
 
@@ -437,29 +440,30 @@ pub(super) struct Reading {
     recent_bytes: usize,
     /// The number of elements that the next query asks for.
     count: usize,
-    /// The initial `count`. When a step is complete, `count` is reduced to at most this.
+    /// The initial `count`. After the last part of a collection or of a list of pending entries, the next step reads
+    /// other data, whose elements may be larger. So `count` is then reduced to at most this.
     first_count: usize,
     /// The hash fields that were read, but whose TTLs were not read yet.
     fields: Vec<Field>,
-    extras: Extras,
+    options: ReadOptions,
 }
 
 impl Reading {
-    pub(super) fn new(&Key { kind, bytes, is_measured_whole, .. }: &Key, extras: Extras) -> Reading {
+    pub(super) fn new(&Key { kind, bytes, is_measured_whole, .. }: &Key, options: ReadOptions) -> Reading {
         let mut steps = match kind {
             Kind::String => vec![Step::String(0)],
             Kind::List => vec![Step::List(0)],
             Kind::SortedSet => vec![Step::SortedSet(0)],
             Kind::Set => vec![Step::Set { cursor: b"0".to_vec() }],
             Kind::Hash => vec![Step::Hash { cursor: b"0".to_vec() }],
-            Kind::Stream if extras.depth == Depth::Groups => vec![Step::Counters, Step::Groups],
+            Kind::Stream if options.depth == Depth::Groups => vec![Step::Counters, Step::Groups],
             // The steps run from last to first. Groups are read before entries, because the copy can recreate pending
             // entries only while the target's stream is empty.
             Kind::Stream => vec![Step::Counters, Step::Entries(Id::default()), Step::Groups],
         };
         let is_large = bytes > Some(PART_BYTES);
         // Read the length first if the comparison needs it, or if it helps to choose the size of the parts.
-        if kind != Kind::String && (extras.depth != Depth::Copy || is_large || bytes > Some(kind.sampled_bytes())) {
+        if kind != Kind::String && (options.depth != Depth::Copy || is_large || bytes > Some(kind.sampled_bytes())) {
             steps.push(Step::Length);
         }
         let count = if is_large { 1 } else { bytes.map_or(FIRST_COUNT_IF_UNMEASURED, |_| FIRST_COUNT) };
@@ -474,7 +478,7 @@ impl Reading {
             count,
             first_count: count,
             fields: Vec::new(),
-            extras,
+            options,
         }
     }
 
@@ -551,7 +555,7 @@ impl Reading {
     /// first, or if the source has refused to report a length that is not needed.
     pub(super) fn accept(&mut self, query: &Query, reply: Value, arrival: Arrival) -> Result<Option<Part>, Failure> {
         if let Step::FieldTtls(timing, names) = &query.step {
-            let expiries = known(fields::numbers(&reply, names.len()), &reply)?;
+            let expiries = or_failure(fields::numbers(&reply, names.len()), &reply)?;
             let fields = std::mem::take(&mut self.fields);
             return Ok(Some(Part::Fields(fields::with_ttls(fields, &expiries, *timing, arrival))));
         }
@@ -582,7 +586,7 @@ impl Reading {
             }
             None => self.count = self.count.min(self.first_count),
         }
-        if let (Part::Fields(fields), Some(timing)) = (&mut part, self.extras.field_ttls)
+        if let (Part::Fields(fields), Some(timing)) = (&mut part, self.options.field_ttls)
             && !fields.is_empty()
         {
             self.steps.push(Step::FieldTtls(timing, fields.iter().map(|it| it.name.clone()).collect()));
@@ -617,12 +621,12 @@ mod tests {
     use crate::server::tools::import::test_servers::value;
 
     fn key(kind: Kind, bytes: Option<usize>) -> Key {
-        Key { name: b"k".into(), kind, end_ms: None, bytes, is_measured_whole: false }
+        Key { name: b"k".into(), kind, expiry_ms: None, bytes, is_measured_whole: false }
     }
 
     /// The requests that read `key` in parts of 1,000 bytes, given each reply and its size, and then any failure.
     fn requests(key: &Key, replies: Vec<(Value, usize)>) -> Vec<String> {
-        let mut reading = Reading::new(key, Extras { field_ttls: None, depth: Depth::Copy });
+        let mut reading = Reading::new(key, ReadOptions { field_ttls: None, depth: Depth::Copy });
         let (mut replies, mut lines) = (replies.into_iter(), Vec::new());
         while let Some(query) = reading.next_query(1_000) {
             let mut encoded = Requests::default();

@@ -36,6 +36,7 @@ pub(super) const KEPT_LIBRARIES: &str = "the target keeps libraries that the sou
     FUNCTION DELETE NAME, or empty it with FLUSHALL and FUNCTION FLUSH";
 const ERASE_LINE: &str = "\r\x1b[K";
 
+/// Prints an import's messages, and counts its problems.
 pub(super) struct Report {
     is_terminal: bool,
     hasher: RandomState,
@@ -51,7 +52,7 @@ struct State {
     lost: HashSet<u64>,
     /// The hashes of keys that were reported as not carried over, and are now being retried. If the retry fails, they
     /// are not printed again.
-    forgiven: HashSet<u64>,
+    retrying: HashSet<u64>,
     /// When the status line of `--follow` was last printed.
     status_at: Option<Instant>,
     differing: u64,
@@ -179,7 +180,7 @@ impl Report {
         }
         let hash = self.hasher.hash_one((database, key));
         let is_new = self.state.borrow_mut().lost.insert(hash);
-        if is_new && !self.state.borrow_mut().forgiven.remove(&hash) {
+        if is_new && !self.state.borrow_mut().retrying.remove(&hash) {
             self.print_line(&format!("not carried over: {}: {reason}", named(database, key)));
         }
         Ok(is_new)
@@ -187,20 +188,20 @@ impl Report {
 
     /// Stops counting a key as lost, so that it is copied again. If the copy fails again, the key is not printed twice.
     pub(super) fn allow_retry(&self, database: usize, key: &[u8]) {
-        let State { lost, forgiven, .. } = &mut *self.state.borrow_mut();
+        let State { lost, retrying, .. } = &mut *self.state.borrow_mut();
         if !lost.is_empty()
             && let Some(hash) = lost.take(&self.hasher.hash_one((database, key)))
-            && forgiven.len() < MAX_LOST
+            && retrying.len() < MAX_LOST
         {
-            forgiven.insert(hash);
+            retrying.insert(hash);
         }
     }
 
     /// Stops counting any key as lost. Keys whose copy fails again are printed again.
     pub(super) fn allow_retry_of_all(&self) {
-        let State { lost, forgiven, .. } = &mut *self.state.borrow_mut();
+        let State { lost, retrying, .. } = &mut *self.state.borrow_mut();
         lost.clear();
-        forgiven.clear();
+        retrying.clear();
     }
 
     pub(super) fn is_lost(&self, database: usize, key: &[u8]) -> bool {
@@ -216,20 +217,20 @@ impl Report {
     /// Reports a key that was not restored because the target already has it. `count` is the number of such keys,
     /// including this one.
     pub(super) fn existing(&self, database: usize, key: &[u8], count: u64) {
-        self.say_first(count, || format!("kept: {}: the target already has it", named(database, key)));
+        self.print_within_limit(count, || format!("kept: {}: the target already has it", named(database, key)));
     }
 
     pub(super) fn differs(&self, database: usize, key: &[u8], how: &str) {
         self.state.borrow_mut().differing += 1;
         let count = self.state.borrow().differing;
-        self.say_first(count, || format!("differs: {}: {how}", named(database, key)));
+        self.print_within_limit(count, || format!("differs: {}: {how}", named(database, key)));
     }
 
     /// Reports a key that only the target has, and that is kept because the source may have evicted it.
     pub(super) fn kept(&self, database: usize, key: &[u8], reason: &'static str) {
         let count = self.state.borrow().kept.0 + 1;
         self.state.borrow_mut().kept = (count, reason);
-        self.say_first(count, || format!("differs: {}: only the target has it", named(database, key)));
+        self.print_within_limit(count, || format!("differs: {}: only the target has it", named(database, key)));
     }
 
     pub(super) fn kept_library(&self, name: &[u8]) {
@@ -254,7 +255,7 @@ impl Report {
         let reason = if is_excluded { "it is excluded" } else { "the source lacks it" };
         self.state.borrow_mut().removed += 1;
         let count = self.state.borrow().removed;
-        self.say_first(count, || format!("removed from the target: {}: {reason}", named(database, key)));
+        self.print_within_limit(count, || format!("removed from the target: {}: {reason}", named(database, key)));
     }
 
     /// Reports a key that another client has written to the target.
@@ -263,7 +264,7 @@ impl Report {
     }
 
     /// Prints the line for the `count`-th key of a category, unless [`MAX_NAMED`] keys were already printed.
-    fn say_first(&self, count: u64, line: impl FnOnce() -> String) {
+    fn print_within_limit(&self, count: u64, line: impl FnOnce() -> String) {
         if count <= MAX_NAMED {
             self.print_line(&line());
         } else if count == MAX_NAMED + 1 {

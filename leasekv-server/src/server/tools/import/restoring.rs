@@ -17,7 +17,7 @@ use super::ownership::{Fingerprint, Listing};
 use super::report::{Report, counted};
 use super::selection::Selection;
 use super::target::{Destination, NO_FIELD_TTLS, Target};
-use super::writer::{End, Writer};
+use super::writer::{FieldExpiry, Writer};
 use super::{extras, libraries, staging};
 use crate::redis::database::DATABASES;
 use crate::server::backup::reading::{Flaw, Reader};
@@ -96,8 +96,9 @@ impl Request<'_> {
         matches!(self.words[0], b"SET" | b"DEL")
     }
 
-    /// Whether the request is restored. With options, this excludes the extras, and the import's own bookkeeping keys,
-    /// which a backup contains if it was made during an import.
+    /// Whether the request is restored. Without options, all requests are. With `--database`, `--match` or
+    /// `--existing`, the extras are left out. So are the marker and the temporary keys of an import, which a backup
+    /// contains if it was made during that import.
     fn is_selected(&self, selection: &Selection) -> bool {
         let is_wanted = selection.database.is_none_or(|only| only == self.database) && selection.matches(self.key);
         selection.has_no_option_but_exclude()
@@ -108,11 +109,11 @@ impl Request<'_> {
         let Request { database, key, words } = self;
         // The target may have a lower `--max-request` than the server that made the backup, so long requests are split.
         match *words {
-            [command @ (b"SET" | b"APPEND"), _, text] => writer.add_text(database, [command, key], text),
+            [command @ (b"SET" | b"APPEND"), _, text] => writer.add_string(database, [command, key], text),
             [command @ (b"RPUSH" | b"SADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 1),
             [command @ (b"HSET" | b"ZADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 2),
             [b"HPEXPIREAT", _, time, _, _, ref names @ ..] => {
-                writer.expire_fields(database, key, names, End::Unix(time))
+                writer.expire_fields(database, key, names, FieldExpiry::Unix(time))
             }
             _ if extras::is_extra(words) => extras::restore(writer, words),
             _ => writer.write(database, key, words),
@@ -163,7 +164,7 @@ impl<'a> Backup<'a> {
         let (mut last, mut is_scattered, mut has_field_ttls) = (None, false, false);
         let contents = read(&file, &shown, report, |request| {
             if extras::is_extra(request.words) {
-                // Note the extras that the options would leave out.
+                // Note whether the backup has extras that would be left out if it is restored through staging.
                 has_extras |= request.words[0] != b"FUNCTION" || !selection.has_no_database_or_match();
             } else if !selection.has_no_option_but_exclude() {
                 // Staging builds one key at a time, so all requests for a key must be consecutive.
@@ -215,7 +216,7 @@ impl<'a> Backup<'a> {
     fn restore(&self, writer: &mut Writer, report: &Report) -> Result<String, Error> {
         report.begin("copied", Some(self.selected));
         // With staging, skip the keys that were finished before an interruption.
-        let earlier = writer.staging().map_or(0, |staging| staging.earlier);
+        let earlier = writer.staging().map_or(0, |staging| staging.finished_earlier);
         let (mut begun, mut expired) = (0, Expired::default());
         // The database and the name of the key that is being written.
         let mut open: Option<(usize, Vec<u8>)> = None;

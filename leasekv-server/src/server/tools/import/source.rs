@@ -35,13 +35,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::activity::Activity;
-use super::connection::{Cause, Connection, Requests, Trouble, Value, now_ms};
+use super::connection::{Cause, Connection, ConnectionError, Requests, Value, now_ms};
 use super::error::{Error, NextStep};
 use super::eviction::{Eviction, SUBSCRIBER_BYTES};
-use super::fields::Timing;
+use super::fields::TtlCommand;
 use super::link::{Arrival, Dialer, Link, Scan};
 use super::origin::{Origin, PASSWORD_VARIABLE};
-use super::reading::{Depth, Extras, Failure, Key, Kind, PART_BYTES, Part, Query, Reading};
+use super::reading::{Depth, Failure, Key, Kind, PART_BYTES, Part, Query, ReadOptions, Reading};
 use super::report::{Report, counted, named};
 use super::selection::Selection;
 use super::url::Url;
@@ -103,10 +103,10 @@ impl<'a> SourceDialer<'a> {
         &self.origin.selection
     }
 
-    fn open(&self) -> Result<Client, Trouble> {
+    fn open(&self) -> Result<Client, ConnectionError> {
         let address = &self.origin.url.address;
-        let unknown = |problem| Trouble::Transient(Cause::UnknownHost, problem);
-        let failed = |error| Trouble::Transient(Cause::of(&error), error.to_string());
+        let unknown = |problem| ConnectionError::Transient(Cause::UnknownHost, problem);
+        let failed = |error| ConnectionError::Transient(Cause::of(&error), error.to_string());
         let mut socket = Err(unknown("the host name does not resolve".to_owned()));
         for resolved in remote::resolve(address).map_err(unknown)? {
             socket = socket.or_else(|_| open_socket(resolved, self.timeout).map_err(failed));
@@ -114,13 +114,13 @@ impl<'a> SourceDialer<'a> {
         Ok(match &self.origin.tls {
             Some(config) => {
                 let stream = tls::connect_with(Arc::clone(config), socket?, address);
-                Client::new(stream.map_err(|problem| Trouble::Transient(Cause::Connection, problem))?)
+                Client::new(stream.map_err(|problem| ConnectionError::Transient(Cause::Connection, problem))?)
             }
             None => Client::new(socket?),
         })
     }
 
-    fn log_in(&mut self) -> Result<Connection, Trouble> {
+    fn log_in(&mut self) -> Result<Connection, ConnectionError> {
         let mut connection = Connection::new(self.open()?);
         let Url { user, password, .. } = &self.origin.url;
         let reply = match (&user[..], password) {
@@ -129,7 +129,7 @@ impl<'a> SourceDialer<'a> {
             (user, password) => connection.call(&[b"AUTH", user, password.as_deref().unwrap_or_default()]),
         };
         let problem = match reply {
-            Err(Trouble::Transient(Cause::NeedsPassword, _)) => format!(
+            Err(ConnectionError::Transient(Cause::NeedsPassword, _)) => format!(
                 "needs a password: give it in the URL, with --source-password-file FILE, or in {PASSWORD_VARIABLE}"
             ),
             Ok(Value::Error(error)) if ErrorReply::parse(&error) == ErrorReply::NeedsNoPassword => {
@@ -142,7 +142,7 @@ impl<'a> SourceDialer<'a> {
             Ok(Value::Error(_)) if password.is_some() || !user.is_empty() => {
                 "does not accept the user name and the password".to_owned()
             }
-            Err(trouble @ Trouble::Transient(Cause::NotReady, _)) => {
+            Err(trouble @ ConnectionError::Transient(Cause::NotReady, _)) => {
                 self.has_replied = true;
                 return Err(trouble);
             }
@@ -153,9 +153,9 @@ impl<'a> SourceDialer<'a> {
 
     /// Refuses a server that may not have all keys, or that was restarted during the import. Then measures its clock
     /// offset.
-    fn inspect(&mut self, connection: &mut Connection) -> Result<(), Trouble> {
+    fn inspect(&mut self, connection: &mut Connection) -> Result<(), ConnectionError> {
         let info = connection.call(&[b"INFO"])?;
-        self.check_role(&info).map_err(Trouble::Fatal)?;
+        self.check_role(&info).map_err(ConnectionError::Fatal)?;
         let mode = match info.info("redis_mode").or(info.info("server_mode")) {
             Some(mode) => mode.as_bytes().to_vec(),
             None => connection.call(&[b"HELLO", b"2"])?.field("mode").map_or(&[][..], Value::bytes).to_vec(),
@@ -178,7 +178,7 @@ impl<'a> SourceDialer<'a> {
             }
         }
         if info.info("loading") == Some("1") || info.info("master_sync_in_progress") == Some("1") {
-            return Err(Trouble::Transient(Cause::NotReady, "it is loading its keys".to_owned()));
+            return Err(ConnectionError::Transient(Cause::NotReady, "it is loading its keys".to_owned()));
         }
         if info.info("master_link_status") == Some("down") {
             return Err(self.fatal(
@@ -190,7 +190,7 @@ impl<'a> SourceDialer<'a> {
             && self.run_id.get_or_insert_with(|| id.to_owned()) != id
         {
             let problem = format!("{} was restarted or replaced during the import", self.name());
-            return Err(Trouble::Fatal(NextStep::StartOver.after(problem)));
+            return Err(ConnectionError::Fatal(NextStep::StartOver.after(problem)));
         }
         connection.compare_clocks()
     }
@@ -206,8 +206,8 @@ impl<'a> SourceDialer<'a> {
         Ok(())
     }
 
-    fn fatal(&self, problem: &str) -> Trouble {
-        Trouble::Fatal(format!("{} {problem}", self.name()).into())
+    fn fatal(&self, problem: &str) -> ConnectionError {
+        ConnectionError::Fatal(format!("{} {problem}", self.name()).into())
     }
 }
 
@@ -221,9 +221,9 @@ impl Dialer for SourceDialer<'_> {
         format!("the source at {}", self.origin.url.address)
     }
 
-    fn dial(&mut self) -> Result<Connection, Trouble> {
+    fn dial(&mut self) -> Result<Connection, ConnectionError> {
         let mut connection = match self.log_in() {
-            Err(Trouble::Transient(cause, reason)) if !self.has_replied => {
+            Err(ConnectionError::Transient(cause, reason)) if !self.has_replied => {
                 let hint = match (&self.origin.tls, cause) {
                     (_, Cause::Refused | Cause::UnknownHost) => "",
                     (None, _) => ". If it uses TLS, the URL must begin with rediss://",
@@ -236,7 +236,7 @@ impl Dialer for SourceDialer<'_> {
                 let problem = format!("cannot be reached: {reason}{hint}");
                 return Err(match cause {
                     Cause::Certificate | Cause::OldCertificate => self.fatal(&problem),
-                    _ => Trouble::Transient(cause, format!("it {problem}")),
+                    _ => ConnectionError::Transient(cause, format!("it {problem}")),
                 });
             }
             connection => connection?,
@@ -286,10 +286,10 @@ pub(super) enum Event<'a> {
     Begin(&'a Rc<Key>),
     Part(&'a Rc<Key>, &'a Query, Part),
     End(&'a Rc<Key>),
-    /// A key cannot be read. `end_ms` is when it expires, if that is known.
+    /// A key cannot be read. `expiry_ms` is when it expires, if that is known.
     Failed {
         name: &'a [u8],
-        end_ms: Option<i64>,
+        expiry_ms: Option<i64>,
         failure: Failure,
     },
 }
@@ -326,7 +326,7 @@ impl Unread {
     }
 
     fn failed(&self, failure: Failure) -> Event<'_> {
-        Event::Failed { name: &self.key.name, end_ms: self.key.end_ms, failure }
+        Event::Failed { name: &self.key.name, expiry_ms: self.key.expiry_ms, failure }
     }
 }
 
@@ -338,7 +338,7 @@ pub(super) struct Source<'a> {
     /// reply to `PTTL` is already out of date when it arrives.
     has_expiry_times: bool,
     /// Which command reads the TTLs of hash fields.
-    field_timing: Timing,
+    field_timing: TtlCommand,
     /// Whether the source supports `HPTTL`.
     pub reports_field_ttls: bool,
     /// Whether the source supports `MEMORY USAGE`. This is assumed until it refuses the command.
@@ -359,6 +359,8 @@ pub(super) struct Source<'a> {
     report: &'a Report,
 }
 
+/// The upper limit for the budget: a quarter of the source's room, but at least one part and at most
+/// [`MAX_BUDGET_BYTES`].
 fn max_budget_bytes(eviction: &Eviction) -> usize {
     match eviction.room_bytes {
         Some(room) => MAX_BUDGET_BYTES.min(room / 4).max(PART_BYTES),
@@ -404,9 +406,9 @@ impl<'a> Source<'a> {
         let has_expiry_times = link.retry(|connection| {
             Ok(connection.call(&[b"PEXPIRETIME", PROBE])?.integer().and(connection.clock_offset_ms).is_some())
         })?;
-        let probe = link.ask_one(0, &[Timing::Absolute.command(), PROBE, b"FIELDS", b"1", PROBE])?;
+        let probe = link.ask_one(0, &[TtlCommand::Absolute.command(), PROBE, b"FIELDS", b"1", PROBE])?;
         let is_absolute = has_expiry_times && !matches!(probe, Value::Error(_));
-        let field_timing = if is_absolute { Timing::Absolute } else { Timing::Relative };
+        let field_timing = if is_absolute { TtlCommand::Absolute } else { TtlCommand::Relative };
         if let Value::Error(error) = link.ask_one(0, &[b"SCAN", b"0"])? {
             return Err(format!("{} does not list its keys with SCAN: {error}", link.dialer.name()).into());
         }
@@ -490,8 +492,9 @@ impl<'a> Source<'a> {
             let (keys, expiring_keys) = (size.or(count("keys=")), count("expires=").unwrap_or(0));
             let mut expiring =
                 counts.filter_map(|it| it.strip_prefix("subexpiry=").or(it.strip_prefix("keys_with_volatile_items=")));
-            // Use the source's count of hashes with field TTLs. Without that count, assume that there are some if
-            // `HPTTL` works. If `INFO keyspace` is refused as well, assume so unless `HPTTL` is an unknown command.
+            // Use the source's count of hashes with field TTLs. Without that count, assume that there are such hashes
+            // if `HPTTL` works. If the source refuses both `INFO keyspace` and `HPTTL`, assume so too, unless it does
+            // not know `HPTTL` at all.
             let has_field_ttls = match expiring.next() {
                 // With `--follow`, a client may set the first field TTL at any time.
                 Some(count) => count != "0" || self.link.dialer.origin.is_followed && self.reports_field_ttls,
@@ -559,9 +562,9 @@ impl<'a> Source<'a> {
         Ok(numbers.filter(|number| *number != only).collect())
     }
 
-    /// Like [`check_eviction`](Self::check_eviction). If the source has no eviction counter, warns if it now has fewer
-    /// keys than at the start.
-    pub(super) fn check_losses(&mut self) -> Result<(), Error> {
+    /// Fails if the source has evicted a key since the previous check. If the source has no eviction counter, this can
+    /// only warn, which it does if the source now has fewer keys than at the start.
+    pub(super) fn check_for_evictions(&mut self) -> Result<(), Error> {
         if self.eviction.count.is_none()
             && let (Some(before), Some(now)) = (self.keys_at_start, total_keys(&self.databases()?))
             && now < before
@@ -592,9 +595,9 @@ impl<'a> Source<'a> {
             // A replica, or a server whose writes are paused, still counts expired keys, but does not list them.
             missing if missing <= after.expiring_keys.min(scan.max_hidden) => {
                 let keys = format!("{} in database {}", counted(missing, "key"), before.number);
-                let doubt = "that its SCAN does not list, and that seem to have expired";
-                self.report.print_line(&format!("warning: the source counts {keys} {doubt}"));
-                self.report.leave_out(&format!("keys of the source {doubt}"));
+                let description = "that its SCAN does not list, and that seem to have expired";
+                self.report.print_line(&format!("warning: the source counts {keys} {description}"));
+                self.report.leave_out(&format!("keys of the source {description}"));
             }
             _ => self.report.unlisted(before.number, scan.listed, keys),
         }
@@ -628,11 +631,11 @@ impl<'a> Source<'a> {
         depth: Depth,
         mut visit: impl FnMut(Event) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let extras = Extras { field_ttls: database.has_field_ttls.then_some(self.field_timing), depth };
+        let options = ReadOptions { field_ttls: database.has_field_ttls.then_some(self.field_timing), depth };
         let keys = self.look_up(database.number, names, &mut visit)?;
         let keys = self.measure(database.number, keys)?.into_iter();
         let mut unread: VecDeque<_> = keys
-            .map(|key| Unread { reading: Reading::new(&key, extras), key: Rc::new(key), has_begun: false })
+            .map(|key| Unread { reading: Reading::new(&key, options), key: Rc::new(key), has_begun: false })
             .collect();
         let mut cuts = 0;
         while !unread.is_empty() {
@@ -642,6 +645,7 @@ impl<'a> Source<'a> {
                 replies.push((reply, arrival));
                 Ok(())
             })?;
+            // Halve the budget after a cut. Otherwise let it grow back slowly, by 1/64 per pipeline.
             let budget_bytes = if is_cut { self.budget_bytes / 2 } else { self.budget_bytes + self.budget_bytes / 64 };
             self.budget_bytes = budget_bytes.min(max_budget_bytes(&self.eviction)).max(MIN_BUDGET_BYTES);
             cuts = if replies.is_empty() { cuts + usize::from(is_cut) } else { 0 };
@@ -702,7 +706,7 @@ impl<'a> Source<'a> {
 
     /// Returns the source's room if reading a collection of `bytes` could use it up, and if that would harm the source.
     /// Returns `None` if the read is safe, or the room is unknown.
-    fn endangered_room(&self, bytes: usize) -> Option<usize> {
+    fn room_if_at_risk(&self, bytes: usize) -> Option<usize> {
         // Running out of room is harmless if the source does not evict and no client writes to it.
         let is_at_risk = self.eviction.is_possible || self.link.dialer.origin.is_followed;
         // Reserve half of the room for the rest of the pipeline, and because RESP is less compact than the stored
@@ -714,8 +718,8 @@ impl<'a> Source<'a> {
     /// Prints a warning for the first collection whose measured size is that large.
     fn limit_part(&self, database: usize, key: &Key, reading: &mut Reading) -> bool {
         let bytes = reading.max_collection_bytes().unwrap_or(self.eviction.used_bytes);
-        let Some(room) = self.endangered_room(bytes) else { return false };
-        if key.bytes.is_some_and(|bytes| self.endangered_room(bytes).is_some()) {
+        let Some(room) = self.room_if_at_risk(bytes) else { return false };
+        if key.bytes.is_some_and(|bytes| self.room_if_at_risk(bytes).is_some()) {
             self.warn_of_size("large", database, key, room);
         }
         reading.limit_count((room / ROOM_PER_ELEMENT_BYTES).max(MIN_ELEMENTS_PER_PART));
@@ -730,7 +734,7 @@ impl<'a> Source<'a> {
                  raise its maxmemory",
                 named(database, &key.name),
                 room >> 20,
-                self.eviction.harm()
+                self.eviction.effect_of_maxmemory()
             )
         });
     }
@@ -739,9 +743,9 @@ impl<'a> Source<'a> {
     /// that fits into the source's room by its estimate, but whose sample may have missed large elements. If a
     /// collection has too many elements to measure, a warning is printed instead.
     fn measure_whole(&mut self, database: usize, keys: &mut [Key]) -> Result<(), Error> {
-        let seems_to_fit = |bytes| self.endangered_room(bytes).is_none();
+        let seems_to_fit = |bytes| self.room_if_at_risk(bytes).is_none();
         // No value is larger than the source's used memory. If even that much fits, estimates are good enough.
-        let Some(room) = self.endangered_room(self.eviction.used_bytes) else { return Ok(()) };
+        let Some(room) = self.room_if_at_risk(self.eviction.used_bytes) else { return Ok(()) };
         let is_doubtful = |key: &&mut Key| key.may_be_larger() && key.bytes.is_some_and(seems_to_fit);
         let mut doubtful = Vec::from_iter(keys.iter_mut().filter(is_doubtful).map(|key| (key, usize::MAX)));
         let mut lengths = Requests::default();
@@ -818,18 +822,18 @@ impl<'a> Source<'a> {
             // Each key has two replies: its type, and then its TTL.
             if index % 2 == 1 {
                 let start_ms = if is_absolute { -arrival.clock_offset_ms } else { now_ms() };
-                let end_ms = reply.integer().filter(|ms| *ms >= 0).map(|ms| ms.saturating_add(start_ms));
-                found.push((std::mem::take(&mut names[index / 2]), kind, reply, end_ms));
+                let expiry_ms = reply.integer().filter(|ms| *ms >= 0).map(|ms| ms.saturating_add(start_ms));
+                found.push((std::mem::take(&mut names[index / 2]), kind, reply, expiry_ms));
             }
             Ok(())
         })?;
         let mut keys = Vec::with_capacity(found.len());
-        for (name, kind, ttl, end_ms) in found {
+        for (name, kind, ttl, expiry_ms) in found {
             let failure = match (&kind, Kind::parse(kind.bytes()), ttl.integer()) {
                 (Value::Text(kind), ..) if kind == b"none" => continue,
                 (.., Some(-2)) => continue,
                 (_, Some(kind), Some(_)) => {
-                    keys.push(Key { name, kind, end_ms, bytes: None, is_measured_whole: false });
+                    keys.push(Key { name, kind, expiry_ms, bytes: None, is_measured_whole: false });
                     continue;
                 }
                 (_, Some(_), None) => Failure::of(&ttl),
@@ -838,7 +842,7 @@ impl<'a> Source<'a> {
                 }
                 _ => Failure::of(&kind),
             };
-            visit(Event::Failed { name: &name, end_ms, failure })?;
+            visit(Event::Failed { name: &name, expiry_ms, failure })?;
         }
         Ok(keys)
     }

@@ -9,9 +9,11 @@
 //! element of the *marker*, the list key that records an unfinished import in the cluster. A later run skips that many
 //! keys, so it does not undo the changes that clients have made to them since.
 //!
-//! There is one exception. If a key cannot be restored, a later run must retry it, and a single number cannot skip the
-//! keys after it. So the note goes back to where this run began, and a later run restores all of this run's keys again.
-//! With `--existing replace`, that overwrites what clients have written to them since.
+//! There is one exception. If a key cannot be restored, a later run must retry it. The note is a single number, so it
+//! cannot say that the keys after the failed one are finished. The note is therefore reset to the value that it had
+//! when this run began, and a later run restores all of this run's keys again. With `--existing replace`, that
+//! overwrites what clients have written to those keys since. With either option, keys that clients have deleted come
+//! back.
 
 use std::hash::Hasher;
 
@@ -22,18 +24,20 @@ use super::report::{Report, counted};
 use super::selection::{Existing, MARKER};
 use crate::server::tools::remote::ErrorReply;
 
-/// The number of hexadecimal digits in a [`Name`].
+/// The number of hexadecimal digits in a [`TemporaryKey`].
 const DIGITS: usize = 16;
 
 /// The name of the temporary key. It includes a hash of the source's name, because several imports can run at once.
 #[derive(Clone, Copy)]
-pub(super) struct Name(pub [u8; MARKER.len() + 1 + DIGITS]);
+pub(super) struct TemporaryKey(pub [u8; MARKER.len() + 1 + DIGITS]);
 
-impl Name {
-    fn of(source: &str) -> Name {
+impl TemporaryKey {
+    fn of(source: &str) -> TemporaryKey {
         let mut hasher = SipHasher13::new();
         hasher.write(source.as_bytes());
-        Name(format!("{MARKER}:{:0DIGITS$x}", hasher.finish()).as_bytes().try_into().expect("its length is fixed"))
+        TemporaryKey(
+            format!("{MARKER}:{:0DIGITS$x}", hasher.finish()).as_bytes().try_into().expect("its length is fixed"),
+        )
     }
 
     /// Rewrites a backup's request so that it writes to the temporary key.
@@ -45,11 +49,12 @@ impl Name {
     }
 }
 
+/// The temporary key of a restore, and the counts for its progress note and its summary.
 pub(super) struct Staging {
-    pub name: Name,
+    pub name: TemporaryKey,
     existing: Existing,
     /// The number of keys that earlier runs have finished.
-    pub earlier: u64,
+    pub finished_earlier: u64,
     /// The number of keys for which this run has queued a rename. The batch with the rename may not be applied yet.
     pub queued_renames: u64,
     /// The results of the renames: the key was written, the existing key was kept, or the value had expired.
@@ -69,7 +74,15 @@ pub(super) fn is_internal(key: &[u8]) -> bool {
 
 impl Staging {
     pub(super) fn new(source: &str, existing: Existing) -> Staging {
-        Staging { name: Name::of(source), existing, earlier: 0, queued_renames: 0, restored: 0, kept: 0, expired: 0 }
+        Staging {
+            name: TemporaryKey::of(source),
+            existing,
+            finished_earlier: 0,
+            queued_renames: 0,
+            restored: 0,
+            kept: 0,
+            expired: 0,
+        }
     }
 
     /// The request that renames the temporary key to `key`.
@@ -102,13 +115,14 @@ impl Staging {
     /// which this run began. `None` until this run has queued a rename.
     pub(super) fn progress_note(&self, report: &Report) -> Option<String> {
         let finished = if report.losses() > 0 { 0 } else { self.queued_renames };
-        (self.queued_renames > 0).then(|| self.earlier.saturating_add(finished).to_string())
+        (self.queued_renames > 0).then(|| self.finished_earlier.saturating_add(finished).to_string())
     }
 
     pub(super) fn summary(&self) -> String {
         // The outcome is unknown for the keys of earlier runs, and for batches whose replies were lost with a
         // connection.
-        let unknown = self.earlier.saturating_add(self.queued_renames) - self.restored - self.kept - self.expired;
+        let unknown =
+            self.finished_earlier.saturating_add(self.queued_renames) - self.restored - self.kept - self.expired;
         let others = [
             (self.kept, "kept ", " that the target already had"),
             (self.expired, "", " had expired"),

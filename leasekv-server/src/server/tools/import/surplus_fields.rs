@@ -35,7 +35,7 @@ pub(super) fn exist(
         let page: Vec<&[u8]> = page.iter().map(Value::bytes).collect();
         let mut rest = &page[..];
         while !rest.is_empty() {
-            let mut names = writer.take_some(key, &mut rest, 1).to_vec();
+            let mut names = writer.take_for_one_request(key, &mut rest, 1).to_vec();
             if let Some(source_database) = source_database {
                 let Some(left) = times_left(&mut source.link, source_database, key, &names)? else { return Ok(true) };
                 names = names.into_iter().zip(left).filter_map(|(name, ms)| (ms == MISSING).then_some(name)).collect();
@@ -70,9 +70,9 @@ fn times_left(
     Ok(fields::numbers(&reply, names.len()))
 }
 
-/// A hash disappears when its last field expires, even if the key has no TTL. `keys` are keys that only the target has,
-/// each with a flag that says whether it is about to expire. This sets the flag for each hash whose fields are all
-/// about to expire.
+/// Sets the flag of each hash in `keys` whose fields are all about to expire. Such a hash is about to disappear, even
+/// if the key has no TTL. `keys` are keys that only the target has, each with a flag that says whether it is about to
+/// expire.
 pub(super) fn mark_expiring(
     source: &mut Source,
     writer: &mut Writer,

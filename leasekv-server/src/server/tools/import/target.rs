@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use super::connection::{Cause, Connection, Trouble, Value};
+use super::connection::{Cause, Connection, ConnectionError, Value};
 use super::error::Error;
 use super::link::{Dialer, Link};
 use super::report::Report;
@@ -23,6 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a new cluster may take to switch to a log version that the import can use.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The second half of a message about hash fields with TTLs.
 pub(super) const NO_FIELD_TTLS: &str = "which the target cannot store before it has switched to log version 6: upgrade \
                                              all members, and start them without --hold-version";
 
@@ -67,10 +68,10 @@ pub(super) fn no_permission(error: &str) -> String {
 }
 
 /// Fails if the reply is a permission error, which the caller could otherwise mistake for an empty result.
-pub(super) fn permitted(reply: Value) -> Result<Value, Trouble> {
+pub(super) fn permitted(reply: Value) -> Result<Value, ConnectionError> {
     match reply {
         Value::Error(error) if ErrorReply::parse(&error) == ErrorReply::NoPermission => {
-            Err(Trouble::Fatal(no_permission(&error).into()))
+            Err(ConnectionError::Fatal(no_permission(&error).into()))
         }
         reply => Ok(reply),
     }
@@ -82,44 +83,44 @@ impl TargetDialer<'_> {
         self.version.is_some_and(LogVersion::has_field_ttls)
     }
 
-    fn connect(&mut self, address: &str) -> Result<Connection, Trouble> {
+    fn connect(&mut self, address: &str) -> Result<Connection, ConnectionError> {
         let Destination { settings, timeout, .. } = self.destination;
         match Server::resolve_and_connect(address, settings, TIMEOUT.min(*timeout)) {
             Ok(server) => Ok(Connection::new(server.client)),
-            Err(RequestError::Reply(error)) => Err(Trouble::of(&error)
-                .filter(|trouble| !matches!(trouble, Trouble::Transient(Cause::NeedsPassword, _)))
-                .unwrap_or_else(|| Trouble::Fatal(explain_error(&error, address).into()))),
+            Err(RequestError::Reply(error)) => Err(ConnectionError::of(&error)
+                .filter(|trouble| !matches!(trouble, ConnectionError::Transient(Cause::NeedsPassword, _)))
+                .unwrap_or_else(|| ConnectionError::Fatal(explain_error(&error, address).into()))),
             Err(error) => {
                 let problem = format!("the server at {address} cannot be reached: {error}");
                 // A TLS error can be transient, for example while a certificate is renewed. It is fatal only if no
                 // leader has ever replied and all addresses have failed with a TLS error, which suggests wrong options.
-                let is_wrong = matches!(error, RequestError::Tls(_)) && self.version.is_none();
-                Err(match is_wrong && self.tls_failures.add(address, &self.addresses) {
-                    true => Trouble::Fatal(problem.into()),
-                    false => Trouble::Transient(Cause::Connection, problem),
+                let suggests_wrong_options = matches!(error, RequestError::Tls(_)) && self.version.is_none();
+                Err(match suggests_wrong_options && self.tls_failures.add(address, &self.addresses) {
+                    true => ConnectionError::Fatal(problem.into()),
+                    false => ConnectionError::Transient(Cause::Connection, problem),
                 })
             }
         }
     }
 
-    fn connect_to_leader(&mut self, address: &str) -> Result<Connection, Trouble> {
+    fn connect_to_leader(&mut self, address: &str) -> Result<Connection, ConnectionError> {
         let mut connection = self.connect(address)?;
         // A follower redirects this request.
         permitted(connection.call(&[b"DBSIZE"])?)?;
         let info = permitted(connection.call(&[b"INFO"])?)?;
         if info.info("leasekv_version").is_none() {
-            return Err(Trouble::Fatal(format!(
+            return Err(ConnectionError::Fatal(format!(
                 "the target at {address} is not a leasekv-server, or runs an older release. Name a member with --at HOST:PORT"
             ).into()));
         }
         self.version = log_version(&info);
-        // The import requires a log version in which the leader executes a transaction first and logs only its writes.
-        // A new cluster starts with an older version, so wait briefly for the switch.
+        // The import requires a log version with *trials*: the leader executes a transaction first, and logs only its
+        // writes. A new cluster starts with an older version, so wait briefly for the switch.
         if !self.version.is_some_and(LogVersion::has_trials) {
             let problem = "it has not switched to the current data format: start all members, without --hold-version";
             return Err(match self.held_since.get_or_insert_with(Instant::now).elapsed() < SWITCH_TIMEOUT {
-                true => Trouble::Transient(Cause::NotReady, problem.to_owned()),
-                false => Trouble::Fatal(format!("the target cannot be used: {problem}").into()),
+                true => ConnectionError::Transient(Cause::NotReady, problem.to_owned()),
+                false => ConnectionError::Fatal(format!("the target cannot be used: {problem}").into()),
             });
         }
         // Learn the other members' addresses, for a failover. The port of `--listen-standalone` refuses this request.
@@ -147,12 +148,12 @@ impl Dialer for TargetDialer<'_> {
         "the target".to_owned()
     }
 
-    fn dial(&mut self) -> Result<Connection, Trouble> {
+    fn dial(&mut self) -> Result<Connection, ConnectionError> {
         let connection = self.connect_to_leader(&self.addresses[0].clone());
         match connection {
             // If this connection fails later, the leader may be frozen. So the next attempt starts with another member.
             Ok(_) if self.addresses.len() > 1 => self.addresses.swap(0, 1),
-            Err(Trouble::Transient(..)) => self.addresses.rotate_left(1),
+            Err(ConnectionError::Transient(..)) => self.addresses.rotate_left(1),
             _ => {}
         }
         connection
@@ -221,13 +222,16 @@ mod tests {
                 clock_offset_ms: 0,
                 marker_database: 0,
             };
-            assert_eq!(at.map(|address| matches!(dialer.connect(&address), Err(Trouble::Fatal(_)))), expected);
+            assert_eq!(at.map(|address| matches!(dialer.connect(&address), Err(ConnectionError::Fatal(_)))), expected);
         }
     }
 
     #[test]
     fn only_a_missing_permission_ends_the_import() {
         let replies = [Value::Error("NOPERM no".into()), Value::Error("ERR no".into()), Value::Text("NOPERM".into())];
-        assert_eq!(replies.map(|reply| matches!(permitted(reply), Err(Trouble::Fatal(_)))), [true, false, false]);
+        assert_eq!(
+            replies.map(|reply| matches!(permitted(reply), Err(ConnectionError::Fatal(_)))),
+            [true, false, false]
+        );
     }
 }

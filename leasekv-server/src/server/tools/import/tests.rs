@@ -110,8 +110,8 @@ fn the_clocks_of_the_two_sides_need_not_agree() {
     let sides = sides(STRING, &format!("TIME => {HOUR_MS}; {}", reported(0)), &format!("TIME => {}", 3 * HOUR_MS));
     import(&sides, "");
     let write = sides[1].take("PEXPIREAT").remove(0);
-    let end_ms: i64 = write.rsplit(' ').next().and_then(|it| it.parse().ok()).expect("a time");
-    assert!(end_ms.abs_diff(4_000_000_000_000 + 2 * HOUR_MS) < 600_000, "{write}");
+    let expiry_ms: i64 = write.rsplit(' ').next().and_then(|it| it.parse().ok()).expect("a time");
+    assert!(expiry_ms.abs_diff(4_000_000_000_000 + 2 * HOUR_MS) < 600_000, "{write}");
 }
 
 #[test]

@@ -28,7 +28,7 @@ use std::hash::BuildHasher;
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::connection::{Connection, Trouble, Value};
+use super::connection::{Connection, ConnectionError, Value};
 use super::error::Error;
 use super::link::{Dialer, Link};
 use super::report::Report;
@@ -41,7 +41,7 @@ const INTERVAL: Duration = Duration::from_millis(10);
 const MAX_BYTES: usize = 64 << 20;
 /// The memory overhead of each name.
 const BYTES_PER_NAME: usize = 64;
-/// The maximum number of names that a [`Churn`] remembers. Any other name is counted each time it is reported.
+/// The maximum number of names that a [`ChangeCount`] remembers. Any other name is counted each time it is reported.
 const MAX_DISTINCT: usize = 100_000;
 /// The channel to which the connection subscribes. Nothing is published on it.
 const CHANNEL: &str = "leasekv:import";
@@ -66,12 +66,12 @@ fn advice(error: &str, rights: &str) -> String {
 /// Counts the distinct keys that have changed, selected or not. The count is an upper bound. `SCAN` may omit keys that
 /// are created or deleted while it runs, and this count says how many omissions are acceptable.
 #[derive(Default)]
-struct Churn {
+struct ChangeCount {
     hashes: HashSet<u64>,
     count: u64,
 }
 
-impl Churn {
+impl ChangeCount {
     fn add(&mut self, name: &[u8]) {
         let hash = self.hashes.hasher().hash_one(name);
         self.count += u64::from(!self.hashes.contains(&hash));
@@ -81,7 +81,7 @@ impl Churn {
 
 #[derive(Default)]
 struct State {
-    churn: Churn,
+    change_count: ChangeCount,
     /// How many times the source has reported a selected key.
     sent: u64,
     /// The changed keys that have not been taken yet.
@@ -114,7 +114,7 @@ impl State {
             return;
         };
         for name in names {
-            self.churn.add(name.bytes());
+            self.change_count.add(name.bytes());
             match name {
                 Value::Text(name) if is_selected(&name) => {
                     self.sent += 1;
@@ -169,7 +169,7 @@ impl Tracking {
     }
 
     /// Sends `PING`, and processes the push messages that arrive before its reply.
-    fn ping(&self, connection: &mut Connection, is_selected: impl Fn(&[u8]) -> bool) -> Result<(), Trouble> {
+    fn ping(&self, connection: &mut Connection, is_selected: impl Fn(&[u8]) -> bool) -> Result<(), ConnectionError> {
         let mut reply = connection.call(&[b"PING"])?;
         loop {
             match reply {
@@ -228,14 +228,14 @@ impl Tracking {
         self.state().sent
     }
 
-    /// An upper bound on the number of keys that have changed since [`reset_churn`](Self::reset_churn). It is not valid
-    /// after a gap.
-    pub(super) fn churn(&self) -> u64 {
-        self.state().churn.count
+    /// An upper bound on the number of keys that have changed since [`reset_change_count`](Self::reset_change_count).
+    /// It is not valid after a gap.
+    pub(super) fn change_count(&self) -> u64 {
+        self.state().change_count.count
     }
 
-    pub(super) fn reset_churn(&self) {
-        self.state().churn = Churn::default();
+    pub(super) fn reset_change_count(&self) {
+        self.state().change_count = ChangeCount::default();
     }
 
     pub(super) fn peek(&self) -> Names {
@@ -257,7 +257,7 @@ impl Tracking {
     }
 
     /// Whether the names use a quarter of their memory limit, and should be taken soon to avoid a gap.
-    pub(super) fn is_filling(&self) -> bool {
+    pub(super) fn has_large_backlog(&self) -> bool {
         self.state().bytes > MAX_BYTES / 4
     }
 
@@ -287,7 +287,7 @@ struct TrackingDialer<'a> {
 
 impl TrackingDialer<'_> {
     /// Sends a request without which the source cannot be followed.
-    fn require(&self, connection: &mut Connection, request: &str) -> Result<Value, Trouble> {
+    fn require(&self, connection: &mut Connection, request: &str) -> Result<Value, ConnectionError> {
         let problem = match connection.call(&Vec::from_iter(request.split(' ').map(str::as_bytes)))? {
             Value::Error(error) if self.is_first => {
                 refusal(&self.name(), &format!("it refuses {request}: {error}"), &error)
@@ -295,12 +295,12 @@ impl TrackingDialer<'_> {
             Value::Error(error) => format!("{} no longer allows {request}: {error}", self.name()),
             reply => return Ok(reply),
         };
-        Err(Trouble::Fatal(problem.into()))
+        Err(ConnectionError::Fatal(problem.into()))
     }
 
     /// Kills the previous connection at the source, which may still consider it open and keep buffering messages for
     /// it.
-    fn close_last(&self, connection: &mut Connection) -> Result<(), Trouble> {
+    fn close_last(&self, connection: &mut Connection) -> Result<(), ConnectionError> {
         let Some(id) = self.last_id.map(|id| id.to_string()) else { return Ok(()) };
         // Without a `run_id` we cannot rule out a restart, after which the ID could belong to another client.
         if self.source.run_id.is_none()
@@ -320,7 +320,7 @@ impl Dialer for TrackingDialer<'_> {
         self.source.name()
     }
 
-    fn dial(&mut self) -> Result<Connection, Trouble> {
+    fn dial(&mut self) -> Result<Connection, ConnectionError> {
         let mut connection = self.source.dial()?;
         self.close_last(&mut connection)?;
         self.last_id = self.require(&mut connection, "HELLO 3")?.field("id").and_then(Value::integer);
@@ -354,7 +354,7 @@ mod tests {
     fn too_many_names_leave_a_gap_and_repeated_ones_take_no_room() {
         let tracking = Tracking::default();
         tracking.add(vec![vec![0; 1 << 20]; 100]);
-        assert_eq!((tracking.len(), tracking.is_filling(), tracking.has_gap()), (1, false, false));
+        assert_eq!((tracking.len(), tracking.has_large_backlog(), tracking.has_gap()), (1, false, false));
         tracking.add((0..64).map(|byte| vec![byte; 1 << 20]));
         assert_eq!((tracking.len(), tracking.has_gap()), (0, true));
     }
@@ -365,17 +365,17 @@ mod tests {
         let send = |contents| tracking.state().invalidate(Some(contents), |name| name != b"other");
         send(value("[a other a b]"));
         assert_eq!(
-            (tracking.sent(), tracking.churn(), tracking.is_flushed(), tracking.has_gap()),
+            (tracking.sent(), tracking.change_count(), tracking.is_flushed(), tracking.has_gap()),
             (3, 3, false, false)
         );
         assert_eq!(
             (tracking.peek().len(), tracking.take().len(), tracking.len(), tracking.state().bytes),
             (2, 2, 0, 0)
         );
-        tracking.reset_churn();
+        tracking.reset_change_count();
         send(Value::List(vec![Value::LongText(Vec::new())]));
         send(Value::Null);
-        assert_eq!((tracking.churn(), tracking.is_flushed(), tracking.take_gap().is_some()), (1, true, true));
+        assert_eq!((tracking.change_count(), tracking.is_flushed(), tracking.take_gap().is_some()), (1, true, true));
         assert!(!tracking.has_gap());
     }
 }

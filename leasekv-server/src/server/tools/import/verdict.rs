@@ -46,7 +46,7 @@ pub(super) struct Facts {
     /// so a name may then belong to a key that is not selected.
     pub has_other_databases: bool,
     /// How many times tracking reported a selected key between the two `counters`.
-    pub sent_names: u64,
+    pub reported_names: u64,
     /// Whether tracking may have missed names.
     pub has_gap: bool,
     /// A key that differs between the sides although it was just copied.
@@ -57,7 +57,8 @@ pub(super) struct Facts {
     /// Whether the two sides count different numbers of keys.
     pub counts_differ: bool,
     pub differing_library: Option<String>,
-    /// Whether the source has lost a replica since the last such warning to the operator. This can indicate a failover.
+    /// Whether a replica has left the source since the operator was last told of such an event. This can indicate a
+    /// failover.
     pub has_lost_replica: bool,
     /// The error for problems that were found earlier: keys that `SCAN` did not list, that cannot be copied, or that
     /// differ permanently.
@@ -74,6 +75,7 @@ pub(super) enum Verdict {
     Fail(Error),
 }
 
+/// Why the last round is repeated before the import can finish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Retry {
     /// Tracking may have missed names, or a save has reset the write counter.
@@ -84,6 +86,7 @@ pub(super) enum Retry {
     Counts,
 }
 
+/// Why the import cannot finish now.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
     LostReplica,
@@ -136,7 +139,7 @@ fn writes(facts: &Facts) -> Writes {
         _ if selects_all_keys && rise > expiries => Writes::Some,
         // The counter may include keys that are not selected. But if tracking reported more selected keys than have
         // expired, one of them was written.
-        1.. if !facts.has_other_databases && facts.sent_names > expiries => Writes::Some,
+        1.. if !facts.has_other_databases && facts.reported_names > expiries => Writes::Some,
         _ => Writes::Unknown,
     }
 }
@@ -187,13 +190,13 @@ mod tests {
         let written = |key| Verdict::Refuse(Refusal::Written(key));
         for (facts, expected) in [
             (after(0, 60), Verdict::Done),
-            (Facts { sent_names: 60, ..after(60, 60) }, Verdict::Done),
+            (Facts { reported_names: 60, ..after(60, 60) }, Verdict::Done),
             (after(61, 60), written(None)),
             (Facts { rewritten: key(), ..after(1, 60) }, written(key())),
-            (Facts { sent_names: 70, ..after(10, 60) }, written(None)),
+            (Facts { reported_names: 70, ..after(10, 60) }, written(None)),
             (Facts { has_patterns: true, ..after(9, 0) }, Verdict::Done),
-            (Facts { has_patterns: true, sent_names: 1, ..after(9, 0) }, written(None)),
-            (Facts { has_other_databases: true, sent_names: 1, ..after(9, 0) }, Verdict::Done),
+            (Facts { has_patterns: true, reported_names: 1, ..after(9, 0) }, written(None)),
+            (Facts { has_other_databases: true, reported_names: 1, ..after(9, 0) }, Verdict::Done),
         ] {
             assert_eq!(decide(facts.clone(), &[]), expected, "{facts:?}");
         }

@@ -32,7 +32,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::connection::{Cause, Connection, Requests, Trouble, Value, now_ms};
+use super::connection::{Cause, Connection, ConnectionError, Requests, Value, now_ms};
 use super::error::Error;
 use super::fields;
 use super::link::{Dialer, Link};
@@ -61,12 +61,13 @@ const SHORT_BATCH_REQUESTS: usize = 4_000;
 const MAX_BATCHED_BYTES: usize = MAX_VALUE_BYTES - 2 * BATCH_BYTES;
 /// Long strings and collections are split into requests of about this size.
 const REQUEST_BYTES: usize = 512 << 10;
-/// The maximum combined length of a key and its string value for sharing an `MSET` with other keys.
+/// A string is written by an `MSET`, together with other strings, only if its key and value total at most this size.
 const MAX_MSET_PAIR_BYTES: usize = 4 << 10;
 /// Room for the words of a request that are neither a key nor an element.
 const SPARE_BYTES: usize = 160;
-/// The RESP encoding of the empty argument that is the placeholder for a time, until the batch is sent.
-const NO_TIME: &[u8] = b"$0\r\n\r\n";
+/// A time in a request is filled in only when the batch is sent. Until then, an empty argument takes its place. This is
+/// the RESP encoding of that placeholder.
+const TIME_PLACEHOLDER: &[u8] = b"$0\r\n\r\n";
 
 /// The size of the RESP header, such as `$12\r\n`, of an array or a bulk string with this length.
 fn header_bytes(length: usize) -> usize {
@@ -83,13 +84,14 @@ fn request_bytes(words: &[&[u8]]) -> usize {
 
 /// The expiry time of hash fields, in milliseconds.
 #[derive(Clone, Copy)]
-pub(super) enum End<'a> {
+pub(super) enum FieldExpiry<'a> {
     /// On the import's clock.
-    Own(i64),
+    ImportClock(i64),
     /// The digits of a Unix time, as in a backup.
     Unix(&'a [u8]),
 }
 
+/// The requests of one transaction.
 #[derive(Default)]
 struct Batch {
     requests: Requests,
@@ -149,7 +151,7 @@ impl Batch {
                 let time = time_ms.saturating_add(clock_offset_ms).max(0).to_string();
                 bytes.extend(&request[..offset]);
                 bytes.extend(format!("${}\r\n{time}\r\n", time.len()).bytes());
-                request = &request[offset + NO_TIME.len()..];
+                request = &request[offset + TIME_PLACEHOLDER.len()..];
             }
             bytes.extend(request);
         }
@@ -158,7 +160,7 @@ impl Batch {
     }
 
     /// Reads the replies to `MULTI`, the queued requests and `EXEC`. Returns the results in the reply to `EXEC`.
-    fn receive(&self, connection: &mut Connection) -> Result<Vec<Value>, Trouble> {
+    fn receive(&self, connection: &mut Connection) -> Result<Vec<Value>, ConnectionError> {
         for _ in 0..=self.infos.len() {
             if let Value::Error(error) = connection.reply()? {
                 return Err(refusal(&error));
@@ -167,7 +169,7 @@ impl Batch {
         match connection.reply()? {
             Value::List(replies) => Ok(replies),
             Value::Null => {
-                Err(Trouble::Transient(Cause::NotReady, format!("another client has changed the key {MARKER}")))
+                Err(ConnectionError::Transient(Cause::NotReady, format!("another client has changed the key {MARKER}")))
             }
             reply => Err(refusal(&reply.problem())),
         }
@@ -175,10 +177,10 @@ impl Batch {
 }
 
 /// Classifies an error with which the target has refused a whole batch.
-fn refusal(error: &str) -> Trouble {
+fn refusal(error: &str) -> ConnectionError {
     let error = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
-    Trouble::of(error).unwrap_or_else(|| {
-        Trouble::Fatal(Error::from(match ErrorReply::parse(error) {
+    ConnectionError::of(error).unwrap_or_else(|| {
+        ConnectionError::Fatal(Error::from(match ErrorReply::parse(error) {
             ErrorReply::OutOfMemory => {
                 format!("the target is out of memory; raise --max-memory on all members: {error}")
             }
@@ -225,7 +227,7 @@ impl Marks {
     }
 
     /// Sends the current batch if the marker allows it. Returns `false` if the target has already applied the batch.
-    fn send(&self, batch: &Batch, connection: &mut Connection) -> Result<bool, Trouble> {
+    fn send(&self, batch: &Batch, connection: &mut Connection) -> Result<bool, ConnectionError> {
         if let Some(error) = connection.select(batch.database)? {
             return Err(refusal(&error));
         }
@@ -245,12 +247,13 @@ impl Marks {
                 "another import has taken over, or a client has changed the key {MARKER} in the target{}",
                 if found == Value::Null { ". That key is gone, as after a flush" } else { "" }
             );
-            return Err(Trouble::Fatal(problem.into()));
+            return Err(ConnectionError::Fatal(problem.into()));
         }
         connection.send(&batch.encode(connection.clock_offset_ms.unwrap_or(0))).map(|()| true)
     }
 }
 
+/// Collects writes in batches, and sends them to the target.
 pub(super) struct Writer<'a> {
     target: Target<'a>,
     marks: Marks,
@@ -328,15 +331,16 @@ impl<'a> Writer<'a> {
         // Read the note only now. Our first batch has changed the marker, so no delayed batch of an earlier run can
         // still be applied.
         if let Some(mut staging) = writer.staging.take() {
-            staging.earlier = writer.note()?.and_then(|note| note.parse().ok()).unwrap_or(0);
+            staging.finished_earlier = writer.note()?.and_then(|note| note.parse().ok()).unwrap_or(0);
             writer.staging = Some(staging);
         }
         Ok(writer)
     }
 
-    /// Switches to the mode for `--follow`, in which clients still write to the source. The target may then refuse a
-    /// request only because the key changed while it was read. So such a key is not given up, and the caller decides
-    /// after [`take_refused`](Self::take_refused).
+    /// Switches to the mode for `--follow`, in which clients still write to the source. A key that changes while it is
+    /// read can yield inconsistent requests, which the target refuses although a later copy would succeed. So in this
+    /// mode, a refusal does not give up the key. The caller gets the refused keys from
+    /// [`take_refused`](Self::take_refused), and decides.
     ///
     /// In this mode, each batch also removes the previous mark, so that the marks do not pile up in the marker.
     pub(super) fn follow(&mut self) {
@@ -377,7 +381,8 @@ impl<'a> Writer<'a> {
         (database, key) == (self.marker_database(), MARKER.as_bytes())
     }
 
-    /// Whether the import is able to write a key with this name and database. If not, the target has no copy of it.
+    /// Whether the target may have a copy of this key. That is `false` for keys that the import cannot write: those in
+    /// a database that the target lacks, those whose names are too long, and a key with the marker's name and database.
     pub(super) fn may_have(&self, database: usize, key: &[u8]) -> bool {
         database < DATABASES && self.fits_key(key) && !self.is_marker(database, key)
     }
@@ -416,7 +421,7 @@ impl<'a> Writer<'a> {
     pub(super) fn store_fingerprints(&mut self, fingerprints: impl Iterator<Item = Fingerprint>) -> Result<(), Error> {
         self.filling.created.extend(fingerprints);
         self.send()?;
-        self.settle()
+        self.await_batch()
     }
 
     /// Whether the server behind `other` has our last mark. This detects a source that is the target cluster itself.
@@ -428,7 +433,7 @@ impl<'a> Writer<'a> {
     /// Waits for the batch in flight, and returns the connection to the target for reading. Writes since the last
     /// [`drain`](Self::drain) may not have been sent yet.
     pub(super) fn target_after_batch(&mut self) -> Result<&mut Target<'a>, Error> {
-        self.settle().map(|()| &mut self.target)
+        self.await_batch().map(|()| &mut self.target)
     }
 
     /// The Unix time at the target, in milliseconds.
@@ -448,18 +453,23 @@ impl<'a> Writer<'a> {
 
     /// The number of bytes available for elements in one request for `key`. Each request repeats the key. To limit that
     /// overhead, a request may be four times as long as a huge key.
-    fn room(&self, key: &[u8]) -> usize {
+    fn bytes_for_elements(&self, key: &[u8]) -> usize {
         let bytes = self.target.dialer.max_request_bytes.min(REQUEST_BYTES.max(4 * key.len()));
         bytes.saturating_sub(key.len() + SPARE_BYTES).max(1)
     }
 
     /// Splits off from the front of `words` as many elements as fit into one request, but at least one. An element
     /// consists of `width` words, such as a field and its value.
-    pub(super) fn take_some<'w, W: AsRef<[u8]>>(&self, key: &[u8], words: &mut &'w [W], width: usize) -> &'w [W] {
-        let (room, mut bytes) = (self.room(key), 0);
+    pub(super) fn take_for_one_request<'w, W: AsRef<[u8]>>(
+        &self,
+        key: &[u8],
+        words: &mut &'w [W],
+        width: usize,
+    ) -> &'w [W] {
+        let (limit, mut bytes) = (self.bytes_for_elements(key), 0);
         let fitting = words.chunks(width).take_while(|element| {
             bytes += element.iter().map(|word| word_bytes(word.as_ref())).sum::<usize>();
-            bytes <= room
+            bytes <= limit
         });
         let (some, rest) = words.split_at(words.len().min(fitting.count().max(1) * width));
         *words = rest;
@@ -475,15 +485,15 @@ impl<'a> Writer<'a> {
         width: usize,
     ) -> Result<(), Error> {
         while !words.is_empty() {
-            let some = self.take_some(key, &mut words, width).iter().map(W::as_ref);
+            let some = self.take_for_one_request(key, &mut words, width).iter().map(W::as_ref);
             self.write(database, key, &[command, key].into_iter().chain(some).collect::<Vec<_>>())?;
         }
         Ok(())
     }
 
     /// Runs `SET` or `APPEND`, in as many requests as it takes.
-    pub(super) fn add_text(&mut self, database: usize, [command, key]: [&[u8]; 2], text: &[u8]) -> Result<(), Error> {
-        let mut parts = text.chunks(self.room(key));
+    pub(super) fn add_string(&mut self, database: usize, [command, key]: [&[u8]; 2], text: &[u8]) -> Result<(), Error> {
+        let mut parts = text.chunks(self.bytes_for_elements(key));
         self.write(database, key, &[command, key, parts.next().unwrap_or_default()])?;
         parts.try_for_each(|part| self.write(database, key, &[b"APPEND", key, part]))
     }
@@ -493,7 +503,7 @@ impl<'a> Writer<'a> {
     pub(super) fn fits_mset(&self, database: usize, key: &[u8], text: &[u8]) -> bool {
         database < DATABASES
             && key != MARKER.as_bytes()
-            && key.len() + text.len() <= self.room(b"").min(MAX_MSET_PAIR_BYTES)
+            && key.len() + text.len() <= self.bytes_for_elements(b"").min(MAX_MSET_PAIR_BYTES)
             && !self.report.is_lost(database, key)
     }
 
@@ -501,7 +511,7 @@ impl<'a> Writer<'a> {
     /// and values.
     pub(super) fn set_all(&mut self, database: usize, mut pairs: &[Vec<u8>]) -> Result<(), Error> {
         while let Some(first) = pairs.first() {
-            let some = self.take_some(b"", &mut pairs, 2).iter().map(Vec::as_slice);
+            let some = self.take_for_one_request(b"", &mut pairs, 2).iter().map(Vec::as_slice);
             let keys = some.clone().step_by(2).filter(|_| !self.is_rewriting);
             self.filling.created.extend(keys.map(|key| Fingerprint::of(database, key)));
             self.write(database, first, &[&b"MSET"[..]].into_iter().chain(some).collect::<Vec<_>>())?;
@@ -531,7 +541,7 @@ impl<'a> Writer<'a> {
         database: usize,
         key: &[u8],
         mut names: &[&[u8]],
-        end: End,
+        end: FieldExpiry,
     ) -> Result<(), Error> {
         if !self.has_field_ttls()
             && !self.report.is_lost(database, key)
@@ -540,11 +550,11 @@ impl<'a> Writer<'a> {
             return self.give_up(database, key, &format!("some of its fields have a TTL, {NO_FIELD_TTLS}"));
         }
         let (word, time) = match end {
-            End::Own(ms) => (&b""[..], Some((2, ms))),
-            End::Unix(digits) => (digits, None),
+            FieldExpiry::ImportClock(ms) => (&b""[..], Some((2, ms))),
+            FieldExpiry::Unix(digits) => (digits, None),
         };
         while !names.is_empty() {
-            let some = self.take_some(key, &mut names, 1);
+            let some = self.take_for_one_request(key, &mut names, 1);
             fields::request(&[b"HPEXPIREAT", key, word], some, |words| self.write_request(database, key, words, time))?;
         }
         Ok(())
@@ -634,7 +644,7 @@ impl<'a> Writer<'a> {
     /// Waits until the previous batch is applied. Then adds the updates of the marker to the current batch, and sends
     /// it.
     fn send(&mut self) -> Result<(), Error> {
-        self.settle()?;
+        self.await_batch()?;
         self.set_note(self.staging.as_ref().and_then(|staging| staging.progress_note(self.report)));
         let database = self.marker_database();
         let mut batch = std::mem::replace(&mut self.filling, Batch::new(database));
@@ -648,7 +658,7 @@ impl<'a> Writer<'a> {
             }
             let elements = match self.position {
                 Some(position) => vec![ownership::position_element(position)],
-                None => ownership::elements(std::mem::take(&mut batch.created), self.room(key)),
+                None => ownership::elements(std::mem::take(&mut batch.created), self.bytes_for_elements(key)),
             };
             for element in elements {
                 batch.push(database, key, &[b"RPUSH", key, &element], None);
@@ -656,11 +666,11 @@ impl<'a> Writer<'a> {
             batch.push(database, key, &[b"RPUSH", key, text.as_bytes()], None);
         }
         self.report.advance(0, batch.requests.from(0).len());
-        self.offer(batch)
+        self.send_unless_applied(batch)
     }
 
     /// Sends a batch, unless the target has it already.
-    fn offer(&mut self, batch: Batch) -> Result<(), Error> {
+    fn send_unless_applied(&mut self, batch: Batch) -> Result<(), Error> {
         loop {
             match self.target.attempt(|connection| self.marks.send(&batch, connection))? {
                 Some(true) => self.sent = Some(batch),
@@ -677,10 +687,10 @@ impl<'a> Writer<'a> {
     }
 
     /// Waits until the batch in flight is applied, resending it if necessary. Then handles the errors of its requests.
-    fn settle(&mut self) -> Result<(), Error> {
+    fn await_batch(&mut self) -> Result<(), Error> {
         while let Some(batch) = self.sent.take() {
             let Some(replies) = self.target.attempt(|connection| batch.receive(connection))? else {
-                self.offer(batch)?;
+                self.send_unless_applied(batch)?;
                 continue;
             };
             self.note_applied();
@@ -705,23 +715,24 @@ impl<'a> Writer<'a> {
 
     /// Waits until all writes are applied.
     pub(super) fn drain(&mut self) -> Result<(), Error> {
-        self.settle()?;
+        self.await_batch()?;
         while !self.filling.infos.is_empty() || !self.filling.created.is_empty() {
             self.send()?;
-            self.settle()?;
+            self.await_batch()?;
         }
         Ok(())
     }
 
     /// Removes the marker.
     pub(super) fn finish(&mut self) -> Result<(), Error> {
-        // The last batch deletes the marker, so a missing marker counts as proof that this batch was applied. A flush
-        // of the target would look the same. An ordinary batch goes first, because it fails if the marker is missing.
+        // The last batch deletes the marker, so a missing marker counts as proof that this batch was applied. But the
+        // marker is also missing if a client has flushed the target. To notice a flush, first send an ordinary batch,
+        // which fails if the marker is missing.
         self.send()?;
         self.drain()?;
         self.filling.is_last = true;
         self.send()?;
-        self.settle()
+        self.await_batch()
     }
 }
 
@@ -743,7 +754,7 @@ mod tests {
         with_writer(300, |writer, server| {
             let words = Vec::from_iter((0..100).map(|it| it.to_string()));
             writer.add(0, [b"HSET", b"h"], &words, 2).expect("it is added");
-            writer.add_text(0, [b"SET", b"s"], &[b'x'; 400]).expect("it is added");
+            writer.add_string(0, [b"SET", b"s"], &[b'x'; 400]).expect("it is added");
             writer.drain().expect("it is applied");
             let writes = server.state().writes.clone();
             let parts = |start| Vec::from_iter(writes.iter().filter_map(|it| it.strip_prefix(start)));
